@@ -34,6 +34,7 @@ usage: cargo xtask <subcommand>
   perf ...            measure our binary beside the real etcd
   perf-cluster ...    measure three members of ours beside three of etcd
   perf-beside ...     measure gets beside heavy work
+  perf-deletions ...  measure three members while they delete very many keys
   perf-waits ...      measure clients that wait over the v2 API
   snapshot ...        write a snapshot of any size
   tidy                check the rules of the project that the compiler does not know
@@ -58,6 +59,7 @@ fn main() -> ExitCode {
         ["perf", arguments @ ..] => perf::run(arguments),
         ["perf-cluster", arguments @ ..] => perf::cluster::run(arguments),
         ["perf-beside", arguments @ ..] => perf::beside::run(arguments),
+        ["perf-deletions", arguments @ ..] => perf::deletions::run(arguments),
         ["perf-waits", arguments @ ..] => perf::waits::run(arguments),
         ["snapshot", arguments @ ..] => snapshot::run(arguments),
         ["tidy"] => tidy::run(),

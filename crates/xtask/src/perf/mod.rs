@@ -5,6 +5,7 @@
 
 pub(crate) mod beside;
 pub(crate) mod cluster;
+pub(crate) mod deletions;
 mod server;
 pub(crate) mod waits;
 

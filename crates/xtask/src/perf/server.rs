@@ -20,6 +20,7 @@ pub(super) struct Server {
 
 struct Member {
     process: Child,
+    port: u16,
     address: String,
 }
 
@@ -71,7 +72,8 @@ impl Server {
                 .stderr(Stdio::null())
                 .spawn()
                 .with_context(|| format!("starting {}", binary.display()))?;
-            server.members.push(Member { process, address: format!("127.0.0.1:{client}") });
+            let address = format!("127.0.0.1:{client}");
+            server.members.push(Member { process, port: client, address });
         }
         let deadline = Instant::now() + START_TIMEOUT;
         for member in &server.members {
@@ -85,9 +87,12 @@ impl Server {
 
     /// Port of the first member's listener for clients.
     pub(super) fn port(&self) -> Result<u16> {
-        let address = &self.members.first().context("no member")?.address;
-        let (_, port) = address.rsplit_once(':').context("no port")?;
-        Ok(port.parse()?)
+        self.ports().next().context("no member")
+    }
+
+    /// Ports of all members' listeners for clients.
+    pub(super) fn ports(&self) -> impl Iterator<Item = u16> {
+        self.members.iter().map(|member| member.port)
     }
 
     /// Anonymous memory of all members that is resident, in MiB.
