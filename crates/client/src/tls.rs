@@ -75,11 +75,16 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
 }
 
 fn unusable(path: &Path, error: &rustls_pki_types::pem::Error) -> Error {
-    let reason = match error {
+    Error::TlsFile { path: path.to_owned(), reason: pem_text(error) }
+}
+
+/// Says what is wrong with a PEM file. The library's own texts quote lines, which may hold a key.
+pub fn pem_text(error: &rustls_pki_types::pem::Error) -> String {
+    match error {
         rustls_pki_types::pem::Error::Io(error) => system_text(error),
-        other => other.to_string(),
-    };
-    Error::TlsFile { path: path.to_owned(), reason }
+        rustls_pki_types::pem::Error::NoItemsFound => error.to_string(),
+        _ => "invalid PEM: check its line breaks, and that it is complete".to_owned(),
+    }
 }
 
 /// Returns the system's error text without its number, as other tools show it.

@@ -219,3 +219,22 @@ async fn both_sides_check_the_name_in_the_certificate() {
     let third = cluster.places[2].server.as_ref().expect("it runs");
     third.wait_for_line("remote error: tls: bad certificate");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn silent_handshakes_and_a_broken_ca_file_do_not_keep_a_member_from_returning() {
+    let authority = Authority::new();
+    let mut cluster = planned(&authority);
+    cluster.run_all();
+    cluster.wait_for_leader().await;
+    let ca = std::fs::read_to_string(authority.path("ca.pem")).expect("it is there");
+    authority.write("ca.pem", &ca[..ca.len() / 2]);
+    cluster.places[0].server.as_ref().expect("it runs").wait_for_line("stays in force");
+    cluster.check_equal().await;
+    authority.write("ca.pem", &ca);
+    let address = cluster.places[0].peer["https://".len()..].parse().expect("an address");
+    // More than the port accepts at a time.
+    let _held = crate::slow::silent(address, 600, &[0x16, 3, 1]).await;
+    cluster.kill(1);
+    cluster.rerun(1);
+    cluster.check_equal().await;
+}

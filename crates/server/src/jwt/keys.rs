@@ -142,7 +142,8 @@ impl Keys {
 impl Private {
     fn parse(kind: &Kind, pem: &[u8]) -> Result<Self, Error> {
         let invalid = |error: &dyn fmt::Display| Error::Option(format!("priv-key: {error}"));
-        let key = PrivateKeyDer::from_pem_slice(pem).map_err(|error| invalid(&error))?;
+        let key = PrivateKeyDer::from_pem_slice(pem)
+            .map_err(|error| invalid(&client::tls::pem_text(&error)))?;
         let der = key.secret_der();
         let parsed = match kind {
             Kind::Rsa(encoding, _) => RsaKeyPair::from_der(der)

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::client::tls::pem_text;
 use parking_lot::Mutex;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
@@ -242,7 +243,7 @@ pub(super) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'stati
     let content = |reason: String| Error::Content { path: path.to_owned(), reason };
     let certificates = CertificateDer::pem_slice_iter(&read_file(path)?)
         .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| content(error.to_string()))?;
+        .map_err(|error| content(pem_text(&error)))?;
     if certificates.is_empty() {
         return Err(content("no certificate found".to_owned()));
     }
@@ -267,7 +268,7 @@ pub(super) fn read_pair(
 ) -> Result<CertifiedKey, Error> {
     let chain = read_certificates(cert)?;
     let private = PrivateKeyDer::from_pem_slice(&read_file(key)?)
-        .map_err(|error| Error::Content { path: key.to_owned(), reason: error.to_string() })?;
+        .map_err(|error| Error::Content { path: key.to_owned(), reason: pem_text(&error) })?;
     let pair = CertifiedKey::new(chain, provider.key_provider.load_private_key(private)?);
     match pair.keys_match() {
         // Only certificates of version 3 can be read. Clients may accept older ones, which etcd shows, too.

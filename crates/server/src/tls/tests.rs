@@ -51,6 +51,10 @@ impl Authority {
         let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, common_name);
         params.serial_number = Some(SerialNumber::from(serial));
+        self.sign_params(file, &params)
+    }
+
+    fn sign_params(&self, file: &str, params: &CertificateParams) -> (PathBuf, PathBuf) {
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         let paths = (self.path(&format!("{file}.pem")), self.path(&format!("{file}.key")));
@@ -247,6 +251,44 @@ fn client_certificates_are_required_and_verified() {
     let other = Authority::new();
     let unknown = other.sign("client", "alice", 7);
     assert!(meet(&server, Some(&unknown)).is_none(), "signed by an unknown CA");
+}
+
+#[test]
+fn expired_early_and_oversized_certificates_are_refused() {
+    let authority = Authority::new();
+    let ca = authority.path("ca.pem");
+    for (years, copies, is_valid) in [
+        (2000..2096, 1, true),
+        (2000..2001, 1, false),
+        (2095..2096, 1, false),
+        (2000..2096, 1000, false),
+    ] {
+        let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
+        params.not_before = rcgen::date_time_ymd(years.start, 1, 1);
+        params.not_after = rcgen::date_time_ymd(years.end, 1, 1);
+        let client = authority.sign_params("client", &params);
+        fs::write(&client.0, fs::read(&client.0).unwrap().repeat(copies)).unwrap();
+        for trusted in [&ca, &client.0] {
+            let info = TlsInfo { trusted_ca_file: Some(trusted.clone()), ..authority.info() };
+            let met = meet(&server(&info, &any()), Some(&client));
+            assert_eq!(
+                met.is_some(),
+                is_valid,
+                "{years:?}, {copies} copies, {}",
+                trusted.display()
+            );
+        }
+    }
+}
+
+#[test]
+fn the_error_about_a_key_without_line_breaks_does_not_quote_it() {
+    let authority = Authority::new();
+    let info = authority.info();
+    let key = info.key_file.as_ref().unwrap();
+    fs::write(key, fs::read_to_string(key).unwrap().replace('\n', " ")).unwrap();
+    let error = ServerTls::new(&info, &any(), Endpoint::Client).unwrap_err().to_string();
+    assert!(error.ends_with("check its line breaks, and that it is complete"), "{error}");
 }
 
 #[test]
