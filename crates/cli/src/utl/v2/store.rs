@@ -191,7 +191,7 @@ impl Store {
             (b"PUT", Some(false)) => {
                 self.create(&path, content(request), false, request.expiration);
             }
-            (b"PUT", Some(true)) if !compares || !self.is_since(2, 2) => {
+            (b"PUT", Some(true)) if !compares || !self.is_since(2, 1) => {
                 self.update(&path, request);
             }
             (b"PUT" | b"DELETE", _) if compares && !self.has_expected(&path, request) => {}

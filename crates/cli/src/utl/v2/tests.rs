@@ -132,3 +132,24 @@ fn requests_that_etcd_refuses_take_no_index() {
     }
     assert_eq!(store.below("/1").count(), 0);
 }
+
+#[test]
+fn updates_compare_since_etcd_2_1() {
+    let put = |path: &str, value: &str| Request {
+        method: "PUT".into(),
+        path: path.into(),
+        value: value.into(),
+        ..Request::default()
+    };
+    for (version, index) in [("2.0.0", 3), ("2.1.0", 2)] {
+        let mut store = Store::default();
+        store.execute(&put("/0/version", version));
+        store.execute(&put("/1/a", "1"));
+        store.execute(&Request {
+            previous_exists: Some(true),
+            previous_index: 9,
+            ..put("/1/a", "2")
+        });
+        assert_eq!(store.index, index, "{version}");
+    }
+}
