@@ -146,6 +146,17 @@ async fn huge_header_lists_are_refused() {
     .await;
 }
 
+/// RUSTSEC-2026-0258.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flood_of_empty_data_frames_ends_its_connection() {
+    let server = Setup::new().start();
+    let mut connection = Connection::open(server.address()).await;
+    connection.send(&frame(HEADERS, END_HEADERS, 1, &call("/etcdserverpb.Watch/Watch"))).await;
+    connection.repeat(&frame(DATA, 0, 1, &[]), 1000).await;
+    let heard = connection.closed().await;
+    assert_eq!(heard.goaway.map(|(code, _)| code), Some(ENHANCE_YOUR_CALM));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frames_without_effect_are_cheap() {
     let server = Setup::new().start();
