@@ -51,7 +51,7 @@ pub(crate) async fn leader(
     caller: &Caller,
     request: LeaderRequest,
 ) -> Result<Payload, Status> {
-    let (revision, leader) = current_leader(context, caller, &request.name).await?;
+    let (revision, leader) = current_leader(context, Some(caller), &request.name).await?;
     let kv = Some(leader.ok_or(errors::ELECTION_NO_LEADER)?);
     Ok(Payload::of(&LeaderResponse { header: Some(context.header(revision)), kv }))
 }
@@ -77,14 +77,17 @@ pub(crate) async fn observe(
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
     let subscriber = Subscriber::new(context, caller)?;
+    let mut current = current_leader(context, Some(caller), &request.name).await?;
     loop {
-        let (revision, leader) = match current_leader(context, caller, &request.name).await? {
+        let (revision, leader) = match current {
             (revision, Some(leader)) => (revision, leader),
             (revision, None) => first_leader(context, &request.name, revision + 1, out).await?,
         };
         let key = leader.key.clone();
+        subscriber.check(context, &key, b"")?;
         send_leader(context, revision, leader, out).await?;
         observe_until_deleted(context, &subscriber, key, revision + 1, out).await?;
+        current = current_leader(context, None, &request.name).await?;
     }
 }
 
@@ -141,7 +144,7 @@ async fn send_leader(
 
 async fn current_leader(
     context: &Context,
-    caller: &Caller,
+    caller: Option<&Caller>,
     name: &Bytes,
 ) -> Result<(i64, Option<KeyValue>), Status> {
     let prefix = prefix_of(name);

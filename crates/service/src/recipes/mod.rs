@@ -26,7 +26,7 @@ use proto::etcdserverpb::{
 };
 use proto::mvccpb::KeyValue;
 
-use crate::admission::access::Permit;
+use crate::admission::access::{Permit, Subscriber};
 use crate::api::call::Caller;
 use crate::api::errors;
 use crate::api::status::{Code, Status};
@@ -102,6 +102,8 @@ pub(crate) async fn acquire(
     lost: Status,
 ) -> Result<Acquired, Status> {
     let Session { context, caller, name, lease } = session;
+    // The wait may take longer than the caller's token is valid.
+    let user = Subscriber::new(context, caller).map_err(as_recipe_error)?;
     let (sender, entered) = oneshot::channel();
     let entering = enter(
         Rc::clone(context),
@@ -122,7 +124,7 @@ pub(crate) async fn acquire(
         drop(unused);
     }));
     let position = entered.await.unwrap_or(Err(errors::STOPPED))?;
-    let Some((mut first_at, own)) = wait_until_first(session, &position).await? else {
+    let Some((mut first_at, own)) = wait_until_first(session, &user, &position).await? else {
         return Err(lost);
     };
     let QueuePosition { key, create_revision, lease, entered_at, guard } = position;
@@ -216,14 +218,15 @@ async fn grant_for_waiter(
 /// `None` if the key with the position's create revision is gone.
 async fn wait_until_first(
     session: Session<'_>,
+    user: &Subscriber,
     position: &QueuePosition,
 ) -> Result<Option<(i64, KeyValue)>, Status> {
-    let Session { context, caller, name, .. } = session;
+    let Session { context, name, .. } = session;
     let prefix = prefix_of(name);
     let own = RangeRequest { key: position.key.clone(), ..RangeRequest::default() };
     let older = RangeRequest {
         range_end: prefix_end(&prefix),
-        key: prefix,
+        key: prefix.clone(),
         sort_order: range_request::SortOrder::Descend.into(),
         sort_target: range_request::SortTarget::Create.into(),
         max_create_revision: position.create_revision - 1,
@@ -235,9 +238,8 @@ async fn wait_until_first(
         context.read_index().await.map_err(as_recipe_error)?;
         let reader = context.reader().clone();
         let look = TxnRequest { success: ranges.to_vec(), ..TxnRequest::default() };
-        let permit = Permit::to_execute(context, caller, &look).map_err(as_recipe_error)?;
         let read = context.read_blocking(move || reader.txn(&look, &mut |_bytes| true)).await;
-        permit.confirm(context).map_err(as_recipe_error)?;
+        user.check(context, &prefix, &prefix_end(&prefix)).map_err(as_recipe_error)?;
         let (revision, reply) = read.map_err(as_recipe_error)?;
         let mut found = reply.responses.into_iter();
         let own = first_record(found.next())?;
@@ -290,14 +292,14 @@ pub(crate) async fn if_created_at(
     }
 }
 
-/// Reads linearizably and returns the revision and the first key.
+/// Reads linearizably and returns the revision and the first key. Checks the rights of `caller`, if there is one.
 pub(crate) async fn first_of(
     context: &Context,
-    caller: &Caller,
+    caller: Option<&Caller>,
     request: RangeRequest,
 ) -> Result<(i64, Option<KeyValue>), Status> {
     context.read_index().await.map_err(as_recipe_error)?;
-    let permit = Permit::to_read(context, Some(caller), &request.key, &request.range_end);
+    let permit = Permit::to_read(context, caller, &request.key, &request.range_end);
     let permit = permit.map_err(as_recipe_error)?;
     let reader = context.reader().clone();
     let read = context.read_blocking(move || reader.range(&request)).await;

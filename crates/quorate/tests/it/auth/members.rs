@@ -9,7 +9,8 @@ use proto::etcdserverpb::{
     LeaseGrantRequest, PutRequest, RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse,
     watch_request,
 };
-use proto::v3lockpb::LockRequest;
+use proto::v3electionpb::{CampaignRequest, LeaderRequest};
+use proto::v3lockpb::{LockRequest, UnlockRequest};
 
 use super::{
     PASSWORD, Place, Token, assert_refused, authenticate, cheap_hashes, signed, token, user,
@@ -235,4 +236,38 @@ async fn a_lock_needs_the_rights_to_its_keys() {
     assert!(held.into_inner().key.starts_with(b"a/"));
     assert_refused(place.client.lock().lock(signed(&user, lock("b"))).await, "permission denied");
     assert_refused(place.client.lock().lock(lock("a")).await, "user name is empty");
+}
+
+/// Unlike in an etcd.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_wait_for_a_lock_outlasts_its_token() {
+    let place = Place::start().await;
+    let user = place.add_user("ann", &[(Type::Readwrite, "a/", "a0")]).await;
+    let lock = |token| signed(token, LockRequest { name: "a".into(), lease: 0 });
+    let key = place.client.lock().lock(lock(&place.root)).await.expect("free").into_inner().key;
+    let (mut locks, request) = (place.client.lock(), lock(&user));
+    let waiting = tokio::spawn(async move { locks.lock(request).await });
+    let queue = || signed(&place.root, RangeRequest { range_end: "a0".into(), ..get("a/") });
+    in_time("the second key", async {
+        while place.client.kv().range(queue()).await.expect("root may").into_inner().count < 2 {}
+    })
+    .await;
+    let change = AuthUserChangePasswordRequest { name: "ann".into(), ..Default::default() };
+    place.client.auth().user_change_password(signed(&place.root, change)).await.expect("root may");
+    place.client.lock().unlock(signed(&place.root, UnlockRequest { key })).await.expect("root may");
+    in_time("the lock", waiting).await.expect("no panic").expect("the user still has the right");
+}
+
+/// Unlike in an etcd.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_observer_without_a_user_learns_of_no_leader_once_users_are_needed() {
+    let server = cheap_hashes().start();
+    let mut election = Client::connect(&server).await.election();
+    let observed = tokio::spawn(async move {
+        election.observe(LeaderRequest { name: "a".into() }).await?.into_inner().message().await
+    });
+    let place = Place::enable(server).await;
+    let campaign = CampaignRequest { name: "a".into(), ..CampaignRequest::default() };
+    place.client.election().campaign(signed(&place.root, campaign)).await.expect("root may");
+    assert_refused(in_time("its end", observed).await.expect("no panic"), "user name is empty");
 }
