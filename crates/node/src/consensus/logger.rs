@@ -17,6 +17,9 @@ impl Drain for ToTracing {
     type Err = slog::Never;
 
     fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> Result<(), Self::Err> {
+        if !self.is_enabled(record.level()) {
+            return Ok(());
+        }
         let mut text = Text(record.msg().to_string());
         // Writing to a string cannot fail; a value that cannot be formatted is omitted.
         let shown = record
