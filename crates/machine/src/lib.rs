@@ -43,7 +43,9 @@ pub mod watch;
 mod tests;
 
 pub use apply::{AppliedEntry, Progress};
-pub use auth::password::{TooLong, encode_hash, hash_password, verify_password};
+pub use auth::password::{
+    PASSWORD_BYTES_MAX, TooLong, encode_hash, hash_password, verify_password,
+};
 pub use auth::{Access, Auth, ROOT, Status as AuthStatus, is_same_secret, token_index};
 pub use backend_job::{BackendDone, BackendJob, Commit, CompactStep, Defragmentation, JobKind};
 pub use changed_keys::changes_a_key_twice;

@@ -27,7 +27,7 @@ pub(crate) async fn grant(
     caller: &Caller,
     mut request: LeaseGrantRequest,
 ) -> Result<Payload, Status> {
-    maintenance::check_space(context, quota::LEASE_COST).await?;
+    maintenance::check_space(context, Some(caller), quota::LEASE_COST).await?;
     while request.id == 0 {
         // A request ID without its sign bit is unique enough; the log refuses one that is in use.
         request.id = (context.node.request_id() & !(1 << 63)).cast_signed();
@@ -110,7 +110,8 @@ async fn check_keys(
     Permit::to_access(context, caller, access, &keys(context, lease).await?).map(drop)
 }
 
-async fn keys(context: &Context, id: i64) -> Result<Vec<Bytes>, Status> {
+/// Returns the keys of a lease, as it is applied here.
+pub(crate) async fn keys(context: &Context, id: i64) -> Result<Vec<Bytes>, Status> {
     let answer = context.node.lease(LeaseRequestKind::Keys { id }).await?;
     let Answer::LeaseKeys(keys) = answer else {
         unreachable!("a list of keys is answered by one, not {answer:?}")

@@ -12,7 +12,7 @@ use proto::etcdserverpb::{
 use proto::membershippb::DowngradeInfoSetRequest;
 
 use crate::ETCD_VERSION;
-use crate::admission::access::administrator;
+use crate::admission::access::{administrator, author};
 use crate::api::call::Caller;
 use crate::api::errors;
 use crate::api::payload::Payload;
@@ -38,10 +38,16 @@ pub(crate) async fn alarm(
 }
 
 /// Refuses a request that would exceed the quota, and raises the alarm that says so to the whole cluster.
-pub(crate) async fn check_space(context: &Context, cost: u64) -> Result<(), Status> {
+pub(crate) async fn check_space(
+    context: &Context,
+    caller: Option<&Caller>,
+    cost: u64,
+) -> Result<(), Status> {
     if context.reader().has_room(cost) {
         return Ok(());
     }
+    // The alarm stops all writers, so a caller without a user must not cause it.
+    author(context, caller)?;
     Box::pin(raise_alarm(context, AlarmType::Nospace, context.status().member())).await;
     Err(errors::NO_SPACE)
 }

@@ -16,7 +16,7 @@ const BASE_64: GeneralPurpose = GeneralPurpose::new(
 /// The cost of hashes for entries that contain a password, etcd's default.
 const COST: u32 = 10;
 /// Longer passwords are refused, as in Go.
-const BYTES_MAX: usize = 72;
+pub const PASSWORD_BYTES_MAX: usize = 72;
 /// The lengths of the salt and of the hash as text.
 const SALT_LEN: usize = 22;
 const HASH_LEN: usize = 31;
@@ -29,7 +29,7 @@ pub struct TooLong;
 /// Hashes a new password. Takes long: about 60 ms with a cost of 10, and twice as long with each
 /// further step.
 pub fn hash_password(password: &str, salt: [u8; 16], cost: u32) -> Result<String, TooLong> {
-    if password.len() > BYTES_MAX {
+    if password.len() > PASSWORD_BYTES_MAX {
         return Err(TooLong);
     }
     let hash = bcrypt::bcrypt(cost, salt, &key(password));
@@ -83,7 +83,7 @@ pub(super) fn stored(password: &str, hashed: &str, index: u64) -> Result<Bytes, 
 /// The algorithm's key ends with a zero byte, if it has room for one.
 fn key(password: &str) -> Vec<u8> {
     let mut key = [password.as_bytes(), &[0]].concat();
-    key.truncate(BYTES_MAX);
+    key.truncate(PASSWORD_BYTES_MAX);
     key
 }
 

@@ -63,8 +63,11 @@ impl MessageReader {
         if let Some(message) = self.whole_frame_message().await? {
             return Ok(message);
         }
+        let message = self.message().await?;
+        // It shares its memory with the message, and would keep it until the end of the call.
+        self.buffer = BytesMut::new();
         // As in grpc-go, for a body without a message.
-        self.message().await?.ok_or(Status::fixed(Code::Unknown, "EOF"))
+        message.ok_or(Status::fixed(Code::Unknown, "EOF"))
     }
 
     /// The common case, without a copy: one DATA frame with exactly one message.

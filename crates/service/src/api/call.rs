@@ -9,6 +9,10 @@ use node::Now;
 use crate::api::method::Method;
 use crate::budget::Budget;
 
+/// Requests of one connection that may wait for the hash of a password. All calls of a client may
+/// ask for a new token at once.
+const PASSWORDS_WAITING_MAX: usize = 256;
+
 /// The other end of a connection. By default a client on this machine, over a Unix domain socket.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Remote {
@@ -49,13 +53,15 @@ struct Shares {
     responses: Budget,
     /// Reserved while a password of this client is hashed: the clients of a busy member take turns.
     passwords: Budget,
+    /// The places of this client's requests that wait for their turn.
+    password_queue: Budget,
 }
 
 impl Client {
     /// Creates the client at `remote`, with memory for its requests and for responses to it.
     pub fn new(remote: Remote, requests: Budget, responses: Budget) -> Self {
-        let passwords = Budget::new(1);
-        Self(Arc::new(Shares { remote, requests, responses, passwords }))
+        let (passwords, password_queue) = (Budget::new(1), Budget::new(PASSWORDS_WAITING_MAX));
+        Self(Arc::new(Shares { remote, requests, responses, passwords, password_queue }))
     }
 
     /// Memory for requests that have not arrived completely, or have to wait.
@@ -71,6 +77,11 @@ impl Client {
     /// Reserved by the request whose password is being hashed.
     pub(crate) fn passwords(&self) -> &Budget {
         &self.0.passwords
+    }
+
+    /// Reserved by each request that waits for [`Self::passwords`].
+    pub(crate) fn password_queue(&self) -> &Budget {
+        &self.0.password_queue
     }
 }
 

@@ -84,6 +84,7 @@ pub(crate) async fn authenticate(
     request: AuthenticateRequest,
 ) -> Result<Payload, Status> {
     let AuthenticateRequest { name, password } = request;
+    let password = password::shorten(password);
     context.read_index().await?;
     loop {
         let auth = context.reader().auth();
@@ -136,8 +137,7 @@ pub(crate) async fn change(
             let mut add: AuthUserAddRequest = decode(message)?;
             let password = std::mem::take(&mut add.password);
             if !matches!(add.options, Some(UserAddOptions { no_password: true })) {
-                let hash = password::hash(context, caller, password).await?;
-                add.hashed_password = machine::encode_hash(&hash);
+                add.hashed_password = new_hash(context, caller, password).await?;
             }
             request.auth_user_add = Some(add);
         }
@@ -147,8 +147,7 @@ pub(crate) async fn change(
             let password = std::mem::take(&mut change.password);
             // An empty password is stored as an empty hash, which no password has.
             if !password.is_empty() {
-                let hash = password::hash(context, caller, password).await?;
-                change.hashed_password = machine::encode_hash(&hash);
+                change.hashed_password = new_hash(context, caller, password).await?;
             }
             request.auth_user_change_password = Some(change);
         }
@@ -163,6 +162,17 @@ pub(crate) async fn change(
         other => unreachable!("{} changes no user and no role", other.path()),
     }
     propose_and_encode(context, Some(caller), request).await
+}
+
+/// Hashes a new password. Only the requests of administrators wait for that.
+async fn new_hash(context: &Context, caller: &Caller, password: String) -> Result<String, Status> {
+    let password = password::shorten(password);
+    if administrator(context, caller).is_err() {
+        // The role may have been granted through another member.
+        context.read_index().await?;
+        administrator(context, caller)?;
+    }
+    Ok(machine::encode_hash(&password::hash(context, caller, password).await?))
 }
 
 /// Serves the methods that read users and roles.

@@ -18,6 +18,14 @@ const KNOWN_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct KnownPasswords(RefCell<VecDeque<[u8; 32]>>);
 
+/// Drops the part of a password that cannot change its hash, so that it takes little memory while
+/// it waits. One that is too long for a new password remains so.
+pub(super) fn shorten(mut password: String) -> String {
+    password.truncate(password.ceil_char_boundary(machine::PASSWORD_BYTES_MAX + 1));
+    password.shrink_to_fit();
+    password
+}
+
 /// Hashes a new password.
 pub(crate) async fn hash(
     context: &Context,
@@ -66,6 +74,8 @@ pub(super) async fn run<T: Send + 'static>(
     caller: &Caller,
     step: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
+    let queue = caller.client().password_queue();
+    let _place = queue.try_reserve(1).ok_or(errors::TOO_MANY_REQUESTS)?;
     // One at a time for each connection, so that one that sends many does not delay others.
     let _turn = caller.client().passwords().reserve(1).await.ok_or(errors::STOPPED)?;
     context.workers.passwords.run(step).await

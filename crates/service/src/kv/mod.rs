@@ -181,7 +181,7 @@ pub(crate) async fn put(
     call: &Call<'_>,
     request: PutRequest,
 ) -> Result<Payload, Status> {
-    maintenance::check_space(context, quota::put_cost(&request)).await?;
+    maintenance::check_space(context, Some(call.caller), quota::put_cost(&request)).await?;
     validate::put(&request)?;
     propose_call(context, call, log_request!(put, request)).await
 }
@@ -227,7 +227,7 @@ pub(crate) async fn txn(
     call: &Call<'_>,
     request: TxnRequest,
 ) -> Result<Payload, Status> {
-    maintenance::check_space(context, quota::txn_cost(&request)).await?;
+    maintenance::check_space(context, Some(call.caller), quota::txn_cost(&request)).await?;
     validate::txn(&request, context.options.txn_ops_max)?;
     if !is_read_only(&request) {
         let is_allowed = || Permit::to_execute(context, call.caller, &request)?.confirm(context);

@@ -152,7 +152,7 @@ pub(super) async fn transact(
     context: &Context,
     txn: TxnRequest,
 ) -> Result<(i64, TxnReply), Status> {
-    maintenance::check_space(context, quota::txn_cost(&txn)).await?;
+    maintenance::check_space(context, None, quota::txn_cost(&txn)).await?;
     match propose(context, None, request_of(txn)).await? {
         (revision, Reply::Txn(reply)) => Ok((revision, reply)),
         (_, other) => unreachable!("a transaction is answered by one, not {other:?}"),

@@ -267,7 +267,10 @@ impl OpenStream {
                 });
             }
             Some(watch_request::RequestUnion::CancelRequest(cancel)) => {
-                self.change(|watches, id| watches.hub.cancel(id, cancel.watch_id, &watches.reader));
+                self.change(|watches, id| {
+                    watches.hub.cancel(id, cancel.watch_id, &watches.reader);
+                    watches.rights.cancel(id, cancel.watch_id);
+                });
             }
             Some(watch_request::RequestUnion::ProgressRequest(_)) => {
                 self.change(|watches, id| watches.hub.progress(id, &watches.reader));

@@ -41,6 +41,12 @@ impl Rights {
         self.streams.remove(&stream);
     }
 
+    pub(super) fn cancel(&mut self, stream: StreamId, watcher: i64) {
+        if let Some(readers) = self.streams.get_mut(&stream) {
+            readers.remove(&watcher);
+        }
+    }
+
     /// Adds a watcher, if it was created, and if it has a user.
     pub(super) fn add(
         &mut self,
