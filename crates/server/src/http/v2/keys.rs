@@ -28,6 +28,8 @@ const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
 const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 /// Memory that a list takes while it is sent: nodes that were read, and their text.
 const LIST_ROOM_BYTES: usize = 8 << 20;
+/// What one byte can take in JSON.
+const ESCAPED_BYTES_MAX: usize = 6;
 
 /// Answers a request; `path` is the rest after `/v2/keys`.
 pub(super) async fn respond(
@@ -36,11 +38,12 @@ pub(super) async fn respond(
     head: &http::request::Parts,
     body: RequestBody,
 ) -> Response<ResponseBody> {
+    let connection = head.extensions.get::<Connection>().cloned().unwrap_or_default();
     let is_known = METHODS.split(',').any(|method| method == head.method.as_str());
     let mut response = if is_known {
-        match answer(serving, path, head, body).await {
+        match answer(serving, &connection, path, head, body).await {
             Ok(response) => response,
-            Err(error) => refuse(&error),
+            Err(error) => refuse(error, connection.client().responses()),
         }
     } else {
         method_not_allowed(METHODS)
@@ -51,6 +54,7 @@ pub(super) async fn respond(
 
 async fn answer(
     serving: &Rc<Serving>,
+    connection: &Connection,
     path: &str,
     head: &http::request::Parts,
     body: RequestBody,
@@ -58,7 +62,6 @@ async fn answer(
     let invalid = |text: String| Error::of_request(ErrorCode::InvalidForm, text);
     let text = unescape(path).map_err(|error| invalid(error.to_string()))?;
     let path = Path::new(&text)?;
-    let connection = head.extensions.get::<Connection>().cloned().unwrap_or_default();
     let mut partial = PartialRequest::new(connection.clone());
     let has_form = matches!(head.method, Method::PUT | Method::POST) && is_form(&head.headers);
     let body = if has_form {
@@ -79,7 +82,7 @@ async fn answer(
     match request {
         Request::Get { path, is_recursive, is_linearizable } => {
             let (node, list, index) = nodes.get(&path, is_recursive, is_linearizable).await?;
-            let body = node_text(serving, node, list, &connection).await?;
+            let body = node_text(serving, node, list, connection).await?;
             Ok(success(serving, index, StatusCode::OK, body))
         }
         Request::Watch { path, is_recursive, is_stream, from } => {
@@ -113,11 +116,10 @@ async fn node_text(
     connection: &Connection,
 ) -> Result<ResponseBody, Error> {
     let budget = connection.client().responses();
-    let node_bytes = room_of(&node);
+    let held = reserve(serving, budget, room_of(&node)).await?;
     let mut text = r#"{"action":"get","node":"#.to_owned();
     let mut nested = NestedNodes::new(node, serving.services.unix_time(), &mut text);
     let Some(mut list) = list else {
-        let held = reserve(serving, budget, node_bytes).await?;
         nested.finish(&mut text);
         return Ok(counted(text + "}\n", held).into());
     };
@@ -170,9 +172,9 @@ async fn reserve(
     serving.services.reserve_response(budget, bytes).await.map(Some)
 }
 
-/// Returns the most that a node's path and value take: in JSON, one byte can be six.
+/// Returns the most that a node's path and value take.
 fn room_of(node: &Node) -> usize {
-    6 * (node.path.as_str().len() + node.value.as_ref().map_or(0, Bytes::len))
+    ESCAPED_BYTES_MAX * (node.path.as_str().len() + node.value.as_ref().map_or(0, Bytes::len))
 }
 
 fn room(event: &Event) -> usize {
@@ -226,10 +228,16 @@ fn success(
     response
 }
 
-fn refuse(error: &Error) -> Response<ResponseBody> {
+/// The cause of a failed comparison quotes the node's value. Without memory for it, it is cut off.
+fn refuse(mut error: Error, budget: &Budget) -> Response<ResponseBody> {
+    let room = ESCAPED_BYTES_MAX * error.cause.len();
+    let held = (room > FREE_BYTES).then(|| budget.try_reserve(room + FREE_BYTES)).flatten();
+    if held.is_none() {
+        error.cause.truncate(error.cause.floor_char_boundary(FREE_BYTES / ESCAPED_BYTES_MAX));
+    }
     let status = StatusCode::from_u16(error.code.http_status());
     let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut response = crate::http::answer(status, JSON, json::error(error));
+    let mut response = crate::http::answer(status, JSON, counted(json::error(&error), held));
     response.headers_mut().insert(INDEX, HeaderValue::from(error.index));
     response
 }
