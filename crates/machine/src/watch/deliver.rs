@@ -160,12 +160,12 @@ impl Hub {
     pub(super) fn replay_recent(&mut self, slot: u32, history: &impl History) {
         let next = self.watchers[slot as usize].next;
         let is_covered = self.recent.front().is_some_and(|oldest| oldest.first() <= next);
-        let batches: Vec<Arc<EventBatch>> =
-            self.recent.iter().filter(|batch| batch.last() >= next).cloned().collect();
-        let events: usize = batches.iter().map(|batch| batch.events().len()).sum();
+        let batches = self.recent.range(self.recent.partition_point(|batch| batch.last() < next)..);
+        let events: usize = batches.clone().map(|batch| batch.events().len()).sum();
         if !is_covered || events > REPLAYED_EVENTS_MAX {
             return self.queue_unsynced(slot);
         }
+        let batches: Vec<Arc<EventBatch>> = batches.cloned().collect();
         self.sync(slot);
         let mut previous = Vec::new();
         for (revision, events) in batches.iter().flat_map(|batch| batch.revisions()) {

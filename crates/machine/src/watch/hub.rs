@@ -163,6 +163,16 @@ impl Hub {
         }
     }
 
+    /// Syncs a new watcher that starts a few events ago, without a read of history.
+    pub fn sync_from_memory(&mut self, stream: StreamId, watch_id: i64, history: &impl History) {
+        let slot = self.streams[stream.0 as usize].watchers[&watch_id];
+        let watcher = &self.watchers[slot as usize];
+        if watcher.state == State::Unsynced && watcher.next > history.compacted() {
+            self.unsynced.remove(&watcher.serial);
+            self.replay_recent(slot, history);
+        }
+    }
+
     /// Answers that a watcher was refused.
     pub fn refuse(&mut self, stream: StreamId, refused: Refused, history: &impl History) {
         self.push(stream, NO_WATCH, history.current(), Body::Refused(refused));

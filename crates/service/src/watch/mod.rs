@@ -199,7 +199,10 @@ pub(crate) fn subscribe(
     let request =
         WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
     stream.change(|watches, id| {
-        watches.hub.create(id, &request, &watches.reader);
+        // Nearly all of them continue after a revision that was read a moment ago.
+        if let Some(watcher) = watches.hub.create(id, &request, &watches.reader) {
+            watches.hub.sync_from_memory(id, watcher, &watches.reader);
+        }
     });
     Subscription { stream }
 }
