@@ -51,6 +51,9 @@ struct DowngradeJson {
 pub fn go_json(value: &impl Serialize) -> String {
     // This cannot fail for maps with string keys, strings and numbers. Readers would refuse an empty text.
     let text = serde_json::to_string(value).unwrap_or_default();
+    if !text.contains(['<', '>', '&', '\u{2028}', '\u{2029}']) {
+        return text;
+    }
     text.replace('<', "\\u003c")
         .replace('>', "\\u003e")
         .replace('&', "\\u0026")
