@@ -277,8 +277,8 @@ impl Services {
         auth::enforce(&self.context).await;
     }
 
-    /// Deletes directories of the v2 API that have expired. To be run for as long as clients are served, by one thread.
-    pub async fn expire_directories(&self) {
+    /// Deletes nodes of the v2 API that have expired. To be run for as long as clients are served, by one thread.
+    pub async fn expire_nodes(&self) {
         v2::expiry::run(&self.context).await;
     }
 

@@ -120,7 +120,7 @@ impl ServingThread {
         runtime.start(None, Box::pin(async move { own.watch_leader().await }));
         if settings.options.v2 {
             let own = services.clone();
-            runtime.start(None, Box::pin(async move { own.expire_directories().await }));
+            runtime.start(None, Box::pin(async move { own.expire_nodes().await }));
         }
         if let Some(corruption) = settings.corruption {
             let own = services.clone();

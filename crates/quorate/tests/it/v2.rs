@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use proto::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, DeleteRangeRequest,
-    LeaseLeasesRequest, LeaseRevokeRequest, MoveLeaderRequest,
+    LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest, MoveLeaderRequest,
 };
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -293,6 +293,11 @@ async fn users_of_the_v2_api_need_roles() {
     let server = Setup::new().flag(V2).flag("--bcrypt-cost=4").start();
     let address = server.address();
     assert_eq!(send(address, "PUT", "/a/b", "value=1").await.0, 201);
+    let waiting_guest = tokio::spawn(send(address, "GET", "/a/b?wait=true", ""));
+    in_time("the wait", async {
+        while get(address, "/v2/stats/store").await.1["watchers"] != 1 {}
+    })
+    .await;
     for (path, body, status) in [
         ("/auth/enable", "", 409),
         ("/auth/users/root", r#"{"user":"root","password":"p"}"#, 201),
@@ -321,11 +326,16 @@ async fn users_of_the_v2_api_need_roles() {
         (ROOT, "DELETE", "/members/1", 404),
         (ROOT, "PUT", "/keys/a/b?value=2", 200),
         ("cm9vdDpx", "GET", "/keys/a/b", 401),
-        (ROOT, "DELETE", "/auth/enable", 200),
     ] {
         let (given, answer) = send_as(address, user, method, path, "").await;
         assert_eq!(given, status, "{method} {path}: {answer}");
     }
+    assert_eq!(
+        waiting_guest.await.expect("no panic"),
+        (200, Value::Null),
+        "no event without the right"
+    );
+    assert_eq!(send_as(address, ROOT, "DELETE", "/auth/enable", "").await.0, 200);
     assert_eq!(send(address, "PUT", "/a/b", "value=3").await.0, 200);
     let client = Client::connect(&server).await;
     let hash = client.put("\0v2uroot", "{}").await.expect_err("a key of the v2 API");
@@ -333,13 +343,18 @@ async fn users_of_the_v2_api_need_roles() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn renewed_nodes_leave_no_leases_behind() {
+async fn renewed_deleted_and_refused_nodes_leave_no_leases_behind() {
     let server = Setup::new().flag(V2).start();
     for _ in 0..10 {
         send(server.address(), "PUT", "/file", "value=1&ttl=1000").await;
         send(server.address(), "PUT", "/directory", "dir=true&ttl=1000").await;
         send(server.address(), "PUT", "/directory", "prevExist=true&ttl=1000").await;
+        send(server.address(), "PUT", "/deleted", "dir=true&ttl=1000").await;
+        send(server.address(), "PUT", "/deleted/_hidden/file", "ttl=1000").await;
+        send(server.address(), "DELETE", "/deleted?recursive=true", "").await;
     }
+    let too_long = format!("ttl=1000&value={}", "x".repeat(1_600_000));
+    assert_eq!(send(server.address(), "PUT", "/long", &too_long).await.0, 500);
     let client = Client::connect(&server).await;
     in_time("the end of all other leases", async {
         let leases = async || {
@@ -389,4 +404,87 @@ async fn long_lists_are_whole_and_deep_paths_are_refused() {
     let (status, error) = send(address, "PUT", &deep, "value=1").await;
     assert_eq!((status, &error["errorCode"]), (400, &210.into()));
     assert!(server.serves());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_expire_at_their_time_although_an_election_renews_their_leases() {
+    let data = tempfile::tempdir().expect("a directory");
+    let setup = Setup::new().flag(V2).data_dir(data.path());
+    let mut server = setup.start();
+    for (path, form) in [("/file", "ttl=11"), ("/d", "ttl=11&dir=true"), ("/later", "ttl=1000")] {
+        assert_eq!(send(server.address(), "PUT", path, form).await.0, 201);
+    }
+    server.kill();
+    let server = setup.start();
+    let status = async |path| send(server.address(), "GET", path, "").await.0;
+    let mut lease = Client::connect(&server).await.lease();
+    in_time("the end of the nodes", async {
+        while (status("/file?quorum=true").await, status("/d").await) != (404, 404) {
+            // Keeps the leases from ending by themselves, like a much longer TTL.
+            let leases = lease.lease_leases(LeaseLeasesRequest {}).await.expect("it serves");
+            for each in leases.into_inner().leases {
+                let renewal = tokio_stream::once(LeaseKeepAliveRequest { id: each.id });
+                lease.lease_keep_alive(renewal).await.expect("it serves");
+            }
+            tokio::time::sleep(10 * PAUSE).await;
+        }
+    })
+    .await;
+    assert_eq!(status("/later").await, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_of_the_leader_do_not_starve_those_of_a_follower() {
+    let (cluster, members) = start().await;
+    let leader = cluster.wait_for_leader().await;
+    let (leader, follower) = (members[leader], members[(leader + 1) % 3]);
+    let busy = [("POST", "/queue"), ("PUT", "/file")].repeat(8).into_iter().map(
+        |(method, path)| async move {
+            loop {
+                send(leader, method, path, "value=x").await;
+            }
+        },
+    );
+    let mut busy: JoinSet<()> = busy.collect();
+    for _ in 0..20 {
+        assert_eq!(send(follower, "POST", "/queue", "value=x").await.0, 201);
+        assert!([200, 404].contains(&send(follower, "DELETE", "/file", "").await.0));
+    }
+    busy.shutdown().await;
+}
+
+/// A member without the flag protects the keys as little as an etcd.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_clients_of_v3_have_damaged_is_reported() {
+    let mut cluster = Cluster::planned(2);
+    cluster.places[1].flags = vec![V2.to_owned()];
+    cluster.run_all();
+    cluster.wait_for_leader().await;
+    let address = cluster.places[1].server.as_ref().expect("it runs").address();
+    assert_eq!(send(address, "PUT", "/a/d/x", "value=1").await.0, 201);
+    let client = cluster.client(0).await;
+    let directory = DeleteRangeRequest { key: "\0v2n\0a\0d\0".into(), ..Default::default() };
+    client.kv().delete_range(directory).await.expect("it is not protected");
+    client.put("\0v2n\0b", "other").await.expect("it is not protected");
+    for (method, path, cause) in [
+        ("GET", "/b?quorum=true", "not written by the v2 API"),
+        ("GET", "/a", "has deleted the directory /a/d"),
+        ("PUT", "/a/d/y", "has deleted the directory /a/d"),
+    ] {
+        let (status, error) = send(address, method, path, "").await;
+        assert!(status == 500 && error["cause"].to_string().contains(cause), "{path}: {error}");
+    }
+    assert_eq!(send(address, "DELETE", "/a?recursive=true", "").await.0, 200);
+    assert_eq!(send(address, "PUT", "/a/d/y", "").await.0, 201);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_comparison_quotes_a_long_value_only_if_there_is_memory() {
+    let server = Setup::new().flag(V2).flag("--answer-memory-bytes=16777216").start();
+    for (len, is_whole) in [(100_000, true), (1_500_000, false)] {
+        let form = format!("noValueOnSuccess=true&value={}", "x".repeat(len));
+        assert!(send(server.address(), "PUT", "/a", &form).await.0 < 300);
+        let (status, error) = send(server.address(), "PUT", "/a", "prevValue=y").await;
+        assert_eq!((status, error["cause"].to_string().len() > len), (412, is_whole));
+    }
 }

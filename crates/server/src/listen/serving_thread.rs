@@ -72,7 +72,7 @@ async fn run(number: u8, shared: Shared, mut sockets: mpsc::Receiver<AcceptedSoc
     };
     let expiring = (services.options().v2 && number == 0).then(|| {
         let services = services.clone();
-        tokio::task::spawn_local(async move { services.expire_directories().await })
+        tokio::task::spawn_local(async move { services.expire_nodes().await })
     });
     let Shared { limits, metrics, draining, .. } = shared;
     let serving = Rc::new(Serving { services, metrics, limits });

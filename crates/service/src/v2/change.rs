@@ -4,12 +4,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use machine::{Reply, TxnReply, quota};
-use proto::etcdserverpb::{
-    AlarmType, LeaseGrantRequest, LeaseRevokeRequest, TxnRequest, request_op,
-};
+use proto::etcdserverpb::{AlarmType, TxnRequest, request_op};
 
 use super::auth::Access;
 use super::error::{Error, ErrorCode};
+use super::leases::{self, Expiration, SHORT_TTL, revoke_after};
 use super::node::{Event, Node};
 use super::operation::Change;
 use super::path::Path;
@@ -20,19 +19,9 @@ use crate::api::status::Status;
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
-use crate::kv::propose::{log_request, propose};
+use crate::kv::propose::propose;
 use crate::maintenance;
 use crate::recipes::{record_of, request_of};
-
-/// The longest TTL after which the member that has written a node ends it.
-const SHORT_TTL: Duration = Duration::from_secs(10);
-
-/// The lease and the time with which a node expires. Zeros for a permanent node.
-#[derive(Debug, Clone, Copy, Default)]
-struct Expiration {
-    lease: i64,
-    nanos: u64,
-}
 
 /// Carries out a change. A request is refused only by a state that is at least as new as the request.
 pub(super) async fn change(
@@ -44,7 +33,9 @@ pub(super) async fn change(
     let changed = repeat(context, access, change, &mut expiration).await;
     if let Some(Expiration { lease, .. }) = expiration {
         // The lease of a node that was not written is of no use. After a failure, the node may be written all the same.
-        let is_refused = |error: &Error| error.code != ErrorCode::RaftInternal;
+        let is_refused = |error: &Error| {
+            error.code != ErrorCode::RaftInternal || *error == errors::REQUEST_TOO_LARGE.into()
+        };
         let is_unused = changed.as_ref().is_err_and(is_refused);
         let ttl = change.ttl.filter(|_ttl| !is_unused).unwrap_or(0);
         if Duration::from_secs(ttl) <= SHORT_TTL {
@@ -63,21 +54,23 @@ async fn repeat(
 ) -> Result<Event, Error> {
     let deadline = context.now().0 + context.options.request_timeout;
     let mut is_current = false;
+    let mut conflicts = 0;
     #[cfg(feature = "planted-faults")]
     if is_planted(Planted::OldRefusal) {
         is_current = true;
     }
     while context.now().0 <= deadline {
-        match compose_allowed(&Tree::current(context), access, change).await {
+        match compose_allowed(&Tree::current(context), access, change, conflicts).await {
             Ok(plan) => {
                 if let Some(ttl) = change.ttl
                     && expiration.is_none()
                 {
-                    *expiration = Some(grant(context, ttl).await?);
+                    *expiration = Some(leases::grant(context, ttl).await?);
                 }
                 if let Some(event) = execute(context, plan, expiration.unwrap_or_default()).await? {
                     return Ok(event);
                 }
+                conflicts += 1;
             }
             // A compaction has overtaken the revision that was read.
             Err(error) if error == errors::COMPACTED.into() => {}
@@ -92,9 +85,14 @@ async fn repeat(
 }
 
 /// Composes the transaction, if the client may make the change. It has no effect if users or roles are changed before.
-async fn compose_allowed(tree: &Tree, access: &Access, change: &Change) -> Result<Plan, Error> {
+async fn compose_allowed(
+    tree: &Tree,
+    access: &Access,
+    change: &Change,
+    conflicts: u32,
+) -> Result<Plan, Error> {
     let is_unchanged = access.check(tree, &change.path, true).await?;
-    let mut plan = compose(tree, change).await?;
+    let mut plan = compose(tree, change, conflicts).await?;
     plan.compare.extend(is_unchanged);
     Ok(plan)
 }
@@ -131,11 +129,17 @@ async fn execute(
     });
     let former = former.map(|record| record_of(&record)).collect::<Result<Vec<_>, _>>()?;
     let previous = former.first().map(Node::decode).transpose()?;
-    if previous.as_ref().is_some_and(|node| node.lives_after(context.runtime.unix_time())) {
-        let leases = former.iter().map(|record| record.lease);
-        for lease in leases.filter(|lease| *lease != 0 && *lease != expiration.lease) {
-            revoke_after(context, lease, Duration::ZERO);
+    match &previous {
+        Some(node) if node.is_directory && written.is_none() => {
+            leases::revoke_below(Tree::at(context, revision - 1), node.path.clone());
         }
+        Some(Node { expiration: Some(end), .. }) if leases::lasts_long(context, *end) => {
+            let unused = former.iter().map(|record| record.lease);
+            for lease in unused.filter(|lease| *lease != 0 && *lease != expiration.lease) {
+                revoke_after(context, lease, Duration::ZERO);
+            }
+        }
+        _ => {}
     }
     let node = match (written, &previous) {
         (Some(Written { path, is_directory, stored }), _) => {
@@ -164,26 +168,4 @@ pub(super) async fn transact(
 fn is_full(context: &Context, txn: &TxnRequest) -> bool {
     let reader = context.reader();
     reader.has_alarm(AlarmType::Nospace) || !reader.has_room(quota::txn_cost(txn))
-}
-
-/// Grants the lease of a node that is about to be written.
-async fn grant(context: &Context, ttl: u64) -> Result<Expiration, Status> {
-    let id = (context.node.request_id() & !(1 << 63)).cast_signed();
-    let nanos = context.runtime.unix_time() + Duration::from_secs(ttl);
-    let grant = LeaseGrantRequest { id, ttl: ttl.max(1).cast_signed() };
-    let request = log_request!(lease_grant, grant);
-    propose(context, None, request).await?;
-    Ok(Expiration { lease: id, nanos: u64::try_from(nanos.as_nanos()).unwrap_or(u64::MAX) })
-}
-
-/// Ends the lease of a node that lives for a short time only, because leases can last some seconds longer, or one without a node.
-fn revoke_after(context: &Rc<Context>, lease: i64, time: Duration) {
-    let own = Rc::clone(context);
-    context.runtime.spawn(Box::pin(async move {
-        own.sleep(time).await;
-        let request = log_request!(lease_revoke, LeaseRevokeRequest { id: lease });
-        if let Err(status) = propose(&own, None, request).await {
-            tracing::debug!(%status, "a lease of the v2 API ends by itself");
-        }
-    }));
 }

@@ -8,10 +8,12 @@ use proto::mvccpb::event::EventType;
 
 use super::change;
 use super::error::Error;
+use super::leases::revoke_overdue;
 use super::path::{Area, Path};
 use super::tree::Tree;
 use crate::api::status::Status;
 use crate::context::Context;
+use crate::runtime::unless;
 use crate::watch::subscribe;
 
 /// How long members other than the leader give it to delete directories, and the time between two attempts.
@@ -19,6 +21,11 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs for as long as the member serves the v2 API.
 pub(crate) async fn run(context: &Rc<Context>) {
+    // Neither of them ends.
+    let (Ok(()) | Err(())) = unless(delete_directories(context), revoke_overdue(context)).await;
+}
+
+async fn delete_directories(context: &Rc<Context>) {
     loop {
         if let Err(error) = watch_timers(context).await {
             tracing::debug!(?error, "cannot delete expired directories now");

@@ -9,6 +9,7 @@ mod change;
 mod error;
 pub(crate) mod expiry;
 mod import;
+mod leases;
 mod node;
 mod operation;
 mod path;
@@ -53,7 +54,6 @@ impl Nodes {
         is_recursive: bool,
         is_linearizable: bool,
     ) -> Result<(Node, Option<List>, i64), Error> {
-        self.check_v3()?;
         let found = self.read(path, is_recursive, is_linearizable).await;
         self.count(Action::Get, found.is_ok());
         found
@@ -92,7 +92,6 @@ impl Nodes {
 
     /// Carries out a change.
     pub async fn change(&self, change: &Change) -> Result<Event, Error> {
-        self.check_v3()?;
         let changed = change::change(&self.context, &self.access, change).await;
         self.count(change.operation.action(), changed.is_ok());
         changed
@@ -100,27 +99,12 @@ impl Nodes {
 
     /// Watches a node, or with `is_recursive` also all nodes below it, from an index on; 0 stands for the next one.
     pub async fn watch(&self, path: Path, is_recursive: bool, from: i64) -> Result<Watcher, Error> {
-        self.check_v3()?;
-        while let Err(error) = self.access.check(&Tree::current(&self.context), &path, false).await
-        {
-            // A compaction has overtaken the revision, so there is a newer one.
-            if error != errors::COMPACTED.into() {
-                return Err(error);
-            }
-        }
-        Watcher::new(&self.context, path, is_recursive, from)
+        self.access.check_watch(&self.context, &path).await?;
+        Watcher::new(&self.context, self.access.clone(), path, is_recursive, from)
     }
 
     fn count(&self, action: Action, is_ok: bool) {
         let requests = &self.context.thread_stats().v2.requests;
         requests[action as usize][usize::from(is_ok)].fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Refuses every client while the authentication of v3 is enabled, whose users the v2 API does not know.
-    fn check_v3(&self) -> Result<(), Error> {
-        if self.context.reader().auth().is_enabled() {
-            return Err(Error::of_request(ErrorCode::Unauthorized, "Insufficient credentials"));
-        }
-        Ok(())
     }
 }

@@ -141,11 +141,6 @@ impl Node {
         Ok(Stored::decode_from(record)?.node(path, is_directory, record.mod_revision))
     }
 
-    /// Whether its lease would be left for more than a minute if the node was gone.
-    pub(super) fn lives_after(&self, now: Duration) -> bool {
-        self.expiration.is_some_and(|end| end > now + Duration::from_mins(1))
-    }
-
     /// The node of an event that has deleted this one at `index`.
     pub(super) fn deleted_at(&self, index: i64) -> Self {
         Self { value: None, expiration: None, modified_index: index, ..self.clone() }
@@ -156,4 +151,12 @@ impl Node {
 pub(super) fn damaged(key: &Bytes) -> Status {
     let key = key.escape_ascii();
     Status::new(Code::DataLoss, format!("the key {key} was not written by the v2 API"))
+}
+
+/// Likewise, the key of a directory was deleted, and not those of the nodes in it.
+pub(super) fn missing_directory(path: &Path) -> Status {
+    Status::new(
+        Code::DataLoss,
+        format!("a client of v3 has deleted the directory {path}, but not its nodes"),
+    )
 }

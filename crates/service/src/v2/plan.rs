@@ -8,7 +8,7 @@ use proto::etcdserverpb::{
 use proto::mvccpb::KeyValue;
 
 use super::error::{Error, ErrorCode};
-use super::node::{Action, Node, Stored, damaged};
+use super::node::{Action, Node, Stored, damaged, missing_directory};
 use super::operation::{Change, Content, Expected, Operation};
 use super::path::{Area, DELETION, LAST_NAME, Path};
 use super::tree::{Tree, below};
@@ -34,8 +34,8 @@ pub(super) struct Written {
     pub(super) stored: Stored,
 }
 
-/// Composes the transaction for a change, or says why there is none.
-pub(super) async fn compose(tree: &Tree, change: &Change) -> Result<Plan, Error> {
+/// Composes the transaction for a change, or says why there is none. `conflicts` is the number of earlier ones that had no effect.
+pub(super) async fn compose(tree: &Tree, change: &Change, conflicts: u32) -> Result<Plan, Error> {
     let Change { path, operation, .. } = change;
     if path.is_root() && !matches!(operation, Operation::Append(_) | Operation::CompareAndDelete(_))
     {
@@ -47,7 +47,7 @@ pub(super) async fn compose(tree: &Tree, change: &Change) -> Result<Plan, Error>
             Some(_) => Err(tree.error(ErrorCode::KeyExists, path.as_str())),
             None => create(tree, path, content, Action::Create).await,
         },
-        Operation::Append(content) => append(tree, path, content).await,
+        Operation::Append(content) => append(tree, path, content, conflicts).await,
         Operation::Update(value) => {
             let node = tree.get(path).await?;
             if node.is_directory && !value.is_empty() {
@@ -125,6 +125,9 @@ async fn create(
     let first_missing = tree.first_missing(path).await?;
     let top = first_missing.as_ref().unwrap_or(path);
     // Nothing can be below a directory that does not exist.
+    if tree.has_nodes(top).await? {
+        return Err(missing_directory(top).into());
+    }
     plan.compare.push(is_absent(Area::Nodes.subtree(top)));
     if let Some(parent) = top.parent().filter(|parent| !parent.is_root()) {
         plan.compare.push(is_there(&Area::Nodes.directory_key(&parent)));
@@ -143,13 +146,20 @@ async fn create(
 }
 
 /// Creates a node with the next name. Like in etcd, that is the node's index, unless others create some at the same time.
-async fn append(tree: &Tree, directory: &Path, content: &Content) -> Result<Plan, Error> {
+async fn append(
+    tree: &Tree,
+    directory: &Path,
+    content: &Content,
+    conflicts: u32,
+) -> Result<Plan, Error> {
     let key = Bytes::from_static(LAST_NAME);
     let last = tree.range(key.clone(), Bytes::new(), 1).await?.pop();
     let last_number = last.as_ref().map(number_of).transpose()?.unwrap_or(0);
     // What this thread has in the log, but not applied yet, has names, too.
     let proposed = &tree.context.last_v2_name;
-    let number = tree.revision.max(last_number).max(proposed.get()) + 1;
+    // A follower sees names later than the leader. It has to skip those that it cannot know yet, or it would always come too late.
+    let step = 4_i64.pow(conflicts.min(10));
+    let number = (tree.revision.max(last_number) + step).max(proposed.get() + 1);
     let name = format!("{number:020}");
     let mut plan = create(tree, &directory.join(&name), content, Action::Create).await?;
     proposed.set(number);
@@ -219,9 +229,13 @@ fn rewrite(node: Node, action: Action, value: Bytes) -> Plan {
 
 fn delete_file(node: &Node, action: Action) -> Plan {
     let key = Area::Nodes.key(&node.path);
-    let unchanged = compare_revision(&key, compare::TargetUnion::ModRevision(node.modified_index));
+    let condition = if action == Action::CompareAndDelete {
+        compare_revision(&key, compare::TargetUnion::ModRevision(node.modified_index))
+    } else {
+        is_there(&key)
+    };
     let ops = vec![delete(key, Bytes::new(), true), deletion(&node.path, action)];
-    Plan { action, compare: vec![unchanged], ops, written: None }
+    Plan { action, compare: vec![condition], ops, written: None }
 }
 
 fn delete_directory(path: &Path, action: Action) -> Plan {

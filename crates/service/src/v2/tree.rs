@@ -7,7 +7,7 @@ use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
 
 use super::error::{Error, ErrorCode};
-use super::node::Node;
+use super::node::{Node, missing_directory};
 use super::path::{Area, Path};
 use crate::api::status::Status;
 use crate::context::Context;
@@ -85,10 +85,10 @@ impl Tree {
         let (next, end) = below(directory);
         let pages = Some(self.pages(next.clone(), end.clone())?);
         let (tree, directory) = (self.clone(), directory.clone());
-        Ok(List { tree, directory, is_recursive, next, end, pages })
+        Ok(List { tree, innermost: directory.clone(), directory, is_recursive, next, end, pages })
     }
 
-    fn pages(&self, key: Bytes, range_end: Bytes) -> Result<PageReader, Status> {
+    pub(super) fn pages(&self, key: Bytes, range_end: Bytes) -> Result<PageReader, Status> {
         let revision = self.revision;
         let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
         Ok(PageReader::new(self.context.reader().pager(&request)?, &self.context))
@@ -134,6 +134,8 @@ pub(super) fn below(directory: &Path) -> (Bytes, Bytes) {
 pub struct List {
     tree: Tree,
     directory: Path,
+    /// The directory that was listed last. The next node is in it, or in one above it.
+    innermost: Path,
     is_recursive: bool,
     /// The first key that is of interest.
     next: Bytes,
@@ -158,6 +160,13 @@ impl List {
                     continue;
                 }
                 let node = Node::decode(&record)?;
+                let parent = node.path.parent().unwrap_or_default();
+                if parent != self.innermost && !parent.contains(&self.innermost) {
+                    return Err(missing_directory(&parent).into());
+                }
+                if node.is_directory {
+                    self.innermost.clone_from(&node.path);
+                }
                 let is_hidden = self.directory.hides(&node.path);
                 if is_hidden || !self.is_recursive {
                     self.next = Area::Nodes.subtree(&node.path).1;

@@ -348,6 +348,11 @@ pub(crate) struct Subscription {
 impl Subscription {
     /// Waits for changes; `None` when the watch has ended, because what it needs is compacted.
     pub(crate) async fn next(&mut self) -> Option<Vec<(EventType, KeyValue)>> {
+        self.next_encoded().await?.iter().map(event).collect()
+    }
+
+    /// Like [`Self::next`], for callers that need only a few of very many changes.
+    pub(crate) async fn next_encoded(&mut self) -> Option<Vec<watch::Delivered>> {
         loop {
             let Some(answer) = self.stream.next_answer() else {
                 // There may be space now for a watcher that lags behind.
@@ -355,14 +360,13 @@ impl Subscription {
                 poll_fn(|task| self.stream.poll_answers(task)).await;
                 continue;
             };
-            match &answer.body {
+            match answer.body {
                 Body::Created | Body::Progress => {}
                 Body::Refused(_) | Body::Canceled | Body::Revoked(_) | Body::Compacted { .. } => {
                     return None;
                 }
-                Body::Events(events) => {
-                    return events.as_slice().iter().map(event).collect();
-                }
+                Body::Events(watch::Events::One(event)) => return Some(vec![event]),
+                Body::Events(watch::Events::Many(events)) => return Some(events),
             }
         }
     }

@@ -4,7 +4,7 @@
 //! possible, must have the result that the client gets, and must leave the nodes that the store has. What a client reads, and why
 //! it is refused, must be right for the tree at the index in the answer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proto::etcdserverpb::InternalRaftRequest;
@@ -37,6 +37,8 @@ pub struct Nodes {
     proposals: BTreeMap<u64, u64>,
     /// The last name that a node in order has got.
     last_name: String,
+    /// The times of requests to members whose calendar was behind.
+    misdated: BTreeSet<Duration>,
 }
 
 /// A change that a client has asked for.
@@ -105,11 +107,16 @@ fn expire(
     stored: &[(Path, bool)],
     index: i64,
     at: Duration,
+    misdated: &BTreeSet<Duration>,
 ) -> Result<Option<Effect>, Violation> {
     let is_gone = |node: &Node| stored.iter().all(|(path, _)| *path != node.path);
     let Some(Node { path, .. }) = tree.all().into_iter().find(is_gone) else { return Ok(None) };
     let ttl = tree.ttl(&path);
-    let is_due = ttl.is_some_and(|ttl| at >= ttl.since + shortest(ttl.seconds.cast_signed()));
+    let is_due = ttl.is_some_and(|ttl| {
+        // After an election, nodes with long TTLs end at the date that their writer has given them.
+        let certain = if misdated.contains(&ttl.since) { SHORT_TTL_MAX } else { i64::MAX };
+        at >= ttl.since + shortest(ttl.seconds.cast_signed().min(certain))
+    });
     check(is_due, || format!("{path} with {ttl:?} is gone at {at:?}"))?;
     Ok(tree.delete(&path, Action::Expire, index).ok())
 }
@@ -120,8 +127,15 @@ impl Checker {
         &self.v2
     }
 
-    /// Notes that a client asks for a change.
-    pub fn ask_v2(&mut self, call: u64, change: service::v2::Change, since: Duration) {
+    /// Notes that a client asks for a change, at a member whose calendar is behind if `is_misdated`.
+    pub fn ask_v2(
+        &mut self,
+        call: u64,
+        change: service::v2::Change,
+        since: Duration,
+        is_misdated: bool,
+    ) {
+        self.v2.misdated.extend(is_misdated.then_some(since));
         self.v2.changes.insert(call, Asked { change, since, event: None, is_refused: false });
     }
 
@@ -151,10 +165,10 @@ impl Checker {
         let id = request.header.as_ref().filter(|_| request.txn.is_some()).map(|header| header.id);
         let effect = match id.and_then(|id| self.v2.proposals.get(&id)).copied() {
             Some(call) => Some(self.v2.change(call, &mut tree, index, changes)?),
-            None => expire(&mut tree, &stored, index, at)?,
+            None => expire(&mut tree, &stored, index, at, &self.v2.misdated)?,
         };
         let nodes = tree.all().into_iter().map(|node| (node.path, node.is_directory)).collect();
-        check_equal(format!("the list of nodes at {index}"), &stored, &nodes)?;
+        check_equal(format_args!("the list of nodes at {index}"), &stored, &nodes)?;
         let is_recorded = changes.iter().any(|change| change.kv.key == DELETION);
         let effects = effect.map_or_else(Vec::new, |effect| {
             if is_recorded || effect.deleted.is_empty() {
@@ -187,7 +201,7 @@ impl Checker {
                 let event = without_times(event);
                 let index = event.node.modified_index;
                 let expected = self.v2.changes.get(&call).and_then(|asked| asked.event.clone());
-                check_equal(format!("the answer to {request:?}"), &Some(event), &expected)?;
+                check_equal(format_args!("the answer to {request:?}"), &Some(event), &expected)?;
                 Ok(index)
             }
             (_, Answer::Refused(error)) => self.refuse_v2(call, request, error, floor),
@@ -205,7 +219,7 @@ impl Checker {
     ) -> Result<(), Violation> {
         let nodes = nodes.into_iter().map(without_time).collect();
         let expected = self.v2.tree(index).get(path, is_recursive);
-        check_equal(format!("what {path} contains at {index}"), &Ok(nodes), &expected)
+        check_equal(format_args!("what {path} contains at {index}"), &Ok(nodes), &expected)
     }
 
     fn refuse_v2(
@@ -287,7 +301,7 @@ impl Wait {
         if event.previous.is_none() && index - 1 < compacted {
             event.previous.clone_from(&expected.event.previous);
         }
-        check_equal(format!("the next event of {self:?}"), &event, &expected.event)?;
+        check_equal(format_args!("the next event of {self:?}"), &event, &expected.event)?;
         (self.passed, self.last) = (place + 1, index);
         Ok(index)
     }

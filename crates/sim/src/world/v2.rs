@@ -92,7 +92,7 @@ impl World {
         let number = self.history.next_call();
         self.trace.line(now, || format!("v2 call {number} to m{}: {request:?}", member + 1));
         if let Request::Change(change) = &request {
-            self.checker.ask_v2(number, change.clone(), now);
+            self.checker.ask_v2(number, change.clone(), now, self.members[member].set_back_ms > 0);
         }
         let Some(process) = &self.members[member].process else { return };
         let task = process.serving.call_v2(number, request.clone());

@@ -1,6 +1,7 @@
 //! Who sends a request, and whether its user may do that.
 
 use std::fmt;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use proto::etcdserverpb::Compare;
@@ -8,8 +9,10 @@ use proto::etcdserverpb::Compare;
 use super::accounts::{GUEST, ROOT, User};
 use super::store::Store;
 use crate::api::call::Caller;
+use crate::api::errors;
 use crate::api::status::Status;
 use crate::auth::password;
+use crate::context::Context;
 use crate::v2::error::{Error, ErrorCode};
 use crate::v2::path::Path;
 use crate::v2::tree::Tree;
@@ -60,6 +63,11 @@ impl Access {
         path: &Path,
         is_write: bool,
     ) -> Result<Option<Compare>, Error> {
+        let refusal = || Error::of_request(ErrorCode::Unauthorized, "Insufficient credentials");
+        // The v2 API does not know the users of v3.
+        if tree.context.reader().auth().is_enabled() {
+            return Err(refusal());
+        }
         let store = Store::read(tree).await?;
         if !store.is_enabled {
             // It may be enabled by now, at a member that is ahead.
@@ -70,8 +78,8 @@ impl Access {
             Identity::Guest => vec![GUEST.to_owned()],
             Identity::Invalid => Vec::new(),
         };
-        let slash = if self.has_slash && !path.is_root() { "/" } else { "" };
-        let key = format!("{path}{slash}");
+        let slash = if self.has_slash { "/" } else { "" };
+        let key = [path.as_str(), slash].concat();
         for role in roles {
             if let Some(role) = store.role(&role).await?
                 && role.covers(&key, is_write, self.is_recursive)
@@ -79,7 +87,22 @@ impl Access {
                 return Ok(Some(store.is_unchanged()));
             }
         }
-        Err(Error::of_request(ErrorCode::Unauthorized, "Insufficient credentials"))
+        Err(refusal())
+    }
+
+    /// Refuses a user who may not read a node now.
+    pub(in crate::v2) async fn check_watch(
+        &self,
+        context: &Rc<Context>,
+        path: &Path,
+    ) -> Result<(), Error> {
+        loop {
+            match self.check(&Tree::current(context), path, false).await {
+                // A compaction has overtaken the revision, so there is a newer one.
+                Err(error) if error == errors::COMPACTED.into() => {}
+                checked => return checked.map(drop),
+            }
+        }
     }
 
     /// Returns whether the user has the role `root`.
