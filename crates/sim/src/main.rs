@@ -6,12 +6,17 @@ use std::num::NonZero;
 use std::ops::Range;
 
 use anyhow::{Context as _, Result, bail};
-use clap::{Parser, Subcommand};
+use clap::{Parser, Subcommand, ValueEnum};
 use parking_lot::Mutex;
 use sim::runner::{Run, replay, run_seed, run_seeds, smoke};
+use sim::scenario::Scenario;
 
 #[cfg(feature = "planted-faults")]
 use sim::fault_injection;
+
+/// The server's allocator. With the system's, a fifth of a run's time goes to allocation.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Seeds of the smoke test.
 const SMOKE_SEEDS: Range<u64> = 0..20;
@@ -32,6 +37,9 @@ enum Command {
         /// The range of seeds, A..B.
         #[arg(long, value_parser = seeds)]
         seeds: Range<u64>,
+        /// Skips the seeds without this in their scenario. May be repeated.
+        #[arg(long)]
+        with: Vec<Feature>,
         /// Number of threads.
         #[arg(long, default_value = "2")]
         jobs: NonZero<usize>,
@@ -58,6 +66,25 @@ enum Command {
     },
 }
 
+/// What only some scenarios have.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Feature {
+    /// Several members from the start.
+    Cluster,
+    /// Clients of the v2 API.
+    V2,
+}
+
+impl Feature {
+    fn is_in(self, seed: u64) -> bool {
+        let scenario = Scenario::new(seed);
+        match self {
+            Self::Cluster => scenario.configs.len() > 1,
+            Self::V2 => scenario.v2.clients > 0,
+        }
+    }
+}
+
 fn seeds(text: &str) -> Result<Range<u64>> {
     let (start, end) = text.split_once("..").context("a range of seeds looks like 0..1000")?;
     Ok(start.parse()?..end.parse()?)
@@ -71,7 +98,10 @@ fn main() -> Result<()> {
             writeln!(out, "{} seeds, each run twice: equal and good", SMOKE_SEEDS.end)?;
             Ok(())
         }
-        Command::Run { seeds, jobs, digest } => run_many(seeds, jobs, digest),
+        Command::Run { seeds, with, jobs, digest } => {
+            let chosen = seeds.filter(|seed| with.iter().all(|feature| feature.is_in(*seed)));
+            run_many(chosen, jobs, digest)
+        }
         Command::Replay { seed } => {
             let run = run_seed(seed, true);
             out.write_all(run.trace.as_bytes())?;
@@ -111,6 +141,7 @@ fn run_planted(seeds_max: u64, name: &str) -> Result<()> {
 #[derive(Debug, Default)]
 struct Total {
     runs: u64,
+    runs_with_v2: u64,
     failed: Vec<u64>,
     answered: u64,
     unknown: u64,
@@ -126,6 +157,7 @@ struct Total {
 impl Total {
     fn add(&mut self, run: Run) -> std::io::Result<()> {
         self.runs += 1;
+        self.runs_with_v2 += u64::from(Feature::V2.is_in(run.seed));
         match run.result {
             Ok(summary) => {
                 self.answered += summary.counts.answered;
@@ -147,7 +179,11 @@ impl Total {
     }
 }
 
-fn run_many(seeds: Range<u64>, jobs: NonZero<usize>, prints_digests: bool) -> Result<()> {
+fn run_many(
+    seeds: impl Iterator<Item = u64> + Send,
+    jobs: NonZero<usize>,
+    prints_digests: bool,
+) -> Result<()> {
     let total = Mutex::new(Total::default());
     let digests = Mutex::new(BTreeMap::new());
     // If the output cannot be written, stop.

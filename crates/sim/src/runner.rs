@@ -4,8 +4,9 @@ use std::any::Any;
 use std::num::NonZero;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
+
+use parking_lot::Mutex;
 
 use crate::check::Violation;
 use crate::world::{Summary, World};
@@ -43,28 +44,21 @@ fn message(panic: &(dyn Any + Send)) -> &str {
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("without a message")
 }
 
-/// Runs `seeds` on `jobs` threads until all are done or `report` returns false. Results are
+/// Runs `seeds` on `jobs` threads, each until none is left or `report` returns false. Results are
 /// reported as runs end; each one depends only on its seed.
-pub fn run_seeds(seeds: Range<u64>, jobs: NonZero<usize>, report: &(impl Fn(Run) -> bool + Sync)) {
-    let next = AtomicU64::new(seeds.start);
+pub fn run_seeds(
+    seeds: impl Iterator<Item = u64> + Send,
+    jobs: NonZero<usize>,
+    report: &(impl Fn(Run) -> bool + Sync),
+) {
+    let seeds = Mutex::new(seeds);
+    let next = || seeds.lock().next();
     // The threads share only the next seed.
     thread::scope(|scope| {
         for _ in 0..jobs.get() {
-            scope.spawn(|| run_from(&next, seeds.end, report));
+            scope.spawn(|| std::iter::from_fn(next).all(|seed| report(run_seed(seed, false))));
         }
     });
-}
-
-fn run_from(next: &AtomicU64, end: u64, report: &impl Fn(Run) -> bool) {
-    loop {
-        let seed = next.fetch_add(1, Ordering::Relaxed);
-        if seed >= end {
-            return;
-        }
-        if !report(run_seed(seed, false)) {
-            next.store(end, Ordering::Relaxed);
-        }
-    }
 }
 
 /// Runs each of `seeds` twice. Both runs must succeed, with identical traces.

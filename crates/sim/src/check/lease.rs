@@ -176,7 +176,7 @@ impl Checker {
                 if !is_exact {
                     return Ok(());
                 }
-                check_equal(format!("the ttl of lease {id}"), granted_ttl, &lease.ttl)?;
+                check_equal(format_args!("the ttl of lease {id}"), granted_ttl, &lease.ttl)?;
                 let mut keys = keys.clone();
                 keys.sort();
                 let expected: Vec<_> = lease.keys.iter().cloned().collect();
@@ -213,11 +213,11 @@ impl Checker {
         check_equal("the list of leases", &found, &expected)?;
         for (id, lease) in self.model().leases() {
             let ttl = lessor.stored(*id).map(|stored| stored.ttl);
-            check_equal(format!("the ttl of lease {id}"), &ttl, &Some(lease.ttl))?;
+            check_equal(format_args!("the ttl of lease {id}"), &ttl, &Some(lease.ttl))?;
             let mut keys: Vec<&[u8]> = lessor.keys(*id).collect();
             keys.sort_unstable();
             let expected: Vec<&[u8]> = lease.keys.iter().map(|key| &key[..]).collect();
-            check_equal(format!("the keys of lease {id}"), &keys, &expected)?;
+            check_equal(format_args!("the keys of lease {id}"), &keys, &expected)?;
         }
         Ok(())
     }

@@ -342,7 +342,11 @@ impl Checker {
         };
         let found = (reader.revision(), reader.compact_revision());
         let expected = (stand.revision, stand.compacted);
-        check_equal(format!("revision and compacted one at entry {applied}"), &found, &expected)
+        check_equal(
+            format_args!("revision and compacted one at entry {applied}"),
+            &found,
+            &expected,
+        )
     }
 
     /// Checks the membership of a member that has applied all entries.

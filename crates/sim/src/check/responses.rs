@@ -88,7 +88,7 @@ impl Checker {
                             }
                             (_, result) => (expected.revision, result.clone()),
                         };
-                        check_equal(format!("the answer to {request:?}"), &found, &expected)?;
+                        check_equal(format_args!("the answer to {request:?}"), &found, &expected)?;
                         revision
                     }
                     _ => 0,
@@ -160,7 +160,7 @@ impl Checker {
         let at = if request.revision <= 0 { revision } else { request.revision };
         check(at <= revision, || format!("a range at {at} is answered at {revision}"))?;
         let expected = self.model().page(request, at);
-        check_equal(format!("a range at {at}, {request:?},"), &found, &expected)?;
+        check_equal(format_args!("a range at {at}, {request:?},"), &found, &expected)?;
         Ok(revision)
     }
 
@@ -176,7 +176,11 @@ impl Checker {
             && ranges_of(request).all(|range| range.serializable);
         self.is_current(revision, if is_serializable { 0 } else { floor })?;
         let expected = self.model().read_txn(request, revision);
-        check_equal(format!("the answer at {revision} to {request:?}"), &Ok(found), &expected)?;
+        check_equal(
+            format_args!("the answer at {revision} to {request:?}"),
+            &Ok(found),
+            &expected,
+        )?;
         Ok(revision)
     }
 
@@ -191,7 +195,7 @@ impl Checker {
             format!("a hash at {at} has compacted revision {compact_revision}")
         })?;
         if let Some(expected) = self.model().hash(at, compact_revision) {
-            check_equal(format!("the hash at {at}"), &hash, &expected)?;
+            check_equal(format_args!("the hash at {at}"), &hash, &expected)?;
         }
         Ok(revision)
     }
