@@ -1,6 +1,6 @@
 //! `perf-deletions`: what one log entry that deletes very many keys does to three members.
 //!
-//! The keys are deleted as a range, and in another cluster with their lease. Meanwhile one client
+//! The keys are deleted as a range, and in another cluster with their lease. All the time, one client
 //! puts at the leader, and one at each member makes serializable gets.
 
 use std::cell::Cell;

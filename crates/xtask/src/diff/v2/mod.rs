@@ -70,7 +70,7 @@ struct Pair {
 /// Runs one seed; a difference is the error.
 pub(super) async fn run(plan: Plan<'_>, seed: u64, tally: &mut Tally) -> Result<()> {
     let is_late = is_late(plan.reference)?;
-    let flags = ["--enable-v2", "--unsafe-no-fsync", "--log-level=error"];
+    let flags = ["--enable-v2", "--unsafe-no-fsync", "--log-level=error", "--bcrypt-cost=4"];
     let own_flags = if is_late { &flags[..] } else { &[] };
     let reference = Member::start_v2(plan.reference, own_flags).await.context("reference")?;
     let subject = Member::start_v2(plan.subject, &flags).await.context("subject")?;
@@ -328,6 +328,8 @@ fn parameters(random: &mut Random, method: &Method, is_late: bool) -> (String, b
     let is_write = matches!(*method, Method::PUT | Method::POST);
     let is_refresh = is_late && *method == Method::PUT && random.chance(50);
     if is_refresh {
+        // With this, etcd replaces the file by a directory.
+        parameters.retain(|parameter| parameter != "dir=true");
         parameters.push("refresh=true&ttl=1000".to_owned());
     }
     if is_late && random.chance(30) {

@@ -54,6 +54,10 @@ impl Pair {
         }
         let is_recursive = self.random.chance(500);
         let waiting = self.begin_wait(&urls, is_recursive).await?;
+        if !waiting[0].status().is_success() {
+            // The user may only write. The node has to be gone before the next request all the same.
+            tokio::time::sleep(END).await;
+        }
         let has_ended = self.finish_wait(waiting, END, tally).await?;
         if !has_ended {
             bail!("{} did not end", urls[0]);
