@@ -8,7 +8,7 @@ use super::answer::{Answer, Body, Delivered, Events};
 use super::hub::{Hub, StreamId};
 use super::index::{Index, Spans};
 use super::span::Span;
-use super::watcher::{Flags, State};
+use super::watcher::{Flags, State, Truncation};
 use super::{Event, EventKind, History, HistoryBounds};
 use crate::{Fault, ReadError, Record, Refusal};
 
@@ -260,7 +260,8 @@ impl Reading {
         history: &impl History,
     ) -> Result<bool, ReadError> {
         let mut is_full = false;
-        for event in events {
+        let mut truncation = Truncation::default();
+        for (number, event) in (0..).zip(events) {
             let main = event.revision.main;
             #[cfg(feature = "planted-faults")]
             if main % 16 == 7
@@ -272,7 +273,10 @@ impl Reading {
             let mut takers = Vec::new();
             self.index.find(&*wants, &event.key, |place| {
                 let want = &wants[place as usize];
-                if want.next <= main && want.flags.pass(is_delete) {
+                if want.next <= main
+                    && want.flags.pass(is_delete)
+                    && truncation.keeps(place, want.flags, number, event)
+                {
                     takers.push(place as usize);
                 }
             });

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::answer::{Answer, Body, Delivered, Events};
 use super::hub::{Hub, StreamId, slot};
-use super::watcher::{Flags, State};
+use super::watcher::{Flags, State, Truncation};
 use super::{Event, EventBatch, EventKind, History};
 use crate::Record;
 
@@ -85,8 +85,13 @@ impl Hub {
     fn deliver(&mut self, occasion: &Occasion<'_, impl History>) {
         let mut scratch = std::mem::take(&mut self.scratch);
         let Scratch { hits, previous } = &mut scratch;
+        let mut truncation = Truncation::default();
         for (place, event) in (0..).zip(occasion.events) {
-            self.index.find(&self.watchers, &event.key, |watcher| hits.push((watcher, place)));
+            self.index.find(&self.watchers, &event.key, |watcher| {
+                if truncation.keeps(watcher, self.watchers[watcher as usize].flags, place, event) {
+                    hits.push((watcher, place));
+                }
+            });
         }
         if occasion.events.len() > 1 {
             hits.sort_unstable();

@@ -163,10 +163,19 @@ impl Hub {
         }
     }
 
-    /// Syncs a new watcher that starts a few events ago, without a read of history.
-    pub fn sync_from_memory(&mut self, stream: StreamId, watch_id: i64, history: &impl History) {
+    /// Creates a watcher for the member itself. Of a revision that deletes very many keys, it gets
+    /// only the first deletions in its range, at least one.
+    pub fn subscribe(
+        &mut self,
+        stream: StreamId,
+        request: &WatchCreateRequest,
+        history: &impl History,
+    ) {
+        let Some(watch_id) = self.create(stream, request, history) else { return };
         let slot = self.streams[stream.0 as usize].watchers[&watch_id];
-        let watcher = &self.watchers[slot as usize];
+        let watcher = &mut self.watchers[slot as usize];
+        watcher.flags.set(Flags::TRUNCATED, true);
+        // Nearly all of them continue after a revision that was read a moment ago.
         if watcher.state == State::Unsynced && watcher.next > history.compacted() {
             self.unsynced.remove(&watcher.serial);
             self.replay_recent(slot, history);

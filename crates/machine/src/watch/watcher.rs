@@ -1,9 +1,12 @@
 //! One watcher.
 
+use std::collections::BTreeSet;
+
 use proto::etcdserverpb::WatchCreateRequest;
 use proto::etcdserverpb::watch_create_request::FilterType;
 
 use super::span::Span;
+use super::{Event, EventKind};
 
 /// Boolean properties of a watcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,6 +20,8 @@ impl Flags {
     pub(super) const PROGRESS: Self = Self(16);
     /// No event was sent since the last periodic progress report.
     pub(super) const QUIET: Self = Self(32);
+    /// It does not need all deletions of a long revision: see [`Truncation`].
+    pub(super) const TRUNCATED: Self = Self(64);
 
     /// Reads the flags of a request. Unknown filters have no effect.
     pub(super) fn of(request: &WatchCreateRequest) -> Self {
@@ -45,6 +50,23 @@ impl Flags {
     /// Returns whether the watcher wants events of this kind.
     pub(super) fn pass(self, is_delete: bool) -> bool {
         !self.has(if is_delete { Self::NO_DELETE } else { Self::NO_PUT })
+    }
+}
+
+/// Shortens one revision for [`Flags::TRUNCATED`] watchers: after its first events, each gets only
+/// one more deletion. Holds the watchers that have got it.
+#[derive(Debug, Default)]
+pub(super) struct Truncation(BTreeSet<u32>);
+
+impl Truncation {
+    const WHOLE_EVENTS: u32 = 256;
+
+    /// Returns whether a watcher gets the event at `place` in the revision.
+    pub(super) fn keeps(&mut self, watcher: u32, flags: Flags, place: u32, event: &Event) -> bool {
+        place < Self::WHOLE_EVENTS
+            || !flags.has(Flags::TRUNCATED)
+            || event.kind != EventKind::Delete
+            || self.0.insert(watcher)
     }
 }
 

@@ -6,7 +6,8 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use machine::watch::Delivered;
+use proto::mvccpb::KeyValue;
+use proto::mvccpb::event::EventType;
 
 use super::auth::Access;
 use super::error::{Error, ErrorCode};
@@ -17,7 +18,6 @@ use crate::api::errors;
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
-use crate::recipes::record_of;
 use crate::watch::{Subscription, subscribe};
 
 /// The changes of a node, or of all nodes in a directory.
@@ -30,7 +30,7 @@ pub struct Watcher {
     /// The store's index when the watcher was created.
     pub index: i64,
     /// What has changed, and is not looked at yet. Events have values, so they are made for one revision at a time.
-    changes: std::vec::IntoIter<Delivered>,
+    changes: VecDeque<(EventType, KeyValue)>,
     ready: VecDeque<Event>,
 }
 
@@ -59,7 +59,7 @@ impl Watcher {
         };
         let subscription = subscribe(context, start, end, from);
         context.thread_stats().v2.watchers.fetch_add(1, Ordering::Relaxed);
-        let (changes, ready) = (Vec::new().into_iter(), VecDeque::new());
+        let (changes, ready) = (VecDeque::new(), VecDeque::new());
         Ok(Self { context: Rc::clone(context), access, path, subscription, index, changes, ready })
     }
 
@@ -70,23 +70,15 @@ impl Watcher {
                 self.access.check_watch(&self.context, &self.path).await?;
                 return Ok(Some(event));
             }
-            let changes = self.changes.as_slice();
-            let Some(first) = changes.first() else {
-                let Some(changes) = self.subscription.next_encoded().await else { return Ok(None) };
-                self.changes = changes.into_iter();
+            let Some((_, first)) = self.changes.front() else {
+                let Some(changes) = self.subscription.next().await else { return Ok(None) };
+                self.changes = changes.into();
                 continue;
             };
-            // The deletion of a directory has a change for each node in it; few of them are decoded.
-            let index_of = |change: &Delivered| record_of(&change.record).map(|kv| kv.mod_revision);
-            let index = index_of(first)?;
-            let count = changes.partition_point(|change| index_of(change) == Ok(index));
-            let events = events(&self.context, index, &changes[..count]).await?;
-            if count == changes.len() {
-                // Frees their memory.
-                self.changes = Vec::new().into_iter();
-            } else {
-                self.changes.nth(count - 1);
-            }
+            let index = first.mod_revision;
+            let count = self.changes.partition_point(|(_, record)| record.mod_revision == index);
+            let changes: Vec<_> = self.changes.drain(..count).collect();
+            let events = events(&self.context, &changes).await?;
             self.ready
                 .extend(events.into_iter().filter(|event| !self.path.hides(&event.node.path)));
         }
@@ -102,12 +94,17 @@ impl Drop for Watcher {
 /// Returns the events of one revision.
 async fn events(
     context: &Rc<Context>,
-    index: i64,
-    changes: &[Delivered],
+    changes: &[(EventType, KeyValue)],
 ) -> Result<Vec<Event>, Error> {
+    let Some((_, first)) = changes.first() else { return Ok(Vec::new()) };
+    let index = first.mod_revision;
     let before = Tree::at(context, index - 1);
-    for change in changes.iter().filter(|change| !change.is_delete) {
-        let record = &record_of(&change.record)?;
+    let mut has_deleted = false;
+    for (kind, record) in changes {
+        if *kind == EventType::Delete {
+            has_deleted = true;
+            continue;
+        }
         let stored = Stored::decode_from(record)?;
         let action = stored.action();
         if stored.is_refresh {
@@ -125,7 +122,7 @@ async fn events(
             return Ok(vec![Event { action, node, previous }]);
         }
     }
-    if !changes.iter().any(|change| change.is_delete) {
+    if !has_deleted {
         return Ok(Vec::new());
     }
     let deletion =
@@ -140,12 +137,8 @@ async fn events(
             return Ok(Vec::new());
         }
         // The lease of a file has ended.
-        let mut paths = Vec::new();
-        for change in changes {
-            let key = record_of(&change.record)?.key;
-            paths.extend(Area::Nodes.path_of(&key).map(|(path, _)| path));
-        }
-        (Action::Expire, paths)
+        let paths = changes.iter().filter_map(|(_, record)| Area::Nodes.path_of(&record.key));
+        (Action::Expire, paths.map(|(path, _)| path).collect())
     };
     let mut events = Vec::new();
     for path in paths {

@@ -188,7 +188,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// Watches a key or range for the member itself, from a revision on. Whole revisions are delivered at a time.
+/// Watches a key or range for the member itself, from a revision on. A revision is delivered at once, a long deletion only in part ([`Hub::subscribe`]).
 pub(crate) fn subscribe(
     context: &Rc<Context>,
     key: Bytes,
@@ -198,12 +198,7 @@ pub(crate) fn subscribe(
     let stream = OpenStream::new(context);
     let request =
         WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
-    stream.change(|watches, id| {
-        // Nearly all of them continue after a revision that was read a moment ago.
-        if let Some(watcher) = watches.hub.create(id, &request, &watches.reader) {
-            watches.hub.sync_from_memory(id, watcher, &watches.reader);
-        }
-    });
+    stream.change(|watches, id| watches.hub.subscribe(id, &request, &watches.reader));
     Subscription { stream }
 }
 
@@ -348,11 +343,6 @@ pub(crate) struct Subscription {
 impl Subscription {
     /// Waits for changes; `None` when the watch has ended, because what it needs is compacted.
     pub(crate) async fn next(&mut self) -> Option<Vec<(EventType, KeyValue)>> {
-        self.next_encoded().await?.iter().map(event).collect()
-    }
-
-    /// Like [`Self::next`], for callers that need only a few of very many changes.
-    pub(crate) async fn next_encoded(&mut self) -> Option<Vec<watch::Delivered>> {
         loop {
             let Some(answer) = self.stream.next_answer() else {
                 // There may be space now for a watcher that lags behind.
@@ -360,13 +350,14 @@ impl Subscription {
                 poll_fn(|task| self.stream.poll_answers(task)).await;
                 continue;
             };
-            match answer.body {
+            match &answer.body {
                 Body::Created | Body::Progress => {}
                 Body::Refused(_) | Body::Canceled | Body::Revoked(_) | Body::Compacted { .. } => {
                     return None;
                 }
-                Body::Events(watch::Events::One(event)) => return Some(vec![event]),
-                Body::Events(watch::Events::Many(events)) => return Some(events),
+                Body::Events(events) => {
+                    return events.as_slice().iter().map(event).collect();
+                }
             }
         }
     }

@@ -345,3 +345,38 @@ fn work_may_go_to_other_threads() {
     is_send::<Hub>();
     is_send::<Arc<EventBatch>>();
 }
+
+#[test]
+fn own_watchers_get_only_the_beginning_of_a_long_deletion() {
+    for is_published in [true, false] {
+        let Runner { mut store, mut hub, .. } = Runner::new();
+        let keys: Vec<String> = (0..1000).map(|number| format!("{number:03}")).collect();
+        store.write(keys.iter().map(|key| (key.as_str(), Some("v"))));
+        hub.restored(2);
+        let from = |key: &'static str| WatchCreateRequest {
+            key: key.into(),
+            range_end: "a".into(),
+            ..WatchCreateRequest::default()
+        };
+        let streams = [(); 3].map(|()| hub.open_stream());
+        hub.create(streams[0], &from("0"), &store);
+        hub.subscribe(streams[1], &from("0"), &store);
+        hub.subscribe(streams[2], &from("9"), &store);
+        let mut batch = EventBatch::new(3);
+        for event in store.write(keys.iter().map(|key| (key.as_str(), None))) {
+            batch.push(event);
+        }
+        if is_published {
+            hub.publish(&Arc::new(batch), &store);
+        } else {
+            hub.restored(3);
+            let read = hub.next_catch_up().expect("they lag behind").run(&store);
+            hub.finish_catch_up(read, &store).expect("no fault");
+        }
+        let events = streams.map(|stream| {
+            let answers = std::iter::from_fn(|| hub.next_answer(stream));
+            answers.map(|answer| answer.events().len()).sum::<usize>()
+        });
+        assert_eq!(events, [1000, 257, 1]);
+    }
+}
