@@ -488,3 +488,12 @@ async fn a_failed_comparison_quotes_a_long_value_only_if_there_is_memory() {
         assert_eq!((status, error["cause"].to_string().len() > len), (412, is_whole));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_event_shows_the_ttl_that_was_written() {
+    let server = Setup::new().flag(V2).start();
+    let (_, written) = send(server.address(), "PUT", "/a", "ttl=1").await;
+    let (_, expired) = send(server.address(), "GET", "/a?wait=true&waitIndex=3", "").await;
+    assert_eq!((&written["node"]["ttl"], &expired["action"]), (&1.into(), &"expire".into()));
+    assert_eq!(send(server.address(), "GET", "/a?wait=true&waitIndex=2", "").await.1, written);
+}

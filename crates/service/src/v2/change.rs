@@ -111,6 +111,7 @@ async fn execute(
     let Plan { action, compare, mut ops, mut written } = plan;
     if let Some(written) = &mut written {
         written.stored.expiration = expiration.nanos;
+        written.stored.ttl = expiration.ttl;
         ops.extend(written.ops(expiration.lease));
     }
     let mut txn = TxnRequest { compare, success: ops, failure: Vec::new() };
@@ -141,6 +142,7 @@ async fn execute(
         }
         _ => {}
     }
+    let time = written.as_ref().and_then(|written| written.stored.time());
     let node = match (written, &previous) {
         (Some(Written { path, is_directory, stored }), _) => {
             Node { modified_index: revision, ..stored.node(path, is_directory, revision) }
@@ -149,7 +151,7 @@ async fn execute(
         // Something else than the v2 API has deleted the key.
         (None, None) => return Ok(None),
     };
-    Ok(Some(Event { action, node, previous }))
+    Ok(Some(Event { action, node, previous, time }))
 }
 
 pub(super) async fn transact(

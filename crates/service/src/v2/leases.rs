@@ -27,6 +27,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// The time and the lease with which a node expires. Zeros for a permanent node.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Expiration {
+    pub(super) ttl: u64,
     pub(super) nanos: u64,
     pub(super) lease: i64,
 }
@@ -38,7 +39,7 @@ pub(super) async fn grant(context: &Context, ttl: u64) -> Result<Expiration, Sta
     let grant = LeaseGrantRequest { id, ttl: ttl.max(1).cast_signed() };
     let request = log_request!(lease_grant, grant);
     propose(context, None, request).await?;
-    Ok(Expiration { lease: id, nanos: u64::try_from(nanos.as_nanos()).unwrap_or(u64::MAX) })
+    Ok(Expiration { ttl, lease: id, nanos: u64::try_from(nanos.as_nanos()).unwrap_or(u64::MAX) })
 }
 
 /// Revokes a lease in the background.

@@ -35,6 +35,8 @@ pub struct Event {
     pub node: Node,
     /// The node before.
     pub previous: Option<Node>,
+    /// When it happened, since 1970. Known only for a write with a TTL.
+    pub time: Option<Duration>,
 }
 
 impl Event {
@@ -100,11 +102,20 @@ pub(super) struct Stored {
     /// Whether only the TTL has changed: no watcher is notified.
     #[prost(bool, tag = "6")]
     pub(super) is_refresh: bool,
+    /// Seconds from the write to `expiration`.
+    #[prost(uint64, tag = "7")]
+    pub(super) ttl: u64,
 }
 
 impl Stored {
     pub(super) fn decode_from(record: &KeyValue) -> Result<Self, Status> {
         Self::decode(record.value.clone()).map_err(|_error| damaged(&record.key))
+    }
+
+    /// When it was written, if it has a TTL.
+    pub(super) fn time(&self) -> Option<Duration> {
+        let expiration = Duration::from_nanos(self.expiration);
+        (self.ttl > 0).then(|| expiration.saturating_sub(Duration::from_secs(self.ttl)))
     }
 
     /// The node that this is at `path`, last written at `revision`.

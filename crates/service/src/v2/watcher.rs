@@ -119,7 +119,7 @@ async fn events(
                 Err(status) if status == errors::COMPACTED => None,
                 found => found?,
             };
-            return Ok(vec![Event { action, node, previous }]);
+            return Ok(vec![Event { action, node, previous, time: stored.time() }]);
         }
     }
     if !has_deleted {
@@ -144,7 +144,7 @@ async fn events(
     for path in paths {
         if let Some(previous) = before.find(&path).await? {
             let node = previous.deleted_at(index);
-            events.push(Event { action, node, previous: Some(previous) });
+            events.push(Event { action, node, previous: Some(previous), time: None });
         }
     }
     Ok(events)

@@ -333,5 +333,5 @@ fn without_time(node: Node) -> Node {
 
 fn without_times(event: Event) -> Event {
     let Event { node, previous, .. } = event;
-    Event { node: without_time(node), previous: previous.map(without_time), ..event }
+    Event { node: without_time(node), previous: previous.map(without_time), time: None, ..event }
 }

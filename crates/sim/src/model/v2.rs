@@ -155,7 +155,7 @@ impl Tree {
             nodes = &mut below.nodes;
         }
         nodes.insert(name.to_owned(), entry);
-        let event = Event { action, node, previous };
+        let event = Event { action, node, previous, time: None };
         Ok(Effect { event, deleted: Vec::new(), is_refresh: false })
     }
 
@@ -301,7 +301,7 @@ impl Effect {
 
 fn deletion(former: &Node, action: Action, index: i64) -> Event {
     let node = Node { value: None, expiration: None, modified_index: index, ..former.clone() };
-    Event { action, node, previous: Some(former.clone()) }
+    Event { action, node, previous: Some(former.clone()), time: None }
 }
 
 fn names(path: &str) -> impl Iterator<Item = &str> {

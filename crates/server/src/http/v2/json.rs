@@ -64,6 +64,8 @@ impl NestedNodes {
 
 /// An event, with a line end. Without nodes, it only says what was done.
 pub(super) fn event(event: &Event, now: Duration, has_nodes: bool) -> String {
+    // An old event shows the TTL that was written: without one, its node would seem permanent.
+    let now = event.time.unwrap_or(now);
     let mut out = format!(r#"{{"action":"{}""#, event.action.name());
     let mut put = |name: &str, node: &Node| {
         let _infallible = write!(out, r#","{name}":"#);
@@ -176,6 +178,7 @@ mod tests {
             action: Action::Set,
             node: Node { expiration, ..node("/a", Some("1"), 7) },
             previous: Some(node("/a", Some("0"), 6)),
+            time: None,
         };
         let now = Duration::from_secs(1_422_446_396);
         assert_eq!(
