@@ -282,11 +282,13 @@ async fn every_method_is_served_to_those_who_may_call_it() {
     let certificate = authority.sign("rich", ExtendedKeyUsagePurpose::ClientAuth);
     let callers = Callers { place, descriptors, all, authority, secure, certificate };
 
-    // Its gateway takes no user from a client's certificate (`docs/compatibility.md`).
+    // Its gateway takes no user from a client's certificate, and it ends a refused `Observe` without an error
+    // (`docs/compatibility.md`).
     let is_etcd = binary().ends_with("etcd");
     let mut differences = Vec::new();
     for &method in Method::ALL {
         let (expected, path, json) = expected(method);
+        let expected = if is_etcd && method == Method::Observe { [Passed; 6] } else { expected };
         for way in ["gRPC", "the gateway"] {
             if way != "gRPC" && path.is_empty() {
                 continue;
