@@ -162,6 +162,8 @@ async fn a_canceled_candidate_does_not_remove_a_later_key_of_its_session() {
     queue.expect(EventType::Put, A).await;
     let outdated = campaign(&client, B);
     queue.expect(EventType::Put, B).await;
+    // A call that does not wait yet would notice that its key is gone, and end by itself.
+    wait_for_metric(&server, "etcd_debugging_mvcc_watcher_total", 2.0).await;
     revoke(&client, B).await;
     queue.expect(EventType::Delete, B).await;
     grant(&client, [B]).await;
