@@ -137,10 +137,10 @@ impl History {
         self.open.values().any(|open| open.request == renewal)
     }
 
-    /// Returns the oldest open request to the node of `member`.
-    pub fn oldest(&self, member: usize) -> Option<&Open> {
+    /// Returns the open requests to the node of `member`.
+    pub fn open_at(&self, member: usize) -> impl Iterator<Item = &Open> {
         let (first, last) = ((member, Token(0)), (member, Token(u64::MAX)));
-        self.open.range(first..=last).next().map(|(_, open)| open)
+        self.open.range(first..=last).map(|(_, open)| open)
     }
 
     /// Gives up all calls to `member`, whose process is gone, and returns them.

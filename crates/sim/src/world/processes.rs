@@ -18,6 +18,8 @@ use crate::scenario::TICK;
 
 /// A request that is not answered after this time, although its member runs, will never be.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// With small steps on a slow disk, beside clients that write, a defragmentation takes a minute.
+const DEFRAGMENT_TIMEOUT: Duration = Duration::from_mins(3);
 
 impl World {
     pub(super) fn step(&mut self, member: usize, step: Step) -> Result<(), Violation> {
@@ -102,9 +104,12 @@ impl World {
 
     fn tick(&mut self, member: usize) -> Result<(), Violation> {
         let now = self.queue.now();
-        if let Some(open) = self.history.oldest(member)
-            && now.saturating_sub(open.since) > ANSWER_TIMEOUT
-        {
+        let overdue = self.history.open_at(member).find(|open| {
+            let is_long = matches!(open.request, NodeRequest::Defragment);
+            now.saturating_sub(open.since)
+                > if is_long { DEFRAGMENT_TIMEOUT } else { ANSWER_TIMEOUT }
+        });
+        if let Some(open) = overdue {
             let request = &open.request;
             return Err(Violation(format!("no answer since {:?} to {request:?}", open.since)));
         }
