@@ -117,11 +117,13 @@ async fn delete(leader: &Api, members: &[Api], lease: i64) -> Result<()> {
     if lease == 0 {
         let range =
             DeleteRangeRequest { key: "keys/".into(), range_end: "keys0".into(), prev_kv: false };
-        leader.call(leader.kv().delete_range(range)).await?;
+        unless_timed_out(leader.call(leader.kv().delete_range(range)).await)?;
     } else {
-        leader.call(leader.lease().lease_revoke(LeaseRevokeRequest { id: lease })).await?;
+        let revoke = LeaseRevokeRequest { id: lease };
+        unless_timed_out(leader.call(leader.lease().lease_revoke(revoke)).await)?;
     }
     for api in members {
+        while unless_timed_out(api.get("other").await)?.is_none() {}
         ensure!(api.get("keys/000000000000").await?.kvs.is_empty(), "a key is left");
     }
     Ok(())
@@ -135,11 +137,19 @@ async fn repeat<T>(
     let mut latencies = Vec::new();
     while !is_done.get() {
         let started = Instant::now();
-        call().await?;
+        while unless_timed_out(call().await)?.is_none() {}
         latencies.push(started.elapsed());
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     Ok(latencies)
+}
+
+/// Millions of keys take longer than a member lets a request wait.
+fn unless_timed_out<T>(answer: Result<T, Status>) -> Result<Option<T>, Status> {
+    match answer {
+        Err(status) if status.message().contains("timed out") => Ok(None),
+        answer => answer.map(Some),
+    }
 }
 
 /// Returns the seconds of all commits, and the number of heartbeats later than two intervals.
