@@ -529,3 +529,11 @@ async fn an_old_event_shows_the_ttl_that_was_written() {
     assert_eq!((&written["node"]["ttl"], &expired["action"]), (&1.into(), &"expire".into()));
     assert_eq!(send(server.address(), "GET", "/a?wait=true&waitIndex=2", "").await.1, written);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_post_skips_a_name_that_is_taken() {
+    let server = Setup::new().flag(V2).start();
+    let (_, taken) = send(server.address(), "PUT", "/q/00000000000000000003/x", "").await;
+    assert_eq!(taken["node"]["modifiedIndex"], 2, "the next name is 3");
+    assert_eq!(send(server.address(), "POST", "/q", "").await.0, 201);
+}

@@ -124,8 +124,8 @@ async fn create(
     let mut plan = Plan::new(action, Written::new(path, content, action));
     let first_missing = tree.first_missing(path).await?;
     let top = first_missing.as_ref().unwrap_or(path);
-    // Nothing can be below a directory that does not exist.
-    if tree.has_nodes(top).await? {
+    // Nothing can be below a directory that does not exist. The name that a POST tries may be taken, though.
+    if tree.has_nodes(top).await? && tree.find(top).await?.is_none() {
         return Err(missing_directory(top).into());
     }
     plan.compare.push(is_absent(Area::Nodes.subtree(top)));
