@@ -16,7 +16,7 @@ use proto::etcdserverpb::{
 use tokio::task::LocalSet;
 
 use super::server::Server;
-use super::{median, parse_pairs};
+use super::{in_turn, median, parse_pairs};
 use crate::grpc::Connection;
 use crate::random::Random;
 use crate::workspace;
@@ -89,7 +89,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     ensure!(given.is_empty() && rounds > 0, "{USAGE}");
     let mut all: Vec<Vec<Measurements>> = binaries.iter().map(|_| Vec::new()).collect();
     for round in 1..=rounds {
-        for (binary, all) in binaries.iter().zip(&mut all) {
+        for (binary, all) in in_turn(round, binaries.iter().zip(&mut all)) {
             workspace::say(&format!("round {round}, {}", binary.display()));
             all.extend(measure(&lab, binary)?);
         }

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use super::server::Server;
-use super::{median, parse_pairs};
+use super::{in_turn, median, parse_pairs};
 use crate::workspace;
 
 const USAGE: &str =
@@ -20,23 +20,29 @@ const PUTS: &[&str] =
     &["put", "--clients", "256", "--connections", "32", "--total", "100000", "--max-s", "60"];
 
 /// One client with one request at a time.
-const LONE_PUTS: &[&str] =
-    &["put", "--clients", "1", "--connections", "1", "--total", "100000", "--max-s", "8"];
+const LONE_PUTS: &[&str] = &["put", "--clients", "1", "--connections", "1", "--total", "5000"];
+const LONE_GETS: &[&str] =
+    &["range", "--clients", "1", "--connections", "1", "--key-space", "100", "--total", "10000"];
 const GETS: &[&str] =
     &["range", "--clients", "256", "--connections", "32", "--total", "100000", "--max-s", "60"];
 
 /// What is measured, in this order: name and unit.
-const ROWS: [(&str, &str); 12] = [
+const ROWS: [(&str, &str); 17] = [
     ("put, one client, at the leader, CPU of all members", "µs"),
     ("median of such a put", "ms"),
     ("put, one client, at a follower, CPU of all members", "µs"),
     ("median of such a put", "ms"),
+    ("get, one client, at the leader, CPU of all members", "µs"),
+    ("median of such a get", "ms"),
+    ("get, one client, at a follower, CPU of all members", "µs"),
+    ("median of such a get", "ms"),
     ("linearizable get, 256 in flight, CPU of all members", "µs"),
     ("CPU without clients, all members", "ms per s"),
     ("put, 256 in flight, CPU of all members", "µs"),
     ("puts per second", ""),
     ("p99 of a put", "ms"),
-    ("resident memory of a member after 100,000 puts of 256 B", "MiB"),
+    ("resident memory of a member after these puts of 256 B", "MiB"),
+    ("of that, anonymous", "MiB"),
     ("resident memory of a member after 1 M keys × 256 B more", "MiB"),
     ("of that, anonymous", "MiB"),
 ];
@@ -53,10 +59,11 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let (mut of_reference, mut of_subject) = (Vec::new(), Vec::new());
     let mut busiest: f64 = 0.0;
     for round in 1..=rounds {
-        for (binary, all) in [(&reference, &mut of_reference), (&subject, &mut of_subject)] {
+        let both = [(&reference, &mut of_reference), (&subject, &mut of_subject)];
+        for (binary, all) in in_turn(round, both) {
             let (measurements, other) = measure(&lab, binary)?;
             workspace::say(&format!(
-                "round {round}, {}: {measurements:.2?}, other {other:.2}",
+                "round {round}, {}: {measurements:.3?}, other {other:.2}",
                 binary.display()
             ));
             all.push(measurements);
@@ -81,9 +88,11 @@ fn measure(lab: &Path, binary: &Path) -> Result<(Measurements, f64)> {
     let members = f64::from(MEMBERS);
     let at_leader = checked(server.run_at_one(true, lab, LONE_PUTS)?)?;
     let at_follower = checked(server.run_at_one(false, lab, LONE_PUTS)?)?;
+    let get_at_leader = checked(server.run_at_one(true, lab, LONE_GETS)?)?;
+    let get_at_follower = checked(server.run_at_one(false, lab, LONE_GETS)?)?;
     let gets = checked(server.run(lab, GETS)?)?;
     let puts = checked(server.run(lab, PUTS)?)?;
-    let after_puts = server.resident_mib()? / members;
+    let (resident, anonymous) = (server.resident_mib()?, server.anonymous_mib()?);
     let load = checked(server.run(lab, super::LOAD)?)?;
     let measurement = |line: &Value, name: &str| {
         line[name].as_f64().with_context(|| format!("no {name} in {line}"))
@@ -93,12 +102,17 @@ fn measure(lab: &Path, binary: &Path) -> Result<(Measurements, f64)> {
         measurement(&at_leader, "p50_ms")?,
         measurement(&at_follower, "server_cpu_us_per_op")?,
         measurement(&at_follower, "p50_ms")?,
+        measurement(&get_at_leader, "server_cpu_us_per_op")?,
+        measurement(&get_at_leader, "p50_ms")?,
+        measurement(&get_at_follower, "server_cpu_us_per_op")?,
+        measurement(&get_at_follower, "p50_ms")?,
         measurement(&gets, "server_cpu_us_per_op")?,
         idle,
         measurement(&puts, "server_cpu_us_per_op")?,
         measurement(&puts, "ops_per_s")?,
         measurement(&puts, "p99_ms")?,
-        after_puts,
+        resident / members,
+        anonymous / members,
         server.resident_mib()? / members,
         server.anonymous_mib()? / members,
     ];
@@ -122,7 +136,7 @@ fn table(reference: &[Measurements], subject: &[Measurements]) -> String {
             median(&all.iter().map(|measurements| measurements[place]).collect::<Vec<f64>>())
         };
         let (theirs, ours) = (of(reference), of(subject));
-        lines.push(format!("| {name} | {unit} | {theirs:.1} | {ours:.1} | {:.2} |", ours / theirs));
+        lines.push(format!("| {name} | {unit} | {theirs:.2} | {ours:.2} | {:.2} |", ours / theirs));
     }
     lines.join("\n")
 }
@@ -143,6 +157,6 @@ mod tests {
         let table =
             table(&[measurements(1.0), measurements(2.0), measurements(9.0)], &[measurements(0.5)]);
         assert_eq!(table.lines().count(), 2 + ROWS.len());
-        assert!(table.contains("| p99 of a put | ms | 160.0 | 40.0 | 0.25 |"), "{table}");
+        assert!(table.contains("| p99 of a put | ms | 240.00 | 60.00 | 0.25 |"), "{table}");
     }
 }

@@ -205,11 +205,11 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     for round in 1..=plan.rounds {
         let chosen = |rows: &&&[Row]| rows.iter().any(|row| row.name.contains(plan.rows.as_str()));
         for rows in GROUPS.iter().filter(chosen) {
-            for is_subject in [false, true] {
+            for is_subject in in_turn(round, [false, true]) {
                 let binary = if is_subject { &plan.subject } else { &plan.reference };
                 for (name, measurement, other) in measure(&plan.lab, binary, rows)? {
                     workspace::say(&format!(
-                        "round {round}, {}: {name}: {measurement:.2}, other {other:.2}",
+                        "round {round}, {}: {name}: {measurement:.3}, other {other:.2}",
                         binary.display()
                     ));
                     measurements.entry((name, is_subject)).or_default().push(measurement);
@@ -233,6 +233,15 @@ impl Plan {
         ensure!(given.is_empty() && rounds > 0, "{USAGE}");
         Ok(Self { lab, reference, subject, rounds, rows })
     }
+}
+
+/// Reverses the order in every other round, so that no binary always runs on what the other has left in the system's caches.
+fn in_turn<T>(round: usize, binaries: impl IntoIterator<Item = T>) -> Vec<T> {
+    let mut binaries = Vec::from_iter(binaries);
+    if round.is_multiple_of(2) {
+        binaries.reverse();
+    }
+    binaries
 }
 
 /// Reads `--flag value` pairs.
