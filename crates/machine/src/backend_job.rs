@@ -15,7 +15,7 @@ use crate::fault::Fault;
 use crate::mvcc::compact::{Compaction, Step};
 use crate::mvcc::shared::{CHUNK_KEYS, SharedStore};
 use crate::mvcc::tail::Entry;
-use crate::{Revision, schema};
+use crate::{EventBatch, Revision, schema};
 
 /// A job of the backend thread.
 #[derive(Debug)]
@@ -57,6 +57,8 @@ pub struct Commit {
     /// The main revisions whose changes of the key bucket are in the tail.
     pub(crate) revisions: RangeInclusive<i64>,
     pub(crate) applied: LogPosition,
+    /// Only to be dropped.
+    pub(crate) large_batches: Vec<Arc<EventBatch>>,
 }
 
 /// One step of a compaction.
@@ -162,7 +164,8 @@ impl BackendJob {
 
 impl Commit {
     fn run(self) -> Done {
-        let Self { shared, mut ops, revisions, applied } = self;
+        let Self { shared, mut ops, revisions, applied, large_batches } = self;
+        drop(large_batches);
         let entries = changes(&shared, &revisions);
         let backend = &shared.backend;
         #[cfg(feature = "planted-faults")]
@@ -207,6 +210,8 @@ fn changes(shared: &SharedStore, revisions: &RangeInclusive<i64>) -> Vec<Entry> 
             None => Revision::new(*revisions.start(), 0),
         };
         let before = changes.len();
+        // Growing copies all changes, which must not happen under the lock.
+        changes.reserve(CHUNK_KEYS);
         let state = shared.state.read();
         let left = state.tail.iter_from(first);
         let left = left.take_while(|entry| entry.revision.main <= *revisions.end());

@@ -45,6 +45,8 @@ pub struct Machine {
     committed: LogPosition,
     committed_revision: i64,
     is_committing: bool,
+    /// Batches with more events than a slice. The next commit drops them, so that this thread does not have to free them.
+    large_batches: Vec<Arc<EventBatch>>,
     /// Revision of the last checkpoint, and the last finished compaction at that time.
     checkpointed: (i64, i64),
 }
@@ -58,6 +60,7 @@ impl Machine {
             committed: applier.applied,
             committed_revision: applier.store.shared.current(),
             is_committing: false,
+            large_batches: Vec::new(),
             checkpointed: (0, -1),
             applier,
         })
@@ -223,7 +226,8 @@ impl Machine {
         let shared = Arc::clone(self.shared());
         let last = shared.current();
         let first = std::mem::replace(&mut self.committed_revision, last) + 1;
-        Some(BackendJob::Commit(Commit { shared, ops, revisions: first..=last, applied }))
+        let (revisions, large_batches) = (first..=last, std::mem::take(&mut self.large_batches));
+        Some(BackendJob::Commit(Commit { shared, ops, revisions, applied, large_batches }))
     }
 
     /// Takes the next step of a compaction; `None` if there is none, while another step is being done, and while its entry is
@@ -370,6 +374,10 @@ impl Machine {
 
     /// Takes the events of everything applied since the last call; `None` if there are none.
     pub fn take_events(&mut self) -> Option<Arc<EventBatch>> {
-        self.applier.store.take_events().map(Arc::new)
+        let batch = Arc::new(self.applier.store.take_events()?);
+        if batch.events().len() > self.applier.options.slice_keys {
+            self.large_batches.push(Arc::clone(&batch));
+        }
+        Some(batch)
     }
 }

@@ -81,6 +81,9 @@ impl Revocation {
             }
         }
         let mut writer = applier.store.write(&mut applier.lessor, self.changes);
+        if self.changes.is_some() {
+            writer.reserve(self.keys.len());
+        }
         while let Some(key) = self.keys.pop_first() {
             writer.changes.done.deletes += 1;
             writer.changes.done.leased_deletes += 1;

@@ -79,6 +79,14 @@ impl EventBatch {
         self.events.push(event);
     }
 
+    /// Makes room for `count` more events, and for those of the following entries. Growing later would copy all events at once, and
+    /// unused room costs only address space.
+    pub(crate) fn reserve(&mut self, count: usize) {
+        if self.events.capacity() - self.events.len() < count + count / 2 {
+            self.events.reserve(2 * count);
+        }
+    }
+
     /// Removes the events after main revision `last`, and returns a batch that continues with them.
     pub fn split_after(&mut self, last: i64) -> Self {
         let position = self.events.partition_point(|event| event.revision.main <= last);

@@ -119,6 +119,11 @@ impl WriteTxn<'_> {
         Revision::new(self.changes.begin + 1, self.changes.count)
     }
 
+    /// Prepares for `count` more changes, when a deletion continues in another slice.
+    pub(crate) fn reserve(&mut self, count: usize) {
+        self.store.events.reserve(count);
+    }
+
     /// Puts `value` under `key` and attaches it to `lease` if that is not 0.
     pub(crate) fn put(&mut self, key: &Bytes, value: &[u8], lease: i64) {
         let revision = self.next_revision();
@@ -165,6 +170,13 @@ impl WriteTxn<'_> {
         if let Keys::One(key) = keys {
             cursor.deleted += i64::from(self.delete(key));
             return Ok(true);
+        }
+        if cursor.deleted > 0 {
+            // At the end of the revision, the index counts without visiting the keys.
+            let at = Revision::end_of(self.revision());
+            let state = &self.store.shared.state;
+            let (left, _) = state.read().index.count(&cursor.from, keys.end(), at, usize::MAX);
+            self.reserve(left);
         }
         loop {
             let mut names = Vec::new();

@@ -11,6 +11,10 @@ use crate::{Record, Revision};
 /// The cost of an entry beside its record: its slot and the record's shared header.
 const ENTRY_BYTES: usize = size_of::<Entry>() + 32;
 
+/// Entries in one allocation. A single one for millions of deleted keys would be copied under the lock whenever it grows, and
+/// would never be freed.
+const BLOCK_ENTRIES: usize = 4096;
+
 /// An applied change.
 #[derive(Debug, Clone)]
 pub(crate) struct Entry {
@@ -24,7 +28,8 @@ pub(crate) struct Entry {
 /// Applied changes in revision order.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
-    entries: VecDeque<Entry>,
+    /// Invariant: no block is empty.
+    blocks: VecDeque<VecDeque<Entry>>,
     bytes: usize,
 }
 
@@ -32,11 +37,14 @@ impl Tail {
     /// Appends a change, whose revision must be the highest.
     pub(crate) fn push(&mut self, entry: Entry) {
         debug_assert!(
-            self.entries.back().is_none_or(|last| last.revision < entry.revision),
+            self.blocks.back().is_none_or(|block| ends_before(block, entry.revision)),
             "changes are pushed in revision order"
         );
         self.bytes += ENTRY_BYTES + entry.record.len();
-        self.entries.push_back(entry);
+        match self.blocks.back_mut() {
+            Some(block) if block.len() < BLOCK_ENTRIES => block.push_back(entry),
+            _ => self.blocks.push_back(VecDeque::from([entry])),
+        }
     }
 
     /// Returns the record of a revision.
@@ -46,33 +54,35 @@ impl Tail {
 
     /// Returns the change of a revision.
     pub(crate) fn entry(&self, revision: Revision) -> Option<&Entry> {
-        let last = self.entries.back()?;
-        if revision > last.revision || revision < self.entries.front()?.revision {
+        if revision < self.first()? {
             return None;
         }
-        let position = self.entries.binary_search_by_key(&revision, |entry| entry.revision).ok()?;
-        self.entries.get(position)
+        self.iter_from(revision).next().filter(|entry| entry.revision == revision)
     }
 
     /// Returns the lowest revision. All changes below it are in the engine.
     pub(crate) fn first(&self) -> Option<Revision> {
-        self.entries.front().map(|entry| entry.revision)
+        Some(self.blocks.front()?.front()?.revision)
     }
 
     /// Returns the changes at and after `from`.
     pub(crate) fn iter_from(&self, from: Revision) -> impl Iterator<Item = &Entry> {
-        let position = self.entries.partition_point(|entry| entry.revision < from);
-        self.entries.range(position..)
+        let first = self.blocks.partition_point(|block| ends_before(block, from));
+        self.blocks.range(first..).flat_map(move |block| {
+            block.range(block.partition_point(|entry| entry.revision < from)..)
+        })
     }
 
     /// Drops up to `max` changes that are not above main revision `last`, because a commit has stored them; returns whether some
     /// may be left.
     pub(crate) fn drop_stored(&mut self, last: i64, max: usize) -> bool {
         for _ in 0..max {
-            let Some(entry) = self.entries.pop_front_if(|entry| entry.revision.main <= last) else {
+            let Some(block) = self.blocks.front_mut() else { return false };
+            let Some(entry) = block.pop_front_if(|entry| entry.revision.main <= last) else {
                 return false;
             };
             self.bytes -= ENTRY_BYTES + entry.record.len();
+            self.blocks.pop_front_if(|block| block.is_empty());
         }
         true
     }
@@ -84,8 +94,12 @@ impl Tail {
 
     /// Returns the number of changes.
     pub(crate) fn len(&self) -> usize {
-        self.entries.len()
+        self.blocks.iter().map(VecDeque::len).sum()
     }
+}
+
+fn ends_before(block: &VecDeque<Entry>, revision: Revision) -> bool {
+    block.back().is_some_and(|last| last.revision < revision)
 }
 
 #[cfg(test)]
@@ -99,6 +113,24 @@ mod tests {
             is_read: false,
             record: "r".into(),
         }
+    }
+
+    #[test]
+    fn changes_are_found_across_blocks_and_their_blocks_are_freed() {
+        let mut tail = Tail::default();
+        let all: Vec<i64> = (2..).step_by(2).take(2 * BLOCK_ENTRIES + 10).collect();
+        for &main in &all {
+            tail.push(entry(main));
+        }
+        tail.drop_stored(all[6], usize::MAX);
+        for left in all[7..].windows(3) {
+            let missing = Revision::new(left[0] - 1, 0);
+            assert!(tail.get(Revision::new(left[0], 0)).is_some() && tail.get(missing).is_none());
+            assert!(tail.iter_from(missing).take(3).map(|entry| &entry.revision.main).eq(left));
+        }
+        assert_eq!((tail.len(), tail.blocks.len()), (all.len() - 7, 3));
+        tail.drop_stored(i64::MAX, usize::MAX);
+        assert!(tail.blocks.is_empty());
     }
 
     #[test]

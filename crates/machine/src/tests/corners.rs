@@ -363,6 +363,21 @@ fn a_refused_range_refuses_its_transaction() {
     }
 }
 
+#[test]
+fn the_events_of_a_large_deletion_are_freed_by_its_commit() {
+    let mut lab = Lab::new(Options { slice_keys: 2, ..uncached() });
+    for key in ["a", "b", "c", "d"] {
+        lab.apply(put(key, "1"));
+    }
+    let delete = pb::DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: false };
+    apply_whole(&mut lab.machine, at(5), &encoded(lab::delete(delete))).unwrap();
+    let batch = std::sync::Arc::downgrade(&lab.machine.take_events().unwrap());
+    let commit = lab.machine.take_commit().unwrap();
+    assert_eq!(batch.strong_count(), 1);
+    let _done = commit.run();
+    assert_eq!(batch.strong_count(), 0);
+}
+
 /// A member that ends in the middle of an entry begins it again.
 #[test]
 fn an_unfinished_entry_is_neither_seen_nor_stored() {
