@@ -371,7 +371,7 @@ fn the_events_of_a_large_deletion_are_freed_by_its_commit() {
     }
     let delete = pb::DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: false };
     apply_whole(&mut lab.machine, at(5), &encoded(lab::delete(delete))).unwrap();
-    let batch = std::sync::Arc::downgrade(&lab.machine.take_events().unwrap());
+    let batch = Arc::downgrade(&lab.machine.take_events().unwrap());
     let commit = lab.machine.take_commit().unwrap();
     assert_eq!(batch.strong_count(), 1);
     let _done = commit.run();
