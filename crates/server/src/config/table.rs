@@ -107,8 +107,8 @@ const MEMBER: &[Flag] = flags! {
         "Bytes the store may grow to before writes are refused; 0 for 2 GiB, negative for no limit.";
     "backend-bbolt-freelist-type": Text = "", Top,
         "Accepted for compatibility ('array' or 'map'): Quorate's engine has no freelist to choose.";
-    "backend-batch-interval": Duration = "0s", Top, "Longest time before a commit; 0 for 100ms.";
-    "backend-batch-limit": Int = "0", Top, "Most operations before a commit; 0 for 10000.";
+    "backend-batch-interval": Duration = "0s", Top, "Longest time before a commit; 0 for 500ms.";
+    "backend-batch-limit": Int = "0", Top, "No effect: commits are bounded by time and bytes.";
     "max-txn-ops": Uint = "128", Top, "Operations one transaction may have.";
     "max-request-bytes": Uint = "1572864", Top, "Bytes one request may have.";
     "max-concurrent-streams": Uint32 = "4294967295", Top,
@@ -297,7 +297,7 @@ const MEMORY: &[Flag] = flags! {
     "engine-cache-bytes": Uint = "4194304", Top, "Bytes of pages the engine keeps.";
     "write-behind-bytes": Uint = "16777216", Top, "Bytes that may be applied but not committed.";
     "catchup-memory-bytes": Uint = "33554432", Top,
-        "Bytes of applied entries kept for slow followers; one that needs older ones gets a snapshot.";
+        "Bytes of applied entries kept in memory for slow followers; older ones are read from the log.";
     "watch-buffer-bytes": Uint = "1048576", Top, "Bytes buffered for one watch stream.";
     "answer-memory-bytes": Uint = "268435456", Top,
         "Bytes of large answers held until clients take them, of all clients together.";
