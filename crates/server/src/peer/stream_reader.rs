@@ -22,6 +22,7 @@ use super::pipeline::Settings;
 use super::urls::Urls;
 use crate::config::Url;
 use crate::http::header_value;
+use crate::http::stall_timer::StallTimer;
 use crate::metrics::PeerStats;
 use crate::tls::CHECK_INTERVAL;
 
@@ -264,12 +265,13 @@ impl StreamReader {
 
     async fn read(&self, mut body: Incoming) -> Ended {
         let mut decoder = Decoder::new(self.kind, self.peer, self.own);
+        let mut silence = StallTimer::new(SILENCE_MAX);
         loop {
-            let data = match tokio::time::timeout(SILENCE_MAX, body.frame()).await {
-                Err(_elapsed) => return Ended::Silence,
-                Ok(None) => return Ended::Closed,
-                Ok(Some(Err(error))) => return io::Error::other(error).into(),
-                Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
+            let data = match silence.wait(body.frame()).await {
+                None => return Ended::Silence,
+                Some(None) => return Ended::Closed,
+                Some(Some(Err(error))) => return io::Error::other(error).into(),
+                Some(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
             };
             self.node_inbox.up(self.peer);
             let bytes = data.len();
