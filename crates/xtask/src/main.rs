@@ -31,7 +31,7 @@ usage: cargo xtask <subcommand>
   migrate ...         turn a cluster of etcds into ours and back while clients write
   mixed ...           check a cluster of ours and real etcds under load and faults
   package ...         build everything that users install
-  perf ...            measure our binary beside the real etcd
+  perf ...            measure our binary beside the real etcd, or beside an earlier one of ours
   perf-cluster ...    measure three members of ours beside three of etcd
   perf-beside ...     measure gets beside heavy work
   perf-deletions ...  measure three members while they delete very many keys

@@ -16,8 +16,9 @@ use proto::etcdserverpb::{
 use tokio::task::LocalSet;
 
 use super::server::Server;
-use super::{in_turn, median, parse_pairs};
+use super::{in_turn, median};
 use crate::grpc::Connection;
+use crate::harness::options::Options;
 use crate::random::Random;
 use crate::workspace;
 
@@ -35,8 +36,7 @@ const IDLE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_secs(3);
 const MEMORY_SAMPLES: Duration = Duration::from_millis(10);
 /// Load with the tool, which writes each key once.
-const LOAD: &[&str] =
-    &["load", "--batch", "100", "--key-space", "1000000", "--val-size", "256", "--settle", "0"];
+const LOAD: &str = "load --batch 100 --key-space 1000000 --val-size 256 --settle 0";
 
 /// What goes on beside the gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,13 +80,13 @@ type Gets = Arc<Mutex<Vec<Duration>>>;
 
 /// Measures all works and prints them as a table.
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let mut given = parse_pairs(arguments).context(USAGE)?;
-    let mut path = |flag: &str| given.remove(flag).map(PathBuf::from);
-    let lab = path("--lab").context(USAGE)?;
-    let binaries: Vec<PathBuf> =
-        path("--reference").into_iter().chain([path("--subject").context(USAGE)?]).collect();
-    let rounds: usize = given.remove("--rounds").unwrap_or("1").parse().context(USAGE)?;
-    ensure!(given.is_empty() && rounds > 0, "{USAGE}");
+    let known = ["--lab", "--reference", "--subject", "--rounds"];
+    let options = Options::parse(USAGE, &known, arguments)?;
+    let lab = options.path("--lab")?;
+    let mut binaries = Vec::from_iter(options.text("--reference").map(PathBuf::from));
+    binaries.push(options.path("--subject")?);
+    let rounds = usize::try_from(options.number("--rounds", 1)?)?;
+    ensure!(rounds > 0, "{USAGE}");
     let mut all: Vec<Vec<Measurements>> = binaries.iter().map(|_| Vec::new()).collect();
     for round in 1..=rounds {
         for (binary, all) in in_turn(round, binaries.iter().zip(&mut all)) {

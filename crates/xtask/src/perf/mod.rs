@@ -1,238 +1,175 @@
-//! `perf`: the rows of `docs/performance.md`, etcd and Quorate in turn, medians of several rounds.
+//! `perf`: the rows of `docs/performance.md` for one member. The reference is etcd, or an earlier Quorate.
 //!
 //! The load comes from the `lab` tool, which prints one line of JSON per run with the server's own CPU time and memory.
-//! On a machine that is busy with other things the results mean little: `other` is the number of CPUs that other programs used.
+//! On a machine that is busy with other things the results mean little.
 
 pub(crate) mod beside;
 pub(crate) mod cluster;
 pub(crate) mod deletions;
+mod pair;
 mod server;
 pub(crate) mod waits;
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use serde_json::Value;
+use rustix::process::Signal;
+use serde_json::json;
 
+use self::pair::{at_once, both, in_bursts};
 use self::server::Server;
+use crate::harness::options::Options;
 use crate::workspace;
 
-const USAGE: &str =
-    "usage: cargo xtask perf --lab PATH --reference PATH --subject PATH [--rounds N] [--rows TEXT]";
-const KEYS_LOADED: &str = "1000000";
+const USAGE: &str = "usage: cargo xtask perf|perf-cluster --lab PATH --reference PATH --subject PATH [--rounds N] [--only GROUP]";
+const CPU: &str = "server_cpu_us_per_op";
+const LOAD: &str = "load --batch 1 --key-space 1000000 --val-size 256 --connections 32 --clients 512 --settle 0 --max-s 600";
+/// A server listens before its start is complete, and a cluster has yet to elect its leader.
+const START_SETTLES: Duration = Duration::from_secs(3);
+/// Freed memory takes a second to go back to the system. The caches are still full then.
+const MEMORY_SETTLES: Duration = Duration::from_secs(2);
 
-/// A row: what is measured, by which field of the tool's output, with which arguments.
-struct Row {
-    name: &'static str,
-    unit: &'static str,
-    measurement: &'static str,
-    arguments: &'static [&'static str],
-}
+/// What was measured, and the values of the reference and of the subject.
+type Row = (String, [f64; 2]);
 
-const fn cpu(name: &'static str, arguments: &'static [&'static str]) -> Row {
-    Row { name, unit: "µs CPU", measurement: "server_cpu_us_per_op", arguments }
-}
-
-/// Rows that share one freshly started server each.
-const GROUPS: &[&[Row]] = &[
-    &[
-        cpu(
-            "put, 512 in flight over 32 connections",
-            &["put", "--clients", "512", "--connections", "32", "--total", "100000"],
-        ),
-        cpu(
-            "linearizable get, 256 in flight over 32 connections",
-            &["range", "--clients", "256", "--connections", "32", "--total", "200000"],
-        ),
-        cpu(
-            "serializable get, 256 in flight over 32 connections",
-            &[
-                "range",
-                "--serializable",
-                "--no-fill",
-                "--clients",
-                "256",
-                "--connections",
-                "32",
-                "--total",
-                "200000",
-            ],
-        ),
-        cpu(
-            "get, 64 connections with one request each at a time",
-            &["range", "--no-fill", "--clients", "64", "--connections", "64", "--total", "100000"],
-        ),
-        cpu(
-            "txn compare-and-put, 64 in flight",
-            &["txn-cas", "--clients", "64", "--connections", "8", "--total", "60000"],
-        ),
-    ],
-    &[cpu(
-        "list 10,000 × 1 KiB",
-        &[
-            "range-big",
-            "--prefix",
-            "/big/",
-            "--key-space",
-            "10000",
-            "--val-size",
-            "1024",
-            "--connections",
-            "4",
-            "--clients",
-            "1",
-            "--total",
-            "100",
-        ],
-    )],
-    &[cpu(
-        "event to one of 1,000 watchers",
-        &[
-            "watch-fanout",
-            "--connections",
-            "10",
-            "--streams",
-            "10",
-            "--watchers",
-            "1000",
-            "--key-space",
-            "1",
-            "--total",
-            "2000",
-            "--max-s",
-            "30",
-        ],
-    )],
-    &[cpu(
-        "keepalive",
-        &[
-            "lease",
-            "--leases",
-            "50000",
-            "--keys-per-lease",
-            "1",
-            "--clients",
-            "64",
-            "--total",
-            "200000",
-        ],
-    )],
-    &[
-        Row {
-            name: "memory of an idle connection",
-            unit: "bytes",
-            measurement: "rss_bytes_per_connection",
-            arguments: IDLE,
-        },
-        Row {
-            name: "memory of an idle watch",
-            unit: "bytes",
-            measurement: "rss_bytes_per_watch",
-            arguments: IDLE,
-        },
-    ],
-    &[
-        Row {
-            name: "anonymous memory after loading 1 M keys × 256 B one by one",
-            unit: "MiB",
-            measurement: "anon_mib_settled",
-            arguments: LOAD,
-        },
-        Row {
-            name: "start with 1 M keys after a kill, to the first linearizable get",
-            unit: "s",
-            measurement: "wall_s",
-            arguments: RESTART,
-        },
-        Row {
-            name: "start with 1 M keys after an orderly end, likewise",
-            unit: "s",
-            measurement: "wall_s",
-            arguments: RESTART_IN_ORDER,
-        },
-    ],
-];
-
-const IDLE: &[&str] = &[
-    "watch-idle",
-    "--connections",
-    "1000",
-    "--streams",
-    "100",
-    "--watchers",
-    "100000",
-    "--settle",
-    "6",
-];
-const LOAD: &[&str] = &[
-    "load",
-    "--batch",
-    "1",
-    "--key-space",
-    KEYS_LOADED,
-    "--val-size",
-    "256",
-    "--connections",
-    "32",
-    "--clients",
-    "512",
-    "--settle",
-    "8",
-    "--max-s",
-    "300",
-];
-/// Not runs of the tool alone: the server is killed, or stopped, and started first.
-const RESTART: &[&str] = &["wait"];
-const RESTART_IN_ORDER: &[&str] = &["wait", "--max-s", "300"];
-
-/// What the command line says.
-struct Plan {
-    lab: PathBuf,
-    reference: PathBuf,
-    subject: PathBuf,
-    rounds: usize,
-    /// Measures only where this is in a row's name, and the rows that share its server.
-    rows: String,
-}
+/// A name, and a function that measures rows on freshly started servers.
+type Group = (&'static str, fn(&mut [Server; 2], &Path) -> Result<Vec<Row>>);
 
 /// Measures all rows and prints them as a table.
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let plan = Plan::parse(arguments)?;
-    let mut measurements: BTreeMap<(&str, bool), Vec<f64>> = BTreeMap::new();
-    let mut busiest: f64 = 0.0;
-    for round in 1..=plan.rounds {
-        let chosen = |rows: &&&[Row]| rows.iter().any(|row| row.name.contains(plan.rows.as_str()));
-        for rows in GROUPS.iter().filter(chosen) {
-            for is_subject in in_turn(round, [false, true]) {
-                let binary = if is_subject { &plan.subject } else { &plan.reference };
-                for (name, measurement, other) in measure(&plan.lab, binary, rows)? {
-                    workspace::say(&format!(
-                        "round {round}, {}: {name}: {measurement:.3}, other {other:.2}",
-                        binary.display()
-                    ));
-                    measurements.entry((name, is_subject)).or_default().push(measurement);
-                    busiest = busiest.max(other);
-                }
+    compare(
+        arguments,
+        1,
+        &[("requests", requests), ("streams", streams), ("idle", idle), ("large", large)],
+    )
+}
+
+fn requests(servers: &mut [Server; 2], lab: &Path) -> Result<Vec<Row>> {
+    let loads = [
+        (
+            "put, 512 in flight over 32 connections",
+            "put --clients 512 --connections 32 --key-space 10000 --total 10000",
+        ),
+        (
+            "linearizable get, 256 in flight over 32 connections",
+            "range --clients 256 --connections 32 --key-space 10000 --total 20000",
+        ),
+        (
+            "serializable get, 256 in flight over 32 connections",
+            "range --serializable --no-fill --clients 256 --connections 32 --key-space 10000 --total 20000",
+        ),
+        (
+            "get, 64 connections with one request each at a time",
+            "range --no-fill --clients 64 --connections 64 --key-space 10000 --total 10000",
+        ),
+        (
+            "txn compare-and-put, 64 in flight",
+            "txn-cas --clients 64 --connections 8 --key-space 10000 --total 6000",
+        ),
+    ];
+    cpu_rows(servers, lab, &loads)
+}
+
+fn streams(servers: &mut [Server; 2], lab: &Path) -> Result<Vec<Row>> {
+    let loads = [
+        (
+            "event to one of 1,000 watchers",
+            "watch-fanout --connections 10 --streams 10 --watchers 1000 --key-space 1 --total 200",
+        ),
+        (
+            "list 10,000 × 1 KiB",
+            "range-big --key-space 10000 --val-size 1024 --connections 4 --clients 1 --total 20",
+        ),
+        ("keepalive", "lease --leases 5000 --keys-per-lease 1 --clients 64 --total 20000"),
+    ];
+    cpu_rows(servers, lab, &loads)
+}
+
+fn cpu_rows(servers: &mut [Server; 2], lab: &Path, loads: &[(&str, &str)]) -> Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    for (name, load) in loads {
+        let load = format!("{load} --settle 0");
+        let runs = in_bursts(servers, &load, |server, load| server.run(lab, load))?;
+        rows.push((format!("{name}, µs CPU"), runs.mean(CPU)?));
+    }
+    Ok(rows)
+}
+
+fn idle(servers: &mut [Server; 2], lab: &Path) -> Result<Vec<Row>> {
+    let load = "watch-idle --connections 1000 --streams 100 --watchers 100000 --settle 6";
+    let runs = at_once(servers, lab, load)?;
+    Ok(vec![
+        ("memory of an idle connection, bytes".into(), runs.mean("rss_bytes_per_connection")?),
+        ("memory of an idle watch, bytes".into(), runs.mean("rss_bytes_per_watch")?),
+    ])
+}
+
+fn large(servers: &mut [Server; 2], lab: &Path) -> Result<Vec<Row>> {
+    at_once(servers, lab, LOAD)?;
+    std::thread::sleep(MEMORY_SETTLES);
+    let memory = both(servers, Server::anonymous_mib)?;
+    let mut rows = vec![("anonymous memory after 1 M keys × 256 B one by one, MiB".into(), memory)];
+    for (end, signal) in [("a kill", Signal::KILL), ("an orderly end", Signal::TERM)] {
+        let starts = in_bursts(servers, "wait", |server, wait| {
+            let started = server.restart(signal)?;
+            server.run(lab, wait)?;
+            Ok(json!({ "seconds": started.elapsed().as_secs_f64() }))
+        })?;
+        let name = format!("start with 1 M keys after {end}, to the first linearizable get, s");
+        rows.push((name, starts.mean("seconds")?));
+    }
+    Ok(rows)
+}
+
+fn compare(arguments: &[&str], members: usize, groups: &[Group]) -> Result<()> {
+    let known = ["--lab", "--reference", "--subject", "--rounds", "--only"];
+    let options = Options::parse(USAGE, &known, arguments)?;
+    let lab = options.path("--lab")?;
+    let binaries =
+        [("reference", options.path("--reference")?), ("subject", options.path("--subject")?)];
+    let is_chosen = |group: &&Group| options.text("--only").is_none_or(|only| only == group.0);
+    let names: Vec<&str> = groups.iter().map(|group| group.0).collect();
+    ensure!(groups.iter().any(|group| is_chosen(&group)), "the groups are {names:?}");
+    let mut rounds = Vec::new();
+    for round in 1..=options.number("--rounds", 5)? {
+        let mut rows = Vec::new();
+        for (_, measure) in groups.iter().filter(is_chosen) {
+            let directory = tempfile::tempdir()?;
+            let mut servers = both(&binaries, |(role, binary)| {
+                Server::start_members(binary, &directory.path().join(role), members)
+            })?;
+            std::thread::sleep(START_SETTLES);
+            for (name, values) in measure(&mut servers, &lab)? {
+                workspace::say(&format!("round {round}: {name}: {values:.3?}"));
+                rows.push((name, values));
             }
         }
+        rounds.push(rows);
     }
-    workspace::say(&table(&measurements, plan.rounds, busiest));
+    workspace::say(&table(&rounds).context(USAGE)?);
     Ok(())
 }
 
-impl Plan {
-    fn parse(arguments: &[&str]) -> Result<Self> {
-        let mut given = parse_pairs(arguments).context(USAGE)?;
-        let mut take = |flag: &str| given.remove(flag);
-        let mut path = |flag: &str| take(flag).map(PathBuf::from).context(USAGE);
-        let (lab, reference, subject) = (path("--lab")?, path("--reference")?, path("--subject")?);
-        let rounds = take("--rounds").unwrap_or("5").parse().context(USAGE)?;
-        let rows = take("--rows").unwrap_or_default().to_owned();
-        ensure!(given.is_empty() && rounds > 0, "{USAGE}");
-        Ok(Self { lab, reference, subject, rounds, rows })
+/// Shows medians. Ratios are taken within a round, where both servers had the same conditions.
+fn table(rounds: &[Vec<Row>]) -> Option<String> {
+    let mut lines = vec![
+        "| work | reference | subject | subject / reference | lowest, highest |".to_owned(),
+        "|---|---|---|---|---|".to_owned(),
+    ];
+    for (place, (name, _)) in rounds.first()?.iter().enumerate() {
+        let pairs = || rounds.iter().map(|rows| rows[place].1);
+        let [reference, subject] =
+            [0, 1].map(|side| median(&pairs().map(|pair| pair[side]).collect::<Vec<_>>()));
+        let mut ratios: Vec<f64> =
+            pairs().map(|[reference, subject]| subject / reference).collect();
+        ratios.sort_by(f64::total_cmp);
+        let (ratio, lowest, highest) = (median(&ratios), ratios.first()?, ratios.last()?);
+        lines.push(format!(
+            "| {name} | {reference:.2} | {subject:.2} | {ratio:.3} | {lowest:.2}, {highest:.2} |"
+        ));
     }
+    Some(lines.join("\n"))
 }
 
 /// Reverses the order in every other round, so that no binary always runs on what the other has left in the system's caches.
@@ -242,74 +179,6 @@ fn in_turn<T>(round: usize, binaries: impl IntoIterator<Item = T>) -> Vec<T> {
         binaries.reverse();
     }
     binaries
-}
-
-/// Reads `--flag value` pairs.
-fn parse_pairs<'a>(arguments: &[&'a str]) -> Option<BTreeMap<&'a str, &'a str>> {
-    arguments
-        .chunks(2)
-        .map(|pair| <[&str; 2]>::try_from(pair).ok().map(|[flag, value]| (flag, value)))
-        .collect()
-}
-
-/// Measures `rows` on a server started for them: name, measurement, CPUs that something else took.
-fn measure(
-    lab: &Path,
-    binary: &Path,
-    rows: &'static [Row],
-) -> Result<Vec<(&'static str, f64, f64)>> {
-    let directory = tempfile::tempdir()?;
-    let mut server = Server::start(binary, directory.path())?;
-    let mut measured = Vec::new();
-    let mut last: Option<(&[&str], Value)> = None;
-    for row in rows {
-        let line = match &last {
-            Some((arguments, line)) if *arguments == row.arguments => line.clone(),
-            _ if [RESTART, RESTART_IN_ORDER].contains(&row.arguments) => {
-                if row.arguments == RESTART_IN_ORDER {
-                    server.stop()?;
-                }
-                drop(server);
-                let started = Instant::now();
-                server = Server::start(binary, directory.path())?;
-                let mut line = server.run(lab, RESTART)?;
-                line["wall_s"] = started.elapsed().as_secs_f64().into();
-                line
-            }
-            _ => server.run(lab, row.arguments)?,
-        };
-        let errors = line["errors"].as_u64().unwrap_or(0);
-        ensure!(errors == 0, "{}: {errors} errors, the last: {}", row.name, line["last_error"]);
-        let measurement = line[row.measurement].as_f64();
-        let measurement =
-            measurement.with_context(|| format!("no {} in {line}", row.measurement))?;
-        measured.push((row.name, measurement, line["other_cpus_busy"].as_f64().unwrap_or(0.0)));
-        last = Some((row.arguments, line));
-    }
-    Ok(measured)
-}
-
-fn table(measurements: &BTreeMap<(&str, bool), Vec<f64>>, rounds: usize, busiest: f64) -> String {
-    let mut lines = vec![
-        format!(
-            "Medians of {rounds} rounds; other programs took at most {busiest:.2} CPUs during a run."
-        ),
-        String::new(),
-        "| work | unit | etcd | Quorate | Quorate / etcd |".to_owned(),
-        "|---|---|---|---|---|".to_owned(),
-    ];
-    for row in GROUPS.iter().copied().flatten() {
-        let of = |is_subject| measurements.get(&(row.name, is_subject)).map(|all| median(all));
-        if let (Some(reference), Some(subject)) = (of(false), of(true)) {
-            lines.push(format!(
-                "| {} | {} | {reference:.2} | {subject:.2} | {:.2} |",
-                row.name,
-                row.unit,
-                subject / reference
-            ));
-        }
-    }
-    lines.join("\n")
 }
 
 fn median(measurements: &[f64]) -> f64 {
@@ -335,15 +204,10 @@ mod tests {
     }
 
     #[test]
-    fn a_table_has_a_row_for_what_was_measured_on_both() {
-        let keepalive = GROUPS[3][0].name;
-        let measurements = BTreeMap::from([
-            ((keepalive, false), vec![10.0]),
-            ((keepalive, true), vec![2.0]),
-            ((GROUPS[0][0].name, true), vec![1.0]),
-        ]);
-        let table = table(&measurements, 1, 0.0);
-        assert!(table.ends_with("| keepalive | µs CPU | 10.00 | 2.00 | 0.20 |"), "{table}");
-        assert_eq!(table.lines().count(), 5);
+    fn a_table_has_the_median_of_the_ratios_of_each_round() {
+        let rounds =
+            [[10.0, 9.0], [20.0, 4.0], [40.0, 20.0]].map(|pair| vec![("put".into(), pair)]);
+        let table = table(&rounds).expect("three rounds");
+        assert!(table.ends_with("| put | 20.00 | 9.00 | 0.500 | 0.20, 0.90 |"), "{table}");
     }
 }

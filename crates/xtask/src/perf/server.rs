@@ -19,6 +19,7 @@ pub(super) struct Server {
 }
 
 struct Member {
+    command: Command,
     process: Child,
     port: u16,
     address: String,
@@ -36,8 +37,7 @@ impl Server {
         Self::start_with(binary, directory, 1, &[("ETCD_ENABLE_V2", "true")])
     }
 
-    /// Starts `binary` as `count` members of a new cluster, or again with the data that they have in `directory`, and waits
-    /// until they listen.
+    /// Starts `binary` as `count` members of a new cluster and waits until they listen.
     pub(super) fn start_members(binary: &Path, directory: &Path, count: usize) -> Result<Self> {
         Self::start_with(binary, directory, count, &[])
     }
@@ -60,7 +60,8 @@ impl Server {
         let mut server = Self { members: Vec::new() };
         for (number, (&client, &peer)) in clients.iter().zip(peers).enumerate() {
             let (client_url, peer_url) = (url(client), url(peer));
-            let process = Command::new(binary)
+            let mut command = Command::new(binary);
+            let process = command
                 .envs(variables.iter().copied())
                 .args(["--name", &name(number)])
                 .arg("--data-dir")
@@ -73,16 +74,25 @@ impl Server {
                 .spawn()
                 .with_context(|| format!("starting {}", binary.display()))?;
             let address = format!("127.0.0.1:{client}");
-            server.members.push(Member { process, port: client, address });
+            server.members.push(Member { command, process, port: client, address });
         }
+        server.wait_for_listeners()?;
+        Ok(server)
+    }
+
+    fn wait_for_listeners(&self) -> Result<()> {
         let deadline = Instant::now() + START_TIMEOUT;
-        for member in &server.members {
+        for member in &self.members {
             while TcpStream::connect(&member.address).is_err() {
-                ensure!(Instant::now() < deadline, "{} does not listen", binary.display());
-                std::thread::sleep(Duration::from_millis(5));
+                ensure!(
+                    Instant::now() < deadline,
+                    "{} does not listen",
+                    member.command.get_program().display()
+                );
+                std::thread::sleep(Duration::from_millis(1));
             }
         }
-        Ok(server)
+        Ok(())
     }
 
     /// Port of the first member's listener for clients.
@@ -114,45 +124,49 @@ impl Server {
         self.members.iter().map(of).sum()
     }
 
-    /// Ends all members in order.
-    pub(super) fn stop(&mut self) -> Result<()> {
+    /// Ends all members with `signal` and starts them again; returns the time of the start.
+    pub(super) fn restart(&mut self, signal: Signal) -> Result<Instant> {
         for member in &mut self.members {
-            kill_process(Pid::from_child(&member.process), Signal::TERM)?;
+            kill_process(Pid::from_child(&member.process), signal)?;
             member.process.wait()?;
         }
-        Ok(())
+        let started = Instant::now();
+        for member in &mut self.members {
+            member.process = member.command.spawn()?;
+        }
+        self.wait_for_listeners()?;
+        Ok(started)
     }
 
     /// Runs the load generator against the members; returns what it printed.
-    pub(super) fn run(&self, lab: &Path, arguments: &[&str]) -> Result<Value> {
+    pub(super) fn run(&self, lab: &Path, arguments: &str) -> Result<Value> {
         let addresses: Vec<&str> = self.members.iter().map(|member| &*member.address).collect();
         self.run_at(&addresses, lab, arguments)
     }
 
     /// Runs the load generator with one connection, to the leader or to a follower.
-    pub(super) fn run_at_one(
-        &self,
-        is_leader: bool,
-        lab: &Path,
-        arguments: &[&str],
-    ) -> Result<Value> {
-        let status = self.run(lab, &["status"])?;
+    pub(super) fn run_at_one(&self, is_leader: bool, lab: &Path, arguments: &str) -> Result<Value> {
+        let status = self.run(lab, "status")?;
         let is_it = |member: &&Member| status[&*member.address]["leader"] == is_leader;
         let member = self.members.iter().find(is_it).context("no such member")?;
         self.run_at(&[&member.address], lab, arguments)
     }
 
-    fn run_at(&self, addresses: &[&str], lab: &Path, arguments: &[&str]) -> Result<Value> {
+    fn run_at(&self, addresses: &[&str], lab: &Path, arguments: &str) -> Result<Value> {
         let ids: Vec<String> =
             self.members.iter().map(|member| member.process.id().to_string()).collect();
         let output = Command::new(lab)
-            .args(arguments)
+            .args(arguments.split(' '))
             .args(["--endpoints", &addresses.join(","), "--pid", &ids.join(",")])
             .stderr(Stdio::inherit())
             .output()
             .with_context(|| format!("starting {}", lab.display()))?;
         ensure!(output.status.success(), "{} {arguments:?} failed", lab.display());
-        serde_json::from_slice(&output.stdout).context("reading what the load generator printed")
+        let line: Value = serde_json::from_slice(&output.stdout)
+            .context("reading what the load generator printed")?;
+        let errors = line["errors"].as_u64().unwrap_or(0);
+        ensure!(errors == 0, "{arguments}: {errors} errors, the last: {}", line["last_error"]);
+        Ok(line)
     }
 }
 
