@@ -187,8 +187,8 @@ impl World {
             }
         }
         self.summary.term = self.summary.term.max(status.term());
-        // During a replay of the log, the model is ahead.
-        let is_exact = applied == before && self.checker.model().applied() == before;
+        // The model is ahead during a replay of the log, and whenever another member applies an entry first.
+        let is_exact = entries.is_empty() && applied == before;
         self.trace.line(now, || {
             format!(
                 "m{} turn: term {}, leader {:x}, committed {}, applied {applied} of {}, revision {}",
