@@ -13,8 +13,8 @@ use super::body::Body;
 use super::output::{Output, Piece, Respond};
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::http::serving::Serving;
-use crate::http::stall_timer::StallTimer;
 use crate::http::{HttpOptions, UNREAD_TIMEOUT, respond};
+use crate::system::stall_timer::StallTimer;
 
 /// Answers one request on its stream.
 pub async fn serve(

@@ -18,7 +18,7 @@ use super::output::{Output, Piece};
 use crate::http::UNREAD_TIMEOUT;
 use crate::http::connection::Connection;
 use crate::http::partial_request::PartialRequest;
-use crate::http::stall_timer::StallTimer;
+use crate::system::stall_timer::StallTimer;
 
 /// Reads messages from a request body.
 #[derive(Debug)]

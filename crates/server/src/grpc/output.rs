@@ -15,7 +15,7 @@ use http::Request;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::http::UNREAD_TIMEOUT;
-use crate::http::stall_timer::StallTimer;
+use crate::system::stall_timer::StallTimer;
 
 /// Unsent bytes above which no further requests are accepted.
 const UNSENT_BYTES_MAX: usize = 8 << 20;

@@ -35,7 +35,6 @@ mod list;
 mod metrics;
 pub mod partial_request;
 pub mod serving;
-pub mod stall_timer;
 pub mod timeout;
 mod txn_ops;
 mod v2;

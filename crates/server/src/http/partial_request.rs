@@ -18,7 +18,7 @@ use service::api::status::Status;
 use service::budget::{Budget, Reservation};
 
 use super::connection::Connection;
-use super::stall_timer::StallTimer;
+use crate::system::stall_timer::StallTimer;
 
 /// Bytes of partial requests that a port holds at most.
 pub const PARTIAL_REQUEST_BYTES_MAX: usize = 256 << 20;

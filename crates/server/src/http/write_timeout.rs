@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::UNREAD_TIMEOUT;
-use crate::http::stall_timer::StallTimer;
+use crate::system::stall_timer::StallTimer;
 
 /// A transport whose writes fail when the client accepts no data in time.
 #[derive(Debug)]

@@ -22,8 +22,8 @@ use super::pipeline::Settings;
 use super::urls::Urls;
 use crate::config::Url;
 use crate::http::header_value;
-use crate::http::stall_timer::StallTimer;
 use crate::metrics::PeerStats;
+use crate::system::stall_timer::StallTimer;
 use crate::tls::CHECK_INTERVAL;
 
 /// Time between two attempts.

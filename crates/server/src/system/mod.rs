@@ -1,4 +1,4 @@
-//! What the process needs of the operating system: signals, the end of serving, scheduling, limits, usage.
+//! What the process needs of the operating system: signals, the end of serving, scheduling, limits, timers, usage.
 
 pub mod connections;
 pub mod descriptors;
@@ -6,3 +6,4 @@ pub mod drain;
 pub mod process;
 pub mod scheduling;
 pub mod shutdown;
+pub mod stall_timer;

@@ -1,4 +1,4 @@
-//! A bound on the time that a client may take before it continues with what it has begun.
+//! A bound on the time that a client or a peer may take before it continues with what it has begun.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep};
 
-/// Runs while a client is waited for, and starts again when it has made progress. Costs nothing until then.
+/// Runs while the other side is waited for, and starts again when it has made progress. Costs nothing until then.
 #[derive(Debug)]
 pub struct StallTimer {
     timeout: Duration,
@@ -22,12 +22,12 @@ impl StallTimer {
         Self { timeout, sleep: None, is_running: false }
     }
 
-    /// Notes that the client has made progress.
+    /// Notes that the other side has made progress.
     pub fn progressed(&mut self) {
         self.is_running = false;
     }
 
-    /// Ready when the client has made no progress for too long. To be polled while the client is waited for.
+    /// Ready when the other side has made no progress for too long. To be polled while the other side is waited for.
     pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let sleep = self.sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep(self.timeout)));
         if !self.is_running {
@@ -37,7 +37,7 @@ impl StallTimer {
         sleep.as_mut().poll(context)
     }
 
-    /// Waits for `progress` of the client; `None` if it takes too long.
+    /// Waits for `progress` of the other side; `None` if it takes too long.
     pub async fn wait<T>(&mut self, progress: impl Future<Output = T>) -> Option<T> {
         let mut progress = pin!(progress);
         poll_fn(|context| {
