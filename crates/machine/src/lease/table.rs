@@ -1,14 +1,13 @@
 //! The replicated part of the lessor: leases and the keys attached to them. Equal on all members
 //! that have applied the same entries.
 //!
-//! A lease takes about 50 bytes. An attached key takes its own bytes and about 40 more: a node
-//! holds the key, its lease and its links in the lease's circular list; the hash table that finds
-//! it holds four bytes.
+//! A lease takes about 55 bytes. An attached key takes its own bytes and about 45 more: a node
+//! holds the key, its lease and its links in the lease's circular list, and an index finds it.
 
-use std::hash::BuildHasher;
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, Hash};
 
-use hashbrown::hash_table::Entry;
-use hashbrown::{DefaultHashBuilder, HashTable};
+use hashbrown::DefaultHashBuilder;
 use slab::Slab;
 
 const NIL: u32 = u32::MAX;
@@ -40,33 +39,58 @@ struct Attachment {
     next: u32,
 }
 
+/// Finds slots by the hash of their key, without a copy of the key.
+///
+/// It is a tree because a hash table grows in one step: with millions of keys, that stops the
+/// member for longer than the election timeout.
+#[derive(Debug, Default)]
+struct SlotIndex {
+    /// Pairs of hash and slot.
+    entries: BTreeSet<(u32, u32)>,
+    hasher: DefaultHashBuilder,
+}
+
+impl SlotIndex {
+    fn insert(&mut self, key: impl Hash, slot: u32) {
+        self.entries.insert((self.hash(key), slot));
+    }
+
+    fn remove(&mut self, key: impl Hash, slot: u32) {
+        self.entries.remove(&(self.hash(key), slot));
+    }
+
+    /// Returns the slot of `key`. Other keys can have the same hash: `has_key` compares the keys.
+    fn find(&self, key: impl Hash, has_key: impl Fn(usize) -> bool) -> Option<u32> {
+        let hash = self.hash(key);
+        let same_hash = self.entries.range((hash, 0)..=(hash, u32::MAX));
+        same_hash.map(|&(_, slot)| slot).find(|&slot| has_key(slot as usize))
+    }
+
+    fn hash(&self, key: impl Hash) -> u32 {
+        (self.hasher.hash_one(key) >> 32) as u32
+    }
+}
+
 /// Leases and attached keys. Leases are identified by slots, which are reused after removal.
 #[derive(Debug, Default)]
 pub(super) struct Table {
     leases: Slab<Lease>,
-    /// Looked up by id, never iterated.
-    by_id: HashTable<u32>,
+    by_id: SlotIndex,
     attachments: Slab<Attachment>,
-    /// Looked up by key, never iterated.
-    by_key: HashTable<u32>,
-    hasher: DefaultHashBuilder,
+    by_key: SlotIndex,
 }
 
 impl Table {
     /// Adds a lease whose id is not in use.
     pub(super) fn insert(&mut self, id: i64, ttl: i64, remaining_ttl: i64) -> u32 {
         let slot = slot_of(self.leases.insert(Lease { id, ttl, remaining_ttl, keys: NIL }));
-        let Self { leases, by_id, hasher, .. } = self;
-        by_id.insert_unique(hasher.hash_one(id), slot, |&slot| {
-            hasher.hash_one(leases[slot as usize].id)
-        });
+        self.by_id.insert(id, slot);
         slot
     }
 
     /// Finds a lease by id.
     pub(super) fn find(&self, id: i64) -> Option<u32> {
-        let hash = self.hasher.hash_one(id);
-        self.by_id.find(hash, |&slot| self.leases[slot as usize].id == id).copied()
+        self.by_id.find(id, |slot| self.leases[slot].id == id)
     }
 
     /// Returns the lease in `slot`, which must be in use.
@@ -107,33 +131,22 @@ impl Table {
     pub(super) fn remove(&mut self, slot: u32) {
         drop(self.detach_keys(slot, usize::MAX));
         let lease = self.leases.remove(slot as usize);
-        let hash = self.hasher.hash_one(lease.id);
-        if let Ok(entry) = self.by_id.find_entry(hash, |&other| other == slot) {
-            entry.remove();
-        }
+        self.by_id.remove(lease.id, slot);
     }
 
     /// Attaches `key`, and detaches it from the lease that has it.
     pub(super) fn attach(&mut self, slot: u32, key: &[u8]) {
-        let Self { attachments, by_key, hasher, .. } = self;
-        let entry = by_key.entry(
-            hasher.hash_one(key),
-            |&node| *attachments[node as usize].key == *key,
-            |&node| hasher.hash_one(&*attachments[node as usize].key),
-        );
-        match entry {
-            Entry::Occupied(found) => {
-                let node = *found.get();
-                if self.attachments[node as usize].lease != slot {
-                    self.unlink(node);
-                    self.link(node, slot);
-                }
+        match self.find_key(key) {
+            Some(node) if self.attachments[node as usize].lease == slot => {}
+            Some(node) => {
+                self.unlink(node);
+                self.link(node, slot);
             }
-            Entry::Vacant(gap) => {
+            None => {
                 let attachment =
                     Attachment { key: key.into(), lease: slot, previous: NIL, next: NIL };
-                let node = slot_of(attachments.insert(attachment));
-                gap.insert(node);
+                let node = slot_of(self.attachments.insert(attachment));
+                self.by_key.insert(key, node);
                 self.link(node, slot);
             }
         }
@@ -165,18 +178,15 @@ impl Table {
     }
 
     fn find_key(&self, key: &[u8]) -> Option<u32> {
-        let hash = self.hasher.hash_one(key);
-        self.by_key.find(hash, |&node| *self.attachments[node as usize].key == *key).copied()
+        self.by_key.find(key, |node| *self.attachments[node].key == *key)
     }
 
     /// Removes an attachment and returns its key.
     fn cut(&mut self, node: u32) -> Box<[u8]> {
         self.unlink(node);
-        let hash = self.hasher.hash_one(&*self.attachments[node as usize].key);
-        if let Ok(entry) = self.by_key.find_entry(hash, |&other| other == node) {
-            entry.remove();
-        }
-        self.attachments.remove(node as usize).key
+        let key = self.attachments.remove(node as usize).key;
+        self.by_key.remove(&*key, node);
+        key
     }
 
     fn link(&mut self, node: u32, slot: u32) {
@@ -214,4 +224,25 @@ impl Table {
 
 fn slot_of(index: usize) -> u32 {
     u32::try_from(index).expect("memory ends before 2^32 leases or attachments")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// About thirty pairs among so many keys have the same hash.
+    #[test]
+    fn keys_with_the_same_hash_are_not_confused() {
+        let mut table = Table::default();
+        let slots: Vec<u32> = (0..500_000).map(|id| table.insert(id, 10, 0)).collect();
+        for (id, &slot) in (0_i64..).zip(&slots) {
+            table.attach(slot, &id.to_be_bytes());
+        }
+        for (id, &slot) in (0_i64..).zip(&slots) {
+            assert_eq!(table.find(id), Some(slot));
+            assert_eq!(table.detach(&id.to_be_bytes()), Some(slot));
+            table.remove(slot);
+        }
+        assert!(table.by_id.entries.is_empty() && table.by_key.entries.is_empty());
+    }
 }
