@@ -56,6 +56,8 @@ pub struct Commit {
     pub(crate) ops: Vec<(TableId, Op)>,
     /// The main revisions whose changes of the key bucket are in the tail.
     pub(crate) revisions: RangeInclusive<i64>,
+    /// Those changes. `None` if they are too many for the node thread: the job then copies them, and drops them from the tail.
+    pub(crate) entries: Option<Vec<Entry>>,
     pub(crate) applied: LogPosition,
     /// Only to be dropped.
     pub(crate) large_batches: Vec<Arc<EventBatch>>,
@@ -164,9 +166,10 @@ impl BackendJob {
 
 impl Commit {
     fn run(self) -> Done {
-        let Self { shared, mut ops, revisions, applied, large_batches } = self;
+        let Self { shared, mut ops, revisions, entries, applied, large_batches } = self;
         drop(large_batches);
-        let entries = changes(&shared, &revisions);
+        let is_large = entries.is_none();
+        let entries = entries.unwrap_or_else(|| copy_changes(&shared, &revisions));
         let backend = &shared.backend;
         #[cfg(feature = "planted-faults")]
         if crate::fault_hooks::is_planted(crate::fault_hooks::Planted::AppliedIndexBeforeData)
@@ -196,13 +199,20 @@ impl Commit {
                 shared.cache.insert_written(revision, record);
             }
         }
-        while shared.state.write().tail.drop_stored(*revisions.end(), CHUNK_KEYS) {}
+        if is_large {
+            drop_changes(&shared, *revisions.end());
+        }
         Done::Commit { shared, applied, records, result }
     }
 }
 
-/// Copies the changes of `revisions` from the tail, a few at a time, so that applying continues in between.
-fn changes(shared: &SharedStore, revisions: &RangeInclusive<i64>) -> Vec<Entry> {
+/// Drops the changes up to main revision `last` from the tail, a few at a time.
+pub(crate) fn drop_changes(shared: &SharedStore, last: i64) {
+    while shared.state.write().tail.drop_stored(last, CHUNK_KEYS) {}
+}
+
+/// Copies the changes of `revisions` from the tail, a few at a time, so that other threads continue in between.
+pub(crate) fn copy_changes(shared: &SharedStore, revisions: &RangeInclusive<i64>) -> Vec<Entry> {
     let mut changes: Vec<Entry> = Vec::new();
     loop {
         let first = match changes.last() {

@@ -12,7 +12,9 @@ use storage::LogPosition;
 use storage::backend::{Backend, DefragmentFault, Op};
 
 use crate::apply::{AppliedEntry, Applier, Progress};
-use crate::backend_job::{BackendDone, BackendJob, Commit, CompactStep, Defragmentation, Done};
+use crate::backend_job::{
+    self, BackendDone, BackendJob, Commit, CompactStep, Defragmentation, Done,
+};
 use crate::checkpoint::Checkpoint;
 use crate::command;
 use crate::fault::{EntryFault, Fault};
@@ -31,6 +33,10 @@ use crate::slice::Slice;
 
 /// Cached records that [`Machine::forget_written`] frees at once; that takes a few dozen microseconds.
 const FORGOTTEN_AT_ONCE: usize = 500;
+
+/// The node thread itself copies and drops the changes of a commit, up to this many slices. The backend thread has a lower
+/// priority: if it loses its processor while it holds the store's lock, all requests wait.
+const COMMIT_SLICES_MAX: usize = 8;
 
 /// A new checkpoint is worth writing after revisions for this part of all keys.
 const CHECKPOINT_KEYS_PART: usize = 8;
@@ -226,8 +232,12 @@ impl Machine {
         let shared = Arc::clone(self.shared());
         let last = shared.current();
         let first = std::mem::replace(&mut self.committed_revision, last) + 1;
-        let (revisions, large_batches) = (first..=last, std::mem::take(&mut self.large_batches));
-        Some(BackendJob::Commit(Commit { shared, ops, revisions, applied, large_batches }))
+        let revisions = first..=last;
+        let slices = shared.state.read().tail.len() / self.applier.options.slice_keys.max(1);
+        let entries =
+            (slices < COMMIT_SLICES_MAX).then(|| backend_job::copy_changes(&shared, &revisions));
+        let large_batches = std::mem::take(&mut self.large_batches);
+        Some(BackendJob::Commit(Commit { shared, ops, revisions, entries, applied, large_batches }))
     }
 
     /// Takes the next step of a compaction; `None` if there is none, while another step is being done, and while its entry is
@@ -341,6 +351,7 @@ impl Machine {
         let shared = self.shared();
         shared.counters.commit(records as u64);
         shared.set_durable_index(applied.index);
+        backend_job::drop_changes(shared, self.committed_revision);
     }
 
     fn compact_step_done(&mut self, compaction: Compaction, step: Step) {
