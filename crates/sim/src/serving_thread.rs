@@ -276,8 +276,10 @@ impl ServingThread {
         std::mem::take(&mut self.answers.borrow_mut().v2)
     }
 
-    /// Runs tasks and their blocking work until none is ready, without the node. Returns the answers.
+    /// Delivers what the node has sent, then runs tasks and their blocking work until none is ready, without the node.
+    /// Returns the answers.
     pub fn run_alone(&mut self) -> Vec<(u64, Answer)> {
+        self.services.deliver(std::mem::take(&mut self.delivery));
         loop {
             while self.runtime.turn().is_some() {}
             let jobs = self.runtime.take_jobs();
