@@ -343,11 +343,10 @@ impl World {
         check_equal("the applied index", &applied, &self.checker.model().applied())?;
         self.checker.group(&process.node.reader())?;
         self.checker.stand(&process.node.reader(), applied)?;
-        let has_fault = self.checker.everything(&mut process.serving)?;
-        check(is_damaged || !has_fault, || "a read meets a fault on a good disk".to_owned())?;
-        if has_fault {
+        if self.checker.everything(&mut process.serving, is_damaged)? {
             self.summary.damage_found = Some(true);
         }
-        self.checker.leases(process.node.machine().lessor())
+        self.checker.leases(process.node.machine().lessor())?;
+        self.check_read_faults(member)
     }
 }
