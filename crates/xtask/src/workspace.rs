@@ -1,6 +1,7 @@
 //! Where the workspace is, what cargo knows of it, and how its tools talk.
 
 use std::ffi::OsString;
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -73,4 +74,17 @@ pub(crate) fn warn(text: &str) {
 /// Gives the calling thread the least priority.
 pub(crate) fn least_priority() -> Result<()> {
     Ok(rustix::process::setpriority_process(None, 19)?)
+}
+
+/// Returns unused ports. All are held until all are known, so that they differ.
+pub(crate) fn free_ports(count: usize) -> Result<Vec<u16>> {
+    let listeners =
+        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
+    listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
+}
+
+/// Returns the end of a server's log, for an error message.
+pub(crate) fn end_of_log(path: &Path) -> String {
+    let log = std::fs::read(path).unwrap_or_default();
+    String::from_utf8_lossy(&log[log.len().saturating_sub(4000)..]).into_owned()
 }

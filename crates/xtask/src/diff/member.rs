@@ -1,6 +1,5 @@
 //! One server under comparison: a fresh single member, alone with its data directory.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -11,6 +10,7 @@ use tempfile::TempDir;
 
 use super::gateway::Gateway;
 use crate::grpc::Connection;
+use crate::workspace;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The storage version once the leader has decided; etcd begins with an older one.
@@ -54,7 +54,8 @@ impl Member {
         let memory = Path::new("/dev/shm");
         let parent = if memory.is_dir() { memory.to_path_buf() } else { std::env::temp_dir() };
         let dir = tempfile::Builder::new().prefix("quorate-diff-").tempdir_in(parent)?;
-        let (port, peer_port) = free_ports()?;
+        let ports = workspace::free_ports(2)?;
+        let (port, peer_port) = (ports[0], ports[1]);
         let log = std::fs::File::create(dir.path().join("log"))?;
         let child = Command::new(binary)
             .args(["--name=member", "--initial-cluster-token=diff"])
@@ -108,9 +109,7 @@ impl Member {
 
     /// Returns the end of what the server wrote.
     pub(crate) fn log(&self) -> String {
-        let log = std::fs::read(self.dir.path().join("log")).unwrap_or_default();
-        let from = log.len().saturating_sub(4000);
-        String::from_utf8_lossy(&log[from..]).into_owned()
+        workspace::end_of_log(&self.dir.path().join("log"))
     }
 
     /// Returns how the process ended, if it did.
@@ -129,11 +128,4 @@ impl Drop for Member {
             std::thread::sleep(Duration::from_millis(5));
         }
     }
-}
-
-/// Both are held until both are known, so that they differ.
-fn free_ports() -> Result<(u16, u16)> {
-    let one = TcpListener::bind("127.0.0.1:0")?;
-    let two = TcpListener::bind("127.0.0.1:0")?;
-    Ok((one.local_addr()?.port(), two.local_addr()?.port()))
 }

@@ -1,13 +1,16 @@
 //! A server process of its own for a measurement, etcd or ours.
 
-use std::net::{TcpListener, TcpStream};
-use std::path::Path;
+use std::fs::File;
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+
+use crate::workspace;
 
 const START_TIMEOUT: Duration = Duration::from_mins(1);
 /// In which `/proc` counts time, on every Linux.
@@ -23,6 +26,7 @@ struct Member {
     process: Child,
     port: u16,
     address: String,
+    log: PathBuf,
 }
 
 impl Server {
@@ -48,7 +52,7 @@ impl Server {
         count: usize,
         variables: &[(&str, &str)],
     ) -> Result<Self> {
-        let ports = (0..2 * count).map(|_| free_port()).collect::<Result<Vec<u16>>>()?;
+        let ports = workspace::free_ports(2 * count)?;
         let (clients, peers) = ports.split_at(count);
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let name = |number: usize| format!("m{number}");
@@ -57,9 +61,11 @@ impl Server {
             .enumerate()
             .map(|(n, &peer)| format!("{}={}", name(n), url(peer)))
             .collect();
+        std::fs::create_dir_all(directory)?;
         let mut server = Self { members: Vec::new() };
         for (number, (&client, &peer)) in clients.iter().zip(peers).enumerate() {
             let (client_url, peer_url) = (url(client), url(peer));
+            let log = directory.join(name(number)).with_extension("log");
             let mut command = Command::new(binary);
             let process = command
                 .envs(variables.iter().copied())
@@ -70,11 +76,11 @@ impl Server {
                 .args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url])
                 .args(["--initial-cluster", &cluster.join(",")])
                 .stdout(Stdio::null())
-                .stderr(Stdio::null())
+                .stderr(File::create(&log)?)
                 .spawn()
                 .with_context(|| format!("starting {}", binary.display()))?;
             let address = format!("127.0.0.1:{client}");
-            server.members.push(Member { command, process, port: client, address });
+            server.members.push(Member { command, process, port: client, address, log });
         }
         server.wait_for_listeners()?;
         Ok(server)
@@ -86,8 +92,9 @@ impl Server {
             while TcpStream::connect(&member.address).is_err() {
                 ensure!(
                     Instant::now() < deadline,
-                    "{} does not listen",
-                    member.command.get_program().display()
+                    "{} does not listen: {}",
+                    member.command.get_program().display(),
+                    workspace::end_of_log(&member.log)
                 );
                 std::thread::sleep(Duration::from_millis(1));
             }
@@ -199,8 +206,4 @@ impl Drop for Member {
         drop(self.process.kill());
         drop(self.process.wait());
     }
-}
-
-fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
