@@ -34,8 +34,8 @@ use crate::slice::Slice;
 /// Cached records that [`Machine::forget_written`] frees at once; that takes a few dozen microseconds.
 const FORGOTTEN_AT_ONCE: usize = 500;
 
-/// The node thread itself copies and drops the changes of a commit, up to this many slices. The backend thread has a lower
-/// priority: if it loses its processor while it holds the store's lock, all requests wait.
+/// The node thread itself copies and drops the changes of a commit of fewer slices than this. The backend thread has a
+/// lower priority: if it loses its processor while it holds the store's lock, all requests wait.
 const COMMIT_SLICES_MAX: usize = 8;
 
 /// A new checkpoint is worth writing after revisions for this part of all keys.

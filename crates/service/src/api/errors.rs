@@ -1,4 +1,4 @@
-//! etcd's error table: the only place that maps causes to gRPC codes and texts (`docs/reference/errors.md`).
+//! etcd's error table: maps refusals and failures to gRPC codes and texts (`docs/reference/errors.md`).
 
 use machine::{AuthRefusal, Refusal};
 use node::Failure;
