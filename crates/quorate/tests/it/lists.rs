@@ -183,14 +183,17 @@ async fn the_memory_of_responses_is_limited() {
     let few = RangeRequest { limit: 1000, ..large() };
     assert_eq!(txn(few).await.expect("read").into_inner().responses.len(), 1);
 
+    // Few large records: a list is measured before it holds a page, and one that is not read is dropped after 30 s.
+    fill(&client, "wide/", 130, 100_000).await;
+    let wide = RangeRequest { key: "wide/".into(), range_end: "wide0".into(), ..large() };
     let held = with_healthy_clients(&server, 150 * MIB, async {
-        // Each of these 250 lists holds a page of 256 records.
-        let held = unread(&server, &vec![large(); 25]).await;
-        // The room is full: large lists are refused after a while, small ones never.
+        // Each of these 250 lists holds a page, or waits for one.
+        let held = unread(&server, &vec![wide; 25]).await;
+        // The budget is used up: large lists are refused after a while, small ones never.
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         let refused = loop {
             match read(&client, large()).await {
-                Ok(_) => assert!(tokio::time::Instant::now() < deadline, "the room never fills"),
+                Ok(_) => assert!(tokio::time::Instant::now() < deadline, "no list is refused"),
                 Err(status) => break status,
             }
         };
