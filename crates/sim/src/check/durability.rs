@@ -2,7 +2,8 @@
 //!
 //! Tracked separately from the members, by what their WAL threads wrote and synced. A starting
 //! process may find more than was synced, and makes that durable before it relies on it; so
-//! everything that was written and not overwritten counts as durable then.
+//! everything that was written and not overwritten counts as durable then. So do synced entries
+//! whose overwriting was not synced, since a power cut may have undone it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +19,8 @@ struct Log {
     synced: BTreeSet<(u64, u64)>,
     /// Written entries that are not synced.
     unsynced: Vec<(u64, u64)>,
+    /// Synced entries that `unsynced` ones overwrite.
+    overwritten: Vec<(u64, u64)>,
     /// A durable snapshot covers all entries up to this index.
     snapshot: u64,
     /// The same for one that is not synced.
@@ -26,6 +29,7 @@ struct Log {
 
 impl Log {
     fn sync(&mut self) {
+        self.overwritten.clear();
         self.synced.extend(self.unsynced.drain(..));
         self.snapshot = self.snapshot.max(self.unsynced_snapshot);
     }
@@ -36,7 +40,7 @@ impl Log {
 }
 
 /// The disks of all members; see the module's documentation.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Durability {
     logs: BTreeMap<u64, Log>,
     /// The current voters, and those before the last change, by whom later entries may have been
@@ -52,7 +56,9 @@ impl Durability {
     }
 
     pub(super) fn start(&mut self, member: u64) {
-        self.logs.entry(member).or_default().sync();
+        let log = self.logs.entry(member).or_default();
+        log.synced.extend(log.overwritten.drain(..));
+        log.sync();
     }
 
     pub(super) fn reconfigure(&mut self, group: &Group) {
@@ -66,9 +72,8 @@ impl Durability {
         let log = self.logs.entry(member).or_default();
         if let Some(first) = entries.first() {
             // Overwritten entries may be lost from now on.
-            let is_before = |&(index, _): &(u64, u64)| index < first.index;
-            log.synced.retain(is_before);
-            log.unsynced.retain(is_before);
+            log.overwritten.extend(log.synced.split_off(&(first.index, 0)));
+            log.unsynced.retain(|&(index, _)| index < first.index);
         }
         log.unsynced.extend(entries.iter().map(|entry| (entry.index, entry.term)));
         log.unsynced_snapshot = log.unsynced_snapshot.max(snapshot.unwrap_or_default());
@@ -89,5 +94,36 @@ impl Durability {
             let holders: Vec<&u64> = self.voters.iter().filter(|member| has(member)).collect();
             format!("entry {index} of term {term} is applied, but durable at {holders:x?} only")
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a single voter whose synced entry 5 of term 2 is being overwritten.
+    fn overwriting() -> Durability {
+        let entry = |term| [raftpb::Entry { index: 5, term, ..raftpb::Entry::default() }];
+        let mut durability = Durability { voters: [1].into(), ..Durability::default() };
+        durability.write(1, &entry(2), None);
+        durability.sync(1);
+        durability.write(1, &entry(3), None);
+        durability
+    }
+
+    #[test]
+    fn an_overwritten_entry_may_be_back_after_a_crash() {
+        let mut durability = overwriting();
+        assert!(durability.check(5, 2).is_err());
+        durability.start(1);
+        assert!(durability.check(5, 2).is_ok());
+    }
+
+    #[test]
+    fn an_entry_is_gone_once_its_overwriting_is_synced() {
+        let mut durability = overwriting();
+        durability.sync(1);
+        durability.start(1);
+        assert!(durability.check(5, 2).is_err());
     }
 }
