@@ -88,6 +88,7 @@ struct Pending {
     waiter: Waiter,
     since: Now,
     bytes: usize,
+    is_conf_change: bool,
 }
 
 /// The proposals of this member.
@@ -131,7 +132,8 @@ impl Proposals {
             return Err(Failure::TooManyRequests);
         }
         self.bytes += bytes;
-        self.pending.insert(id, Pending { waiter, since: now, bytes });
+        let is_conf_change = matches!(content, Payload::ConfChange(_));
+        self.pending.insert(id, Pending { waiter, since: now, bytes, is_conf_change });
         self.order.push_back((now, id));
         self.queue.push_back((id, content));
         Ok(())
@@ -177,10 +179,11 @@ impl Proposals {
         !self.queue.is_empty()
     }
 
-    /// Returns the ids of pending requests that raft has been given.
-    pub(crate) fn proposed(&self) -> Vec<u64> {
+    /// Returns the ids of pending requests that raft has been given, without membership changes.
+    pub(crate) fn proposed_requests(&self) -> Vec<u64> {
         let queued: BTreeSet<u64> = self.queue.iter().map(|(id, _)| *id).collect();
-        self.pending.keys().filter(|id| !queued.contains(id)).copied().collect()
+        let requests = self.pending.iter().filter(|(_, pending)| !pending.is_conf_change);
+        requests.map(|(id, _)| *id).filter(|id| !queued.contains(id)).collect()
     }
 
     /// Removes and returns the waiter for request `id`, or `None` if it does not wait here.

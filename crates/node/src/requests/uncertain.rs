@@ -7,7 +7,8 @@
 //! for longer than an election timeout.
 //!
 //! The outcome is unknown in any case, as after a timeout. In etcd, callers wait for the timeout
-//! (`docs/reference/errors.md`).
+//! (`docs/reference/errors.md`). Callers of membership changes do so here, too: the removal of a leader causes a new
+//! term itself, and is committed only in that term.
 
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ impl UncertainProposals {
     ) {
         if self.term != term {
             self.term = term;
-            self.requests = proposals.proposed();
+            self.requests = proposals.proposed_requests();
             self.former_leader = former_leader;
             self.may_forward = is_reachable(former_leader, self.forward_time);
             self.due = None;
@@ -94,7 +95,7 @@ impl UncertainProposals {
     /// Returns all requests that raft was given.
     pub(crate) fn abort_all(&mut self, proposals: &Proposals) -> Vec<u64> {
         self.take_requests();
-        proposals.proposed()
+        proposals.proposed_requests()
     }
 
     fn take_requests(&mut self) -> Vec<u64> {
