@@ -1,6 +1,6 @@
 //! `perf-waits`: what clients that wait over the v2 API cost.
 //!
-//! Each client waits for the next change of a key of its own, and waits again as soon as it has one. The keys are changed in turn, and
+//! Each client waits for the next change of one key, and waits again as soon as it has one. The keys are changed in turn, and
 //! each value is the number of the change: a client notices when one is lost or comes twice.
 
 use std::cell::RefCell;
@@ -19,7 +19,7 @@ use crate::diff::gateway::Gateway;
 use crate::harness::options::Options;
 use crate::workspace;
 
-const USAGE: &str = "usage: cargo xtask perf-waits --subject PATH [--reference PATH] [--clients N] [--rate N] [--duration TIME]";
+const USAGE: &str = "usage: cargo xtask perf-waits --subject PATH [--reference PATH] [--clients N] [--keys N] [--rate N] [--duration TIME]";
 const FORM: &str = "application/x-www-form-urlencoded";
 const WRITERS: usize = 50;
 /// The last events arrive within this time.
@@ -30,7 +30,8 @@ const PAUSE: Duration = Duration::from_secs(3);
 /// What one run is.
 #[derive(Debug, Clone, Copy)]
 struct Load {
-    clients: usize,
+    keys: usize,
+    clients_per_key: usize,
     /// Changes per second.
     rate: usize,
     duration: Duration,
@@ -39,8 +40,9 @@ struct Load {
 /// The changes of one key.
 #[derive(Debug, Default)]
 struct Key {
-    written: u64,
-    received: u64,
+    written: usize,
+    /// By all clients of the key together.
+    received: usize,
     since: Option<Instant>,
 }
 
@@ -55,14 +57,18 @@ type Shared = Rc<RefCell<Changes>>;
 
 /// Measures each server and prints a table.
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let known = ["--subject", "--reference", "--clients", "--rate", "--duration"];
+    let known = ["--subject", "--reference", "--clients", "--keys", "--rate", "--duration"];
     let options = Options::parse(USAGE, &known, arguments)?;
+    let clients = options.number("--clients", 10_000)?;
+    let keys = options.number("--keys", clients)?;
+    ensure!(keys > 0 && clients.is_multiple_of(keys), "--clients must be a multiple of --keys");
     let load = Load {
-        clients: usize::try_from(options.number("--clients", 10_000)?)?,
+        keys: usize::try_from(keys)?,
+        clients_per_key: usize::try_from(clients / keys)?,
         rate: usize::try_from(options.number("--rate", 1_000)?)?,
         duration: options.duration("--duration", Duration::from_secs(30))?,
     };
-    ensure!(load.clients >= WRITERS && load.rate > 0, "{USAGE}");
+    ensure!(load.keys >= WRITERS && load.clients_per_key > 0 && load.rate > 0, "{USAGE}");
     let reference = options.text("--reference").map(PathBuf::from);
     for line in [
         "| server | events | CPU s | memory, MiB | p50, ms | p99, ms |",
@@ -96,11 +102,11 @@ fn measure(binary: &Path, load: Load) -> Result<String> {
 async fn run_clients(server: &Server, load: Load) -> Result<(f64, Vec<Duration>)> {
     let port = server.port()?;
     let changes = Shared::default();
-    changes.borrow_mut().keys.resize_with(load.clients, Key::default);
+    changes.borrow_mut().keys.resize_with(load.keys, Key::default);
     // The index of this change is older than all that the clients wait for.
     let first = set(&mut Gateway::open(port).await?, "first", 0).await?;
     let mut waits = JoinSet::new();
-    for key in 0..load.clients {
+    for key in (0..load.clients_per_key).flat_map(|_| 0..load.keys) {
         let gateway = Gateway::open(port).await?;
         waits.spawn_local(wait(gateway, key, first + 1, Rc::clone(&changes)));
     }
@@ -115,7 +121,8 @@ async fn run_clients(server: &Server, load: Load) -> Result<(f64, Vec<Duration>)
         ended??;
     }
     let deadline = Instant::now() + LAST_EVENTS;
-    while changes.borrow().keys.iter().any(|key| key.received < key.written) {
+    while changes.borrow().keys.iter().any(|key| key.received < key.written * load.clients_per_key)
+    {
         if let Some(ended) = waits.try_join_next() {
             ended??;
         }
@@ -138,7 +145,7 @@ async fn write(mut gateway: Gateway, first: usize, load: Load, changes: Shared) 
     let pause = Duration::from_secs(1) * u32::try_from(WRITERS)? / u32::try_from(load.rate)?;
     let mut turns = tokio::time::interval(pause);
     let end = Instant::now() + load.duration;
-    for key in (first..load.clients).step_by(WRITERS).cycle() {
+    for key in (first..load.keys).step_by(WRITERS).cycle() {
         turns.tick().await;
         if Instant::now() > end {
             break;
@@ -155,7 +162,7 @@ async fn write(mut gateway: Gateway, first: usize, load: Load, changes: Shared) 
 }
 
 /// Writes a number; returns the index of the change.
-async fn set(gateway: &mut Gateway, key: &str, number: u64) -> Result<u64> {
+async fn set(gateway: &mut Gateway, key: &str, number: usize) -> Result<u64> {
     let route = format!("/v2/keys/waits/{key}");
     let answer = gateway.send(Method::PUT, &route, FORM, &format!("value={number}")).await?;
     let event = answer.values.first().context("no answer")?;
@@ -164,7 +171,9 @@ async fn set(gateway: &mut Gateway, key: &str, number: u64) -> Result<u64> {
 
 /// Waits for one change after the other.
 async fn wait(mut gateway: Gateway, key: usize, mut index: u64, changes: Shared) -> Result<()> {
+    let mut expected = 0_usize;
     loop {
+        expected += 1;
         let route = format!("/v2/keys/waits/{key}?wait=true&waitIndex={index}");
         let response = gateway.begin(Method::GET, &route, "", "").await?;
         let body = response.into_body().collect().await?.to_bytes();
@@ -177,9 +186,8 @@ async fn wait(mut gateway: Gateway, key: usize, mut index: u64, changes: Shared)
         state.received += 1;
         let value = node["value"].as_str().unwrap_or_default();
         ensure!(
-            value == state.received.to_string(),
-            "key {key}: change {} is missing, {value} has come",
-            state.received
+            value == expected.to_string(),
+            "key {key}: change {expected} is missing, {value} has come"
         );
         changes.latencies.extend(state.since.map(|since| since.elapsed()));
     }
