@@ -11,6 +11,7 @@ mod auth;
 mod authority;
 mod budgets;
 mod calls;
+mod canceled_requests;
 mod client;
 mod cluster;
 mod command_line;

@@ -1,13 +1,13 @@
 //! Plain HTTP requests on an HTTP/2 connection: JSON gateway, health, metrics.
 
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use h2::{Reason, RecvStream, SendStream};
 use http::{Method, Request};
 use http_body::Body as _;
+use http_body_util::BodyExt as _;
 
 use super::body::Body;
 use super::output::{Output, Piece, Respond};
@@ -16,7 +16,7 @@ use crate::http::serving::Serving;
 use crate::http::{HttpOptions, UNREAD_TIMEOUT, respond};
 use crate::system::stall_timer::StallTimer;
 
-/// Answers one request on its stream.
+/// Answers one request on its stream. It is canceled when the client resets the stream or closes the connection.
 pub async fn serve(
     serving: Rc<Serving>,
     options: &HttpOptions,
@@ -26,7 +26,11 @@ pub async fn serve(
 ) {
     let (head, body) = request.into_parts();
     let is_head = head.method == Method::HEAD;
-    let response = respond(serving, options, head, RequestBody::new(Body::new(body))).await;
+    let response = tokio::select! {
+        biased;
+        response = respond(serving, options, head, RequestBody::new(Body::new(body))) => response,
+        _gone = poll_fn(|context| stream.poll_reset(context)) => return,
+    };
     let (head, mut answer) = response.into_parts();
     let is_empty = is_head || answer.is_end_stream();
     // Fails if the client is gone, here and below.
@@ -40,7 +44,13 @@ pub async fn serve(
 
 async fn send(answer: &mut ResponseBody, mut stream: SendStream<Piece>, output: &Output) {
     let mut unread = StallTimer::new(UNREAD_TIMEOUT);
-    while let Some(frame) = poll_fn(|context| Pin::new(&mut *answer).poll_frame(context)).await {
+    loop {
+        let frame = tokio::select! {
+            biased;
+            frame = answer.frame() => frame,
+            _gone = poll_fn(|context| stream.poll_reset(context)) => return,
+        };
+        let Some(frame) = frame else { break };
         let Ok(frame) = frame else { return stream.send_reset(Reason::INTERNAL_ERROR) };
         let Ok(mut data) = frame.into_data() else { continue };
         while !data.is_empty() {
