@@ -166,11 +166,15 @@ impl Hub {
         let next = self.watchers[slot as usize].next;
         let is_covered = self.recent.front().is_some_and(|oldest| oldest.first() <= next);
         let batches = self.recent.range(self.recent.partition_point(|batch| batch.last() < next)..);
-        let events: usize = batches.clone().map(|batch| batch.events().len()).sum();
-        if !is_covered || events > REPLAYED_EVENTS_MAX {
+        let mut events = batches.clone().flat_map(|batch| batch.events());
+        if !is_covered || events.nth(REPLAYED_EVENTS_MAX).is_some() {
             return self.queue_unsynced(slot);
         }
-        let batches: Vec<Arc<EventBatch>> = batches.cloned().collect();
+        let span = &self.watchers[slot as usize].span;
+        let batches: Vec<Arc<EventBatch>> = batches
+            .filter(|batch| batch.events().iter().any(|event| span.contains(&event.key)))
+            .cloned()
+            .collect();
         self.sync(slot);
         let mut previous = Vec::new();
         for (revision, events) in batches.iter().flat_map(|batch| batch.revisions()) {
