@@ -42,7 +42,21 @@ impl Area {
 
     /// The key of a file, or of a directory's timer.
     pub(super) fn key(self, path: &Path) -> Bytes {
-        [self.prefix(), path.0.replace('/', "\0").as_bytes()].concat().into()
+        self.key_with(path, b"")
+    }
+
+    fn key_with(self, path: &Path, suffix: &[u8]) -> Bytes {
+        let mut key = [self.prefix(), path.0.as_bytes(), suffix].concat();
+        for byte in key.iter_mut().filter(|byte| **byte == b'/') {
+            *byte = 0;
+        }
+        key.into()
+    }
+
+    /// The range of the two keys that a node may have, as a file and as a directory.
+    pub(super) fn node(self, path: &Path) -> (Bytes, Bytes) {
+        let end = self.key_with(path, b"\0\0");
+        (end.slice(..end.len() - 2), end)
     }
 
     /// The range of all keys of the area at and below `path`.
@@ -53,7 +67,7 @@ impl Area {
 
     /// The key of a directory.
     pub(super) fn directory_key(self, path: &Path) -> Bytes {
-        [&self.key(path)[..], b"\0"].concat().into()
+        self.key_with(path, b"\0")
     }
 
     /// The path of a key of this area, and whether it is a directory's.
@@ -77,16 +91,16 @@ impl Path {
                 "a key cannot contain a zero byte",
             ));
         }
-        let mut names = Vec::new();
+        let mut path = String::with_capacity(text.len() + 1);
         for name in text.split('/') {
             match name {
                 "" | "." => {}
-                ".." => drop(names.pop()),
-                name => names.push(name),
+                ".." => path.truncate(path.rfind('/').unwrap_or(0)),
+                name => path.extend(["/", name]),
             }
         }
-        let path: String = names.iter().flat_map(|name| ["/", name]).collect();
-        if names.len() * path.len() > DIRECTORIES_BYTES_MAX {
+        let depth = path.bytes().filter(|byte| *byte == b'/').count();
+        if depth * path.len() > DIRECTORIES_BYTES_MAX {
             return Err(Error::of_request(ErrorCode::InvalidForm, "too many directories"));
         }
         Ok(Self(path))

@@ -46,8 +46,7 @@ impl Tree {
             return Ok(Some(Node::root()));
         }
         // The two keys follow each other, and one of them exists at most.
-        let start = Area::Nodes.key(path);
-        let end = [&Area::Nodes.directory_key(path)[..], b"\0"].concat().into();
+        let (start, end) = Area::Nodes.node(path);
         let found = self.range(start, end, 1).await?;
         found.first().map(Node::decode).transpose()
     }

@@ -51,12 +51,8 @@ impl Watcher {
                 format!("the requested history has been cleared [{}/{from}]", compacted + 1);
             return Err(Error { code: ErrorCode::EventIndexCleared, cause, index });
         }
-        let (start, end) = if is_recursive {
-            Area::Nodes.subtree(&path)
-        } else {
-            let directory = Area::Nodes.directory_key(&path);
-            (Area::Nodes.key(&path), [&directory[..], b"\0"].concat().into())
-        };
+        let (start, end) =
+            if is_recursive { Area::Nodes.subtree(&path) } else { Area::Nodes.node(&path) };
         let subscription = subscribe(context, start, end, from);
         context.thread_stats().v2.watchers.fetch_add(1, Ordering::Relaxed);
         let (changes, ready) = (VecDeque::new(), VecDeque::new());
