@@ -1,10 +1,11 @@
 //! Response and request bodies that do not depend on the HTTP version.
 
-use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::{fmt, io};
 
 use bytes::{Bytes, BytesMut};
+use futures_util::Stream;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -15,12 +16,26 @@ use tokio::sync::mpsc;
 use crate::http::partial_request::PartialRequest;
 
 /// The body of a response.
-#[derive(Debug)]
 pub enum ResponseBody {
     /// Complete; `None` after it was read.
     Whole(Option<Bytes>),
     /// Produced piece by piece; ends when the sender is dropped.
     Stream(mpsc::Receiver<Result<Bytes, Aborted>>),
+    /// Produced by the connection's own task when it can send more, which saves a task and a channel.
+    Generated(Pin<Box<dyn Stream<Item = Bytes>>>),
+}
+
+impl ResponseBody {
+    /// Makes a body of the pieces of a stream, which is dropped when the client is gone.
+    pub fn generated(pieces: impl Stream<Item = Bytes> + 'static) -> Self {
+        Self::Generated(Box::pin(pieces))
+    }
+}
+
+impl fmt::Debug for ResponseBody {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ResponseBody").field("size", &self.size_hint()).finish()
+    }
 }
 
 /// The rest of a response cannot be produced. Breaks the connection or stream, so that the client does not take a part for the
@@ -46,6 +61,7 @@ impl Body for ResponseBody {
         let next = match &mut *self {
             Self::Whole(bytes) => Poll::Ready(bytes.take().map(Ok)),
             Self::Stream(receiver) => receiver.poll_recv(cx),
+            Self::Generated(pieces) => pieces.as_mut().poll_next(cx).map(|next| next.map(Ok)),
         };
         next.map(|bytes| bytes.map(|bytes| bytes.map(Frame::data)))
     }
@@ -57,7 +73,7 @@ impl Body for ResponseBody {
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Whole(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
-            Self::Stream(_) => SizeHint::default(),
+            Self::Stream(_) | Self::Generated(_) => SizeHint::default(),
         }
     }
 }

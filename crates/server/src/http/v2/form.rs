@@ -1,5 +1,7 @@
 //! Parameters of a request, from its query and from its body, as Go reads them.
 
+use std::borrow::Cow;
+
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 
@@ -19,19 +21,18 @@ pub(super) enum FormError {
 
 /// The parameters in the order in which they count: the first one of a name is used.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Form(Vec<(String, String)>);
+pub(super) struct Form<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
 
-impl Form {
+impl<'a> Form<'a> {
     /// Reads the parameters of a body and of a query.
-    pub(super) fn parse(body: &str, query: &str) -> Result<Self, FormError> {
+    pub(super) fn parse(body: &'a str, query: &'a str) -> Result<Self, FormError> {
         let mut parameters = Vec::new();
         for pair in body.split('&').chain(query.split('&')).filter(|pair| !pair.is_empty()) {
             if pair.contains(';') {
                 return Err(FormError::Semicolon);
             }
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let [name, value] = [name, value].map(|text| unescape(&text.replace('+', " ")));
-            parameters.push((name?, value?));
+            parameters.push((unescape_parameter(name)?, unescape_parameter(value)?));
             if parameters.len() > PARAMETERS_MAX {
                 return Err(FormError::TooMany);
             }
@@ -54,8 +55,19 @@ pub(super) fn is_form(headers: &HeaderMap) -> bool {
     })
 }
 
+/// In parameters, unlike in paths, `+` stands for a space.
+fn unescape_parameter(text: &str) -> Result<Cow<'_, str>, FormError> {
+    if text.contains('+') {
+        return Ok(unescape(&text.replace('+', " "))?.into_owned().into());
+    }
+    unescape(text)
+}
+
 /// Replaces `%xx` by the byte that it stands for. What is not UTF-8 afterwards cannot be shown in JSON, and is replaced.
-pub(super) fn unescape(text: &str) -> Result<String, FormError> {
+pub(super) fn unescape(text: &str) -> Result<Cow<'_, str>, FormError> {
+    if !text.contains('%') {
+        return Ok(text.into());
+    }
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());
     let mut at = 0;
@@ -73,7 +85,7 @@ pub(super) fn unescape(text: &str) -> Result<String, FormError> {
         out.push(u8::try_from(high * 16 + low).expect("two digits make a byte"));
         at += 3;
     }
-    Ok(String::from_utf8_lossy(&out).into_owned())
+    Ok(String::from_utf8_lossy(&out).into_owned().into())
 }
 
 #[cfg(test)]

@@ -7,6 +7,9 @@ use jiff::Timestamp;
 use machine::schema::go_json;
 use service::v2::{Error, Event, Node};
 
+/// Enough for an event with two short nodes.
+const USUAL_EVENT_BYTES: usize = 256;
+
 /// A node and all that follow it in a list, as nested objects.
 #[derive(Debug)]
 pub(super) struct NestedNodes {
@@ -66,9 +69,10 @@ impl NestedNodes {
 pub(super) fn event(event: &Event, now: Duration, has_nodes: bool) -> String {
     // An old event shows the TTL that was written: without one, its node would seem permanent.
     let now = event.time.unwrap_or(now);
-    let mut out = format!(r#"{{"action":"{}""#, event.action.name());
+    let mut out = String::with_capacity(USUAL_EVENT_BYTES);
+    out.extend([r#"{"action":""#, event.action.name(), "\""]);
     let mut put = |name: &str, node: &Node| {
-        let _infallible = write!(out, r#","{name}":"#);
+        out.extend([",\"", name, "\":"]);
         begin(node, now, &mut out);
         end(node, &mut out);
     };
@@ -97,30 +101,41 @@ pub(super) fn error(error: &Error) -> String {
 
 /// Writes the fields of a node up to its nodes.
 fn begin(node: &Node, now: Duration, out: &mut String) {
-    let mut fields = Vec::new();
-    if !node.path.is_root() {
-        fields.push(format!(r#""key":{}"#, go_json(&node.path.as_str())));
+    // Only the root has no key, and it is a directory.
+    if node.path.is_root() {
+        return out.push_str(r#"{"dir":true"#);
     }
+    out.push_str(r#"{"key":"#);
+    string(node.path.as_str(), out);
     if let Some(value) = &node.value {
-        fields.push(format!(r#""value":{}"#, go_json(&String::from_utf8_lossy(value))));
+        out.push_str(r#","value":"#);
+        string(&String::from_utf8_lossy(value), out);
     }
     if node.is_directory {
-        fields.push(r#""dir":true"#.to_owned());
+        out.push_str(r#","dir":true"#);
     }
     if let Some(expiration) = node.expiration {
         let nanos = i128::try_from(expiration.as_nanos()).unwrap_or(i128::MAX);
         if let Ok(time) = Timestamp::from_nanosecond(nanos) {
-            fields.push(format!(r#""expiration":"{time}""#));
+            let _infallible = write!(out, r#","expiration":"{time}""#);
         }
         // Rounded up. A node whose time is over may be there for a moment.
         let left = expiration.saturating_sub(now);
         let seconds = left.as_secs() + u64::from(left.subsec_nanos() > 0);
         if seconds > 0 {
-            fields.push(format!(r#""ttl":{seconds}"#));
+            let _infallible = write!(out, r#","ttl":{seconds}"#);
         }
     }
-    out.push('{');
-    out.push_str(&fields.join(","));
+}
+
+/// Writes a string. Most have nothing to escape, and are only copied.
+fn string(text: &str, out: &mut String) {
+    let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) && !br#""\<>&"#.contains(&byte);
+    if text.bytes().all(is_plain) {
+        out.extend(["\"", text, "\""]);
+    } else {
+        out.push_str(&go_json(&text));
+    }
 }
 
 /// Writes the rest of a node.
@@ -169,6 +184,15 @@ mod tests {
             out,
             r#"{"dir":true,"nodes":[{"key":"/a","dir":true,"nodes":[{"key":"/a/b","value":"\u003c1\u003e","modifiedIndex":4,"createdIndex":4}],"modifiedIndex":4,"createdIndex":4},{"key":"/c","dir":true,"modifiedIndex":5,"createdIndex":5},{"key":"/d","value":"","modifiedIndex":6,"createdIndex":6}]}"#
         );
+    }
+
+    #[test]
+    fn strings_are_escaped_as_by_go() {
+        for character in ('\0'..='\u{100}').chain(['\u{2028}', '\u{2029}']) {
+            let (text, mut out) = (format!("a{character}b"), String::new());
+            string(&text, &mut out);
+            assert_eq!(out, go_json(&text));
+        }
     }
 
     #[test]

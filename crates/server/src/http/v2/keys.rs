@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use futures_util::stream;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{Method, Response, StatusCode};
 use service::api::errors;
@@ -26,6 +27,8 @@ const METHODS: &str = "HEAD,GET,PUT,POST,DELETE";
 const INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
 const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
 const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
+/// Headers of a response, with those for the cluster's ID and CORS.
+const HEADERS: usize = 8;
 /// Memory that a list takes while it is sent: nodes that were read, and their text.
 const LIST_ROOM_BYTES: usize = 8 << 20;
 /// What one byte can take in JSON.
@@ -70,13 +73,14 @@ async fn answer(
     } else {
         Bytes::new()
     };
-    let query = head.uri.query().unwrap_or_default();
-    let form = Form::parse(&String::from_utf8_lossy(&body), query);
-    let form = form.map_err(|error| invalid(error.to_string()))?;
-    let request = Request::new(&head.method, path, &form)?;
-    let is_recursive = flag(&form, "recursive")?;
+    let (request, is_recursive) = {
+        let body = String::from_utf8_lossy(&body);
+        let form = Form::parse(&body, head.uri.query().unwrap_or_default());
+        let form = form.map_err(|error| invalid(error.to_string()))?;
+        (Request::new(&head.method, path, &form)?, flag(&form, "recursive")?)
+    };
     let access = Access { has_slash: text.ends_with('/'), is_recursive, ..access(head) };
-    drop((form, body));
+    drop(body);
     let _reservation = partial.finish();
     let nodes = serving.services.v2(access);
     match request {
@@ -87,12 +91,10 @@ async fn answer(
         }
         Request::Watch { path, is_recursive, is_stream, from } => {
             let watcher = nodes.watch(path, is_recursive, from).await?;
-            let (sender, receiver) = mpsc::channel(1);
             let index = watcher.index;
             let budget = connection.client().responses().clone();
-            let events = send_events(Rc::clone(serving), watcher, is_stream, sender, budget);
-            tokio::task::spawn_local(events);
-            Ok(success(serving, index, StatusCode::OK, ResponseBody::Stream(receiver)))
+            let body = events(Rc::clone(serving), watcher, is_stream, budget);
+            Ok(success(serving, index, StatusCode::OK, body))
         }
         Request::Change { change, has_nodes } => {
             let event = nodes.change(&change).await?;
@@ -189,27 +191,19 @@ fn counted(text: String, held: Option<Reservation>) -> Bytes {
     held.tie(text)
 }
 
-/// Sends the next event, or with `is_stream` all, until the client is gone.
-async fn send_events(
-    serving: Rc<Serving>,
-    mut watcher: Watcher,
-    is_stream: bool,
-    sender: mpsc::Sender<Result<Bytes, Aborted>>,
-    budget: Budget,
-) {
-    loop {
-        let event = tokio::select! {
-            event = watcher.next() => event,
-            () = sender.closed() => return,
-        };
-        // Without the history that it needs, the response ends, as in etcd: clients ask again.
-        let Ok(Some(event)) = event else { return };
-        let Ok(held) = reserve(&serving, &budget, room(&event)).await else { return };
-        let text = json::event(&event, serving.services.unix_time(), true);
-        if sender.send(Ok(counted(text, held))).await.is_err() || !is_stream {
-            return;
-        }
-    }
+/// Makes a body of the next event, or with `is_stream` of all.
+fn events(serving: Rc<Serving>, watcher: Watcher, is_stream: bool, budget: Budget) -> ResponseBody {
+    ResponseBody::generated(stream::unfold(
+        Some((serving, watcher, budget)),
+        move |state| async move {
+            let (serving, mut watcher, budget) = state?;
+            // Without the history that it needs, the response ends, as in etcd: clients ask again.
+            let event = watcher.next().await.ok()??;
+            let held = reserve(&serving, &budget, room(&event)).await.ok()?;
+            let text = json::event(&event, serving.services.unix_time(), true);
+            Some((counted(text, held), is_stream.then_some((serving, watcher, budget))))
+        },
+    ))
 }
 
 fn success(
@@ -221,6 +215,7 @@ fn success(
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let headers = response.headers_mut();
+    headers.reserve(HEADERS);
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
     headers.insert(INDEX, HeaderValue::from(index));
     headers.insert(RAFT_INDEX, HeaderValue::from(serving.services.status().commit_index()));

@@ -19,7 +19,7 @@ pub(super) enum Request {
 
 impl Request {
     /// Reads a request. The order of the checks decides which mistake is reported.
-    pub(super) fn new(method: &Method, path: Path, form: &Form) -> Result<Self, Error> {
+    pub(super) fn new(method: &Method, path: Path, form: &Form<'_>) -> Result<Self, Error> {
         let previous_index = index(form, "prevIndex")?;
         let from = index(form, "waitIndex")?;
         let is_recursive = flag(form, "recursive")?;
@@ -83,7 +83,7 @@ fn invalid(cause: impl Into<String>) -> Error {
     Error::of_request(ErrorCode::InvalidField, cause)
 }
 
-fn index(form: &Form, name: &str) -> Result<i64, Error> {
+fn index(form: &Form<'_>, name: &str) -> Result<i64, Error> {
     let Some(text) = form.get(name) else { return Ok(0) };
     let number = parse_number(text).ok_or_else(|| {
         Error::of_request(ErrorCode::InvalidIndex, format!(r#"invalid value for "{name}""#))
@@ -92,7 +92,7 @@ fn index(form: &Form, name: &str) -> Result<i64, Error> {
     Ok(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
-fn ttl(form: &Form) -> Result<Option<u64>, Error> {
+fn ttl(form: &Form<'_>) -> Result<Option<u64>, Error> {
     let Some(text) = form.get("ttl").filter(|text| !text.is_empty()) else { return Ok(None) };
     let ttl = parse_number(text).filter(|ttl| *ttl <= TTL_MAX);
     let error = || Error::of_request(ErrorCode::InvalidTtl, r#"invalid value for "ttl""#);
@@ -100,7 +100,7 @@ fn ttl(form: &Form) -> Result<Option<u64>, Error> {
 }
 
 /// Reads a parameter that is true or false.
-pub(super) fn flag(form: &Form, name: &str) -> Result<bool, Error> {
+pub(super) fn flag(form: &Form<'_>, name: &str) -> Result<bool, Error> {
     let Some(text) = form.get(name) else { return Ok(false) };
     parse_bool(text).ok_or_else(|| invalid(format!(r#"invalid value for "{name}""#)))
 }
