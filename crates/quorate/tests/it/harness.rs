@@ -91,7 +91,7 @@ impl Setup {
             let server = self.spawn();
             match server.log.wait(|lines| contains(lines, READY), TIMEOUT) {
                 Waited::Found => return server,
-                Waited::Ended if server.log.text().contains("Address already in use") => {}
+                Waited::Ended if server.log.text().contains("address already in use") => {}
                 Waited::Ended | Waited::Late => panic!("did not start:\n{}", server.log.text()),
             }
             assert!(self.client_url.is_none(), "port in use:\n{}", server.log.text());
