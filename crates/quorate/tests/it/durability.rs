@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::client::{Client, in_time};
 use crate::crash_writer::Writer;
-use crate::harness::{Server, Setup};
+use crate::harness::{Server, Setup, steady_port};
 use crate::random::Random;
 
 const WRITERS: u64 = 24;
@@ -78,7 +78,12 @@ async fn check_restarts(
     random: &mut Random,
     stats: &mut Stats,
 ) -> Server {
-    let setup = Setup::new().data_dir(data_dir);
+    // A first start that was killed is repeated only for the same member, whose ID follows from this URL.
+    let peer = format!("http://127.0.0.1:{}", steady_port());
+    let setup = Setup::new()
+        .data_dir(data_dir)
+        .flag(format!("--initial-advertise-peer-urls={peer}"))
+        .flag(format!("--initial-cluster=default={peer}"));
     if random.below(3) == 0 {
         let mut server = setup.spawn();
         tokio::time::sleep(Duration::from_micros(random.below(40_000))).await;
