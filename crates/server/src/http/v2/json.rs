@@ -105,11 +105,9 @@ fn begin(node: &Node, now: Duration, out: &mut String) {
     if node.path.is_root() {
         return out.push_str(r#"{"dir":true"#);
     }
-    out.push_str(r#"{"key":"#);
-    string(node.path.as_str(), out);
+    out.extend([r#"{"key":"#, &go_json(&node.path.as_str())]);
     if let Some(value) = &node.value {
-        out.push_str(r#","value":"#);
-        string(&String::from_utf8_lossy(value), out);
+        out.extend([r#","value":"#, &go_json(&String::from_utf8_lossy(value))]);
     }
     if node.is_directory {
         out.push_str(r#","dir":true"#);
@@ -125,16 +123,6 @@ fn begin(node: &Node, now: Duration, out: &mut String) {
         if seconds > 0 {
             let _infallible = write!(out, r#","ttl":{seconds}"#);
         }
-    }
-}
-
-/// Writes a string. Most have nothing to escape, and are only copied.
-fn string(text: &str, out: &mut String) {
-    let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) && !br#""\<>&"#.contains(&byte);
-    if text.bytes().all(is_plain) {
-        out.extend(["\"", text, "\""]);
-    } else {
-        out.push_str(&go_json(&text));
     }
 }
 
@@ -184,15 +172,6 @@ mod tests {
             out,
             r#"{"dir":true,"nodes":[{"key":"/a","dir":true,"nodes":[{"key":"/a/b","value":"\u003c1\u003e","modifiedIndex":4,"createdIndex":4}],"modifiedIndex":4,"createdIndex":4},{"key":"/c","dir":true,"modifiedIndex":5,"createdIndex":5},{"key":"/d","value":"","modifiedIndex":6,"createdIndex":6}]}"#
         );
-    }
-
-    #[test]
-    fn strings_are_escaped_as_by_go() {
-        for character in ('\0'..='\u{100}').chain(['\u{2028}', '\u{2029}']) {
-            let (text, mut out) = (format!("a{character}b"), String::new());
-            string(&text, &mut out);
-            assert_eq!(out, go_json(&text));
-        }
     }
 
     #[test]
