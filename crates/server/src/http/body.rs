@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 use std::{fmt, io};
 
 use bytes::{Bytes, BytesMut};
-use futures_util::Stream;
+use futures_util::stream::{self, Stream};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -19,17 +19,8 @@ use crate::http::partial_request::PartialRequest;
 pub enum ResponseBody {
     /// Complete; `None` after it was read.
     Whole(Option<Bytes>),
-    /// Produced piece by piece; ends when the sender is dropped.
-    Stream(mpsc::Receiver<Result<Bytes, Aborted>>),
-    /// Produced by the connection's own task when it can send more, which saves a task and a channel.
-    Generated(Pin<Box<dyn Stream<Item = Bytes>>>),
-}
-
-impl ResponseBody {
-    /// Makes a body of the pieces of a stream, which is dropped when the client is gone.
-    pub fn generated(pieces: impl Stream<Item = Bytes> + 'static) -> Self {
-        Self::Generated(Box::pin(pieces))
-    }
+    /// Produced piece by piece, as fast as the client reads. Dropped when the client is gone.
+    Stream(Pin<Box<dyn Stream<Item = Result<Bytes, Aborted>>>>),
 }
 
 impl fmt::Debug for ResponseBody {
@@ -50,6 +41,13 @@ impl From<Bytes> for ResponseBody {
     }
 }
 
+/// Pieces from another task or thread. The body ends when the sender is dropped.
+impl From<mpsc::Receiver<Result<Bytes, Aborted>>> for ResponseBody {
+    fn from(mut pieces: mpsc::Receiver<Result<Bytes, Aborted>>) -> Self {
+        Self::Stream(Box::pin(stream::poll_fn(move |context| pieces.poll_recv(context))))
+    }
+}
+
 impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Aborted;
@@ -60,8 +58,7 @@ impl Body for ResponseBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Aborted>>> {
         let next = match &mut *self {
             Self::Whole(bytes) => Poll::Ready(bytes.take().map(Ok)),
-            Self::Stream(receiver) => receiver.poll_recv(cx),
-            Self::Generated(pieces) => pieces.as_mut().poll_next(cx).map(|next| next.map(Ok)),
+            Self::Stream(pieces) => pieces.as_mut().poll_next(cx),
         };
         next.map(|bytes| bytes.map(|bytes| bytes.map(Frame::data)))
     }
@@ -73,7 +70,7 @@ impl Body for ResponseBody {
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Whole(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
-            Self::Stream(_) | Self::Generated(_) => SizeHint::default(),
+            Self::Stream(_) => SizeHint::default(),
         }
     }
 }

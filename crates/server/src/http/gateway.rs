@@ -168,7 +168,7 @@ async fn list(
         }
         drop(held);
     });
-    Ok(ResponseBody::Stream(receiver))
+    Ok(receiver.into())
 }
 
 async fn feed(
@@ -253,7 +253,7 @@ async fn streaming(
     });
     match has_begun.await {
         Ok(Err(status)) => Err(status),
-        Ok(Ok(())) | Err(_) => Ok(success(ResponseBody::Stream(receiver))),
+        Ok(Ok(())) | Err(_) => Ok(success(receiver.into())),
     }
 }
 

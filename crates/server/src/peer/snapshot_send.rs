@@ -107,7 +107,7 @@ impl SnapshotSender {
         headers.insert(CONTENT_TYPE, binary);
         let mut connection = self.settings.connector.open(&url).await?;
         let (pieces, body) = mpsc::channel(PIECES_WAITING_MAX);
-        let body = ResponseBody::Stream(body);
+        let body = ResponseBody::from(body);
         let request = connect::streamed(Method::POST, &url, "/raft/snapshot", headers, body);
         let feed = feed(self.long_work.clone(), Arc::clone(&self.stats), (head, image), pieces);
         // The response may arrive early, when the snapshot is refused.

@@ -159,7 +159,7 @@ async fn node_text(
         nested.finish(&mut text);
         let _gone = sender.send(Ok(Bytes::from(text + "}\n"))).await;
     });
-    Ok(ResponseBody::Stream(receiver))
+    Ok(receiver.into())
 }
 
 /// Reserves memory for a response that is about to be made. Short ones are not counted.
@@ -193,17 +193,16 @@ fn counted(text: String, held: Option<Reservation>) -> Bytes {
 
 /// Makes a body of the next event, or with `is_stream` of all.
 fn events(serving: Rc<Serving>, watcher: Watcher, is_stream: bool, budget: Budget) -> ResponseBody {
-    ResponseBody::generated(stream::unfold(
-        Some((serving, watcher, budget)),
-        move |state| async move {
-            let (serving, mut watcher, budget) = state?;
-            // Without the history that it needs, the response ends, as in etcd: clients ask again.
-            let event = watcher.next().await.ok()??;
-            let held = reserve(&serving, &budget, room(&event)).await.ok()?;
-            let text = json::event(&event, serving.services.unix_time(), true);
-            Some((counted(text, held), is_stream.then_some((serving, watcher, budget))))
-        },
-    ))
+    // The state is `None` after the only event of a long poll.
+    let events = stream::unfold(Some((serving, watcher, budget)), move |state| async move {
+        let (serving, mut watcher, budget) = state?;
+        // Without the history that it needs, the response ends, as in etcd: clients ask again.
+        let event = watcher.next().await.ok()??;
+        let held = reserve(&serving, &budget, room(&event)).await.ok()?;
+        let text = json::event(&event, serving.services.unix_time(), true);
+        Some((Ok(counted(text, held)), is_stream.then_some((serving, watcher, budget))))
+    });
+    ResponseBody::Stream(Box::pin(events))
 }
 
 fn success(
