@@ -54,7 +54,7 @@ impl Area {
     }
 
     /// The range of the two keys that a node may have, as a file and as a directory.
-    pub(super) fn node(self, path: &Path) -> (Bytes, Bytes) {
+    pub(super) fn node_range(self, path: &Path) -> (Bytes, Bytes) {
         let end = self.key_with(path, b"\0\0");
         (end.slice(..end.len() - 2), end)
     }

@@ -46,7 +46,7 @@ impl Tree {
             return Ok(Some(Node::root()));
         }
         // The two keys follow each other, and one of them exists at most.
-        let (start, end) = Area::Nodes.node(path);
+        let (start, end) = Area::Nodes.node_range(path);
         let found = self.range(start, end, 1).await?;
         found.first().map(Node::decode).transpose()
     }

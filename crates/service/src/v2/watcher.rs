@@ -52,7 +52,7 @@ impl Watcher {
             return Err(Error { code: ErrorCode::EventIndexCleared, cause, index });
         }
         let (start, end) =
-            if is_recursive { Area::Nodes.subtree(&path) } else { Area::Nodes.node(&path) };
+            if is_recursive { Area::Nodes.subtree(&path) } else { Area::Nodes.node_range(&path) };
         let subscription = subscribe(context, start, end, from);
         context.thread_stats().v2.watchers.fetch_add(1, Ordering::Relaxed);
         let (changes, ready) = (VecDeque::new(), VecDeque::new());

@@ -27,8 +27,8 @@ const METHODS: &str = "HEAD,GET,PUT,POST,DELETE";
 const INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
 const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
 const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
-/// Headers of a response, with those for the cluster's ID and CORS.
-const HEADERS: usize = 8;
+/// How many headers a response has once the cluster's ID and CORS are added.
+const HEADER_COUNT: usize = 8;
 /// Memory that a list takes while it is sent: nodes that were read, and their text.
 const LIST_ROOM_BYTES: usize = 8 << 20;
 /// What one byte can take in JSON.
@@ -214,7 +214,7 @@ fn success(
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let headers = response.headers_mut();
-    headers.reserve(HEADERS);
+    headers.reserve(HEADER_COUNT);
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
     headers.insert(INDEX, HeaderValue::from(index));
     headers.insert(RAFT_INDEX, HeaderValue::from(serving.services.status().commit_index()));
