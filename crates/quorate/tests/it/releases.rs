@@ -1,7 +1,7 @@
 //! Data directories of earlier releases: today's server starts on each and reads from it what its own release did.
 //!
-//! Each is in `testdata/releases/<commit>/`: the files of a member that was killed, compressed, and `expected`, what that release
-//! answered before. `docs/releases.md` says how a release adds its own.
+//! Each is in `testdata/releases/`: the files of a member that was killed (`<commit>`) or stopped (`<commit>-stopped`), compressed, and
+//! `expected`, what that release answered before. `docs/releases.md` says how a release adds its own.
 
 use std::fmt::Write as _;
 use std::io::{Read as _, Write as _};
@@ -10,17 +10,21 @@ use std::path::{Path, PathBuf};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
+use proto::authpb::{Permission, permission};
 use proto::etcdserverpb::{
-    AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, HashKvRequest,
-    LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
-    MemberAddRequest, MemberListRequest, MemberRemoveRequest, PutRequest, RangeRequest,
-    alarm_request,
+    AlarmRequest, AlarmType, AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest,
+    AuthRoleGetRequest, AuthRoleGrantPermissionRequest, AuthRoleListRequest, AuthUserAddRequest,
+    AuthUserGetRequest, AuthUserGrantRoleRequest, AuthUserListRequest, AuthenticateRequest,
+    CompactionRequest, DeleteRangeRequest, HashKvRequest, LeaseGrantRequest, LeaseLeasesRequest,
+    LeaseRevokeRequest, LeaseTimeToLiveRequest, MemberAddRequest, MemberListRequest,
+    MemberRemoveRequest, PutRequest, RangeRequest, alarm_request,
 };
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::client::Client;
-use crate::harness::Setup;
+use crate::harness::{Server, Setup};
+use crate::http1;
 
 /// Names the release whose data is to be recorded, with the binary of `QUORATE_BINARY`.
 const RECORD: &str = "QUORATE_RELEASE";
@@ -29,11 +33,17 @@ const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/releases"
 const LAST_VALUE: &str = "only in the write-ahead log";
 /// Keeps everything that is written from then on out of the backend.
 const NO_COMMITS: &str = "--backend-batch-interval=1h";
+const PASSWORD: &str = "secret";
+
+fn setup(data: &Path) -> Setup {
+    Setup::new().data_dir(data).flag("--enable-v2").flag("--bcrypt-cost=4")
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_data_of_earlier_releases_is_upgraded() {
-    if let Some(release) = std::env::var_os(RECORD) {
-        record(&Path::new(DIRECTORY).join(release)).await;
+    if let Ok(release) = std::env::var(RECORD) {
+        record(&Path::new(DIRECTORY).join(&release), Signal::KILL).await;
+        record(&Path::new(DIRECTORY).join(format!("{release}-stopped")), Signal::TERM).await;
     }
     let mut releases = 0;
     for entry in std::fs::read_dir(DIRECTORY).expect("there is one") {
@@ -44,44 +54,53 @@ async fn the_data_of_earlier_releases_is_upgraded() {
             let path = file.strip_prefix(&release).expect("it is below").with_extension("");
             unpack(&file, &copy.path().join(path));
         }
-        let mut server = Setup::new().data_dir(copy.path()).start();
+        let mut server = setup(copy.path()).start();
         let client = Client::connect(&server).await;
-        assert_eq!(describe(&client).await, expected, "{}", release.display());
+        if expected.contains("\nuser root") {
+            disable_authentication(&client).await;
+        }
+        assert_eq!(describe(&server).await, expected, "{}", release.display());
         // It can be written, and what is written is there after a crash.
         alarm(&client, alarm_request::AlarmAction::Deactivate).await;
         client.put("new", "value").await.expect("acknowledged");
-        let written = describe(&client).await;
+        let written = describe(&server).await;
         server.kill();
-        let server = Setup::new().data_dir(copy.path()).start();
-        assert_eq!(describe(&Client::connect(&server).await).await, written);
+        assert_eq!(describe(&setup(copy.path()).start()).await, written);
         releases += 1;
     }
     assert!(releases > 0, "no data in {DIRECTORY}");
 }
 
-/// Makes a data directory with all that a release may leave behind, and writes it to `release`.
-async fn record(release: &Path) {
+/// Makes a data directory with all that a release may leave behind, and writes it to `release`. The member ends by `signal`.
+async fn record(release: &Path, signal: Signal) {
     let data = TempDir::new().expect("a temporary directory");
-    let mut server = Setup::new().data_dir(data.path()).start();
+    let mut server = setup(data.path()).start();
     let client = Client::connect(&server).await;
     write_history(&client).await;
+    write_v2_nodes(&server).await;
+    add_users(&client).await;
     change_members(&client).await;
     server.signal(Signal::TERM);
     server.wait();
 
-    let mut server = Setup::new().data_dir(data.path()).flag(NO_COMMITS).start();
+    let mut server = setup(data.path()).flag(NO_COMMITS).start();
     let client = Client::connect(&server).await;
     for number in 0..5 {
         put(&client, &format!("late/{number}"), LAST_VALUE, 7).await;
     }
     client.lease().lease_grant(LeaseGrantRequest { ttl: 5000, id: 10 }).await.expect("granted");
     alarm(&client, alarm_request::AlarmAction::Activate).await;
-    let expected = describe(&client).await;
-    server.kill();
+    let expected = describe(&server).await;
+    client.auth().auth_enable(AuthEnableRequest {}).await.expect("root is there");
+    server.signal(signal);
+    server.wait();
 
     let database = std::fs::read(data.path().join("member/snap/db")).expect("readable");
     let is_there = database.windows(LAST_VALUE.len()).any(|part| part == LAST_VALUE.as_bytes());
-    assert!(!is_there, "the last writes are in the backend already");
+    assert_eq!(is_there, signal == Signal::TERM, "whether the last writes are in the backend");
+    for checkpoint in ["db.index", "db.sums"] {
+        assert!(data.path().join("member/snap").join(checkpoint).exists(), "{checkpoint}");
+    }
     for file in files(&data.path().join("member")) {
         let path = file.strip_prefix(data.path()).expect("it is below");
         pack(&file, &release.join(format!("{}.gz", path.display())));
@@ -123,6 +142,47 @@ async fn write_history(client: &Client) {
     client.kv().compact(compact).await.expect("compacted");
 }
 
+/// Files, directories, an in-order key, a hidden file, and a user of the v2 API.
+async fn write_v2_nodes(server: &Server) {
+    let form = "application/x-www-form-urlencoded";
+    for (request, kind, body) in [
+        ("PUT /v2/keys/dir/file", form, "value=one"),
+        ("PUT /v2/keys/dir/file", form, "value=two"),
+        ("PUT /v2/keys/dir/_hidden", form, "value=three"),
+        ("PUT /v2/keys/empty", form, "dir=true"),
+        ("POST /v2/keys/queue", form, "value=four"),
+        ("PUT /v2/auth/users/old", "application/json", r#"{"user":"old","password":"secret"}"#),
+    ] {
+        let head = format!("{request} HTTP/1.1\r\nHost: localhost\r\nContent-Type: {kind}");
+        let response = http1::request(server.address(), &head, body).await;
+        assert!(matches!(response.status, 200 | 201), "{request}: {response:?}");
+    }
+}
+
+async fn add_users(client: &Client) {
+    let mut auth = client.auth();
+    auth.role_add(AuthRoleAddRequest { name: "reader".to_owned() }).await.expect("new");
+    let perm_type = permission::Type::Read.into();
+    let perm = Some(Permission { perm_type, key: "key/".into(), range_end: "key0".into() });
+    let grant = AuthRoleGrantPermissionRequest { name: "reader".to_owned(), perm };
+    auth.role_grant_permission(grant).await.expect("a valid range");
+    for (name, role) in [("root", "root"), ("guest", "reader")] {
+        let (name, role, password) = (name.to_owned(), role.to_owned(), PASSWORD.to_owned());
+        let user = AuthUserAddRequest { name: name.clone(), password, ..Default::default() };
+        auth.user_add(user).await.expect("new");
+        auth.user_grant_role(AuthUserGrantRoleRequest { user: name, role }).await.expect("granted");
+    }
+}
+
+/// Succeeds only if authentication is enabled, and root has its password.
+async fn disable_authentication(client: &Client) {
+    let root = AuthenticateRequest { name: "root".to_owned(), password: PASSWORD.to_owned() };
+    let token = client.auth().authenticate(root).await.expect("accepted").into_inner().token;
+    let mut disable = tonic::Request::new(AuthDisableRequest {});
+    disable.metadata_mut().insert("token", token.parse().expect("letters and digits"));
+    client.auth().auth_disable(disable).await.expect("root may");
+}
+
 /// One member that was removed, and one that has no vote yet, so that the first one can start alone.
 async fn change_members(client: &Client) {
     for (is_removed, port) in [(true, 1), (false, 2)] {
@@ -144,13 +204,16 @@ async fn alarm(client: &Client, action: alarm_request::AlarmAction) {
 }
 
 /// What a server answers about its data, one line for each thing.
-async fn describe(client: &Client) -> String {
+async fn describe(server: &Server) -> String {
+    let client = &Client::connect(server).await;
     let mut text = String::new();
     let hash = client.maintenance().hash_kv(HashKvRequest { revision: 0 }).await;
     let hash = hash.expect("it serves").into_inner();
     let revision = hash.header.expect("always there").revision;
     writeln!(text, "revision {revision}, compacted {}", hash.compact_revision).expect("text");
     describe_cluster(client, &mut text).await;
+    describe_users(client, &mut text).await;
+    describe_v2(server, &mut text).await;
     for at in hash.compact_revision..=revision {
         let then = client.maintenance().hash_kv(HashKvRequest { revision: at }).await;
         let then = then.expect("it serves").into_inner().hash;
@@ -192,6 +255,32 @@ async fn describe_cluster(client: &Client, text: &mut String) {
         let mut lease = lease.into_inner();
         lease.keys.sort_unstable();
         writeln!(text, "lease {id}, {} s, keys {:?}", lease.granted_ttl, lease.keys).expect("text");
+    }
+}
+
+async fn describe_users(client: &Client, text: &mut String) {
+    let mut auth = client.auth();
+    for name in auth.user_list(AuthUserListRequest {}).await.expect("it serves").into_inner().users
+    {
+        let user = auth.user_get(AuthUserGetRequest { name: name.clone() }).await.expect("listed");
+        writeln!(text, "user {name}, roles {:?}", user.into_inner().roles).expect("text");
+    }
+    for role in auth.role_list(AuthRoleListRequest {}).await.expect("it serves").into_inner().roles
+    {
+        let found = auth.role_get(AuthRoleGetRequest { role: role.clone() }).await.expect("listed");
+        writeln!(text, "role {role}: {:?}", found.into_inner().perm).expect("text");
+    }
+}
+
+async fn describe_v2(server: &Server, text: &mut String) {
+    for path in
+        ["keys/dir?sorted=true", "keys/dir/_hidden", "keys/empty", "keys/queue", "auth/users/old"]
+    {
+        let response = http1::get(server.address(), &format!("/v2/{path}")).await;
+        if response.status == 200 {
+            let body = response.unchunked().unwrap_or(response.body);
+            writeln!(text, "v2 {path}: {}", body.trim_end()).expect("text");
+        }
     }
 }
 
