@@ -87,14 +87,13 @@ pub(super) async fn health(serving: &Serving, query: &str) -> Response<ResponseB
 }
 
 async fn is_unhealthy(serving: &Serving, query: &str) -> Option<String> {
-    let mut excluded = parameters(query, "exclude");
     for alarm in serving.services.reader().alarms().iter() {
         let name = match alarm.alarm() {
             AlarmType::Nospace => "NOSPACE",
             AlarmType::Corrupt => "CORRUPT",
             AlarmType::None => "UNKNOWN",
         };
-        if !excluded.any(|excluded| excluded == name) {
+        if !parameters(query, "exclude").any(|excluded| excluded == name) {
             return Some(format!("ALARM {name}"));
         }
     }
