@@ -1,7 +1,10 @@
 //go:build tools
 
 // Package reference pins the real etcd 3.5 that clusters of ours are mixed with. The script ../reference/build-older
-// makes its binary.
+// makes its binaries.
 package reference
 
-import _ "go.etcd.io/etcd/server/v3"
+import (
+	_ "go.etcd.io/etcd/etcdutl/v3"
+	_ "go.etcd.io/etcd/server/v3"
+)

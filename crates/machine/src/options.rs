@@ -5,7 +5,7 @@ use crate::membership::Version;
 use crate::recovery_pipeline::{self, RecoveryPipeline};
 
 /// The release of etcd whose interface this is.
-pub const ETCD_VERSION: &str = "3.7.1";
+pub const ETCD_VERSION: &str = "3.7.5";
 
 /// Settings of a machine. Those that say so must be equal on all members of a cluster.
 #[derive(Debug, Clone)]

@@ -153,7 +153,7 @@ fn unknown_commands_and_options() {
 
 #[test]
 fn commands_may_be_shortened_while_they_are_unambiguous() {
-    let version = "etcdctl version: 3.7.1\nAPI version: 3.7\n".to_owned();
+    let version = "etcdctl version: 3.7.5\nAPI version: 3.7\n".to_owned();
     assert_eq!(run(&["vers"], ""), (Some(0), version, String::new()));
     let (code, _, err) = run(&["e"], "");
     assert_eq!(code, Some(1));

@@ -61,7 +61,7 @@ impl Place {
     /// A request with everything by which a member introduces itself.
     fn head(&self, request: &str) -> String {
         format!(
-            "{request} HTTP/1.1\r\nHost: a\r\nX-Server-From: {:x}\r\nX-Server-Version: 3.7.1\r\n\
+            "{request} HTTP/1.1\r\nHost: a\r\nX-Server-From: {:x}\r\nX-Server-Version: 3.7.5\r\n\
              X-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: {}\r\nX-Raft-To: {:x}",
             self.other, self.cluster, self.own
         )
@@ -142,8 +142,8 @@ async fn invalid_peer_requests_are_refused_and_logged() {
             assert_eq!((refused.status, &refused.body[..]), (status, text), "{request}");
         }
         for (from, to, text) in [
-            ("3.7.1", "2.3.8", "incompatible version\n"),
-            ("3.7.1", "not a version", "incompatible version\n"),
+            ("3.7.5", "2.3.8", "incompatible version\n"),
+            ("3.7.5", "not a version", "incompatible version\n"),
             (place.cluster.as_str(), "1", "cluster ID mismatch\n"),
         ] {
             for request in ["POST /raft", "POST /raft/snapshot"] {

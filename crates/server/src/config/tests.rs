@@ -311,7 +311,7 @@ fn help_and_version_answer_and_exit_with_0() {
     let exit = load_line(&["--version", "--heartbeat-interval=0"]).expect_err("an answer");
     let lines: Vec<_> = exit.stdout.lines().collect();
     assert_eq!((exit.code, lines.len()), (0, 4), "{lines:?}");
-    assert_eq!(lines[0], "etcd Version: 3.7.1");
+    assert_eq!(lines[0], "etcd Version: 3.7.5");
     let starts = ["etcd Version: ", "Git SHA: quorate-", "Go Version: ", "Go OS/Arch: "];
     assert!(lines.iter().zip(starts).all(|(line, start)| line.starts_with(start)), "{lines:?}");
 }

@@ -7,7 +7,7 @@ const FIELDS_MAX: usize = 16;
 /// Types that there is one of.
 const UNIQUE: [&str; 3] = ["Budget", "GoDuration", "LogPosition"];
 /// The release of etcd that the server reports, as a text and as numbers.
-const RELEASE: [&str; 2] = ["3.7.1", "new(3, 7, 1)"];
+const RELEASE: [&str; 2] = ["3.7.5", "new(3, 7, 5)"];
 
 /// A struct with named fields.
 struct Struct {
@@ -147,8 +147,8 @@ mod tests {
 
     #[test]
     fn the_release_is_named_once() {
-        let text = "const A: &str = \"3.7.1\";\n";
-        let numbers = "const B: Version = Version::new(3, 7, 1);\n";
+        let text = "const A: &str = \"3.7.5\";\n";
+        let numbers = "const B: Version = Version::new(3, 7, 5);\n";
         assert_eq!(check_one(text), [""; 0]);
         assert_eq!(check_one(&format!("{text}{numbers}")).len(), 1);
         let tests = "#[cfg(test)]\nmod tests {\n";
