@@ -41,8 +41,8 @@ pub fn run(data: &[u8]) {
     let mut input = Input::new(data);
     let disk = Arc::new(MemDisk::new());
     let options = backend::Options { cache_bytes: 1 << 20, ..backend::Options::default() };
-    let backend = Backend::open(disk, Path::new("db"), schema::BUCKETS, options)
-        .expect("an empty file opens");
+    let backend =
+        Backend::open(disk, Path::new("db"), schema::TABLES, options).expect("an empty file opens");
     let mut machine = recover(&backend);
     let mut log = Vec::new();
     while !input.is_empty() && log.len() < ENTRIES_MAX {

@@ -98,7 +98,7 @@ fn damaged(mode: u8, input: &mut Input<'_>) -> Vec<u8> {
 pub fn records(data: &[u8]) {
     let mut input = Input::new(data);
     let disk = MemDisk::new();
-    let backend = open_in(&disk, schema::BUCKETS).expect("an empty file opens");
+    let backend = open_in(&disk, schema::TABLES).expect("an empty file opens");
     let mut ops = Vec::new();
     while !input.is_empty() {
         let tables = u8::try_from(schema::BUCKETS.len()).expect("ten buckets");

@@ -10,11 +10,11 @@ use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
 use http_body::Frame;
-use node::{Event, Token};
+use node::{Event, Identity, Token};
 use prost::Message as _;
 use proto::raftpb;
 use server::peer::handshake::Refused;
-use server::peer::snapshot_receive::{self, Pieces, Settings};
+use server::peer::snapshot_receive::{Pieces, Settings};
 use service::budget::Budget;
 use storage::{OpenMode, snap};
 
@@ -44,7 +44,11 @@ pub fn run(data: &[u8]) {
     let settings = member.snapshot_settings();
     store(&settings, index, &database);
     // A fault is an answer.
-    let Ok(prepared) = snapshot_receive::prepare(&settings, index) else { return };
+    let Settings { disk, database, backend, machine, .. } = settings;
+    let status = member.node.status();
+    let own = Identity { member: status.member(), cluster: status.cluster() };
+    let prepared = node::prepare_snapshot(&disk, &database, (own, &message), (backend, machine));
+    let Ok(prepared) = prepared else { return };
     let (message, prepared) = (Box::new(message), Box::new(prepared));
     member.handle([Event::InstallSnapshot { token: Token(0), message, prepared }]);
     member.tick();

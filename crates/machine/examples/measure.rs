@@ -80,7 +80,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         None => (Arc::new(MemDisk::new()), Path::new("db").to_owned()),
     };
     let open = storage::backend::Options::default();
-    let backend = Backend::open(Arc::clone(&disk), &path, schema::BUCKETS, open)?;
+    let backend = Backend::open(Arc::clone(&disk), &path, schema::TABLES, open)?;
     let mut machine = Machine::recover(backend.clone(), Options::default())?;
     println!("new keys");
     let index = load(&mut machine, 1, keys)?;

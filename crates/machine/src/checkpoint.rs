@@ -177,7 +177,13 @@ pub(crate) fn load(
     if !disk.exists(&path).or_fault("look for", &path)? {
         return Ok(None);
     }
-    let file = disk.open(&path, OpenMode::Read).or_fault("open", &path)?;
+    let file = match disk.open(&path, OpenMode::Read).or_fault("open", &path) {
+        Err(fault @ storage::Fault::Denied { .. }) => {
+            tracing::warn!(%fault, "the checkpoint of the key index cannot be read; reading all records");
+            return Ok(None);
+        }
+        opened => opened?,
+    };
     let header = read_header(&*file).or_fault("read", &path)?;
     let index = match header {
         Some(header) if !header.is_of(engine, compacted)? => return Ok(None),

@@ -18,15 +18,23 @@ pub enum Fault {
         reason: EntryFault,
     },
     /// The backend contains invalid data.
-    #[error(
-        "backend bucket {bucket:?} is damaged: {what}; restore this member from a snapshot or re-add it"
-    )]
+    #[error("backend bucket {bucket:?} is damaged: {what}; {}", storage::remedy::DATABASE)]
     Backend {
         /// The bucket's name.
         bucket: &'static str,
         /// What is wrong.
         what: String,
     },
+}
+
+impl Fault {
+    /// Returns whether the fault is in the data, and not in the access to it.
+    pub fn is_about_content(&self) -> bool {
+        match self {
+            Self::Storage(fault) => fault.is_about_content(),
+            Self::Entry { .. } | Self::Backend { .. } => true,
+        }
+    }
 }
 
 /// What is wrong with a log entry, and what the operator can do.

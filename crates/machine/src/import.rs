@@ -1,30 +1,30 @@
-//! Converts the database of a leader's snapshot, a bbolt file, to a backend beside the current one.
+//! Converts a database in etcd's format, such as a leader's snapshot, to a backend beside the current one.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use storage::Disk;
 use storage::backend::{self, Backend, Op, WriteBatch};
 use storage::bolt::Bolt;
+use storage::{Disk, LogPosition};
 
 use crate::fault::Fault;
-use crate::schema;
+use crate::membership::Membership;
+use crate::schema::{self, ConfState};
 
 /// Size of the records in one commit.
 const BATCH_BYTES: usize = 16 << 20;
 
-/// Copies the buckets of the database at `from` to a new backend at `beside`, which can later
+/// Copies the buckets of `image` to a new backend at `beside`, which can later
 /// replace the one at `path`. Everything is durable on return. Takes time in proportion to the
 /// file's size.
 pub fn import(
     disk: &Arc<dyn Disk>,
-    from: &Path,
+    image: &Bolt,
     beside: &Path,
     path: &Path,
     options: backend::Options,
 ) -> Result<Backend, Fault> {
-    let image = Bolt::open(&**disk, from)?;
-    let buckets = schema::BUCKETS;
+    let buckets = schema::TABLES;
     let backend = Backend::create_beside(Arc::clone(disk), beside, path, buckets, options)?;
     let mut batch = Batch::default();
     let mut copied = 0;
@@ -46,6 +46,33 @@ pub fn import(
     }
     batch.commit(&backend)?;
     Ok(backend)
+}
+
+/// Commits the members of `membership` and the `applied` entry to a backend that no machine uses yet.
+pub fn set_members(
+    backend: &Backend,
+    membership: &Membership,
+    applied: LogPosition,
+) -> Result<(), storage::Fault> {
+    let mut ops = Vec::new();
+    for table in [schema::MEMBERS, schema::MEMBERS_REMOVED] {
+        for pair in backend.reader()?.range(table, ..) {
+            ops.push((table, Op::Delete(pair?.0)));
+        }
+    }
+    ops.extend(membership.members().map(|member| {
+        (schema::MEMBERS, Op::Put(schema::member_key(member.id), schema::member_value(member)))
+    }));
+    ops.extend(membership.removed().map(|id| {
+        (schema::MEMBERS_REMOVED, Op::Put(schema::member_key(id), schema::REMOVED.into()))
+    }));
+    let meta = [
+        (schema::CONSISTENT_INDEX, schema::number_value(applied.index)),
+        (schema::TERM, schema::number_value(applied.term)),
+        (schema::CONF_STATE, schema::conf_state_value(&ConfState::of(membership))),
+    ];
+    ops.extend(meta.map(|(key, value)| (schema::META, Op::Put(key.into(), value))));
+    backend.commit(&WriteBatch::new(ops))
 }
 
 #[derive(Debug, Default)]
@@ -93,7 +120,8 @@ mod tests {
         let from = Path::new("from");
         disk.open(from, OpenMode::CreateNew).expect("new").write_all_at(0, file).expect("room");
         let (beside, path) = (Path::new("beside"), Path::new("db"));
-        import(&disk, from, beside, path, Options::default()).map(|backend| (memory, backend))
+        let image = Bolt::open(&*disk, from)?;
+        import(&disk, &image, beside, path, Options::default()).map(|backend| (memory, backend))
     }
 
     #[test]
@@ -121,7 +149,7 @@ mod tests {
         drop((behind, reader, backend));
         let disk: Arc<dyn Disk> = Arc::new(disk);
         let options = Options::default();
-        let found = Backend::open(disk, Path::new("db"), schema::BUCKETS, options).expect("whole");
+        let found = Backend::open(disk, Path::new("db"), schema::TABLES, options).expect("whole");
         let found = Machine::recover(found, MachineOptions::default()).expect("whole");
         assert_eq!(hash(&found), hash(&lab.machine));
     }

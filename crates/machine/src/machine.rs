@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proto::raftpb;
 use storage::LogPosition;
-use storage::backend::{Backend, DefragmentFault, Op};
+use storage::backend::{Backend, DefragmentFault, Op, TableId};
 
 use crate::apply::{AppliedEntry, Applier, Progress};
 use crate::backend_job::{
@@ -18,6 +18,7 @@ use crate::backend_job::{
 use crate::checkpoint::Checkpoint;
 use crate::command;
 use crate::fault::{EntryFault, Fault};
+use crate::label::{EntrySum, History, Label};
 use crate::lease::Lessor;
 use crate::membership::{Membership, Verdict};
 use crate::mvcc::compact::{Compaction, Step};
@@ -55,6 +56,10 @@ pub struct Machine {
     large_batches: Vec<Arc<EventBatch>>,
     /// Revision of the last checkpoint, and the last finished compaction at that time.
     checkpointed: (i64, i64),
+    /// Written with each commit; `None` outside of a member.
+    label: Option<Label>,
+    /// The last request since then. Its checksum is computed once per commit.
+    last_request: Option<(LogPosition, Bytes)>,
 }
 
 impl Machine {
@@ -68,8 +73,42 @@ impl Machine {
             is_committing: false,
             large_batches: Vec::new(),
             checkpointed: (0, -1),
+            label: None,
+            last_request: None,
             applier,
         })
+    }
+
+    /// Returns the label that [`Machine::set_label`] has set, as it is now.
+    pub fn label(&self) -> Option<&Label> {
+        self.label.as_ref()
+    }
+
+    /// Sets the label, which the next commit writes.
+    pub fn set_label(&mut self, label: Label) {
+        if self.label.replace(label) != Some(label) {
+            self.applier.pending.push(label_op(&label));
+        }
+    }
+
+    /// Returns the history that this state belongs to.
+    pub fn history(&self) -> History {
+        self.label.map(|label| label.history).unwrap_or_default()
+    }
+
+    /// Takes what is not known of the history from that of the `leader`.
+    pub fn learn_history(&mut self, leader: History) {
+        if let Some(label) = self.label {
+            // A member that will apply the first request compares it instead.
+            let first_request = if label.awaits_first_request { 0 } else { leader.first_request };
+            let history = label.history.or(History { first_request, ..leader });
+            self.set_label(Label { history, ..label });
+        }
+    }
+
+    /// Makes everything that is applied durable, on this thread.
+    pub fn commit(&mut self) -> Result<(), Fault> {
+        self.take_commit().map_or(Ok(()), |job| self.backend_done(job.run()).map(drop))
     }
 
     /// Returns the shared read side.
@@ -95,6 +134,7 @@ impl Machine {
         former.current.replace(shared);
         self.current = Arc::clone(&former.current);
         self.applier.auth = Arc::clone(&former.applier.auth);
+        self.learn_history(former.history());
     }
 
     /// Returns the last entry that was applied wholly.
@@ -166,6 +206,12 @@ impl Machine {
             let entry = self.applier.without_effect(request.id, Ok(Reply::Empty));
             return Ok(Progress::Applied(entry));
         }
+        if let Some(label) = self.label.as_mut().filter(|_| !data.is_empty()) {
+            if std::mem::take(&mut label.awaits_first_request) {
+                label.history.first_request = EntrySum::of(at, data).sum;
+            }
+            self.last_request = Some((at, data.clone()));
+        }
         let author = self.is_auth_enabled().then(|| command::author(data));
         self.applier.apply(at, request, author.as_ref(), slice)
     }
@@ -229,6 +275,10 @@ impl Machine {
             ops.push(meta(schema::TERM, schema::number_value(applied.term)));
         }
         ops.push(meta(schema::CONF_STATE, schema::conf_state_value(self.conf_state())));
+        if let Some((label, (at, data))) = self.label.as_mut().zip(self.last_request.take()) {
+            label.last_request = Some(EntrySum::of(at, &data));
+            ops.push(label_op(label));
+        }
         let shared = Arc::clone(self.shared());
         let last = shared.current();
         let first = std::mem::replace(&mut self.committed_revision, last) + 1;
@@ -391,4 +441,8 @@ impl Machine {
         }
         Some(batch)
     }
+}
+
+fn label_op(label: &Label) -> (TableId, Op) {
+    (schema::LABEL, Op::Put(schema::LABEL_KEY.into(), label.encode()))
 }

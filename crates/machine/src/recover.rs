@@ -11,7 +11,6 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use storage::LogPosition;
 use storage::backend::{self, Backend, Op, TableId};
 
 use crate::alarm::Alarms;
@@ -20,7 +19,6 @@ use crate::auth::{self, Auth};
 use crate::checkpoint::{self, Loaded};
 use crate::fault::Fault;
 use crate::lease::Lessor;
-use crate::membership::Membership;
 use crate::mvcc::compact::Compactions;
 use crate::mvcc::history::decode_key;
 use crate::mvcc::key_index::{End, KeyIndex, Restored};
@@ -31,7 +29,7 @@ use crate::options::Options;
 use crate::quota::Quota;
 use crate::recovery_pipeline::{Change, ChangeSink, Changes, RecoveryPipeline};
 use crate::revision::Revision;
-use crate::schema::{self, ConfState};
+use crate::schema::{self, Buckets as _};
 
 /// Rebuilds the state that `backend` holds. A compaction that was not finished is done again.
 pub(crate) fn recover(backend: Backend, options: Options) -> Result<Applier, Fault> {
@@ -54,10 +52,10 @@ pub(crate) fn recover(backend: Backend, options: Options) -> Result<Applier, Fau
         if compactions.is_idle() { checkpoint::load(&backend, &engine, compacted)? } else { None };
     let records = stored.records(loaded, &mut lessor, options.recovery_pipeline)?;
     let compacted_next = scheduled.unwrap_or(-1).max(compacted);
-    let membership = stored.membership()?;
+    let membership = schema::membership(&engine)?;
     let alarms = stored.alarms()?;
-    let conf_state = stored.conf_state()?;
-    let applied = stored.applied()?;
+    let conf_state = schema::conf_state(&engine)?;
+    let applied = schema::applied(&engine)?;
     drop(engine);
 
     let shared = SharedStore::new(backend, records.state, options.cache_bytes);
@@ -84,16 +82,10 @@ pub(crate) fn recover(backend: Backend, options: Options) -> Result<Applier, Fau
     })
 }
 
-/// Returns the last entry that a backend contains, without reading the rest.
-pub fn applied(backend: &Backend) -> Result<LogPosition, Fault> {
-    let engine = backend.reader()?;
-    Stored { engine: &engine }.applied()
-}
-
 /// A view of the backend.
 #[derive(Debug)]
-pub(crate) struct Stored<'a> {
-    pub(crate) engine: &'a backend::Reader,
+struct Stored<'a> {
+    engine: &'a backend::Reader,
 }
 
 /// The content of the key bucket.
@@ -105,53 +97,18 @@ struct Records {
 }
 
 impl Stored<'_> {
-    /// Reads a value; `otherwise` is what is wrong if it cannot be decoded.
-    pub(crate) fn get<T>(
-        &self,
-        table: TableId,
-        key: &[u8],
-        otherwise: &str,
-        decode: impl Fn(&[u8]) -> Option<T>,
-    ) -> Result<Option<T>, Fault> {
-        let Some(value) = self.engine.get(table, key)? else { return Ok(None) };
-        decode(&value).map(Some).ok_or_else(|| Fault::backend(table, otherwise))
-    }
-
-    /// Reads all pairs of a table, like [`Self::get`].
-    fn all<T>(
-        &self,
-        table: TableId,
-        otherwise: &str,
-        decode: impl Fn(Bytes, Bytes) -> Option<T>,
-    ) -> Result<Vec<T>, Fault> {
-        let decoded = self.engine.range(table, ..).map(|pair| {
-            let (key, value) = pair?;
-            decode(key, value).ok_or_else(|| Fault::backend(table, otherwise))
-        });
-        decoded.collect()
-    }
-
-    fn number(&self, table: TableId, key: &[u8]) -> Result<Option<u64>, Fault> {
-        self.get(table, key, "a number is not 8 bytes long", schema::decode_number)
-    }
-
-    fn applied(&self) -> Result<LogPosition, Fault> {
-        let number = |key| Ok::<_, Fault>(self.number(schema::META, key)?.unwrap_or(0));
-        Ok(LogPosition { index: number(schema::CONSISTENT_INDEX)?, term: number(schema::TERM)? })
-    }
-
     /// Reads users, roles, and whether authentication is enabled. A new store gets its first auth
     /// revision.
     fn auth(&self) -> Result<(auth::Store, Vec<(TableId, Op)>), Fault> {
         let is_enabled = self.engine.get(schema::AUTH, schema::AUTH_ENABLED)?;
         let is_enabled = is_enabled == Some(schema::auth_enabled_value(true));
-        let users = self.all(schema::AUTH_USERS, "a user does not decode", |_, user| {
+        let users = self.engine.all(schema::AUTH_USERS, "a user does not decode", |_, user| {
             schema::decode_message(user)
         })?;
-        let roles = self.all(schema::AUTH_ROLES, "a role does not decode", |_, role| {
+        let roles = self.engine.all(schema::AUTH_ROLES, "a role does not decode", |_, role| {
             schema::decode_message(role)
         })?;
-        let stored = self.number(schema::AUTH, schema::AUTH_REVISION)?;
+        let stored = self.engine.number(schema::AUTH, schema::AUTH_REVISION)?;
         let revision = stored.unwrap_or(1);
         let mut pending = Vec::new();
         if stored.is_none() {
@@ -162,39 +119,17 @@ impl Stored<'_> {
     }
 
     fn leases(&self) -> Result<Vec<proto::leasepb::Lease>, Fault> {
-        self.all(schema::LEASE, "a lease does not decode", |_, lease| schema::decode_message(lease))
+        self.engine
+            .all(schema::LEASE, "a lease does not decode", |_, lease| schema::decode_message(lease))
     }
 
     fn alarms(&self) -> Result<Alarms, Fault> {
         let mut alarms = Alarms::default();
         let decode = |alarm, _| schema::decode_message(alarm);
-        for alarm in self.all(schema::ALARM, "an alarm does not decode", decode)? {
+        for alarm in self.engine.all(schema::ALARM, "an alarm does not decode", decode)? {
             alarms.activate(&alarm);
         }
         Ok(alarms)
-    }
-
-    fn conf_state(&self) -> Result<ConfState, Fault> {
-        let (key, otherwise) = (schema::CONF_STATE, "confState does not decode");
-        let state = self.get(schema::META, key, otherwise, schema::decode_conf_state)?;
-        Ok(state.unwrap_or_default())
-    }
-
-    /// Reads the membership.
-    pub(crate) fn membership(&self) -> Result<Membership, Fault> {
-        let members = self.all(schema::MEMBERS, "a member does not decode", |_, member| {
-            schema::decode_member(&member)
-        })?;
-        let removed = self.all(schema::MEMBERS_REMOVED, "a key is no member id", |id, _| {
-            schema::decode_member_key(&id)
-        })?;
-        let version = |text: &[u8]| std::str::from_utf8(text).ok()?.parse().ok();
-        let (key, otherwise) = (schema::CLUSTER_VERSION, "the cluster version is none");
-        let cluster_version = self.get(schema::CLUSTER, key, otherwise, version)?;
-        let (key, otherwise) = (schema::DOWNGRADE, "downgrade info does not decode");
-        let downgrade = self.get(schema::CLUSTER, key, otherwise, schema::decode_downgrade)?;
-        let downgrade = downgrade.unwrap_or_default();
-        Ok(Membership::new(members, removed, cluster_version, downgrade))
     }
 
     fn compaction(&self, key: &[u8]) -> Result<Option<i64>, Fault> {

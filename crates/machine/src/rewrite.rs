@@ -1,4 +1,4 @@
-//! Copies an etcd database file with changes, for offline tools.
+//! Copies a database to a file in etcd's format, with changes, for offline tools.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,20 +7,17 @@ use bytes::Bytes;
 use storage::Disk;
 use storage::backend::TableId;
 use storage::bolt::writer::PAGE_BYTES;
-use storage::bolt::{Bolt, Planner, Writer};
+use storage::bolt::{Planner, Writer};
 
+use crate::database::Database;
+use crate::schema::{Buckets as _, Pair, Pairs};
 use crate::snapshot::ImageError;
 use crate::{Revision, schema};
 
-/// Key and value of a bucket.
-pub type Pair = (Bytes, Bytes);
-
-type Pairs = Box<dyn Iterator<Item = Result<Pair, storage::Fault>>>;
-
-/// An etcd database file, and the changes of its copy.
+/// A database, and the changes of its copy.
 #[derive(Debug)]
 pub struct Rewrite {
-    source: Bolt,
+    source: Database,
     /// All pairs of the buckets that are replaced.
     replaced: BTreeMap<&'static str, Vec<Pair>>,
     /// A pair to add after the last record.
@@ -29,13 +26,13 @@ pub struct Rewrite {
 
 impl Rewrite {
     /// Begins with an identical copy. `source` is read only when it is needed.
-    pub fn new(source: Bolt) -> Self {
+    pub fn new(source: Database) -> Self {
         Self { source, replaced: BTreeMap::new(), appended: None }
     }
 
     /// Reads all pairs of a small bucket.
     pub fn pairs(&self, table: TableId) -> Result<Vec<Pair>, storage::Fault> {
-        pairs(&self.source, schema::name(table).as_bytes()).collect()
+        self.source.pairs(table).collect()
     }
 
     /// Replaces all pairs of a bucket.
@@ -48,7 +45,7 @@ impl Rewrite {
     /// new revision.
     pub fn bump_revision(&mut self, bump: i64) -> Result<Revision, storage::Fault> {
         let mut last = Revision::default();
-        for pair in pairs(&self.source, schema::name(schema::KEY).as_bytes()) {
+        for pair in self.source.pairs(schema::KEY) {
             last = schema::decode_record_key(&pair?.0).map_or(last, |(revision, _)| revision);
         }
         let bumped = Revision { main: last.main.saturating_add(bump), sub: 0 };
@@ -81,20 +78,13 @@ impl Rewrite {
         if let Some((_, pairs)) = replaced {
             return Box::new(pairs.clone().into_iter().map(Ok));
         }
-        let copied = pairs(&self.source, name);
-        let is_records = name == schema::name(schema::KEY).as_bytes();
-        match self.appended.clone().filter(|_| is_records) {
+        let (table, _) = schema::tables()
+            .find(|(_, bucket)| bucket.as_bytes() == name)
+            .expect("the plan has our buckets");
+        let copied = self.source.pairs(table);
+        match self.appended.clone().filter(|_| table == schema::KEY) {
             Some(appended) => Box::new(copied.chain([Ok(appended)])),
             None => copied,
         }
-    }
-}
-
-/// Iterates over the pairs of a bucket; none if it is missing.
-fn pairs(source: &Bolt, name: &[u8]) -> Pairs {
-    match source.bucket(name) {
-        Ok(Some(bucket)) => Box::new(bucket.pairs()),
-        Ok(None) => Box::new(std::iter::empty()),
-        Err(fault) => Box::new(std::iter::once(Err(fault))),
     }
 }

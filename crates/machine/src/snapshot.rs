@@ -10,7 +10,6 @@ use storage::bolt::{Planner, Writer};
 
 use crate::fault::{Fault, ReadError};
 use crate::membership::Membership;
-use crate::recover::Stored;
 use crate::schema::{self, ConfState};
 
 /// A consistent view of all buckets. Space that is freed later stays in use while it exists, so
@@ -28,17 +27,8 @@ impl Snapshot {
     /// Opens a view of the current durable state of `backend`.
     pub fn open(backend: &Backend) -> Result<Self, ReadError> {
         let engine = backend.reader()?;
-        let stored = Stored { engine: &engine };
-        let number = |key: &[u8]| {
-            let otherwise = "a number in meta is not 8 bytes long";
-            let number = stored.get(schema::META, key, otherwise, schema::decode_number)?;
-            Ok::<_, Fault>(number.unwrap_or_default())
-        };
-        let index = number(schema::CONSISTENT_INDEX)?;
-        let term = number(schema::TERM)?;
-        let (key, otherwise) = (schema::CONF_STATE, "confState is no membership");
-        let conf_state = stored.get(schema::META, key, otherwise, schema::decode_conf_state)?;
-        let conf_state = conf_state.unwrap_or_default();
+        let storage::LogPosition { index, term } = schema::applied(&engine)?;
+        let conf_state = schema::conf_state(&engine)?;
         let storage_version = engine
             .get(schema::META, schema::STORAGE_VERSION)?
             .map(|value| String::from_utf8_lossy(&value).into_owned())
@@ -72,7 +62,7 @@ impl Snapshot {
 
     /// Reads the membership after that entry.
     pub fn membership(&self) -> Result<Membership, Fault> {
-        Stored { engine: &self.engine }.membership()
+        schema::membership(&self.engine)
     }
 
     /// Makes the database file: reads the lengths of all pairs to plan it. The image keeps the view

@@ -40,6 +40,15 @@ pub struct Config {
     pub unix_ms: u64,
 }
 
+impl Config {
+    /// Returns the settings of the machine, whose leases follow the ticks of raft.
+    pub fn machine_options(&self) -> machine::Options {
+        let mut options = self.machine.clone();
+        options.lease.clock_step = self.raft.lease_step();
+        options
+    }
+}
+
 /// The cluster that a new member is part of.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Bootstrap {

@@ -210,6 +210,22 @@ pub enum Stop {
     Removed,
     /// The member's own disk or data failed: nothing more is acknowledged.
     Fault(machine::Fault),
+    /// The member's log has lost entries. The last backend jobs record that, and it does not start again.
+    LostEntries(LostEntries),
+}
+
+/// A log that ends before an entry which its member has acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the log of this member ends with entry {last}, but the member has acknowledged entry {acknowledged} to the leader: \
+     its data was lost, or put back to an older copy; remove this member from the cluster and add it again with an empty \
+     data directory"
+)]
+pub struct LostEntries {
+    /// The last index of the log.
+    pub last: u64,
+    /// The index that the leader knows the member to have had.
+    pub acknowledged: u64,
 }
 
 #[cfg(test)]

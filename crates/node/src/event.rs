@@ -96,6 +96,11 @@ pub enum Event {
         /// The id of the member that reports it.
         by: u64,
     },
+    /// The process at the address of a member says that it belongs to another cluster.
+    PeerOfOtherCluster {
+        /// The member's id.
+        peer: u64,
+    },
     /// The WAL thread has finished all jobs up to and including `job`.
     WalDone {
         /// The last finished job.
@@ -138,6 +143,7 @@ impl Event {
             | Self::PeerDisconnected { .. }
             | Self::PeerVersions { .. }
             | Self::RemovedFromCluster { .. }
+            | Self::PeerOfOtherCluster { .. }
             | Self::WalDone { .. }
             | Self::LogRead { .. }
             | Self::BackendDone(_)

@@ -28,6 +28,8 @@ pub enum Planted {
     UncheckedSnapshot,
     /// Every empty entry renews all leases, not only the first one of a term.
     LeasesBeginAgain,
+    /// Messages do not say which history their sender belongs to.
+    UncheckedHistory,
 }
 
 thread_local! {

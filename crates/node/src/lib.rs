@@ -14,6 +14,7 @@ mod apply_queue;
 mod backend_scheduler;
 mod clock;
 mod consensus;
+mod history_check;
 mod internal;
 mod leadership;
 mod node;
@@ -30,14 +31,21 @@ mod wal_jobs;
 pub use config::{
     BackendConfig, Bootstrap, Config, Identity, InitialMember, RaftConfig, SnapshotConfig,
 };
-pub use effects::{Answer, COMMIT_DELAY_MAX, Completion, Effects, Failure, LogRead, Stop, WalJob};
+pub use effects::{
+    Answer, COMMIT_DELAY_MAX, Completion, Effects, Failure, LogRead, LostEntries, Stop, WalJob,
+};
 pub use event::{Event, LeaseRequest, LeaseRequestKind, Now, PreparedState, Proposal, Token};
 pub use internal::auto_compaction::AutoCompaction;
 pub use node::Node;
 pub use observer::ApplyObserver;
 pub use request_id::RequestIds;
 pub use requests::proposals::Limits;
+pub use snapshot::prepare::prepare_snapshot;
 pub use snapshot::v2_store::membership_document;
-pub use start::restore::{Restore, RestoreError, create_member, record_applied, restore};
-pub use start::{StartError, Started};
+pub use start::inspect::{
+    DatabaseFindings, Findings, Inspection, LogFindings, Plan, Purpose, inspect,
+};
+pub use start::log::Log;
+pub use start::restore::{Restore, RestoreError, create_member, restore};
+pub use start::{StartError, Started, shell_word};
 pub use status::SharedStatus;

@@ -7,6 +7,8 @@
 //! Guarantees: an outcome is returned only for an entry that is committed and applied here; a message that promises
 //! durability, only after the WAL thread has confirmed it; after a fault, nothing but [`Stop::Fault`].
 
+mod peers;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +29,7 @@ use crate::config::MemberConfig;
 use crate::consensus::{self, Committed, Consensus, FETCH_BYTES, Payload, Role};
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
+use crate::history_check::HistoryCheck;
 use crate::internal::{InternalRequests, encode};
 use crate::leadership::{LeaderChange, Leadership};
 use crate::requests::Requests;
@@ -64,6 +67,7 @@ pub struct Node {
     clock: Clock,
     consensus: Consensus,
     leadership: Leadership,
+    history: HistoryCheck,
     requests: Requests,
     internal: InternalRequests,
     machine: Machine,
@@ -122,6 +126,7 @@ impl Node {
             clock: Clock::new(now),
             consensus,
             leadership: Leadership::new(member, config.raft.election_timeout()),
+            history: HistoryCheck::default(),
             requests: Requests::new(&config),
             internal: InternalRequests::new(ids, config.auto_compaction, now, revision),
             machine,
@@ -204,8 +209,9 @@ impl Node {
             Event::Step(messages) => self.step(messages),
             Event::PeerUnreachable { peer } => self.consensus.unreachable(peer),
             Event::InstallSnapshot { token, message, prepared } => {
+                let message = Some(*message).filter(|message| self.admits(message));
                 let install = &mut self.snapshots.install;
-                install.offer(token, *message, prepared, &mut self.consensus, &mut effects);
+                install.offer(token, message, prepared, &mut self.consensus, &mut effects);
             }
             Event::SnapshotSent { peer, is_done } => {
                 self.consensus.snapshot_sent(peer, is_done);
@@ -219,6 +225,9 @@ impl Node {
             }
             Event::PeerVersions { lowest } => self.internal.set_peer_versions(lowest),
             Event::RemovedFromCluster { by } => self.removed_from_cluster(by),
+            Event::PeerOfOtherCluster { peer } => {
+                self.history.record_foreign(peer, false, &self.machine)
+            }
             Event::WalDone { job, result: Ok(()) } => self.wal_done(job, &mut effects),
             Event::WalDone { result: Err(fault), .. } => self.fail(fault.into(), &mut effects),
             Event::LogRead { index, result } => self.log_read(index, result),
@@ -231,7 +240,7 @@ impl Node {
             Event::SendCommit => self.consensus.send_commit(),
             Event::Stop => self.stop(),
         }
-        effects
+        self.with_history(effects)
     }
 
     /// Works on everything that was taken in: proposes, applies, answers. What takes long to apply continues in later calls
@@ -245,7 +254,7 @@ impl Node {
             Ok(()) => self.finish_stop(&mut effects),
             Err(fault) => self.fail(fault, &mut effects),
         }
-        effects
+        self.with_history(effects)
     }
 
     fn work(&mut self, effects: &mut Effects) -> Result<(), machine::Fault> {
@@ -331,6 +340,8 @@ impl Node {
         self.consensus.tick();
         self.leadership.update_reachability(&mut self.consensus, now);
         self.leadership.tick(&mut self.consensus);
+        self.leadership.warn_without_leader(self.machine.membership(), now);
+        self.check_history();
         self.hold_log();
         let failure_since = |since| self.leadership.timeout_failure(since, now, &self.consensus);
         let timed_out = self.requests.expire(now, failure_since, effects);
@@ -588,48 +599,6 @@ impl Node {
             lessor: self.machine.lessor_mut(),
         };
         work(&mut self.requests.leases, &mut context)
-    }
-
-    fn step(&mut self, messages: Vec<raftpb::Message>) {
-        for message in messages {
-            let from = message.from;
-            if self.has_no_room_for(&message) {
-                continue;
-            }
-            if let Err(reason) = self.check_proposed(&message) {
-                tracing::warn!(from, %reason, "dropped a proposal of a peer that cannot be applied");
-                continue;
-            }
-            match self.consensus.step(message, self.internal.ids.next()) {
-                Ok(()) => {
-                    if self.machine.membership().member(from).is_some() {
-                        self.leadership.record_contact(from, self.clock.now());
-                    }
-                }
-                Err(reason) => tracing::warn!(from, %reason, "dropped a message of a peer"),
-            }
-        }
-    }
-
-    /// Returns whether a message has to be dropped because a bound is reached. The leader sends its entries again, as
-    /// if they had been lost on the network; a proposal times out at its proposer.
-    fn has_no_room_for(&self, message: &raftpb::Message) -> bool {
-        let is_log_full = self.wal.pending_bytes() > self.requests.proposals.bytes_max();
-        match message.r#type() {
-            raftpb::MessageType::MsgProp => is_log_full || self.is_apply_queue_full(),
-            raftpb::MessageType::MsgApp => {
-                !message.entries.is_empty() && self.is_apply_queue_full()
-            }
-            _ => false,
-        }
-    }
-
-    /// Checks the proposals of a peer: an entry that cannot be applied would stop every member.
-    fn check_proposed(&self, message: &raftpb::Message) -> Result<(), machine::EntryFault> {
-        if message.r#type() != raftpb::MessageType::MsgProp {
-            return Ok(());
-        }
-        message.entries.iter().try_for_each(|entry| self.machine.check_proposed(entry))
     }
 
     fn wal_done(&mut self, job: u64, effects: &mut Effects) {

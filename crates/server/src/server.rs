@@ -14,7 +14,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use machine::BackendJob;
-use node::{Event, Identity, LogRead, Node, Now, SharedStatus, Started, Stop, WalJob};
+use node::{
+    Event, Identity, LogRead, Node, Now, Purpose, SharedStatus, StartError, Started, Stop, WalJob,
+};
 use service::budget::Budget;
 use service::worker_pool::LongWork;
 use service::{MemberHandles, corruption};
@@ -177,6 +179,7 @@ fn spawn_disk_threads(
         wal,
         disk: Arc::clone(disk),
         snap_dir: data_dir.snap().to_owned(),
+        database: data_dir.database(),
         snapshots_max: config.raft.snapshots_max,
         jobs: queues.wal,
         inbox: inbox.clone(),
@@ -376,6 +379,7 @@ impl Member {
         }
         match stop {
             Some(Stop::Fault(fault)) => Err(Exit::member_stopped(fault.to_string())),
+            Some(Stop::LostEntries(lost)) => Err(Exit::member_stopped(lost.to_string())),
             Some(Stop::Requested | Stop::Removed) | None => Ok(signal),
         }
     }
@@ -512,6 +516,10 @@ fn start_node(
     let config = if is_initialized {
         config
     } else {
+        // A member whose log is missing must not register or ask others as a new one.
+        let (root, wal_dir) = (&config.data_dir, config.wal_dir.as_deref());
+        let plan = node::inspect(disk, root, wal_dir, Purpose::Check).plan;
+        plan.map_err(|fault| start_failed(StartError::refused(fault, root, wal_dir)))?;
         discovered = discovery::resolved(config).map_err(|error| error.into_exit(config))?;
         &discovered
     };
@@ -545,8 +553,8 @@ fn compare_data(config: &Config, connector: &Connector, node: &Node) -> Result<(
 
 /// Returns whether the member already has a log.
 fn is_initialized(config: &Config, disk: &dyn Disk) -> Result<bool, Exit> {
-    let wal_dir = config.wal_dir.clone().unwrap_or_else(|| config.data_dir.join("member/wal"));
-    wal::exists(disk, &wal_dir).map_err(start_failed)
+    let data_dir = DataDir::locate(&config.data_dir, config.wal_dir.as_deref());
+    wal::exists(disk, data_dir.wal()).map_err(start_failed)
 }
 
 /// Finds the cluster to join, if the member joins one. An initialized member has both ids in its log.

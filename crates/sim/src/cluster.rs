@@ -90,6 +90,11 @@ pub struct Process {
 }
 
 impl Process {
+    /// Returns whether no job waits for the threads of the disk.
+    pub fn is_idle(&self) -> bool {
+        self.wal.jobs.is_empty() && self.backend.jobs.is_empty()
+    }
+
     /// Reads old entries, like the log-read thread.
     pub fn read_log(&self, read: LogRead) -> Event {
         let LogRead { range, bytes_max } = read;

@@ -24,7 +24,8 @@ pub enum Fault {
 }
 
 /// All of them.
-pub const ALL: [Fault; 30] = [
+pub const ALL: [Fault; 31] = [
+    Fault::Node(in_node::Planted::UncheckedHistory),
     Fault::Service(in_service::Planted::TurnWithoutKey),
     Fault::Service(in_service::Planted::TurnWithLaterKey),
     Fault::Service(in_service::Planted::LocalCompares),

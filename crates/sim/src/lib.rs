@@ -15,6 +15,7 @@ pub mod event_queue;
 pub mod fault_injection;
 pub mod history;
 pub mod model;
+pub mod recovery;
 pub mod rng;
 pub mod runner;
 pub mod runtime;

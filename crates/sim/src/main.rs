@@ -8,6 +8,7 @@ use std::ops::Range;
 use anyhow::{Context as _, Result, bail};
 use clap::{Parser, Subcommand, ValueEnum};
 use parking_lot::Mutex;
+use sim::recovery::Drill;
 use sim::runner::{Run, replay, run_seed, run_seeds, smoke};
 use sim::scenario::Scenario;
 
@@ -73,6 +74,8 @@ enum Feature {
     Cluster,
     /// Clients of the v2 API.
     V2,
+    /// A restore, or a member that returns with an old disk.
+    Recovery,
 }
 
 impl Feature {
@@ -81,6 +84,7 @@ impl Feature {
         match self {
             Self::Cluster => scenario.configs.len() > 1,
             Self::V2 => scenario.v2.clients > 0,
+            Self::Recovery => Drill::of(seed).is_some(),
         }
     }
 }
@@ -142,6 +146,7 @@ fn run_planted(seeds_max: u64, name: &str) -> Result<()> {
 struct Total {
     runs: u64,
     runs_with_v2: u64,
+    runs_with_recovery: u64,
     failed: Vec<u64>,
     answered: u64,
     unknown: u64,
@@ -158,6 +163,7 @@ impl Total {
     fn add(&mut self, run: Run) -> std::io::Result<()> {
         self.runs += 1;
         self.runs_with_v2 += u64::from(Feature::V2.is_in(run.seed));
+        self.runs_with_recovery += u64::from(Feature::Recovery.is_in(run.seed));
         match run.result {
             Ok(summary) => {
                 self.answered += summary.counts.answered;

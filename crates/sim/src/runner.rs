@@ -9,6 +9,7 @@ use std::thread;
 use parking_lot::Mutex;
 
 use crate::check::Violation;
+use crate::recovery::Drill;
 use crate::world::{Summary, World};
 
 /// The result of a run.
@@ -29,7 +30,12 @@ pub struct Run {
 /// panics abort).
 pub fn run_seed(seed: u64, keeps_trace: bool) -> Run {
     let mut world = World::new(seed, keeps_trace);
-    let result = catch_unwind(AssertUnwindSafe(|| world.run()))
+    let run = || {
+        let summary = world.run()?;
+        Drill::of(seed).map_or(Ok(()), |drill| drill.run(seed, &mut world.trace))?;
+        Ok(summary)
+    };
+    let result = catch_unwind(AssertUnwindSafe(run))
         .unwrap_or_else(|panic| Err(Violation(format!("panic: {}", message(&*panic)))));
     Run {
         seed,

@@ -192,7 +192,7 @@ fn drift(rng: &mut Rng) -> i32 {
 }
 
 /// Returns the configuration of member `number` of `members`.
-fn for_member(base: &Config, number: u64, members: u64) -> Config {
+pub fn for_member(base: &Config, number: u64, members: u64) -> Config {
     let members = (1..=members).map(|each| {
         let (name, peer_urls) = (name_of(each), vec![url_of(each)]);
         InitialMember { name, peer_urls }

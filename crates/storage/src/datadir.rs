@@ -6,40 +6,64 @@
 //! | `<data-dir>/member/snap` | the backend, snapshot files, databases being received |
 //! | `<data-dir>/member/lock` | locked while a process uses the directory |
 
+use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::disk::{Disk, File, OpenMode};
+use crate::disk::{Disk, File, Lock, OpenMode};
 use crate::fault::{Fault, OrFault};
 
 /// Permission bits that no directory of ours should have: those of group and others.
 const FOREIGN_BITS: u32 = 0o077;
 
-/// A data directory, locked for this process until the value is dropped.
+/// A data directory. Its lock is held until the value is dropped.
 #[derive(Debug)]
 pub struct DataDir {
+    root: PathBuf,
     wal: PathBuf,
     snap: PathBuf,
-    /// Holds the lock; never read.
-    _lock: Box<dyn File>,
+    lock: Option<Box<dyn File>>,
 }
 
 impl DataDir {
-    /// Opens the data directory `root`, creates what is missing, and removes temporary files that a
-    /// crash left behind. The log is in `wal` if given. The log's directory is created together
-    /// with the log, not here.
-    pub fn open(disk: &dyn Disk, root: &Path, wal: Option<&Path>) -> Result<Self, Fault> {
-        let member = root.join("member");
-        let snap = member.join("snap");
-        create_dir_all(disk, &snap)?;
+    /// Names the parts of the data directory `root`, whose log is in `wal` if given.
+    pub fn locate(root: &Path, wal: Option<&Path>) -> Self {
+        let wal = wal.map_or_else(|| root.join("member/wal"), Path::to_owned);
+        Self { root: root.to_owned(), wal, snap: root.join("member/snap"), lock: None }
+    }
+
+    /// Takes the lock for a use by `mode`, if there is a file for it. Changes nothing.
+    pub fn lock(&mut self, disk: &dyn Disk, mode: OpenMode) -> Result<(), Fault> {
+        let path = self.lock_path();
+        if disk.exists(&path).or_fault("look for", &path)? {
+            self.lock = Some(open_locked(disk, &path, mode, Lock::Whole)?);
+        }
+        Ok(())
+    }
+
+    /// Creates what is missing, takes the lock unless it is held, and removes temporary files that
+    /// a crash left behind. The log's directory is created together with the log, not here.
+    pub fn prepare(&mut self, disk: &dyn Disk) -> Result<(), Fault> {
+        create_dir_all(disk, &self.snap)?;
         // They may exist from an earlier start that crashed before their names were durable.
-        for dir in [root, &member, &snap] {
-            sync_parent(disk, dir)?;
+        for dir in [&self.root, &self.root.join("member"), &self.snap] {
+            sync_directory_name(disk, dir)?;
             warn_if_open_to_others(disk, dir)?;
         }
-        let lock = lock(disk, &member)?;
-        remove_leftovers(disk, &snap)?;
-        let wal = wal.map_or_else(|| member.join("wal"), Path::to_owned);
-        Ok(Self { wal, snap, _lock: lock })
+        if self.lock.is_none() {
+            self.lock = Some(open_locked(disk, &self.lock_path(), OpenMode::Create, Lock::Whole)?);
+        }
+        remove_leftovers(disk, &self.snap)
+    }
+
+    /// [`Self::locate`] and [`Self::prepare`], for a directory that is to be filled.
+    pub fn open(disk: &dyn Disk, root: &Path, wal: Option<&Path>) -> Result<Self, Fault> {
+        let mut data_dir = Self::locate(root, wal);
+        data_dir.prepare(disk)?;
+        Ok(data_dir)
+    }
+
+    fn lock_path(&self) -> PathBuf {
+        self.root.join("member/lock")
     }
 
     /// Returns the directory of the log.
@@ -69,7 +93,22 @@ pub(crate) fn create_dir_all(disk: &dyn Disk, path: &Path) -> Result<(), Fault> 
     }
     disk.create_dir_all(path).or_fault("create", path)?;
     // The outermost first: a name inside a directory that is lost is useless.
-    missing.into_iter().rev().try_for_each(|dir| sync_parent(disk, dir))
+    missing.into_iter().rev().try_for_each(|dir| sync_directory_name(disk, dir))
+}
+
+/// Makes the name of the directory `dir` durable, if this process can. Its parent may be another
+/// user's or on a read-only file system, and then the name is not of our making.
+pub(crate) fn sync_directory_name(disk: &dyn Disk, dir: &Path) -> Result<(), Fault> {
+    use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem};
+    match sync_parent(disk, dir) {
+        Err(Fault::Denied { .. }) => Ok(()),
+        Err(Fault::Io { source, .. })
+            if matches!(source.kind(), InvalidInput | ReadOnlyFilesystem) =>
+        {
+            Ok(())
+        }
+        synced => synced,
+    }
 }
 
 /// Makes the name of `path` durable.
@@ -88,7 +127,7 @@ pub(crate) fn sync_parent(disk: &dyn Disk, path: &Path) -> Result<(), Fault> {
 pub fn replace_file(
     disk: &dyn Disk,
     path: &Path,
-    write: impl FnOnce(&dyn File) -> std::io::Result<()>,
+    write: impl FnOnce(&dyn File) -> io::Result<()>,
 ) -> Result<(), Fault> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     // Opening the data directory removes files with this prefix.
@@ -119,11 +158,16 @@ pub fn remove_if_exists(disk: &dyn Disk, path: &Path) -> Result<(), Fault> {
     Ok(())
 }
 
-fn lock(disk: &dyn Disk, member: &Path) -> Result<Box<dyn File>, Fault> {
-    let path = member.join("lock");
-    // Creating the file also checks that the directory is writable.
-    let file = disk.open(&path, OpenMode::Create).or_fault("create", &path)?;
-    if file.try_lock().or_fault("lock", &path)? { Ok(file) } else { Err(Fault::Locked { path }) }
+/// Opens a file by `mode` and locks it: for readers if that is [`OpenMode::Read`], else for this handle alone.
+pub fn open_locked(
+    disk: &dyn Disk,
+    path: &Path,
+    mode: OpenMode,
+    kind: Lock,
+) -> Result<Box<dyn File>, Fault> {
+    let file = disk.open(path, mode).or_fault("open", path)?;
+    let is_locked = file.try_lock(kind).or_fault("lock", path)?;
+    if is_locked { Ok(file) } else { Err(Fault::Locked { path: path.to_owned() }) }
 }
 
 /// Wide permissions are the operator's decision, as in etcd: they cause a warning, not an error.

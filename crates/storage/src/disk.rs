@@ -26,6 +26,16 @@ pub enum OpenMode {
     CreateNew,
 }
 
+/// The kind of a lock. A file gets the one that etcd takes on it, so that each excludes the other,
+/// and never both for writing: on NFS they conflict even within a process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lock {
+    /// A `flock`, for databases.
+    Whole,
+    /// A record lock, for log segments.
+    Record,
+}
+
 /// A tree of files.
 pub trait Disk: Send + Sync + Debug {
     /// Opens `path` by `mode`. New files get mode 0600.
@@ -68,11 +78,16 @@ pub trait File: Send + Sync + Debug {
     fn sync_data(&self) -> io::Result<()>;
     /// Reserves space for `len` bytes and extends the file to it with zeros.
     fn allocate(&self, len: u64) -> io::Result<()>;
-    /// Returns whether the file still has a name, hard links included. False on a disk without
-    /// links.
+    /// Returns whether the file still has a name, hard links included. True on a disk that does
+    /// not know.
     fn has_name(&self) -> io::Result<bool> {
-        Ok(false)
+        Ok(true)
     }
-    /// Takes an exclusive lock held until the file is dropped; false when another process or handle holds it.
-    fn try_lock(&self) -> io::Result<bool>;
+    /// Returns whether another handle of any process may have the file open.
+    fn may_be_open_elsewhere(&self) -> bool {
+        true
+    }
+    /// Takes a lock that is held until the file is dropped: a shared one if the file is open for
+    /// reading only, else an exclusive one. False if the lock of another handle prevents it.
+    fn try_lock(&self, kind: Lock) -> io::Result<bool>;
 }

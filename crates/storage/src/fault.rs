@@ -82,7 +82,9 @@ pub enum Fault {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FullCause {
     /// The file system has no free space (`ENOSPC`).
-    #[error("no space left on the file system; free some, then restart")]
+    #[error(
+        "no space left on the file system; free some, then restart (with --max-wals 1 to remove old log segments)"
+    )]
     Space,
     /// The user's disk quota is used up (`EDQUOT`).
     #[error("the disk quota of this user is used up; raise it, then restart")]
@@ -109,6 +111,11 @@ impl Fault {
         remedy: &'static str,
     ) -> Self {
         Self::Damaged { path: path.to_owned(), offset, what: what.into(), remedy }
+    }
+
+    /// Returns whether the fault is in what a file holds, and not in the access to it.
+    pub fn is_about_content(&self) -> bool {
+        matches!(self, Self::Damaged { .. } | Self::Unusable { .. })
     }
 
     /// Says that `path` as a whole is of no use.
@@ -142,7 +149,8 @@ mod tests {
         assert!(matches!(quota, Fault::Full { cause: FullCause::Quota, .. }));
         assert_eq!(
             space.to_string(),
-            "cannot write /data/member/wal/0.tmp: no space left on the file system; free some, then restart"
+            "cannot write /data/member/wal/0.tmp: no space left on the file system; free some, then restart (with \
+             --max-wals 1 to remove old log segments)"
         );
     }
 

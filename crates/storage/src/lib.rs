@@ -8,6 +8,7 @@ pub mod disk;
 pub mod fault_hooks;
 pub mod mem;
 pub mod os;
+pub mod remedy;
 
 mod fault;
 
@@ -15,7 +16,7 @@ pub mod datadir;
 pub mod snap;
 pub mod wal;
 
-pub use disk::{Disk, File, OpenMode};
+pub use disk::{Disk, File, Lock, OpenMode};
 pub use fault::{Fault, FullCause, OrFault};
 pub use os::OsDisk;
 pub use wal::LogPosition;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
-use crate::disk::{Disk, File, OpenMode};
+use crate::disk::{Disk, File, Lock, OpenMode};
 
 /// The free space that [`MemDisk`] reports, unless another was set.
 const AVAILABLE_BYTES: u64 = 1 << 40;
@@ -231,7 +231,7 @@ impl File for MemFile {
         self.set_len(extended)
     }
 
-    fn try_lock(&self) -> io::Result<bool> {
+    fn try_lock(&self, _kind: Lock) -> io::Result<bool> {
         if self.has_lock.load(Ordering::Acquire) {
             return Ok(true);
         }
@@ -285,8 +285,8 @@ mod tests {
         assert_eq!(end.kind(), io::ErrorKind::UnexpectedEof);
         let reader = disk.open(Path::new("/f"), OpenMode::Read).unwrap();
         assert!(reader.write_all_at(0, b"y").is_err());
-        assert!(file.try_lock().unwrap() && !reader.try_lock().unwrap());
+        assert!(file.try_lock(Lock::Whole).unwrap() && !reader.try_lock(Lock::Whole).unwrap());
         drop(file);
-        assert!(reader.try_lock().unwrap());
+        assert!(reader.try_lock(Lock::Whole).unwrap());
     }
 }

@@ -4,6 +4,7 @@
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::thread;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use rustix::fs::{FallocateFlags, FlockOperation};
 use rustix::io::Errno;
 
-use crate::disk::{Disk, File, OpenMode};
+use crate::disk::{Disk, File, Lock, OpenMode};
 
 const FILE_MODE: u32 = 0o600;
 const DIRECTORY_MODE: u32 = 0o700;
@@ -36,7 +37,8 @@ impl Disk for OsDisk {
             OpenMode::Create => options.write(true).create(true),
             OpenMode::CreateNew => options.write(true).create_new(true),
         };
-        Ok(Box::new(OsFile(with_descriptor(|| options.open(path))?)))
+        let file = with_descriptor(|| options.open(path))?;
+        Ok(Box::new(OsFile { file, is_writable: mode != OpenMode::Read }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -107,27 +109,75 @@ fn with_descriptor<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> 
 }
 
 #[derive(Debug)]
-struct OsFile(fs::File);
+struct OsFile {
+    file: fs::File,
+    is_writable: bool,
+}
+
+/// Sets the signal that reports a broken lease. The crate `libc` lacks it for some targets.
+const F_SETSIG: libc::c_int = 10;
+
+impl OsFile {
+    fn lock_whole(&self) -> Result<(), Errno> {
+        let operation = if self.is_writable {
+            FlockOperation::NonBlockingLockExclusive
+        } else {
+            FlockOperation::NonBlockingLockShared
+        };
+        rustix::fs::flock(&self.file, operation)
+    }
+
+    /// Locks for this handle. A lock for the process, the only kind in rustix, would end as soon as
+    /// any other handle of the file is closed.
+    #[expect(unsafe_code, reason = "rustix has no locks of open file descriptions")]
+    #[expect(clippy::cast_possible_truncation, reason = "the constants are 0, 1 and 2")]
+    fn lock_record(&self) -> Result<(), Errno> {
+        let kind = if self.is_writable { libc::F_WRLCK } else { libc::F_RDLCK };
+        let whole_file = libc::flock {
+            l_type: kind as libc::c_short,
+            l_whence: libc::SEEK_SET as libc::c_short,
+            l_start: 0,
+            l_len: 0,
+            l_pid: 0,
+        };
+        // SAFETY: the descriptor is open, and the kernel only reads the structure, during the call.
+        if unsafe { libc::fcntl(self.file.as_raw_fd(), libc::F_OFD_SETLK, &whole_file) } == 0 {
+            return Ok(());
+        }
+        match Errno::from_io_error(&io::Error::last_os_error()) {
+            // As in etcd, for systems without such locks.
+            Some(Errno::INVAL) | None => self.lock_whole(),
+            Some(errno) => Err(errno),
+        }
+    }
+
+    /// Calls `fcntl` with a command that takes a number; returns whether it succeeded.
+    #[expect(unsafe_code, reason = "rustix has no leases")]
+    fn control(&self, command: libc::c_int, argument: libc::c_int) -> bool {
+        // SAFETY: the descriptor is open, and no memory is passed.
+        unsafe { libc::fcntl(self.file.as_raw_fd(), command, argument) == 0 }
+    }
+}
 
 impl File for OsFile {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.file.set_len(len)
     }
 
     fn read_exact_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read_exact_at(out, offset)
+        self.file.read_exact_at(out, offset)
     }
 
     fn write_all_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write_all_at(data, offset)
+        self.file.write_all_at(data, offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
@@ -135,7 +185,7 @@ impl File for OsFile {
             return Ok(());
         }
         loop {
-            match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), 0, len) {
+            match rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, len) {
                 Ok(()) => return Ok(()),
                 Err(Errno::INTR) => {}
                 // Not every file system can reserve space; a sparse file is the next best.
@@ -149,23 +199,27 @@ impl File for OsFile {
     }
 
     fn has_name(&self) -> io::Result<bool> {
-        Ok(self.0.metadata()?.nlink() > 0)
+        Ok(self.file.metadata()?.nlink() > 0)
     }
 
-    /// Takes both kinds of lock. The flock protects us from a second process of ours and lives as
-    /// long as the handle. The record lock excludes etcd, which uses record locks for its log; it
-    /// ends as soon as this process closes any handle of the file, so nothing else may depend on
-    /// it.
-    fn try_lock(&self) -> io::Result<bool> {
-        match rustix::fs::flock(&self.0, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => {}
-            Err(Errno::WOULDBLOCK) => return Ok(false),
-            Err(errno) => return Err(errno.into()),
-        }
-        match rustix::fs::fcntl_lock(&self.0, FlockOperation::NonBlockingLockExclusive) {
-            // Opened for reading only, or the file system has no record locks.
-            Ok(()) | Err(Errno::BADF | Errno::NOLCK | Errno::OPNOTSUPP) => Ok(true),
+    /// Linux grants a write lease only on the only handle of a file.
+    fn may_be_open_elsewhere(&self) -> bool {
+        // The default signal for a file that is opened during the lease would end the process.
+        !(self.control(F_SETSIG, libc::SIGURG)
+            && self.control(libc::F_SETLEASE, libc::F_WRLCK)
+            && self.control(libc::F_SETLEASE, libc::F_UNLCK))
+    }
+
+    fn try_lock(&self, kind: Lock) -> io::Result<bool> {
+        let locked = match kind {
+            Lock::Whole => self.lock_whole(),
+            Lock::Record => self.lock_record(),
+        };
+        match locked {
+            Ok(()) => Ok(true),
             Err(Errno::AGAIN | Errno::ACCESS) => Ok(false),
+            // No member runs on a file system without locks, but backups may be there.
+            Err(Errno::NOLCK | Errno::OPNOTSUPP | Errno::NOSYS) if !self.is_writable => Ok(true),
             Err(errno) => Err(errno.into()),
         }
     }
@@ -218,15 +272,31 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_excludes_a_second_handle_until_the_first_is_dropped() {
+    fn a_writers_lock_excludes_all_other_handles_until_it_is_dropped() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
-        let first = OsDisk.open(&path, OpenMode::Create).unwrap();
-        let second = OsDisk.open(&path, OpenMode::ReadWrite).unwrap();
-        assert!(first.try_lock().unwrap());
-        assert!(!second.try_lock().unwrap());
-        drop(first);
-        assert!(second.try_lock().unwrap());
+        let open = |mode| OsDisk.open(&path, mode).unwrap();
+        for kind in [Lock::Whole, Lock::Record] {
+            let writer = open(OpenMode::Create);
+            assert!(writer.try_lock(kind).unwrap());
+            // Closing one of these must not end the lock.
+            for mode in [OpenMode::Read, OpenMode::ReadWrite, OpenMode::Read] {
+                assert!(!open(mode).try_lock(kind).unwrap());
+            }
+            drop(writer);
+            let readers = [open(OpenMode::Read), open(OpenMode::Read)];
+            assert!(readers.iter().all(|reader| reader.try_lock(kind).unwrap()));
+            assert!(!open(OpenMode::ReadWrite).try_lock(kind).unwrap());
+        }
+    }
+
+    /// NFS carries out one kind as the other, so a file with both would lock itself out.
+    #[test]
+    fn a_lock_is_of_one_kind_only() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || OsDisk.open(&dir.path().join("f"), OpenMode::Create).unwrap();
+        let (first, second) = (open(), open());
+        assert!(first.try_lock(Lock::Whole).unwrap() && second.try_lock(Lock::Record).unwrap());
     }
 
     #[test]

@@ -38,12 +38,10 @@ pub fn import_path(dir: &Path, index: u64) -> PathBuf {
     dir.join(format!("{index:016x}{IMPORT_SUFFIX}"))
 }
 
-/// Removes all converted backends except the one at `index`.
-pub fn remove_imports(disk: &dyn Disk, dir: &Path, index: Option<u64>) -> Result<(), Fault> {
-    let kept = index.map(|index| import_path(dir, index));
-    let all = names(disk, dir, IMPORT_SUFFIX)?.into_iter().map(|name| dir.join(name));
-    let removed: Vec<_> = all.filter(|path| kept.as_ref() != Some(path)).collect();
-    remove_all(disk, dir, &removed)
+/// Removes all converted backends that were not installed.
+pub fn remove_imports(disk: &dyn Disk, dir: &Path) -> Result<(), Fault> {
+    let names = names(disk, dir, IMPORT_SUFFIX)?;
+    remove_all(disk, dir, &names.into_iter().map(|name| dir.join(name)).collect::<Vec<_>>())
 }
 
 /// Writes the file of `snapshot`. It is durable on return; after a crash it is complete or missing.
@@ -65,11 +63,7 @@ pub fn write(disk: &dyn Disk, path: &Path, encoded: &[u8]) -> Result<(), Fault> 
 
 /// Reads one file.
 pub fn load(disk: &dyn Disk, path: &Path) -> Result<raftpb::Snapshot, Fault> {
-    let damaged = |what: String| {
-        let remedy = "the next older snapshot file is used if there is one; otherwise remove this member and add it \
-                      again with an empty data directory";
-        Fault::damaged(path, 0, what, remedy)
-    };
+    let damaged = |what: String| Fault::damaged(path, 0, what, crate::remedy::FILE);
     let file = disk.open(path, OpenMode::Read).or_fault("open", path)?;
     let len = file.len().or_fault("measure", path)?;
     if len > FILE_BYTES_MAX {
@@ -90,6 +84,20 @@ pub fn load(disk: &dyn Disk, path: &Path) -> Result<raftpb::Snapshot, Fault> {
     }
     raftpb::Snapshot::decode(envelope.data)
         .map_err(|error| damaged(format!("its content does not decode: {error}")))
+}
+
+/// Reads one file that a caller can do without; `None` if it is missing or damaged.
+pub fn load_if_intact(disk: &dyn Disk, path: &Path) -> Result<Option<raftpb::Snapshot>, Fault> {
+    if !disk.exists(path).or_fault("look for", path)? {
+        return Ok(None);
+    }
+    match load(disk, path) {
+        Err(Fault::Damaged { what, .. }) => {
+            tracing::warn!(path = %path.display(), what, "ignoring a damaged snapshot file");
+            Ok(None)
+        }
+        loaded => loaded.map(Some),
+    }
 }
 
 /// Removes the oldest snapshot files, and separately the oldest received databases, while there are
@@ -118,6 +126,11 @@ pub fn release_databases(disk: &dyn Disk, dir: &Path, index: u64) -> Result<(), 
         }
     }
     remove_all(disk, dir, &released)
+}
+
+/// Returns whether `dir` has snapshot files, which only a member that had a log leaves.
+pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, Fault> {
+    Ok(disk.exists(dir).or_fault("look for", dir)? && !names(disk, dir, SUFFIX)?.is_empty())
 }
 
 /// Lists names by `suffix`, oldest first.

@@ -3,10 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-use machine::Snapshot;
+use machine::{Database, Snapshot};
 
-use super::files::{Database, Offline};
-use super::restore::{ADVERTISED, NAME, TOKEN};
+use super::files::Offline;
+use super::restore::{ADVERTISED, NAME, TOKEN, WAL_DIR};
 use super::v2::{self, OUTPUT_DIR};
 use crate::command::{Command, Flag, Invocation};
 use crate::exit::{ERROR, Failure};
@@ -18,9 +18,6 @@ const FROM: Flag = Flag::text(
     "Whose keys to convert: v2, for those of an etcd 2 or of the v2 API of an etcd 3",
 );
 const TO: Flag = Flag::text("to", "Whose format the database is to have: etcd");
-
-const WAL_DIR: Flag =
-    Flag::text("wal-dir", "Path to the WAL directory (use --data-dir if none given)");
 
 pub(super) const CONVERT: Command = Command {
     usage: "convert",
@@ -47,17 +44,19 @@ fn run(invocation: Invocation) -> Result<(), Failure> {
 }
 
 fn convert(path: &Path, wal_dir: Option<&Path>) -> Result<(), Box<dyn std::error::Error>> {
-    let offline = Offline::open(path, wal_dir)?;
-    let Database::Ours(backend) = &offline.database else {
+    let mut offline = Offline::open(path, wal_dir)?;
+    let Database::Ours(backend) = offline.database.clone() else {
         tracing::info!(path = %path.display(), "the database has etcd's format already");
         return Ok(());
     };
-    let state = Snapshot::open(backend)?;
-    node::record_applied(&offline.disk, &offline.data_dir, &state)?;
-    let mut image = state.image()?;
-    let temporary = offline.temporary();
-    image.write_to(&*offline.disk, &temporary, &mut progress("converting"))?;
-    offline.put_in_place(&temporary)?;
+    let log = offline.take_log()?;
+    let (applied, membership) = (offline.database.applied()?, offline.database.membership()?);
+    let mut image = Snapshot::open(&backend)?.image()?;
+    offline.replace(|temporary| {
+        // First what may fail for lack of space.
+        image.write_to(&*offline.disk, temporary, &mut progress("converting"))?;
+        Ok(log.record_applied(&offline.disk, &offline.data_dir, applied, &membership)?)
+    })?;
     tracing::info!(path = %path.display(), bytes = image.image_len(), "etcd can start on this data directory");
     Ok(())
 }

@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use machine::Rewrite;
+use machine::{Database, Rewrite};
 
-use super::files::{Database, Offline};
+use super::files::Offline;
 use crate::command::{Command, Flag, Invocation};
 use crate::exit::{ERROR, Failure};
-use crate::progress::while_waiting;
+use crate::progress::{progress, while_waiting};
 
 const DATA_DIR: Flag =
     Flag::text("data-dir", "Required. Defragments a data directory not in use by etcd.");
@@ -37,10 +37,15 @@ fn defragment(path: &Path) -> Result<(), Box<dyn std::error::Error>> {
     let offline = Offline::open(path, None)?;
     match &offline.database {
         Database::Ours(backend) => {
+            // The old file is only read.
+            offline.finish_install()?;
             backend.defragment()?;
             backend.finish()?;
         }
-        Database::Etcd(image) => offline.replace(&Rewrite::new(image.clone()))?,
+        Database::Etcd(_) => {
+            let copy = Rewrite::new(offline.database.clone());
+            offline.replace(|path| copy.write(&*offline.disk, path, &mut progress("writing")))?;
+        }
     }
     Ok(())
 }

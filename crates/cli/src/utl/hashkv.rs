@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use machine::{KeyValueHash, Machine, schema};
-use storage::backend::{Backend, Options};
-use storage::{Disk, OsDisk, bolt};
+use machine::{Database, KeyValueHash, Machine};
+use storage::backend::Options;
+use storage::{Disk, OsDisk};
 
+use super::files::open_file;
 use super::report::{self, Column};
 use super::status::check_exists;
 use crate::command::{Command, Flag, Invocation};
@@ -31,7 +32,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     check_exists("stat", path)?;
     let format = report::format(invocation)?;
     let KeyValueHash { hash, revision, compact_revision } =
-        hash(path, invocation.values.int(&REV)).map_err(|error| Failure::new(ERROR, error))?;
+        hash(open_file(invocation, path)?, invocation.values.int(&REV))
+            .map_err(|error| Failure::new(ERROR, error))?;
     let column = |heading, field, json, value: serde_json::Value| {
         let cell = value.to_string();
         Column { heading, field, json, value, cell }
@@ -53,15 +55,16 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
 
 /// Reads our own database in place. One of etcd is converted to a temporary file first, because the hash depends on
 /// what a compaction keeps, which needs an index of all keys.
-fn hash(path: &Path, revision: i64) -> Result<KeyValueHash, Box<dyn std::error::Error>> {
+fn hash(database: Database, revision: i64) -> Result<KeyValueHash, Box<dyn std::error::Error>> {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     let temporary = std::env::temp_dir().join(format!("quorate-hashkv-{}", std::process::id()));
-    let backend = if bolt::is_database(&*disk, path)? {
-        machine::import(&disk, path, &temporary, path, Options::default())
-            // Removes an incomplete copy. The error of the conversion is the one to report.
-            .inspect_err(|_fault| drop(disk.remove_file(&temporary)))?
-    } else {
-        Backend::open(disk, path, schema::BUCKETS, Options::default())?
+    let backend = match database {
+        Database::Ours(backend) => backend,
+        Database::Etcd(image) => {
+            machine::import(&disk, &image, &temporary, &temporary, Options::default())
+                // Removes an incomplete copy. The error of the conversion is the one to report.
+                .inspect_err(|_fault| drop(disk.remove_file(&temporary)))?
+        }
     };
     let machine = Machine::recover(backend.clone(), machine::Options::default());
     let hash = machine.map(|machine| machine.reader().hash_kv(revision));

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use machine::membership::Version;
-use machine::{Rewrite, schema};
+use machine::{Database, Rewrite, schema};
 use prost::Message as _;
 use proto::etcdserverpb::InternalRaftRequest;
 use proto::raftpb::{self, EntryType};
@@ -11,10 +11,11 @@ use storage::backend::{Op, WriteBatch};
 use storage::datadir::DataDir;
 use storage::{Disk, wal};
 
-use super::files::{Database, Offline};
+use super::files::Offline;
 use crate::command::{Command, Flag, Invocation};
 use crate::exit::{ERROR, Failure};
 use crate::go;
+use crate::progress::progress;
 
 const DATA_DIR: Flag = Flag::text("data-dir", "Path to the etcd data dir");
 const TARGET_VERSION: Flag = Flag::text(
@@ -70,17 +71,7 @@ fn migrate(
     is_forced: bool,
 ) -> Result<(), Box<dyn std::error::Error>> {
     let offline = Offline::open(path, None)?;
-    let meta = match &offline.database {
-        Database::Ours(backend) => backend.reader()?.get(schema::META, schema::STORAGE_VERSION)?,
-        Database::Etcd(image) => match image.bucket(b"meta")? {
-            Some(meta) => meta.get(schema::STORAGE_VERSION)?,
-            None => None,
-        },
-    };
-    let current = match meta {
-        Some(version) => String::from_utf8_lossy(&version).parse()?,
-        None => OLDEST,
-    };
+    let current = offline.database.storage_version()?.unwrap_or(OLDEST);
     if current.series() == target.series() {
         let (major, minor) = current.series();
         tracing::info!(
@@ -107,16 +98,19 @@ fn migrate(
             let op = stored.map_or(Op::Delete(key), |version| {
                 Op::Put(schema::STORAGE_VERSION.into(), version.into())
             });
+            offline.finish_install()?;
+            backend.allow_writes()?;
             backend.commit(&WriteBatch::new(vec![(schema::META, op)]))?;
             backend.finish()?;
         }
-        Database::Etcd(image) => {
-            let mut rewrite = Rewrite::new(image.clone());
+        Database::Etcd(_) => {
+            let mut rewrite = Rewrite::new(offline.database.clone());
             let mut meta = rewrite.pairs(schema::META)?;
             meta.retain(|(key, _)| key != schema::STORAGE_VERSION);
             meta.extend(stored.map(|version| (schema::STORAGE_VERSION.into(), version.into())));
             rewrite.replace(schema::META, meta);
-            offline.replace(&rewrite)?;
+            offline
+                .replace(|path| rewrite.write(&*offline.disk, path, &mut progress("writing")))?;
         }
     }
     Ok(())

@@ -1,11 +1,13 @@
 //! `utl`: the commands of etcdutl, which work on files without a server.
 
+mod check;
 mod convert;
 mod defrag;
 mod files;
 mod hashkv;
 mod log;
 mod migrate;
+mod owner;
 mod report;
 mod restore;
 mod status;
@@ -20,7 +22,7 @@ use crate::ctl::run_line;
 use crate::ctl::utility::HELP;
 
 /// The release that this tool is compatible with.
-const VERSION: &str = "etcdutl version: 3.7.1\nAPI version: 3.7\n";
+const VERSION: &str = "etcdutl version: 3.7.5\nAPI version: 3.7\n";
 
 const WRITE_OUT: Flag = Flag::with(
     "write-out",
@@ -43,6 +45,7 @@ pub(crate) static ROOT: Command = Command {
     inherited: &[TIMEOUT, WRITE_OUT],
     // Sorted by name, as help lists them.
     children: &[
+        check::CHECK,
         COMPLETION,
         convert::CONVERT,
         defrag::DEFRAG,

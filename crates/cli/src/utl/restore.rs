@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use client::{Checksum, Verdict};
-use node::{Bootstrap, InitialMember, Restore};
+use node::{Bootstrap, InitialMember, Purpose, Restore};
 use server::config::BootstrapError;
 use storage::{Disk, OsDisk};
 
+use super::files::open_file;
+use super::owner::Owner;
 use super::status::check_exists;
 use crate::command::{Command, Flag, Invocation, Kind};
 use crate::exit::{ERROR, Failure};
@@ -58,7 +60,7 @@ const SKIP_HASH_CHECK: Flag = Flag::switch(
     "skip-hash-check",
     "Ignore snapshot integrity hash value (required if copied from data directory)",
 );
-const WAL_DIR: Flag =
+pub(super) const WAL_DIR: Flag =
     Flag::text("wal-dir", "Path to the WAL directory (use --data-dir if none given)");
 
 pub(super) const RESTORE: Command = Command {
@@ -105,10 +107,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     if !values.bool(&SKIP_HASH_CHECK) {
         check_digest(snapshot)?;
     }
+    let database = open_file(invocation, snapshot)?;
+    warn_of_later_entries(snapshot);
     let shown = data_dir.display().to_string();
     tracing::info!(path = %snapshot.display(), "data-dir" = shown, "restoring snapshot");
     let request = Restore {
-        snapshot,
+        snapshot: &database,
         data_dir: &data_dir,
         wal_dir: wal_dir.as_deref(),
         name,
@@ -119,6 +123,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let member = data_dir.join("member");
     let new = [Some(&member), wal_dir.as_ref()].into_iter().flatten();
     let new: Vec<PathBuf> = new.filter_map(|path| outermost_missing(path)).collect();
+    let _owner = Owner::of(&data_dir, &[&member, wal_dir.as_ref().unwrap_or(&member)]);
     node::restore(&disk, &request, &mut progress("restoring")).map_err(|error| {
         for dir in &new {
             remove(dir);
@@ -130,6 +135,22 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         tracing::info!("start it with: quorate --name {name} --data-dir {shown}");
     }
     Ok(())
+}
+
+/// Warns if `file` is the database of a member whose log has writes that it lacks.
+fn warn_of_later_entries(file: &Path) {
+    let Some(root) = file.ancestors().nth(3).filter(|_| file.ends_with("member/snap/db")) else {
+        return;
+    };
+    let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+    let findings = node::inspect(&disk, root, None, Purpose::Read).findings;
+    let Some((database, log)) = findings.database.zip(findings.log) else { return };
+    if log.last > database.applied.index {
+        tracing::warn!(
+            entries = log.last - database.applied.index,
+            "the member's log has later entries, which are not restored; a start with --force-new-cluster keeps them"
+        );
+    }
 }
 
 /// Reads the new cluster from the flags, with the checks of a member's first start.
@@ -175,12 +196,17 @@ fn without_flag(reason: &str) -> &str {
 /// Nothing that is there is overwritten.
 pub(super) fn check_new(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), Failure> {
     let quoted = |path: &Path| go::quote(path.as_os_str().as_encoded_bytes());
-    let is_empty = std::fs::read_dir(data_dir).map(|mut entries| entries.next().is_none());
-    if data_dir.exists() && !is_empty.unwrap_or(false) {
+    // The directory may be a new file system.
+    let is_used = |path: &Path| {
+        let is_empty = std::fs::read_dir(path)
+            .map(|mut entries| entries.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found")));
+        path.exists() && !is_empty.unwrap_or(false)
+    };
+    if is_used(data_dir) {
         let text = format!("data-dir {} not empty or could not be read", quoted(data_dir));
         return Err(Failure::new(ERROR, text));
     }
-    match wal_dir.filter(|path| path.exists()) {
+    match wal_dir.filter(|path| is_used(path)) {
         Some(path) => Err(Failure::new(ERROR, format!("wal-dir {} exists", quoted(path)))),
         None => Ok(()),
     }

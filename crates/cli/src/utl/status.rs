@@ -3,12 +3,12 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use machine::{Revision, schema};
+use machine::{Database, Revision, schema};
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
-use storage::bolt::Bolt;
-use storage::{Fault, OsDisk};
+use storage::{Fault, remedy};
 
+use super::files::open_file;
 use super::report::{self, Column};
 use crate::command::{Command, Invocation};
 use crate::exit::{ERROR, Failure};
@@ -33,7 +33,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let path = Path::new(path);
     check_exists("stat", path)?;
     let format = report::format(invocation)?;
-    let status = Status::read(path).map_err(|fault| Failure::new(ERROR, fault))?;
+    let status = Status::read(&open_file(invocation, path)?, path)
+        .map_err(|fault| Failure::new(ERROR, fault))?;
     let column = |heading, field, json, value: serde_json::Value, cell| Column {
         heading,
         field,
@@ -71,16 +72,17 @@ struct Status {
 }
 
 impl Status {
-    fn read(path: &Path) -> Result<Self, Fault> {
-        let image = Bolt::open(&OsDisk, path)?;
-        image.check()?;
+    fn read(database: &Database, path: &Path) -> Result<Self, Fault> {
+        // One of ours is verified when it is opened.
+        if let Database::Etcd(image) = database {
+            image.check()?;
+        }
         let (mut hash, mut revision) = (0, 0);
         let mut keys: HashSet<Box<[u8]>> = HashSet::new();
         let mut version = String::new();
-        for bucket in image.buckets() {
-            let (name, bucket) = bucket?;
+        for (name, pairs) in database.buckets()? {
             hash = crc32c::crc32c_append(hash, &name);
-            for pair in bucket.pairs() {
+            for pair in pairs {
                 let (key, value) = pair?;
                 hash = crc32c::crc32c_append(hash, &key);
                 hash = crc32c::crc32c_append(hash, &value);
@@ -90,7 +92,7 @@ impl Status {
                 if name != "key" {
                     continue;
                 }
-                let unreadable = |what: String| Fault::damaged(path, 0, what, "use another backup");
+                let unreadable = |what: String| Fault::damaged(path, 0, what, remedy::FILE);
                 let (Revision { main, .. }, is_tombstone) = schema::decode_record_key(&key)
                     .ok_or_else(|| unreadable("a record has no revision".to_owned()))?;
                 let record = KeyValue::decode(value)
@@ -103,6 +105,6 @@ impl Status {
                 }
             }
         }
-        Ok(Self { hash, revision, keys: keys.len(), bytes: image.image_len(), version })
+        Ok(Self { hash, revision, keys: keys.len(), bytes: database.bytes(), version })
     }
 }

@@ -138,15 +138,14 @@ impl Membership {
         Self { members, ..Self::default() }
     }
 
-    /// Makes the membership that the backend contains.
-    pub(crate) fn new(
-        members: Vec<Member>,
-        removed: Vec<u64>,
-        cluster_version: Option<Version>,
-        downgrade: Downgrade,
-    ) -> Self {
-        let removed = removed.into_iter().collect();
-        Self { removed, cluster_version, downgrade, ..Self::of(members) }
+    /// Returns it with these former members.
+    pub fn with_removed(self, removed: impl IntoIterator<Item = u64>) -> Self {
+        Self { removed: removed.into_iter().collect(), ..self }
+    }
+
+    /// Returns whether `id` is or was a member.
+    pub fn knows(&self, id: u64) -> bool {
+        self.members.contains_key(&id) || self.is_removed(id)
     }
 
     /// Returns the members by ascending id.

@@ -2,9 +2,10 @@
 //! characters.
 
 use bytes::Bytes;
+use proto::raftpb;
 use serde::{Deserialize, Serialize};
 
-use crate::membership::{Downgrade, Member};
+use crate::membership::{Downgrade, Member, Membership};
 
 /// Membership of the consensus group, as raft counts it.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +17,38 @@ pub struct ConfState {
     /// Members that only follow.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub learners: Vec<u64>,
+}
+
+impl ConfState {
+    /// Returns the consensus group that the members form.
+    pub fn of(membership: &Membership) -> Self {
+        let ids = |are_learners| {
+            let members = membership.members().filter(|member| member.is_learner == are_learners);
+            members.map(|member| member.id).collect()
+        };
+        Self { voters: ids(false), learners: ids(true) }
+    }
+}
+
+impl From<&raftpb::ConfState> for ConfState {
+    fn from(state: &raftpb::ConfState) -> Self {
+        let (mut voters, mut learners) = (state.voters.clone(), state.learners.clone());
+        voters.sort_unstable();
+        learners.sort_unstable();
+        Self { voters, learners }
+    }
+}
+
+impl From<ConfState> for raftpb::ConfState {
+    fn from(ConfState { voters, learners }: ConfState) -> Self {
+        Self { voters, learners, ..Self::default() }
+    }
+}
+
+impl std::fmt::Display for ConfState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "voters {:x?} and learners {:x?}", self.voters, self.learners)
+    }
 }
 
 /// A member in its bucket and in conf changes.

@@ -2,6 +2,7 @@
 //!
 //! They equal those of etcd 3.7 byte for byte, so that our snapshots are valid etcd databases.
 
+mod buckets;
 mod json;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -9,13 +10,18 @@ use prost::Message;
 use storage::backend::TableId;
 
 use crate::{Fault, Revision};
+pub use buckets::{Buckets, Pair, Pairs};
+pub(crate) use buckets::{applied, conf_state, membership};
 pub use json::{
     ConfState, conf_change_context, conf_state_value, decode_conf_change_context,
     decode_conf_state, decode_downgrade, decode_member, downgrade_value, go_json, member_value,
 };
 
 /// The buckets, ordered by name as in a bbolt file and in the hash of the whole database.
-pub static BUCKETS: &[&str] = &[
+pub const BUCKETS: &[&str] = TABLES.split_at(LABEL.0 as usize).0;
+
+/// The tables of a backend: the buckets, and [`LABEL`].
+pub const TABLES: &[&str] = &[
     "alarm",
     "auth",
     "authRoles",
@@ -26,6 +32,7 @@ pub static BUCKETS: &[&str] = &[
     "members",
     "members_removed",
     "meta",
+    "_label",
 ];
 
 /// Bucket of alarms, which are keys with empty values.
@@ -48,7 +55,11 @@ pub const MEMBERS: TableId = TableId(7);
 pub const MEMBERS_REMOVED: TableId = TableId(8);
 /// Bucket of applied index and term, consensus group, and compactions.
 pub const META: TableId = TableId(9);
+/// Table of the [`crate::Label`], which is no bucket.
+pub const LABEL: TableId = TableId(10);
 
+/// The only key in [`LABEL`].
+pub const LABEL_KEY: &[u8] = b"label";
 /// Key in [`META`]: the applied index, 8 bytes big-endian.
 pub const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 /// Key in [`META`]: the applied term, 8 bytes big-endian.
@@ -74,7 +85,7 @@ pub const REMOVED: &[u8] = b"removed";
 
 /// Returns the name of a bucket.
 pub fn name(table: TableId) -> &'static str {
-    BUCKETS[usize::from(table.0)]
+    TABLES[usize::from(table.0)]
 }
 
 impl Fault {

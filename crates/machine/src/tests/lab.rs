@@ -26,7 +26,7 @@ pub(crate) fn backend() -> Backend {
 
 fn open(disk: Arc<dyn Disk>) -> Backend {
     let options = storage::backend::Options::default();
-    Backend::open(disk, Path::new("db"), schema::BUCKETS, options).unwrap()
+    Backend::open(disk, Path::new("db"), schema::TABLES, options).unwrap()
 }
 
 /// See the module's documentation.
@@ -133,8 +133,15 @@ impl Lab {
     /// Ends in order, and starts again.
     pub(crate) fn restart(&mut self) {
         self.machine.finish().into_iter().for_each(|job| self.run(job));
-        let disk = Arc::clone(self.backend.place().0);
-        self.backend = open(disk);
+        // Readers of the test may still hold the lock of the file.
+        let (disk, copy) = (self.backend.place().0, MemDisk::new());
+        for name in disk.list(Path::new("")).unwrap() {
+            let file = disk.open(Path::new(&name), storage::OpenMode::Read).unwrap();
+            let mut content = vec![0; usize::try_from(file.len().unwrap()).unwrap()];
+            file.read_exact_at(0, &mut content).unwrap();
+            copy.insert(Path::new(&name), content);
+        }
+        self.backend = open(Arc::new(copy));
         self.crash();
     }
 

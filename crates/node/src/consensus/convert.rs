@@ -176,6 +176,7 @@ pub(super) fn message_out(message: eraftpb::Message) -> raftpb::Message {
         context: message.context,
         vote: 0,
         responses: Vec::new(),
+        history: 0,
     }
 }
 

@@ -105,6 +105,8 @@ pub(crate) struct Consensus {
     /// The voters that are not reachable, on a leader.
     unreachable: Vec<u64>,
     commits: SentCommits,
+    /// Whether this member neither votes nor campaigns.
+    abstains: bool,
 }
 
 /// Ticks in which a leader applies what its followers have applied.
@@ -286,6 +288,7 @@ impl Consensus {
             ignored_vote: None,
             unreachable: Vec::new(),
             commits: SentCommits::default(),
+            abstains: false,
         };
         consensus.set_election_timeout();
         Ok(consensus)
@@ -341,6 +344,11 @@ impl Consensus {
             StateRole::PreCandidate | StateRole::Candidate => true,
             StateRole::Leader => false,
         }
+    }
+
+    /// Keeps this member from voting and campaigning, or lets it again.
+    pub(crate) fn set_abstains(&mut self, abstains: bool) {
+        self.abstains = abstains;
     }
 
     /// Starts an election immediately, if this member can win one.
@@ -490,6 +498,10 @@ impl Consensus {
     }
 
     fn step_checked(&mut self, message: raftpb::Message) -> Result<(), InvalidMessage> {
+        use raftpb::MessageType::{MsgPreVote, MsgTimeoutNow, MsgVote};
+        if self.abstains && matches!(message.r#type(), MsgPreVote | MsgVote | MsgTimeoutNow) {
+            return Ok(());
+        }
         if let Err(error) = self.raw.step(convert::message_in(message)?) {
             // A dropped proposal times out at its proposer. Messages of unknown peers are dropped, too.
             tracing::debug!(%error, "message dropped by raft");
@@ -910,7 +922,7 @@ impl Consensus {
     /// durable log. And a member whose state is older than its snapshot must not win: raft would look for the entries
     /// in between, which do not exist.
     fn may_be_elected(&self) -> bool {
-        if self.is_restoring() {
+        if self.is_restoring() || self.abstains {
             return false;
         }
         let is_leader = self.raw.raft.state == StateRole::Leader;

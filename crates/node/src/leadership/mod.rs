@@ -5,9 +5,17 @@ mod fast_election;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use machine::membership::Membership;
+
 use self::fast_election::FastElection;
 use crate::consensus::{Consensus, Status};
 use crate::{Failure, Now};
+
+/// Election timeouts without a leader before the first warning. Members that run ask each other for votes in that time.
+const LEADERLESS_TIMEOUTS: u32 = 3;
+
+/// The time between further warnings.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The leader as last observed, and the contacts to other members.
 #[derive(Debug, Default)]
@@ -27,6 +35,8 @@ pub(crate) struct Leadership {
     disconnected: Option<u64>,
     /// Set while a successor for a disconnected leader is being elected.
     election: Option<FastElection>,
+    /// When the next warning is due, while there is no leader.
+    next_warning: Option<Now>,
 }
 
 /// A period in which a member was heard from without a long silence.
@@ -137,6 +147,30 @@ impl Leadership {
             election.tick();
             !election.proceed(consensus)
         });
+    }
+
+    /// Warns from time to time while there is no leader, and names the voters that are not heard from.
+    pub(crate) fn warn_without_leader(&mut self, membership: &Membership, now: Now) {
+        if self.leader != 0 {
+            self.next_warning = None;
+            return;
+        }
+        let silence_max = LEADERLESS_TIMEOUTS * self.silence_max;
+        if now < *self.next_warning.get_or_insert(now + silence_max) {
+            return;
+        }
+        self.next_warning = Some(now + WARNING_INTERVAL);
+        let voters = || membership.members().filter(|member| !member.is_learner);
+        let missing: Vec<String> = voters()
+            .filter(|voter| voter.id != self.own && !self.is_reachable(voter.id, now, silence_max))
+            .map(|voter| format!("{:x} ({}={})", voter.id, voter.name, voter.peer_urls.join(",")))
+            .collect();
+        tracing::warn!(
+            voters = voters().count(),
+            missing = missing.join(", "),
+            "no leader: a majority of the voters has to run and reach each other; start the missing members, or check \
+             the network"
+        );
     }
 
     /// Returns why a proposal made at `since` has no outcome after its timeout.

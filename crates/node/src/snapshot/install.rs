@@ -44,16 +44,19 @@ impl SnapshotInstall {
         self.accepted.is_some()
     }
 
-    /// Offers a snapshot to raft.
+    /// Offers a snapshot to raft. Without its `message`, it is discarded.
     pub(crate) fn offer(
         &mut self,
         token: Token,
-        message: raftpb::Message,
+        message: Option<raftpb::Message>,
         prepared: Box<PreparedState>,
         consensus: &mut Consensus,
         effects: &mut Effects,
     ) {
         let position = prepared.machine.applied();
+        let Some(message) = message else {
+            return self.discard(PendingSnapshot { token, position, prepared }, effects);
+        };
         let LogPosition { index, term } = position;
         let metadata = message.snapshot.as_ref().map(|snapshot| &snapshot.metadata);
         let is_equal = metadata.is_some_and(|said| (said.index, said.term) == (index, term));

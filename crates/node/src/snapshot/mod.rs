@@ -2,6 +2,7 @@
 //! replaces the state.
 
 pub(crate) mod install;
+pub(crate) mod prepare;
 pub(crate) mod send;
 pub(crate) mod trigger;
 pub(crate) mod v2_store;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use machine::membership::{Member, Membership};
-use machine::schema::go_json;
+use machine::schema::{self, go_json};
 use serde_json::{Value, json};
 
 /// The number of event slots in a snapshot of etcd's v2 store; its readers index into them.
@@ -64,6 +64,36 @@ pub fn membership_document(membership: &Membership) -> Bytes {
         "CurrentVersion": 2,
     });
     go_json(&document).into()
+}
+
+/// Decodes the members and the former members in a v2 store; `None` if it has no members, or invalid ones.
+pub(crate) fn decode_membership(document: &[u8]) -> Option<Membership> {
+    let document: Value = serde_json::from_slice(document).ok()?;
+    let children = |name: &str| {
+        let directory = document.pointer(&format!("/Root/Children/0/Children/{name}/Children"));
+        directory.and_then(Value::as_object).into_iter().flatten()
+    };
+    let member = |(id, directory): (&String, &Value)| {
+        let part = |name| {
+            let value = directory["Children"][name]["Value"].as_str()?;
+            schema::decode_member(value.as_bytes())
+        };
+        let Member { name, client_urls, .. } = part("attributes").unwrap_or_default();
+        let id = schema::decode_member_key(id.as_bytes())?;
+        Some(Member { id, name, client_urls, ..part("raftAttributes")? })
+    };
+    let members: Vec<Member> = children("members").map(member).collect::<Option<_>>()?;
+    let removed =
+        children("removed_members").map(|(id, _)| schema::decode_member_key(id.as_bytes()));
+    let removed: Vec<u64> = removed.collect::<Option<_>>()?;
+    (!members.is_empty()).then(|| Membership::of(members).with_removed(removed))
+}
+
+/// Returns whether a v2 store has keys of clients.
+pub(crate) fn has_keys(document: &[u8]) -> bool {
+    let document: Value = serde_json::from_slice(document).unwrap_or_default();
+    let keys = document.pointer("/Root/Children/1/Children").and_then(Value::as_object);
+    keys.is_some_and(|keys| !keys.is_empty())
 }
 
 fn member_directory(member: &Member, index: &mut u64) -> Value {

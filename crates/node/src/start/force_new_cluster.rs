@@ -7,25 +7,19 @@ use machine::membership::Member;
 use machine::schema;
 use prost::Message as _;
 use proto::raftpb;
-use storage::Fault;
 use storage::LogPosition;
-use storage::wal::Wal;
 
 use super::new_cluster::change_entry;
 use crate::consensus::RecoveredLog;
 
-/// Appends entries to the log that remove all other members, and commits the whole log.
+/// Appends entries to the log that remove all other members, and commits the whole log. Returns these entries.
 ///
 /// Etcd drops the entries after the commit index on the disk instead. But that index is written late, so such entries
 /// may be acknowledged, and no other member is left that could have committed different ones.
 ///
 /// The term goes back to that of the last entry: no other member remembers a later one, and after a forged one there
 /// may be too few terms left for elections.
-pub(super) fn force_new_cluster(
-    log: &mut RecoveredLog,
-    own: u64,
-    wal: &mut Wal,
-) -> Result<(), Fault> {
+pub(super) fn force_new_cluster(log: &mut RecoveredLog, own: u64) -> Vec<raftpb::Entry> {
     let RecoveredLog { hard_state, conf_state, start, entries, applied, .. } = log;
     let term = entries.last().map_or(start.term, |entry| entry.term);
     if term < hard_state.term {
@@ -61,10 +55,8 @@ pub(super) fn force_new_cluster(
         "forcing a new cluster: all other members are removed"
     );
     hard_state.commit = first + changes.len() as u64 - 1;
-    wal.append(&changes, Some(hard_state))?;
-    wal.sync()?;
-    entries.extend(changes);
-    Ok(())
+    entries.extend_from_slice(&changes);
+    changes
 }
 
 /// Returns all members, and the learners among them, after the membership changes in `entries`.
@@ -99,27 +91,14 @@ fn members<'a>(
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-    use std::sync::Arc;
-
-    use proto::etcdserverpb::Metadata;
-    use storage::mem::MemDisk;
-    use storage::{Disk, wal};
-
     use super::*;
     use crate::consensus::{Consensus, Options};
 
     #[test]
     fn a_forced_cluster_continues_in_the_term_of_the_last_entry() {
-        let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
-        let dir = Path::new("wal");
-        let identity = Metadata { node_id: 1, cluster_id: 2 };
-        let mut log =
-            Wal::create(Arc::clone(&disk), dir, identity, wal::Options::default()).expect("new");
         // From a forged message.
         let hard_state = raftpb::HardState { term: u64::MAX - 1, vote: 7, commit: 1 };
         let first = raftpb::Entry { index: 1, term: 5, ..Default::default() };
-        log.append(std::slice::from_ref(&first), Some(&hard_state)).expect("room");
         let mut durable = RecoveredLog {
             hard_state,
             conf_state: raftpb::ConfState { voters: vec![1, 7], ..Default::default() },
@@ -132,14 +111,9 @@ mod tests {
         let refused =
             Consensus::new(options, durable.clone()).expect_err("no terms are left").to_string();
         assert!(refused.contains("--force-new-cluster"), "{refused}");
-        force_new_cluster(&mut durable, 1, &mut log).expect("room");
+        assert_eq!(force_new_cluster(&mut durable, 1), durable.entries[1..]);
         assert_eq!(durable.hard_state, raftpb::HardState { term: 5, vote: 0, commit: 2 });
         assert_eq!(durable.entries.last().map(|entry| (entry.index, entry.term)), Some((2, 5)));
         Consensus::new(options, durable).expect("a sound log");
-        drop(log);
-        let (_, recovered) =
-            Wal::recover(disk, dir, LogPosition::default(), wal::Options::default())
-                .expect("a log");
-        assert_eq!(recovered.hard_state.map(|state| state.term), Some(5));
     }
 }

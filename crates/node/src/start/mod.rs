@@ -1,34 +1,42 @@
 //! The start of a member: from its data directory, or as part of a new cluster.
 //!
-//! The order of a recovery is: the backend contains the applied index; the newest snapshot record of the WAL at or
-//! below that index determines where reading starts; the entries after it that the backend does not contain are
-//! applied again as soon as consensus considers them committed.
+//! Everything that can refuse a start comes before the first change of the directory: the inspection, and the
+//! recovery of consensus and machine in memory. The entries that the backend does not contain are applied again as
+//! soon as consensus considers them committed.
 
-pub(crate) mod import;
+pub(crate) mod inspect;
+pub(crate) mod log;
 pub(crate) mod restore;
 
+mod belong;
 mod force_new_cluster;
+mod members;
 mod new_cluster;
-mod recover;
+mod take_over;
+#[cfg(test)]
+mod tests;
 
 use std::path::Path;
 use std::sync::Arc;
 
-use machine::{Machine, schema};
-use proto::walpb;
+use machine::membership::Membership;
+use machine::{Database, History, Label, Machine, schema};
+use proto::etcdserverpb::Metadata;
+use proto::raftpb;
 use storage::backend::{Backend, DefragmentFault, Size};
 use storage::datadir::DataDir;
 use storage::wal::{self, Wal};
-use storage::{Disk, Fault, LogPosition, OrFault as _, snap};
+use storage::{Disk, Fault, LogPosition, snap};
 
+use self::force_new_cluster::force_new_cluster;
+use self::inspect::{Inspection, Plan, Purpose, inspect, start_consensus};
+use self::log::{Log, append_record, is_of_restore};
+use self::new_cluster::NewCluster;
 use crate::config::Config;
-use crate::consensus::{self, Consensus, RecoveredLog};
+use crate::consensus::{self, RecoveredLog};
 use crate::node::Node;
 use crate::snapshot::Snapshots;
 use crate::{ApplyObserver, Effects, Identity, Now, request_id};
-
-const REMEDY: &str = "restore the data directory from a backup, or remove this member from the cluster and add it \
-                      again with an empty one";
 
 /// A member that has started.
 #[derive(Debug)]
@@ -46,7 +54,16 @@ pub struct Started {
 /// Why a member cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The disk failed, or its content is damaged.
+    /// The data directory cannot be used, and is unchanged.
+    #[error("{fault}. Nothing was changed; for details and the commands to run: {check}")]
+    Refused {
+        /// The reason.
+        #[source]
+        fault: machine::Fault,
+        /// The command that inspects the directory.
+        check: String,
+    },
+    /// The disk failed.
     #[error(transparent)]
     Fault(#[from] machine::Fault),
     /// The member is not part of the new cluster.
@@ -69,56 +86,97 @@ impl From<Fault> for StartError {
     }
 }
 
-/// The log of a starting member.
-struct Log {
-    wal: Wal,
-    identity: Identity,
-    recovered: RecoveredLog,
-    /// The index of the newest usable snapshot record in the WAL.
-    last_record: u64,
+impl StartError {
+    /// Makes the refusal of the data directory `root`, whose log is in `wal_dir` if given.
+    pub fn refused(fault: machine::Fault, root: &Path, wal_dir: Option<&Path>) -> Self {
+        let word = |path: &Path| shell_word(&path.to_string_lossy());
+        let wal_dir = wal_dir.map(|dir| format!(" --wal-dir {}", word(dir))).unwrap_or_default();
+        Self::Refused {
+            fault,
+            check: format!("quorate utl check --data-dir {}{wal_dir}", word(root)),
+        }
+    }
 }
 
-/// Opens the data directory, creates a log in it if it is new, and starts the member.
+/// Quotes `text` for a command that is shown to an operator, if a shell would change it.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"%+,-./:=@_".contains(&byte);
+    if !text.is_empty() && text.bytes().all(is_plain) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// The log that a member starts with, and what of it is not on the disk yet.
+struct NextLog {
+    /// `None` if the log is to be created.
+    segments: Option<wal::Inspected>,
+    identity: Identity,
+    /// Whether the snapshot record at its beginning is to be written.
+    needs_record: bool,
+    /// Entries to append, with the hard state after them.
+    appended: Option<(Vec<raftpb::Entry>, raftpb::HardState)>,
+}
+
+/// Inspects the data directory, creates a log in it if it is new, and starts the member.
 pub(crate) fn start(
     disk: &Arc<dyn Disk>,
     config: Config,
     now: Now,
     observer: Option<Box<dyn ApplyObserver>>,
 ) -> Result<Started, StartError> {
-    let data_dir = DataDir::open(&**disk, &config.data_dir, config.wal_dir.as_deref())?;
-    let has_log = wal::exists(&**disk, data_dir.wal())?;
-    let database = data_dir.database();
-    let newest = if has_log { wal::newest_snapshot_record(&**disk, data_dir.wal())? } else { None };
-    let record = newest.as_ref();
-    import::from_etcd(disk, data_dir.snap(), data_dir.wal(), record, config.backend.options)?;
-    finish_install(disk, data_dir.snap(), record, &database, config.backend.options)?;
-    let backend =
-        Backend::open(Arc::clone(disk), &database, schema::BUCKETS, config.backend.options)?;
-    if let Some(threshold) = config.backend.defragment_at_start {
-        defragment(&backend, threshold)?;
-    }
-    let mut options = config.machine.clone();
-    options.lease.clock_step = config.raft.lease_step();
-    let machine = Machine::recover(backend, options)?;
-    let log = if has_log {
-        recover::log(disk, &data_dir, &config, &machine, newest)?
-    } else if machine.applied().index == 0 {
-        new_cluster::create_log(disk, data_dir.wal(), &config)?
-    } else {
-        let what = "it holds applied entries, but there is no log";
-        return Err(Fault::unusable(data_dir.wal(), what, REMEDY).into());
-    };
-    let Log { wal, identity, recovered, last_record } = log;
+    let (root, wal_dir) = (&config.data_dir, config.wal_dir.as_deref());
+    let refused = |fault| StartError::refused(fault, root, wal_dir);
+    let Inspection { findings, plan } = inspect(disk, root, wal_dir, Purpose::Start(&config));
+    let plan = plan.map_err(refused)?;
+    let stored_label = findings.database.and_then(|database| database.label);
+    let label = label(&**disk, &plan, stored_label, &config).map_err(refused)?;
+    let is_restored = plan.log.as_ref().is_some_and(Log::is_just_restored);
+    let Plan { mut data_dir, database, log, machine, membership } = plan;
+    let applied = log.as_ref().map(applied).unwrap_or_default();
+    let (next, recovered) = next_log(log, &data_dir, &config)?;
+    let (identity, start) = (next.identity, recovered.start);
+    let unix_ms = request_id::start_time(&recovered.entries, identity.member, config.unix_ms);
     let options = consensus::Options {
         id: identity.member,
         election_ticks: config.raft.election_ticks as usize,
         pre_vote: config.raft.pre_vote,
         seed: config.raft.seed,
     };
-    let unix_ms = request_id::start_time(&recovered.entries, identity.member, config.unix_ms);
-    let consensus = Consensus::new(options, recovered)
-        .map_err(|error| Fault::unusable(data_dir.wal(), error.to_string(), REMEDY))?;
-    let snapshots = Snapshots::new(config.snapshots.count, last_record);
+    let consensus = start_consensus(options, recovered, &data_dir).map_err(refused)?;
+    findings.notes.iter().for_each(|note| tracing::info!("{note}"));
+    let state = match &database {
+        Some((Database::Etcd(image), _)) => {
+            let converted =
+                take_over::convert(disk, &data_dir, image, (applied, &membership), &config);
+            Some(converted.map_err(refused)?)
+        }
+        Some((Database::Ours(backend), _)) => machine.map(|machine| (backend.clone(), machine)),
+        None => None,
+    };
+
+    data_dir.prepare(&**disk)?;
+    let (backend, mut machine) =
+        state.map_or_else(|| create_state(disk, &data_dir, &config), Ok)?;
+    // The log comes first: it frees the space of old segments.
+    let mut wal = write_log(disk, &data_dir, next, (start, &membership), config.wal)?;
+    match &database {
+        Some((Database::Etcd(_), source)) => {
+            take_over::set_aside(&**disk, &data_dir, source, !is_restored)?
+        }
+        Some((Database::Ours(_), _)) => backend.allow_writes()?,
+        None => {}
+    }
+    backend.install_file()?;
+    snap::remove_imports(&**disk, data_dir.snap())?;
+    machine.set_label(Label { member: identity.member, cluster: identity.cluster, ..label });
+    machine.commit()?;
+    if let Some(threshold) = config.backend.defragment_at_start {
+        defragment(&backend, threshold)?;
+    }
+    wal.prepare_spare();
+
+    let snapshots = Snapshots::new(config.snapshots.count, start.index);
     let config = Config { unix_ms, ..config };
     let mut node = Node::new(config, identity, consensus, machine, snapshots, now);
     if let Some(observer) = observer {
@@ -126,6 +184,136 @@ pub(crate) fn start(
     }
     let effects = node.begin();
     Ok(Started { node, wal, data_dir, effects })
+}
+
+/// Returns the last applied entry. The log knows its term also where etcd has not stored it.
+fn applied(log: &Log) -> LogPosition {
+    let index = log.recovered.applied;
+    LogPosition { index, term: log.term(index).unwrap_or_default() }
+}
+
+/// Returns the label that the database gets, without its ids: the `stored` one, or else what the directory shows.
+fn label(
+    disk: &dyn Disk,
+    plan: &Plan,
+    stored: Option<Label>,
+    config: &Config,
+) -> Result<Label, machine::Fault> {
+    if let Some(stored) = stored {
+        // Only a forced start gets here with lost entries.
+        return Ok(Label { has_lost_entries: false, ..stored });
+    }
+    let (origin, awaits_first_request) = match (&plan.log, &plan.database) {
+        (Some(log), Some((database, _))) if log.is_just_restored() => (database.origin()?, true),
+        (Some(log), _) if !log.is_unused() => {
+            // Where a member of ours has started on the same restore, it knows the origin.
+            let first = wal::first_snapshot_record(disk, plan.data_dir.wal()).unwrap_or_default();
+            let is_restored = first.as_ref().is_some_and(is_of_restore);
+            (if is_restored { 0 } else { History::EMPTY_ORIGIN }, log.recovered.applied == 0)
+        }
+        _ if config.bootstrap.joins.is_some() => (0, true),
+        _ => (History::EMPTY_ORIGIN, true),
+    };
+    Ok(Label { awaits_first_request, ..Label::new(0, 0, History { origin, first_request: 0 }) })
+}
+
+/// Returns the log to start with: the one that was read, or the first one of a new member.
+fn next_log(
+    log: Option<Log>,
+    data_dir: &DataDir,
+    config: &Config,
+) -> Result<(NextLog, RecoveredLog), StartError> {
+    let (segments, owner) = match log {
+        // A first start is repeated. Its entries without a hard state after them are overwritten.
+        Some(log) if log.is_unused() => (Some(log.segments), Some(log.identity)),
+        Some(log) => return Ok(continue_log(log, config)),
+        None => (None, None),
+    };
+    let next =
+        |identity, appended| NextLog { segments: None, identity, needs_record: false, appended };
+    if let Some(joins) = config.bootstrap.joins {
+        let next = NextLog { segments, ..next(owner.unwrap_or(joins), None) };
+        return Ok((next, RecoveredLog::default()));
+    }
+    let new = NewCluster::new(&config.bootstrap, &config.name)?;
+    if owner.is_some_and(|owner| owner != new.identity) {
+        let what = "it is empty and belongs to another member than the one configured";
+        let fault =
+            Fault::unusable(data_dir.wal(), what, "remove the data directory, then start again");
+        return Err(StartError::refused(fault.into(), &config.data_dir, config.wal_dir.as_deref()));
+    }
+    let hard_state = new.hard_state();
+    let next = NextLog { segments, ..next(new.identity, Some((new.entries.clone(), hard_state))) };
+    Ok((next, RecoveredLog { hard_state, entries: new.entries, ..RecoveredLog::default() }))
+}
+
+fn continue_log(log: Log, config: &Config) -> (NextLog, RecoveredLog) {
+    #[cfg(feature = "planted-faults")]
+    let log = {
+        use crate::fault_injection::{Planted, is_planted};
+        let (last, mut log) = (log.last(), log);
+        if is_planted(Planted::SkippedEntry) {
+            log.recovered.applied = (log.recovered.applied + 1).min(last);
+        }
+        log
+    };
+    let Log { segments, identity, mut recovered, needs_record, .. } = log;
+    let changes =
+        config.forces_new_cluster.then(|| force_new_cluster(&mut recovered, identity.member));
+    let appended = changes.map(|changes| (changes, recovered.hard_state));
+    tracing::info!(
+        member = format!("{:x}", identity.member),
+        cluster = format!("{:x}", identity.cluster),
+        commit_index = recovered.hard_state.commit,
+        applied = recovered.applied,
+        "recovered the log"
+    );
+    (NextLog { segments: Some(segments), identity, needs_record, appended }, recovered)
+}
+
+/// Opens or creates the log, and writes what it lacks. `start` is its beginning, with the membership there.
+fn write_log(
+    disk: &Arc<dyn Disk>,
+    data_dir: &DataDir,
+    next: NextLog,
+    start: (LogPosition, &Membership),
+    options: wal::Options,
+) -> Result<Wal, Fault> {
+    let NextLog { segments, identity: Identity { member, cluster }, needs_record, appended } = next;
+    let mut wal = if let Some(segments) = segments {
+        Wal::resume(Arc::clone(disk), segments, options)?
+    } else {
+        let (member_id, cluster_id) = (format!("{member:x}"), format!("{cluster:x}"));
+        let joins = appended.is_none();
+        tracing::info!(
+            member = member_id,
+            cluster = cluster_id,
+            joins,
+            "created the log of a new member"
+        );
+        let metadata = Metadata { node_id: member, cluster_id: cluster };
+        Wal::create(Arc::clone(disk), data_dir.wal(), metadata, options)?
+    };
+    if let Some((entries, hard_state)) = appended {
+        if needs_record {
+            let before = raftpb::HardState { commit: 0, ..hard_state };
+            append_record(&**disk, data_dir, &mut wal, start, before)?;
+        }
+        wal.append(&entries, Some(&hard_state))?;
+        wal.sync()?;
+    }
+    Ok(wal)
+}
+
+/// Creates an empty database.
+fn create_state(
+    disk: &Arc<dyn Disk>,
+    data_dir: &DataDir,
+    config: &Config,
+) -> Result<(Backend, Machine), machine::Fault> {
+    let (path, options) = (data_dir.database(), config.backend.options);
+    let backend = Backend::open(Arc::clone(disk), &path, schema::TABLES, options)?;
+    Ok((backend.clone(), Machine::recover(backend, config.machine_options())?))
 }
 
 /// Defragments the backend's file if that frees at least `threshold` bytes.
@@ -150,35 +338,4 @@ fn defragment(backend: &Backend, threshold: u64) -> Result<(), Fault> {
         }
         Err(DefragmentFault::Unknown(fault)) => Err(fault),
     }
-}
-
-/// Renames the backend of a snapshot if a crash came between its record and the renaming, and removes one that was
-/// not accepted. The record alone does not tell: it may be this member's own, and the file a remainder of a failed
-/// installation.
-fn finish_install(
-    disk: &Arc<dyn Disk>,
-    dir: &Path,
-    record: Option<&walpb::Snapshot>,
-    database: &Path,
-    options: storage::backend::Options,
-) -> Result<(), StartError> {
-    snap::remove_imports(&**disk, dir, record.map(|record| record.index))?;
-    let Some(record) = record else { return Ok(()) };
-    let import = snap::import_path(dir, record.index);
-    if !disk.exists(&import).or_fault("look for", &import)? {
-        return Ok(());
-    }
-    let applied = |path: &Path| -> Result<LogPosition, machine::Fault> {
-        machine::applied(&Backend::open(Arc::clone(disk), path, schema::BUCKETS, options)?)
-    };
-    let position = LogPosition::from(record);
-    let is_behind = applied(database)?.index < record.index;
-    if is_behind && applied(&import)? == position {
-        tracing::info!(path = %import.display(), "finishing the installation of a snapshot");
-        disk.rename(&import, database).or_fault("rename", &import)?;
-    } else {
-        disk.remove_file(&import).or_fault("remove", &import)?;
-    }
-    disk.sync_dir(dir).or_fault("sync", dir)?;
-    Ok(())
 }

@@ -1,55 +1,18 @@
 //! The first log of a new member. All members of a new cluster derive the same ids and entries from its configuration.
 
-use std::path::Path;
-use std::sync::Arc;
-
 use bytes::Bytes;
 use machine::membership::{Member, cluster_id, initial_member_id};
 use machine::schema;
 use prost::Message as _;
-use proto::etcdserverpb::Metadata;
 use proto::raftpb;
-use storage::Disk;
 use storage::LogPosition;
-use storage::wal::Wal;
 
-use super::{Log, StartError};
+use super::StartError;
 use crate::Identity;
-use crate::config::{Bootstrap, Config, InitialMember};
-use crate::consensus::RecoveredLog;
+use crate::config::{Bootstrap, InitialMember};
 
 /// The term of the entries that create a cluster.
 pub(super) const BOOTSTRAP_TERM: u64 = 1;
-
-/// Creates the log of a new member.
-pub(super) fn create_log(
-    disk: &Arc<dyn Disk>,
-    dir: &Path,
-    config: &Config,
-) -> Result<Log, StartError> {
-    let create = |Identity { member, cluster }| {
-        let metadata = Metadata { node_id: member, cluster_id: cluster };
-        Wal::create(Arc::clone(disk), dir, metadata, config.wal)
-    };
-    let (identity, wal, recovered) = if let Some(identity) = config.bootstrap.joins {
-        let mut wal = create(identity)?;
-        wal.sync()?;
-        (identity, wal, RecoveredLog::default())
-    } else {
-        let new = NewCluster::new(&config.bootstrap, &config.name)?;
-        let identity = new.identity;
-        let mut wal = create(identity)?;
-        let recovered = new.write(&mut wal)?;
-        (identity, wal, recovered)
-    };
-    tracing::info!(
-        member = format!("{:x}", identity.member),
-        cluster = format!("{:x}", identity.cluster),
-        joins = config.bootstrap.joins.is_some(),
-        "created the log of a new member"
-    );
-    Ok(Log { wal, identity, recovered, last_record: 0 })
-}
 
 /// The identity of a member in a new cluster, all members by id, and the first entries of its log.
 #[derive(Debug, PartialEq, Eq)]
@@ -88,13 +51,9 @@ impl NewCluster {
         Ok(Self { identity, members, entries })
     }
 
-    /// Writes the first entries durably.
-    pub(super) fn write(self, wal: &mut Wal) -> Result<RecoveredLog, StartError> {
-        let hard_state =
-            raftpb::HardState { term: BOOTSTRAP_TERM, vote: 0, commit: self.entries.len() as u64 };
-        wal.append(&self.entries, Some(&hard_state))?;
-        wal.sync()?;
-        Ok(RecoveredLog { hard_state, entries: self.entries, ..RecoveredLog::default() })
+    /// Returns the hard state that commits the first entries.
+    pub(super) fn hard_state(&self) -> raftpb::HardState {
+        raftpb::HardState { term: BOOTSTRAP_TERM, vote: 0, commit: self.entries.len() as u64 }
     }
 }
 

@@ -6,25 +6,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use machine::membership::{Member, Membership};
-use machine::schema::{self, ConfState};
-use machine::{ImageError, Rewrite, Snapshot};
+use machine::{Database, ImageError, Rewrite, schema};
 use proto::etcdserverpb::Metadata;
-use proto::{raftpb, walpb};
-use storage::backend::{Backend, Op, WriteBatch};
-use storage::bolt::Bolt;
+use proto::raftpb;
+use storage::backend::Backend;
 use storage::datadir::DataDir;
 use storage::wal::{self, Wal};
-use storage::{Disk, LogPosition, OrFault as _, snap};
+use storage::{Disk, LogPosition, OrFault as _};
 
+use super::log::append_record;
 use super::new_cluster::{BOOTSTRAP_TERM, NewCluster};
-use crate::snapshot::v2_store::membership_document;
 use crate::{Bootstrap, StartError};
 
 /// What is to be restored, and for which member.
 #[derive(Debug)]
 pub struct Restore<'a> {
-    /// An etcd database file.
-    pub snapshot: &'a Path,
+    /// A snapshot, or the database of a member.
+    pub snapshot: &'a Database,
     /// The new data directory.
     pub data_dir: &'a Path,
     /// The directory of the WAL, if not in the data directory.
@@ -64,10 +62,11 @@ pub fn restore(
     request: &Restore<'_>,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<(), RestoreError> {
-    let new = NewCluster::new(request.cluster, request.name)?;
+    let bump = request.revision_bump;
+    let new = new_cluster(request.snapshot, (request.name, request.cluster), bump)?;
     let applied = new.entries.len() as u64;
 
-    let mut rewrite = Rewrite::new(Bolt::open(&**disk, request.snapshot)?);
+    let mut rewrite = Rewrite::new(request.snapshot.clone());
     let number = |number: u64| Bytes::copy_from_slice(&number.to_be_bytes());
     let mut meta: BTreeMap<Bytes, Bytes> = rewrite.pairs(schema::META)?.into_iter().collect();
     meta.insert(schema::CONSISTENT_INDEX.into(), number(applied));
@@ -85,11 +84,37 @@ pub fn restore(
     let stored = |member: &Member| (schema::member_key(member.id), schema::member_value(member));
     rewrite.replace(schema::MEMBERS, new.members.iter().map(stored));
     rewrite.replace(schema::MEMBERS_REMOVED, []);
+    // They are about members that are gone. A member that is over its quota raises its own.
+    let alarms = rewrite.pairs(schema::ALARM)?.len();
+    if alarms > 0 {
+        tracing::warn!(alarms, "the alarms of the old members are not restored");
+        rewrite.replace(schema::ALARM, []);
+    }
 
     let data_dir = DataDir::open(&**disk, request.data_dir, request.wal_dir)?;
     rewrite.write(&**disk, &data_dir.database(), progress)?;
     disk.sync_dir(data_dir.snap()).or_fault("sync", data_dir.snap())?;
     write_log(disk, &data_dir, new)
+}
+
+/// Derives the new cluster as etcd does, unless that gives one of the ids in `source`: a member that returns with its old
+/// data would then be taken for a new one. All members that restore the same data derive the same ids.
+fn new_cluster(
+    source: &Database,
+    (name, cluster): (&str, &Bootstrap),
+    revision_bump: i64,
+) -> Result<NewCluster, StartError> {
+    let (new, old) = (NewCluster::new(cluster, name)?, source.membership()?);
+    if !new.members.iter().any(|member| old.knows(member.id)) {
+        return Ok(new);
+    }
+    let cluster_token =
+        format!("{}-{:08x}-{revision_bump}", cluster.cluster_token, source.origin()?);
+    tracing::info!(
+        "initial-cluster-token" = cluster_token,
+        "the old cluster had the same token and peer URLs; using another token, so that its members cannot join"
+    );
+    NewCluster::new(&Bootstrap { cluster_token, ..cluster.clone() }, name)
 }
 
 /// Makes a member of a new cluster of `backend`, which holds keys and is the database of `data_dir`. The name is the member's in
@@ -100,76 +125,32 @@ pub fn create_member(
     backend: &Backend,
     (name, cluster): (&str, &Bootstrap),
 ) -> Result<(), RestoreError> {
-    let new = NewCluster::new(cluster, name)?;
-    let mut ops = Vec::new();
-    for table in [schema::MEMBERS, schema::MEMBERS_REMOVED] {
-        for pair in backend.reader()?.range(table, ..) {
-            ops.push((table, Op::Delete(pair?.0)));
-        }
-    }
-    ops.extend(new.members.iter().map(|member| {
-        let (key, value) = (schema::member_key(member.id), schema::member_value(member));
-        (schema::MEMBERS, Op::Put(key, value))
-    }));
-    let voters = new.members.iter().map(|member| member.id).collect();
-    let conf_state = ConfState { voters, learners: Vec::new() };
-    let meta = [
-        (schema::CONSISTENT_INDEX, schema::number_value(new.entries.len() as u64)),
-        (schema::TERM, schema::number_value(BOOTSTRAP_TERM)),
-        (schema::CONF_STATE, schema::conf_state_value(&conf_state)),
-    ];
-    ops.extend(meta.map(|(key, value)| (schema::META, Op::Put(Bytes::from_static(key), value))));
-    backend.commit(&WriteBatch::new(ops))?;
+    let new = new_cluster(&Database::Ours(backend.clone()), (name, cluster), 0)?;
+    let applied = LogPosition { index: new.entries.len() as u64, term: BOOTSTRAP_TERM };
+    machine::set_members(backend, &Membership::of(new.members.clone()), applied)?;
     backend.finish()?;
     write_log(disk, data_dir, new)
 }
 
-/// Writes a log with a snapshot record after the entries that create the cluster, and the snapshot file from which
-/// older releases of etcd start.
+/// Writes a log with a snapshot record after the entries that create the cluster. Its only hard state comes last, so that
+/// no part of it is a valid log.
 fn write_log(
     disk: &Arc<dyn Disk>,
     data_dir: &DataDir,
     new: NewCluster,
 ) -> Result<(), RestoreError> {
-    let voters: Vec<u64> = new.members.iter().map(|member| member.id).collect();
-    let (index, term) = (new.entries.len() as u64, BOOTSTRAP_TERM);
-    let hard_state = raftpb::HardState { term, vote: voters[0], commit: index };
-    let conf_state = raftpb::ConfState { voters, ..Default::default() };
+    let hard_state = raftpb::HardState { vote: new.members[0].id, ..new.hard_state() };
+    let position = LogPosition { index: hard_state.commit, term: hard_state.term };
     let identity = Metadata { node_id: new.identity.member, cluster_id: new.identity.cluster };
     let options = wal::Options::default();
     let mut wal = Wal::create(Arc::clone(disk), data_dir.wal(), identity, options)?;
-    wal.append(&new.entries, Some(&hard_state))?;
-    let data = membership_document(&Membership::of(new.members));
-    let metadata = raftpb::SnapshotMetadata { conf_state: conf_state.clone(), index, term };
-    snap::save(&**disk, data_dir.snap(), &raftpb::Snapshot { data, metadata })?;
-    wal.append_snapshot_record(&walpb::Snapshot { index, term, conf_state: Some(conf_state) })?;
-    Ok(wal.sync()?)
-}
-
-/// Writes a snapshot record for the applied entries of a stopped member, so that etcd does not read them. Some may come from a release
-/// that the next one cannot decode.
-pub fn record_applied(
-    disk: &Arc<dyn Disk>,
-    data_dir: &DataDir,
-    state: &Snapshot,
-) -> Result<(), StartError> {
-    let (dir, index, term) = (data_dir.wal(), state.index(), state.term());
-    let newest = wal::newest_snapshot_record(&**disk, dir)?.unwrap_or_default();
-    if newest.index >= index {
-        return Ok(());
-    }
-    let applied = wal::AppliedEntries { index, bytes_max: 0 };
-    let start = LogPosition::from(&newest);
-    let (mut wal, recovered) =
-        Wal::recover_applied(Arc::clone(disk), dir, start, applied, wal::Options::default())?;
-    let hard_state = recovered.hard_state.unwrap_or_default();
-    let commit = hard_state.commit.max(index);
-    wal.append(&[], Some(&raftpb::HardState { commit, ..hard_state }))?;
-    let ConfState { voters, learners } = state.conf_state().clone();
-    let conf_state = raftpb::ConfState { voters, learners, ..Default::default() };
-    let data = membership_document(&state.membership()?);
-    let metadata = raftpb::SnapshotMetadata { conf_state: conf_state.clone(), index, term };
-    snap::save(&**disk, data_dir.snap(), &raftpb::Snapshot { data, metadata })?;
-    wal.append_snapshot_record(&walpb::Snapshot { index, term, conf_state: Some(conf_state) })?;
+    wal.append(&new.entries, None)?;
+    append_record(
+        &**disk,
+        data_dir,
+        &mut wal,
+        (position, &Membership::of(new.members)),
+        hard_state,
+    )?;
     Ok(wal.sync()?)
 }

@@ -10,7 +10,7 @@ mod random;
 mod script;
 mod slices;
 mod snapshots;
-mod world;
+pub(crate) mod world;
 
 use self::world::World;
 

@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use machine::Machine;
 use proto::raftpb;
 use storage::{Disk, OpenMode, OrFault as _, snap};
 
@@ -85,7 +84,15 @@ impl World {
         }
         let receiver = &self.members[to];
         let disk: Arc<dyn Disk> = receiver.disk.clone();
-        let prepared = Box::new(prepare(&disk, to, index, &file, &receiver.config)?);
+        let dir = data_dir(to).join("member/snap");
+        write_file(&*disk, &snap::database_path(&dir, index), &file)?;
+        let own = Identity {
+            member: message.to,
+            cluster: receiver.process.as_ref().ok_or("no process")?.node.status().cluster(),
+        };
+        let options = (receiver.config.backend.options, receiver.config.machine_options());
+        let prepared =
+            Box::new(prepare_snapshot(&disk, &dir.join("db"), (own, &message), options)?);
         let peer = message.to;
         let token = self.expect_answer(format!("{to}: snapshot at {index}"));
         let installing = Installing { from: from.to_owned(), to: to.to_owned(), peer };
@@ -121,25 +128,6 @@ impl World {
         }
         Ok(out)
     }
-}
-
-/// Converts a received file like the server.
-fn prepare(
-    disk: &Arc<dyn Disk>,
-    name: &str,
-    index: u64,
-    content: &[u8],
-    config: &Config,
-) -> Result<PreparedState, Box<dyn Error>> {
-    let dir = data_dir(name).join("member/snap");
-    let (received, import) = (snap::database_path(&dir, index), snap::import_path(&dir, index));
-    write_file(&**disk, &received, content)?;
-    let options = config.backend.options;
-    let backend = machine::import(disk, &received, &import, &dir.join("db"), options)?;
-    disk.remove_file(&received)?;
-    let mut options = config.machine.clone();
-    options.lease.clock_step = config.raft.lease_step();
-    Ok(PreparedState { machine: Machine::recover(backend.clone(), options)?, backend })
 }
 
 fn write_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), storage::Fault> {

@@ -112,7 +112,7 @@ impl Member {
     }
 }
 
-fn config(name: &str) -> Config {
+pub(crate) fn config(name: &str) -> Config {
     Config {
         name: name.to_owned(),
         client_urls: vec![format!("http://{name}:2379")],
@@ -224,6 +224,7 @@ impl World {
             let text = match stop {
                 Stop::Requested => "asked".to_owned(),
                 Stop::Removed => "removed".to_owned(),
+                Stop::LostEntries(lost) => lost.to_string(),
                 Stop::Fault(fault) => fault.to_string(),
             };
             writeln!(self.out, "stop: {text}")?;

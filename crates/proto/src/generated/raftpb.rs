@@ -58,6 +58,9 @@ pub struct Message {
     pub vote: u64,
     #[prost(message, repeated, tag = "14")]
     pub responses: ::prost::alloc::vec::Vec<Message>,
+    /// Only of Quorate, and ignored by etcd: the history that the sender's data belongs to.
+    #[prost(uint64, tag = "1000")]
+    pub history: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HardState {

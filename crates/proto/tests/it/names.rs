@@ -32,12 +32,16 @@ const LEGACY: [&str; 19] = [
     "etcdserverpb.Request.Refresh = 17 bool",
 ];
 
+/// What only members of ours exchange.
+const OURS: [&str; 1] = ["raftpb.Message.history = 1000 uint64"];
+
 #[test]
 fn names_numbers_and_types_are_those_of_etcd() {
     let expected: BTreeSet<String> = include_str!("../../testdata/names.txt")
         .lines()
         .filter(|line| !line.starts_with('#'))
         .chain(LEGACY)
+        .chain(OURS)
         .map(str::to_owned)
         .collect();
     let actual = describe();

@@ -27,7 +27,7 @@ fn spoil(data: &Path, key: &str) {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     let data = DataDir::open(&*disk, data, None).expect("it is not in use");
     let backend =
-        Backend::open(disk, &data.database(), schema::BUCKETS, Options::default()).expect("whole");
+        Backend::open(disk, &data.database(), schema::TABLES, Options::default()).expect("whole");
     let records = backend.reader().expect("it opens").range(schema::KEY, ..);
     let records = records.map(|record| record.expect("whole"));
     let changed = records.filter_map(|(place, record)| {

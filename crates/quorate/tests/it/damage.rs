@@ -81,15 +81,19 @@ async fn a_torn_tail_of_the_log_is_cut_off() {
     let server = killed().await;
     let path = segment(server.data_dir());
     let bytes = std::fs::read(&path).expect("readable");
-    let end = bytes.iter().rposition(|byte| *byte != 0).expect("not empty");
+    let end = bytes.iter().rposition(|byte| *byte != 0).expect("not empty") as u64 + 1;
     let file = std::fs::OpenOptions::new().write(true).open(&path).expect("writable");
-    file.set_len(end as u64 - 2).expect("cut");
+    // A record of 1,024 bytes, of which only the beginning has reached the disk.
+    let torn = [&1024_u64.to_le_bytes()[..], b"\x08\x02\x10\x01\x1a"].concat();
+    std::os::unix::fs::FileExt::write_all_at(&file, &torn, end.next_multiple_of(8))
+        .expect("written");
     drop(file);
     for _ in 0..2 {
         let server = Setup::new().data_dir(server.data_dir()).start();
         let client = Client::connect(&server).await;
         let kept = client.list("key-").await.expect("readable").kvs;
-        assert!(kept.len() >= KEYS - 1, "{} keys", kept.len());
+        assert_eq!(kept.len(), KEYS);
+        assert!(path.with_added_extension("broken").exists());
         for (number, kv) in kept.iter().enumerate() {
             assert_eq!(kv.value, value(number));
         }

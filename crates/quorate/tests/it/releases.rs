@@ -49,11 +49,7 @@ async fn the_data_of_earlier_releases_is_upgraded() {
     for entry in std::fs::read_dir(DIRECTORY).expect("there is one") {
         let release = entry.expect("readable").path();
         let expected = std::fs::read_to_string(release.join("expected")).expect("readable");
-        let copy = TempDir::new().expect("a temporary directory");
-        for file in files(&release.join("member")) {
-            let path = file.strip_prefix(&release).expect("it is below").with_extension("");
-            unpack(&file, &copy.path().join(path));
-        }
+        let copy = unpack_directory(&release);
         let mut server = setup(copy.path()).start();
         let client = Client::connect(&server).await;
         if expected.contains("\nuser root") {
@@ -308,6 +304,16 @@ fn pack(from: &Path, to: &Path) {
     encoder.write_all(&(content.len() as u64).to_le_bytes()).expect("written");
     encoder.write_all(&content[..end]).expect("written");
     encoder.finish().expect("written");
+}
+
+/// Returns a data directory with the compressed files below `recorded`.
+pub(crate) fn unpack_directory(recorded: &Path) -> TempDir {
+    let copy = TempDir::new().expect("a temporary directory");
+    for file in files(&recorded.join("member")) {
+        let path = file.strip_prefix(recorded).expect("it is below").with_extension("");
+        unpack(&file, &copy.path().join(path));
+    }
+    copy
 }
 
 fn unpack(from: &Path, to: &Path) {

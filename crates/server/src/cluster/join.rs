@@ -29,7 +29,7 @@ const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bytes of a response.
 const BYTES_MAX: usize = 1 << 20;
 
-/// Why a cluster cannot be joined. The texts are etcd's.
+/// Why a cluster cannot be joined. The texts are etcd's, where it has the refusal.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// The flags are inconsistent.
@@ -49,8 +49,17 @@ pub enum JoinError {
         reason: String,
     },
     /// The others have seen this member start before: its data is lost, or another process has it.
-    #[error("member {0} has already been bootstrapped")]
+    #[error(
+        "member {0} has already been bootstrapped; if its data is lost, remove this member from the cluster and add it \
+         again"
+    )]
     Bootstrapped(String),
+    /// The others have seen this member start before, so it has forgotten its votes and acknowledgments.
+    #[error(
+        "member {0} has run before, but has no log: its data was lost, or --data-dir or --wal-dir is wrong; if it is \
+         lost, remove this member from the cluster (member remove {0}) and add it again"
+    )]
+    DataLost(String),
     /// There are more learners than this member allows.
     #[error("membership: too many learner members in cluster")]
     TooManyLearners,
@@ -100,6 +109,9 @@ pub fn find(config: &Config, connector: &Connector) -> Result<Found, JoinError> 
             let members: Vec<_> = listed.iter().map(|member| handshake::hex(member.id)).collect();
             JoinError::Members { members: format!("[{}]", members.join(" ")), reason }
         })?;
+        if has_started(&listed, member) {
+            return Err(JoinError::DataLost(handshake::hex(member)));
+        }
         if !is_compatible(&others, connector).await {
             return Err(JoinError::Incompatible);
         }

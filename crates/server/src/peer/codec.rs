@@ -67,12 +67,14 @@ fn end_of(message: &raftpb::Message) -> LogPosition {
 pub struct Encoder {
     kind: Kind,
     reached: LogPosition,
+    /// That of the last whole message, which short frames have no room for.
+    history: u64,
 }
 
 impl Encoder {
     /// Creates the encoder of a new stream.
     pub fn new(kind: Kind) -> Self {
-        Self { kind, reached: LogPosition::default() }
+        Self { kind, reached: LogPosition::default(), history: 0 }
     }
 
     /// Appends the frame of `message` to `out`.
@@ -85,11 +87,12 @@ impl Encoder {
 
     fn encode_append(&mut self, message: &raftpb::Message, out: &mut BytesMut) {
         let joins = self.reached == LogPosition { index: message.index, term: message.log_term }
-            && message.log_term == message.term;
+            && message.log_term == message.term
+            && message.history == self.history;
         if !joins {
             out.put_u8(APPEND);
             put_message(message, out);
-            self.reached = end_of(message);
+            (self.reached, self.history) = (end_of(message), message.history);
             return;
         }
         out.put_u8(APPEND_ENTRIES);
@@ -150,6 +153,8 @@ pub struct Decoder {
     /// The receiving member.
     to: u64,
     reached: LogPosition,
+    /// That of the last whole message.
+    history: u64,
     input: Input,
     state: State,
     /// Bytes of heartbeats since the last call of [`Decoder::take_heartbeat_bytes`].
@@ -188,7 +193,7 @@ impl Decoder {
     pub fn new(kind: Kind, from: u64, to: u64) -> Self {
         let state = first_state(kind);
         let (reached, input) = (LogPosition::default(), Input::default());
-        Self { kind, from, to, reached, input, state, heartbeat_bytes: 0 }
+        Self { kind, from, to, reached, history: 0, input, state, heartbeat_bytes: 0 }
     }
 
     /// Returns and resets the count of heartbeat bytes.
@@ -242,7 +247,7 @@ impl Decoder {
                 let bytes = taken.len();
                 let message = bounded_decode::message(taken)?;
                 if self.kind == Kind::MsgApp {
-                    self.reached = end_of(&message);
+                    (self.reached, self.history) = (end_of(&message), message.history);
                 }
                 if is_link_heartbeat(&message) {
                     self.heartbeat_bytes += bytes;
@@ -288,6 +293,7 @@ impl Decoder {
             log_term: term,
             index,
             entries,
+            history: self.history,
             commit,
             ..raftpb::Message::default()
         }

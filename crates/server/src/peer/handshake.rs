@@ -36,7 +36,7 @@ const VERSION_OF_OLD: Version = Version::new(2, 0, 0);
 
 /// Texts that members compare.
 const INCOMPATIBLE_VERSION: &str = "incompatible version";
-const CLUSTER_MISMATCH: &str = "cluster ID mismatch";
+pub(super) const CLUSTER_MISMATCH: &str = "cluster ID mismatch";
 
 /// The text by which a member recognizes that it is not known yet.
 pub const UNKNOWN_SENDER: &str = "error sender not found";

@@ -15,8 +15,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use http_body::Body;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use machine::Machine;
-use node::PreparedState;
+use node::Identity;
 use proto::raftpb::{self, MessageType};
 use service::Services;
 use service::api::status::Status;
@@ -158,8 +157,13 @@ impl Receiver {
         let bytes = self.store(index, (body, &replaced), stats).await?;
         let received = started.elapsed();
         self.network.database_save.observe(received);
-        let settings = self.settings.clone();
-        let prepared = self.long(move || prepare(&settings, index)).await?;
+        let Settings { disk, database, machine, backend, .. } = self.settings.clone();
+        let status = self.services.status();
+        let (own, copy) =
+            (Identity { member: status.member(), cluster: status.cluster() }, message.clone());
+        let prepare =
+            move || node::prepare_snapshot(&disk, &database, (own, &copy), (backend, machine));
+        let prepared = self.long(prepare).await?;
         // Not rejected if the inbox is full: the node takes care of the files in any case.
         let send = async |event| self.inbox.send_snapshot(event).await;
         let installed = self.services.node().install(message, prepared, send);
@@ -309,24 +313,6 @@ fn finish(
     file.sync_data().map_err(|error| fault("sync", path, error))?;
     fsync.observe(started.elapsed());
     disk.rename(path, target).map_err(|error| fault("rename", path, error))
-}
-
-/// Imports the received file into a new backend and recovers the machine from it. Removes the file.
-pub fn prepare(settings: &Settings, index: u64) -> Result<PreparedState, machine::Fault> {
-    let Settings { disk, snap_dir, database, machine, backend } = settings;
-    let received = snap::database_path(snap_dir, index);
-    let beside = snap::import_path(snap_dir, index);
-    let imported = machine::import(disk, &received, &beside, database, *backend)
-        .and_then(|backend| Ok((Machine::recover(backend.clone(), machine.clone())?, backend)));
-    disk.remove_file(&received).map_err(|error| fault("remove", &received, error))?;
-    match imported {
-        Ok((machine, backend)) => Ok(PreparedState { machine, backend }),
-        Err(fault) => {
-            // Removes what was imported so far. The next start removes it otherwise.
-            drop(disk.remove_file(&beside));
-            Err(fault)
-        }
-    }
 }
 
 /// The body of a request.

@@ -164,6 +164,10 @@ impl StreamReader {
                     error = %ended,
                     "lost TCP streaming connection with remote peer"
                 );
+                if matches!(&ended, Ended::Refused { text, .. } if text == handshake::CLUSTER_MISMATCH)
+                {
+                    self.node_inbox.send(Event::PeerOfOtherCluster { peer: self.peer }).await;
+                }
             }
             if matches!(ended, Ended::Refused { status: StatusCode::GONE, .. }) {
                 self.node_inbox.send(Event::RemovedFromCluster { by: self.peer }).await;

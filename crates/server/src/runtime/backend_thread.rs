@@ -74,7 +74,7 @@ mod tests {
     fn queued_jobs_are_committed_after_the_node_has_ended() {
         let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
         let options = storage::backend::Options::default();
-        let backend = Backend::open(disk, Path::new("/db"), machine::schema::BUCKETS, options);
+        let backend = Backend::open(disk, Path::new("/db"), machine::schema::TABLES, options);
         let backend = backend.expect("a new backend");
         let (sender, jobs) = sync_channel(QUEUE_JOBS_MAX);
         let thread = BackendThread { jobs, inbox: Inbox::default(), work: Arc::default() };

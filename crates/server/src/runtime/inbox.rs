@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use node::Event;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -87,7 +87,7 @@ impl Inbox {
         let is_free =
             |runner: &mut Box<Runner>| events.is_empty() && runner.may_run_anywhere(&event);
         if let Some(mut runner) = runner.take_if(is_free) {
-            MutexGuard::unlocked(&mut state, || runner.turn([event], false));
+            MutexGuard::unlocked(&mut state, || runner.turn([event]));
             self.put_back(&mut state, runner);
         } else {
             events.push_back(event);
@@ -107,23 +107,21 @@ impl Inbox {
         }
     }
 
-    /// Runs the node whenever no other thread does, until it has ended. It ticks every `tick`.
-    pub(super) fn run(&self, runner: Runner, tick: Duration) {
+    /// Runs the node whenever no other thread does, until it has ended.
+    pub(super) fn run(&self, runner: Runner) {
         let mut runner = Box::new(runner);
-        let mut next_tick = Instant::now() + tick;
         let mut burst = Vec::new();
         let mut yields = 0;
-        let mut is_tick_due = false;
         loop {
-            runner.turn(burst.drain(..), is_tick_due);
-            if is_tick_due {
-                next_tick = Instant::now() + tick;
-            }
+            runner.turn(burst.drain(..));
+            let mut next_tick = runner.next_tick();
             let mut state = self.shared.state.lock();
             self.put_back(&mut state, runner);
             runner = loop {
-                is_tick_due = Instant::now() >= next_tick;
                 let State { events, runner, is_awaited, has_ended } = &mut *state;
+                // Another thread may have ticked.
+                next_tick = runner.as_ref().map_or(next_tick, |runner| runner.next_tick());
+                let is_tick_due = Instant::now() >= next_tick;
                 let has_more = runner.as_ref().is_some_and(|runner| runner.has_more());
                 let has_work = is_tick_due || *has_ended || has_more || !events.is_empty();
                 if let Some(runner) = runner.take_if(|_| has_work) {
@@ -162,6 +160,7 @@ impl Inbox {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc::{Receiver, channel};
+    use std::time::Duration;
 
     use node::{Node, Now, SharedStatus, Started, WalJob};
     use storage::Disk;
@@ -207,8 +206,8 @@ mod tests {
     #[test]
     fn a_thread_that_brings_an_event_runs_the_node() {
         let (thread, jobs, gate) = member();
-        let mut runner = Runner::new(thread);
-        runner.turn([], false);
+        let mut runner = Runner::new(thread, TICK);
+        runner.turn([]);
         let inbox = Inbox::default();
         inbox.shared.state.lock().runner = Some(Box::new(runner));
         while let Ok(job) = jobs.try_recv() {

@@ -51,7 +51,7 @@ impl NodeThread {
     pub fn spawn(self, inbox: Inbox, tick: Duration) -> std::io::Result<JoinHandle<()>> {
         thread::Builder::new().name("node".into()).spawn(move || {
             scheduling::prefer_latency();
-            inbox.run(Runner::new(self), tick);
+            inbox.run(Runner::new(self, tick));
         })
     }
 }
@@ -64,12 +64,26 @@ pub(super) struct Runner {
     completions: Vec<Vec<Completion>>,
     has_more: bool,
     load: Load,
+    tick: Duration,
+    next_tick: Instant,
 }
 
 impl Runner {
-    pub(super) fn new(thread: NodeThread) -> Self {
+    pub(super) fn new(thread: NodeThread, tick: Duration) -> Self {
         let completions = thread.mailboxes.iter().map(|_| Vec::new()).collect();
-        Self { thread, completions, has_more: false, load: Load::new() }
+        Self {
+            thread,
+            completions,
+            has_more: false,
+            load: Load::new(),
+            tick,
+            next_tick: Instant::now() + tick,
+        }
+    }
+
+    /// Returns the time from which on a turn begins with a tick.
+    pub(super) fn next_tick(&self) -> Instant {
+        self.next_tick
     }
 
     /// Returns whether the node has ended.
@@ -94,13 +108,17 @@ impl Runner {
             && requests(event).is_some_and(|count| count <= REQUESTS_MAX)
     }
 
-    /// Lets the node handle `events`, and carries out the effects.
-    pub(super) fn turn(&mut self, events: impl IntoIterator<Item = Event>, is_tick_due: bool) {
+    /// Lets the node handle `events`, which have arrived before this call, and carries out the effects.
+    ///
+    /// A tick that is due comes first, whichever thread this is. Only by a tick does the node notice that the process
+    /// was paused, and that it may not be the leader any more.
+    pub(super) fn turn(&mut self, events: impl IntoIterator<Item = Event>) {
         let mut effects = std::mem::take(&mut self.thread.effects);
-        if is_tick_due {
-            effects.append(
-                self.thread.node.handle(Event::Tick { now: Now(self.thread.started.elapsed()) }),
-            );
+        let now = Instant::now();
+        if now >= self.next_tick {
+            self.next_tick = now + self.tick;
+            let now = Now(now.duration_since(self.thread.started));
+            effects.append(self.thread.node.handle(Event::Tick { now }));
         }
         let mut count = 0;
         for event in events {
@@ -112,7 +130,7 @@ impl Runner {
         }
         effects.append(self.thread.node.advance());
         self.has_more = effects.has_more;
-        self.load.note(count, Instant::now());
+        self.load.note(count, now);
         self.thread.stats.set_leases(&self.thread.node.machine().lessor().stats());
         if let Some(stop) = self.carry_out(effects) {
             self.thread.mailboxes.iter().for_each(Mailbox::close);
@@ -167,6 +185,7 @@ fn requests(event: &Event) -> Option<usize> {
         | Event::PeerDisconnected { .. }
         | Event::PeerVersions { .. }
         | Event::RemovedFromCluster { .. }
+        | Event::PeerOfOtherCluster { .. }
         | Event::LogRead { .. }
         | Event::BackendDone(_)
         | Event::Defragment(_)

@@ -9,14 +9,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use node::{Event, WalJob};
 use proto::raftpb;
 use storage::wal::Wal;
-use storage::{Disk, Fault, File, snap};
+use storage::{Disk, Fault, File, OrFault as _, remedy, snap};
 
 use super::inbox::Inbox;
 use crate::config::GoDuration;
@@ -25,6 +25,9 @@ use crate::system::scheduling;
 
 /// A sync of the log that takes longer is logged, as in etcd.
 const FSYNC_TIME_EXPECTED: Duration = Duration::from_secs(1);
+
+/// The time between two checks that the member's files still exist.
+const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What [`free_in_steps`] frees in one step, and its pause between them.
 const FREED_BYTES: u64 = 4 << 20;
@@ -39,6 +42,8 @@ pub struct WalThread {
     pub disk: Arc<dyn Disk>,
     /// Their directory.
     pub snap_dir: PathBuf,
+    /// The backend's file.
+    pub database: PathBuf,
     /// How many snapshot files are kept, `None` for all (`--max-snapshots`).
     pub snapshots_max: Option<usize>,
     /// Its queue.
@@ -59,7 +64,19 @@ impl WalThread {
 
     fn run(mut self) {
         scheduling::prefer_latency();
-        while let Ok(first) = self.jobs.recv() {
+        let mut next_check = Instant::now() + PRESENCE_INTERVAL;
+        loop {
+            if Instant::now() >= next_check {
+                next_check = Instant::now() + PRESENCE_INTERVAL;
+                if let Err(fault) = self.check_present() {
+                    return self.inbox.send(Event::WalDone { job: 0, result: Err(fault) });
+                }
+            }
+            let first = match self.jobs.recv_timeout(PRESENCE_INTERVAL) {
+                Ok(first) => first,
+                Err(RecvTimeoutError::Timeout) => continue,
+                Err(RecvTimeoutError::Disconnected) => return,
+            };
             let mut last = first.job;
             let mut result = Ok(());
             let mut must_sync = false;
@@ -88,6 +105,16 @@ impl WalThread {
                 return;
             }
         }
+    }
+
+    /// Fails if the log or the database was removed. Writes to open files would go on, and be lost.
+    fn check_present(&self) -> Result<(), Fault> {
+        let path = &self.database;
+        if !self.disk.exists(path).or_fault("look for", path)? {
+            let what = "it was removed while the member was running";
+            return Err(Fault::unusable(path, what, remedy::DATABASE));
+        }
+        self.wal.check_present()
     }
 
     fn append(&mut self, job: &WalJob) -> Result<(), Fault> {
@@ -137,12 +164,12 @@ impl WalThread {
 
 /// Frees the space of removed segments in small steps, on a separate thread. On a file system that is mounted with
 /// `discard`, freeing a whole segment would delay every sync by 30 to 100 ms.
-fn free_in_steps(files: Vec<Box<dyn File>>) {
+fn free_in_steps(files: Vec<Box<dyn File>>) -> Option<JoinHandle<()>> {
     let free = move || {
         scheduling::prefer_throughput();
         for file in files {
-            // An operator may have linked it under another name.
-            if file.has_name().unwrap_or(true) {
+            // An operator may have linked it under another name, and a backup tool may be reading it.
+            if file.has_name().unwrap_or(true) || file.may_be_open_elsewhere() {
                 continue;
             }
             let mut bytes = file.len().unwrap_or_default();
@@ -156,7 +183,7 @@ fn free_in_steps(files: Vec<Box<dyn File>>) {
         }
     };
     // If no thread can be started, the files are closed immediately.
-    drop(thread::Builder::new().name("wal-free".into()).spawn(free));
+    thread::Builder::new().name("wal-free".into()).spawn(free).ok()
 }
 
 #[cfg(test)]
@@ -174,6 +201,19 @@ mod tests {
     const QUEUE_JOBS_MAX: usize = 0;
 
     #[test]
+    fn a_removed_segment_stays_whole_for_a_program_that_reads_it() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("segment");
+        let segment = storage::OsDisk.open(&path, storage::OpenMode::CreateNew).expect("new");
+        segment.set_len(2 * FREED_BYTES).expect("room");
+        assert!(!segment.may_be_open_elsewhere(), "other segments are freed in steps");
+        let reader = std::fs::File::open(&path).expect("there");
+        std::fs::remove_file(&path).expect("there");
+        free_in_steps(vec![segment]).expect("a thread").join().expect("no panic");
+        assert_eq!(reader.metadata().expect("open").len(), 2 * FREED_BYTES);
+    }
+
+    #[test]
     fn queued_jobs_are_written_after_the_node_has_ended() {
         let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
         let dir = Path::new("/wal");
@@ -184,6 +224,7 @@ mod tests {
             wal,
             disk: Arc::clone(&disk),
             snap_dir: PathBuf::from("/snap"),
+            database: dir.to_owned(),
             snapshots_max: None,
             jobs,
             inbox: Inbox::default(),

@@ -17,7 +17,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use storage::{Disk, File, OpenMode};
+use storage::{Disk, File, Lock, OpenMode};
 
 use self::state::State;
 
@@ -214,7 +214,7 @@ impl File for OpenFile {
         self.change(|state| state.allocate(self.inode, len))
     }
 
-    fn try_lock(&self) -> io::Result<bool> {
+    fn try_lock(&self, _kind: Lock) -> io::Result<bool> {
         self.mount.with(|state| state.try_lock(self.inode, self.handle))
     }
 }

@@ -13,7 +13,7 @@ mod phases;
 mod processes;
 mod serving;
 mod sessions;
-mod snapshots;
+pub(crate) mod snapshots;
 mod v2;
 mod watchers;
 

@@ -347,6 +347,9 @@ impl World {
                 }
                 self.lose_process(member, true);
             }
+            Stop::LostEntries(lost) => {
+                return Err(Violation(format!("no disk was put back: {lost}")));
+            }
             Stop::Removed => {
                 let id = self.members[member].id;
                 let is_due = self.checker.model().group().is_removed(id);

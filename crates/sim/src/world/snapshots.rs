@@ -5,11 +5,9 @@
 //! between.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use machine::Machine;
-use node::{Answer, Completion, Event, PreparedState, Token};
+use node::{Answer, Completion, Event, Identity, PreparedState, Token};
 use proto::raftpb;
 use storage::{Disk, Fault, OpenMode, OrFault as _, snap};
 
@@ -28,12 +26,12 @@ const DELAY_MAX: Duration = Duration::from_secs(4);
 
 /// A snapshot in transit.
 #[derive(Debug)]
-pub(super) struct Transfer {
-    pub(super) from: usize,
+pub(crate) struct Transfer {
+    pub(crate) from: usize,
     /// The life of the sender.
-    pub(super) from_life: u32,
-    pub(super) message: raftpb::Message,
-    pub(super) file: Vec<u8>,
+    pub(crate) from_life: u32,
+    pub(crate) message: raftpb::Message,
+    pub(crate) file: Vec<u8>,
 }
 
 /// A snapshot that was passed to a node.
@@ -197,7 +195,7 @@ impl World {
 }
 
 /// Makes the database file of the durable state, and sets the message's index to that of the file.
-fn made_of(
+pub(crate) fn made_of(
     reader: &machine::Reader,
     message: &mut raftpb::Message,
 ) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
@@ -220,7 +218,7 @@ fn index_of(transfer: &Transfer) -> u64 {
     transfer.message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index)
 }
 
-fn store(member: &Member, transfer: &Transfer) -> Result<(), Fault> {
+pub(crate) fn store(member: &Member, transfer: &Transfer) -> Result<(), Fault> {
     let disk = member.disk.mount();
     let dir = member.snap_dir();
     let path = dir.join(TEMPORARY);
@@ -241,24 +239,17 @@ fn write_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), Fault>
 }
 
 /// Processes a received file like the server.
-fn prepare(member: &Member, transfer: &Transfer) -> Result<PreparedState, machine::Fault> {
-    let disk: Arc<dyn Disk> = member.disk.mount();
-    let (dir, index) = (member.snap_dir(), index_of(transfer));
-    let received = snap::database_path(&dir, index);
-    let beside = snap::import_path(&dir, index);
-    let options = member.config.backend.options;
-    let imported = machine::import(&disk, &received, &beside, &member.database(), options)
-        .and_then(|backend| {
-            let mut options = member.config.machine.clone();
-            options.lease.clock_step = member.config.raft.lease_step();
-            Ok((Machine::recover(backend.clone(), options)?, backend))
-        });
-    disk.remove_file(&received).or_fault("remove", &received)?;
-    match imported {
-        Ok((machine, backend)) => Ok(PreparedState { machine, backend }),
-        Err(fault) => {
-            drop(disk.remove_file(&beside));
-            Err(fault)
-        }
-    }
+pub(crate) fn prepare(
+    member: &Member,
+    transfer: &Transfer,
+) -> Result<PreparedState, machine::Fault> {
+    let status = member.process.as_ref().expect("it takes a step").node.status();
+    let own = Identity { member: status.member(), cluster: status.cluster() };
+    let options = (member.config.backend.options, member.config.machine_options());
+    node::prepare_snapshot(
+        &member.disk.mount(),
+        &member.database(),
+        (own, &transfer.message),
+        options,
+    )
 }

@@ -5,15 +5,16 @@
 //! through this module; from then on each block read from the disk must equal the one that was read
 //! or written before. A block that does not is reported as an error with its offset before the
 //! engine uses it. This costs four bytes of memory per 4 KiB of file. After a clean shutdown the
-//! checksums are known from the start (`saved_sums.rs`).
+//! checksums are known from the start (`saved_sums.rs`), and comparing them replaces the check.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
 use redb::StorageBackend;
 
+use super::deferred::DeferredFile;
 use crate::disk::File;
 
 /// The unit of checksums: the engine's page size, because it reads and writes whole pages (except
@@ -21,6 +22,8 @@ use crate::disk::File;
 pub(super) const BLOCK_BYTES: usize = 4096;
 /// A block that was not read or written yet.
 const UNKNOWN: u32 = 0;
+/// Blocks that are read at a time to verify a whole file.
+const PIECE_BLOCKS: usize = 64;
 
 /// A block has changed on the disk; travels inside an [`io::Error`].
 #[derive(Debug, thiserror::Error)]
@@ -37,13 +40,32 @@ pub(super) struct Blocks {
     sums: RwLock<Vec<AtomicU32>>,
     /// Whether writes are ignored, those of the engine on closing included.
     is_sealed: AtomicBool,
+    /// The offset of the first block that was found changed. After it the engine refuses all work,
+    /// without saying why.
+    pub(super) changed: OnceLock<u64>,
 }
 
 impl Blocks {
     /// Makes the blocks of a file with known checksums.
     pub(super) fn of_sums(sums: Vec<u32>) -> Self {
         let sums = sums.into_iter().map(AtomicU32::new).collect();
-        Self { sums: RwLock::new(sums), is_sealed: AtomicBool::new(false) }
+        Self { sums: RwLock::new(sums), ..Self::default() }
+    }
+
+    /// Reads `file`, and returns whether all blocks with a known checksum have it.
+    pub(super) fn match_file(&self, file: &dyn File) -> io::Result<bool> {
+        let mut piece = vec![0; PIECE_BLOCKS * BLOCK_BYTES];
+        for (number, sums) in self.sums().chunks(PIECE_BLOCKS).enumerate() {
+            let Some(last) = sums.iter().rposition(|sum| *sum != UNKNOWN) else { continue };
+            let offset = (number * piece.len()) as u64;
+            let piece = &mut piece[..(last + 1) * BLOCK_BYTES];
+            file.read_exact_at(offset, piece)?;
+            let mut blocks = sums.iter().zip(piece.chunks(BLOCK_BYTES));
+            if blocks.any(|(sum, block)| *sum != UNKNOWN && *sum != sum_of(block)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Returns the checksums of all blocks.
@@ -64,7 +86,7 @@ impl Blocks {
 /// A [`File`] with the interface that the engine needs.
 #[derive(Debug)]
 pub(super) struct CheckedFile {
-    file: Box<dyn File>,
+    file: Arc<DeferredFile>,
     /// The file's length, shared with the code that reports sizes.
     len: Arc<AtomicU64>,
     blocks: Arc<Blocks>,
@@ -73,7 +95,7 @@ pub(super) struct CheckedFile {
 impl CheckedFile {
     /// Wraps `file`. `blocks` are empty, or known from an earlier time that the file was open.
     pub(super) fn new(
-        file: Box<dyn File>,
+        file: Arc<DeferredFile>,
         blocks: Arc<Blocks>,
     ) -> io::Result<(Self, Arc<AtomicU64>)> {
         let bytes = file.len()?;
@@ -87,7 +109,8 @@ impl CheckedFile {
         let blocks = usize::try_from(len.div_ceil(BLOCK_BYTES as u64)).map_err(io::Error::other)?;
         let mut sums = self.blocks.sums.write();
         // If the last block was cut, its checksum has changed.
-        if let Some(last) = sums.get(blocks.wrapping_sub(1)) {
+        let is_cut = !len.is_multiple_of(BLOCK_BYTES as u64);
+        if let Some(last) = sums.get(blocks.wrapping_sub(1)).filter(|_| is_cut) {
             last.store(UNKNOWN, Ordering::Relaxed);
         }
         sums.resize_with(blocks, AtomicU32::default);
@@ -139,6 +162,7 @@ impl StorageBackend for CheckedFile {
             let sum = sum_of(block);
             match known.compare_exchange(UNKNOWN, sum, Ordering::Relaxed, Ordering::Relaxed) {
                 Err(known) if known != sum => {
+                    self.blocks.changed.get_or_init(|| offset);
                     Err(io::Error::new(io::ErrorKind::InvalidData, ChangedBlock { offset }))
                 }
                 Ok(_) | Err(_) => Ok(()),

@@ -22,7 +22,6 @@ use super::engine::{Engine, Raw, definition, fault};
 use super::reader::View;
 use super::{Home, record};
 use crate::datadir::{remove_if_exists, rename};
-use crate::disk::OpenMode;
 use crate::fault::Fault;
 
 /// Why a defragmentation failed.
@@ -89,7 +88,7 @@ impl Rewrite {
     pub(super) fn begin(home: &Home) -> Result<Self, Fault> {
         let temporary = temporary_path(&home.path);
         remove_if_exists(&*home.disk, &temporary)?;
-        let engine = Engine::open(home, &temporary, OpenMode::CreateNew)?;
+        let engine = Engine::create(home, &temporary)?;
         let stage = Stage::Copy(Place::default());
         Ok(Self { temporary, engine, stage, record: Vec::new(), record_bytes: 0, failed: None })
     }
@@ -205,7 +204,7 @@ pub(super) fn temporary_path(path: &Path) -> PathBuf {
 pub(super) fn create(home: &Home) -> Result<Engine, Fault> {
     let temporary = temporary_path(&home.path);
     remove_if_exists(&*home.disk, &temporary)?;
-    let created = Engine::open(home, &temporary, OpenMode::CreateNew);
+    let created = Engine::create(home, &temporary);
     if created.is_err() {
         // The first fault is the one to report; the next start removes the file.
         let _ = home.disk.remove_file(&temporary);

@@ -1,5 +1,6 @@
 //! An open file of the engine, and the conversion of its errors.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,9 +9,11 @@ use redb::{Database, ReadableTable, TableDefinition, WriteTransaction};
 
 use super::batch::{self, Change, WriteBatch};
 use super::checked::{Blocks, ChangedBlock, CheckedFile};
+use super::deferred::DeferredFile;
 use super::{Home, REMEDY, record, saved_sums};
 use crate::bolt;
-use crate::disk::{Disk, File, OpenMode};
+use crate::datadir::open_locked;
+use crate::disk::{Disk, File, Lock, OpenMode};
 use crate::fault::{Fault, OrFault};
 
 /// Keys and values as bytes.
@@ -26,7 +29,7 @@ const RECORD_BYTES_KEY: &[u8] = b"record_bytes";
 const FORMAT: u32 = 1;
 
 /// The first bytes of the engine's files.
-const MAGIC: [u8; 9] = *b"redb\x1a\x0a\xa9\x0d\x0a";
+pub(super) const MAGIC: [u8; 9] = *b"redb\x1a\x0a\xa9\x0d\x0a";
 /// Offset of the page layout in the engine's header: three numbers of four bytes, little-endian.
 const GEOMETRY_OFFSET: usize = 12;
 /// Bytes per page, header pages per region, other pages per region: set when a file is created,
@@ -42,55 +45,60 @@ pub(super) fn definition(name: &str) -> TableDefinition<'_, Raw, Raw> {
 #[derive(Debug)]
 pub(super) struct Engine {
     pub(super) database: Database,
+    /// Locked.
+    file: Arc<DeferredFile>,
     file_bytes: Arc<AtomicU64>,
     record_bytes: AtomicU64,
     blocks: Arc<Blocks>,
 }
 
 impl Engine {
-    /// Opens the file at `path` with the tables and settings of `home`; an empty one becomes a
-    /// database.
-    pub(super) fn open(home: &Home, path: &Path, mode: OpenMode) -> Result<Self, Fault> {
-        let verifies = home.options.verify_on_open;
-        if mode == OpenMode::ReadWrite
-            && verifies
-            && let Some(blocks) = saved_sums::load(&*home.disk, path)?
-        {
-            match Self::open_known(home, path, mode, false, blocks) {
-                // Either the database or the saved checksums are damaged. Checking the whole file
-                // decides.
-                Err(Fault::Damaged { .. }) => {}
-                opened => return opened,
-            }
-        }
-        Self::open_known(home, path, mode, verifies, Arc::default())
+    /// Creates a database in the new file `path`, with the tables and settings of `home`.
+    pub(super) fn create(home: &Home, path: &Path) -> Result<Self, Fault> {
+        let file = open_locked(&*home.disk, path, OpenMode::CreateNew, Lock::Whole)?;
+        let file = DeferredFile::new(file.into(), true).or_fault("open", path)?;
+        Self::open_known(home, path, Arc::new(file), false, Arc::default())
     }
 
-    /// Closes the file, which truncates unused space at its end, and reopens it without checking it
-    /// as a whole: each block that is read must be the one that was written.
+    /// Opens and locks the database at `path` by `mode`. Nothing is written to it before
+    /// [`Self::release`].
+    pub(super) fn open(home: &Home, path: &Path, mode: OpenMode) -> Result<Self, Fault> {
+        let file = open_locked(&*home.disk, path, mode, Lock::Whole)?;
+        check_geometry(&*file, path)?;
+        let verifies = home.options.verify_on_open;
+        let known = if verifies { known_blocks(&*home.disk, &*file, path)? } else { None };
+        let file = Arc::new(DeferredFile::new(file.into(), false).or_fault("open", path)?);
+        Self::open_known(home, path, file, verifies && known.is_none(), known.unwrap_or_default())
+    }
+
+    /// Writes what opening has changed, and all later changes.
+    pub(super) fn release(&self, path: &Path) -> Result<(), Fault> {
+        self.file.release().or_fault("write", path)
+    }
+
+    /// Closes the database, which truncates unused space at its end, and reopens it without checking
+    /// it as a whole: each block that is read must be the one that was written.
     pub(super) fn reopen(self, home: &Home, path: &Path) -> Result<Self, Fault> {
-        let Self { database, blocks, .. } = self;
+        let Self { database, file, blocks, .. } = self;
         database.close().map_err(fault("close", path))?;
-        Self::open_known(home, path, OpenMode::ReadWrite, false, blocks)
+        Self::open_known(home, path, file, false, blocks)
     }
 
     fn open_known(
         home: &Home,
         path: &Path,
-        mode: OpenMode,
+        file: Arc<DeferredFile>,
         verifies: bool,
         blocks: Arc<Blocks>,
     ) -> Result<Self, Fault> {
-        let file = home.disk.open(path, mode).or_fault("open", path)?;
-        check_geometry(&*file, path)?;
-        let (file, file_bytes) =
-            CheckedFile::new(file, Arc::clone(&blocks)).or_fault("open", path)?;
+        let (checked, file_bytes) =
+            CheckedFile::new(Arc::clone(&file), Arc::clone(&blocks)).or_fault("open", path)?;
         let database = Database::builder()
             .set_cache_size(usize::try_from(home.options.cache_bytes).unwrap_or(usize::MAX))
             .set_check_integrity_on_open(verifies)
-            .create_with_backend(file)
+            .create_with_backend(checked)
             .map_err(fault("open", path))?;
-        let engine = Self { database, file_bytes, record_bytes: AtomicU64::new(0), blocks };
+        let engine = Self { database, file, file_bytes, record_bytes: AtomicU64::new(0), blocks };
         engine.prepare(path, home.tables)?;
         Ok(engine)
     }
@@ -99,6 +107,11 @@ impl Engine {
     pub(super) fn seal(&self, disk: &dyn Disk, path: &Path) -> Result<(), Fault> {
         self.blocks.seal();
         saved_sums::save(disk, path, &self.blocks)
+    }
+
+    /// Returns the reason for `fault`: a block that was found changed before, if there is one.
+    pub(super) fn cause_of(&self, fault: Fault, path: &Path) -> Fault {
+        self.blocks.changed.get().map_or(fault, |&offset| changed(&ChangedBlock { offset }, path))
     }
 
     /// Creates missing tables and reads the backend's own data.
@@ -176,6 +189,21 @@ impl Engine {
     }
 }
 
+/// Returns the saved checksums of `file` if it has not changed since. Otherwise either of the two
+/// may be damaged, and checking the whole file decides.
+fn known_blocks(
+    disk: &dyn Disk,
+    file: &dyn File,
+    path: &Path,
+) -> Result<Option<Arc<Blocks>>, Fault> {
+    let saved = saved_sums::load(disk, path).unwrap_or_else(|fault| {
+        tracing::warn!(%fault, "the saved sums cannot be read; checking the whole database");
+        None
+    });
+    let Some(blocks) = saved else { return Ok(None) };
+    Ok(blocks.match_file(file).or_fault("read", path)?.then_some(blocks))
+}
+
 fn remember(transaction: &WriteTransaction, record_bytes: u64) -> Result<(), redb::Error> {
     let mut table = transaction.open_table(OWN_TABLE)?;
     let mut stored = Vec::new();
@@ -189,12 +217,12 @@ fn remember(transaction: &WriteTransaction, record_bytes: u64) -> Result<(), red
 const BOLT_REMEDY: &str = "start the server on its data directory, which converts it";
 
 /// Refuses a bbolt file of etcd with a clear message, and a file with an unexpected page layout:
-/// the engine has no checksum of these numbers and may panic if one is wrong. Files that are too
-/// short or of unknown format are refused by the engine itself.
+/// the engine has no checksum of these numbers and may panic if one is wrong. The engine would also
+/// make a new database of an empty file.
 fn check_geometry(file: &dyn File, path: &Path) -> Result<(), Fault> {
     let mut head = [0; GEOMETRY_OFFSET + 12];
     if file.len().or_fault("measure", path)? < head.len() as u64 {
-        return Ok(());
+        return Err(Fault::damaged(path, 0, "it is too short for a database", REMEDY));
     }
     file.read_exact_at(0, &mut head).or_fault("read", path)?;
     if bolt::is_head(&head) {
@@ -235,7 +263,13 @@ pub(super) fn fault<E: Into<redb::Error>>(
         redb::Error::Io(source) => {
             let inner = source.get_ref().and_then(|inner| inner.downcast_ref::<ChangedBlock>());
             match inner {
-                Some(block) => Fault::damaged(path, block.offset, block.to_string(), REMEDY),
+                Some(block) => changed(block, path),
+                None if source.kind() == io::ErrorKind::UnexpectedEof => {
+                    Fault::damaged(path, 0, "it is shorter than its header says", REMEDY)
+                }
+                None if source.kind() == io::ErrorKind::InvalidData => {
+                    Fault::damaged(path, 0, source.to_string(), REMEDY)
+                }
                 None => Fault::io(operation, path, source),
             }
         }
@@ -245,6 +279,10 @@ pub(super) fn fault<E: Into<redb::Error>>(
         | redb::Error::TypeDefinitionChanged { .. }
         | redb::Error::TableIsMultimap(_)
         | redb::Error::TableDoesNotExist(_)) => Fault::unusable(path, error.to_string(), REMEDY),
-        other => Fault::io(operation, path, std::io::Error::other(other)),
+        other => Fault::io(operation, path, io::Error::other(other)),
     }
+}
+
+fn changed(block: &ChangedBlock, path: &Path) -> Fault {
+    Fault::damaged(path, block.offset, block.to_string(), REMEDY)
 }

@@ -1,8 +1,7 @@
 //! The backend: ordered tables in one file, changed by atomic and durable commits.
 //!
 //! The engine is redb; none of its types leaves this module. It works on a [`crate::File`], so that
-//! the simulator can provide the disk, and takes no lock of its own: the caller holds the lock of
-//! the data directory. Layout: `docs/formats/backend.md`.
+//! the simulator can provide the disk. The file is locked while it is open. Layout: `docs/formats/backend.md`.
 //!
 //! There is one commit at a time, also between the steps of a defragmentation. Readers neither
 //! block commits nor wait for them. A damaged record, block or file is a [`Fault`]; `checked.rs`
@@ -10,6 +9,7 @@
 
 mod batch;
 mod checked;
+mod deferred;
 mod defragment;
 mod engine;
 mod reader;
@@ -34,17 +34,15 @@ use reader::View;
 use crate::datadir::{remove_if_exists, rename, sync_parent};
 use crate::disk::{Disk, OpenMode};
 use crate::fault::{Fault, OrFault};
-
-/// Advice for the operator about a damaged backend.
-const REMEDY: &str = "remove this member and add it anew, or restore it from a snapshot";
+use crate::remedy::DATABASE as REMEDY;
 
 /// Settings of a backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
     /// Memory for cached pages, read and written ones together.
     pub cache_bytes: u64,
-    /// Whether opening reads and verifies the whole file, unless [`Backend::finish`] saved the
-    /// result. Without it, damage that happened while the process was down is found only by the
+    /// Whether opening reads and verifies the whole file, which is faster after
+    /// [`Backend::finish`]. Without it, damage that happened while the process was down is found only by the
     /// checksums of records, and damage to the engine's own pages may end the process.
     pub verify_on_open: bool,
     /// How many bytes a step of a defragmentation copies or verifies, and how many bytes of
@@ -73,12 +71,23 @@ pub struct Size {
 }
 
 /// Returns whether there is no database at `path`: no file, or an empty one.
-fn is_missing(disk: &dyn Disk, path: &Path) -> Result<bool, Fault> {
+pub fn is_missing(disk: &dyn Disk, path: &Path) -> Result<bool, Fault> {
     if !disk.exists(path).or_fault("look for", path)? {
         return Ok(true);
     }
     let file = disk.open(path, OpenMode::Read).or_fault("open", path)?;
     file.is_empty().or_fault("measure", path)
+}
+
+/// Returns whether the file at `path` says that it is a backend.
+pub fn is_database(disk: &dyn Disk, path: &Path) -> Result<bool, Fault> {
+    let file = disk.open(path, OpenMode::Read).or_fault("open", path)?;
+    let mut head = [0; engine::MAGIC.len()];
+    if file.len().or_fault("measure", path)? < head.len() as u64 {
+        return Ok(false);
+    }
+    file.read_exact_at(0, &mut head).or_fault("read", path)?;
+    Ok(head == engine::MAGIC)
 }
 
 /// An open backend. Clones share it.
@@ -128,14 +137,40 @@ impl Backend {
         tables: &'static [&'static str],
         options: Options,
     ) -> Result<Self, Fault> {
+        if !is_missing(&*disk, path)? {
+            let backend = Self::inspect(disk, (path, path), OpenMode::ReadWrite, tables, options)?;
+            backend.allow_writes()?;
+            return Ok(backend);
+        }
         let home = Home { disk, path: path.to_owned(), tables, options, views: Arc::new(()) };
-        let engine = if is_missing(&*home.disk, path)? {
-            defragment::create(&home)?
-        } else {
-            Engine::open(&home, path, OpenMode::ReadWrite)?
-        };
-        sync_parent(&*home.disk, path)?;
+        let engine = defragment::create(&home)?;
         Self::with_engine(home, engine, Writer::default())
+    }
+
+    /// Opens the file at `from` without writing to it: commits stay in memory until
+    /// [`Backend::allow_writes`], for which `mode` has to allow writing. If `path` is another one,
+    /// [`Backend::install_file`] moves the file there.
+    pub fn inspect(
+        disk: Arc<dyn Disk>,
+        (from, path): (&Path, &Path),
+        mode: OpenMode,
+        tables: &'static [&'static str],
+        options: Options,
+    ) -> Result<Self, Fault> {
+        let home = Home { disk, path: path.to_owned(), tables, options, views: Arc::new(()) };
+        let engine = Engine::open(&home, from, mode)?;
+        let beside = (from != path).then(|| from.to_owned());
+        Self::with_engine(home, engine, Writer { beside, ..Writer::default() })
+    }
+
+    /// Lets a backend of [`Backend::inspect`] write to its file. No other thread may use the backend
+    /// yet.
+    pub fn allow_writes(&self) -> Result<(), Fault> {
+        let Home { disk, path, .. } = &self.shared.home;
+        let engine = Arc::clone(self.shared.view.read().engine());
+        engine.release(path)?;
+        // The file may have got its name just before a crash.
+        sync_parent(&**disk, path)
     }
 
     /// Creates an empty file at `beside`, replacing any file there, that [`Backend::install_file`]
@@ -150,7 +185,7 @@ impl Backend {
     ) -> Result<Self, Fault> {
         remove_if_exists(&*disk, beside)?;
         let home = Home { disk, path: path.to_owned(), tables, options, views: Arc::new(()) };
-        let engine = Engine::open(&home, beside, OpenMode::CreateNew)?;
+        let engine = Engine::create(&home, beside)?;
         let writer = Writer { beside: Some(beside.to_owned()), ..Writer::default() };
         Self::with_engine(home, engine, writer)
     }
@@ -199,7 +234,8 @@ impl Backend {
         // changed.
         let rewrite = writer.rewrite.take();
         let engine = Arc::clone(self.shared.view.read().engine());
-        engine.carry_out(home.tables, batch, &home.path)?;
+        let committed = engine.carry_out(home.tables, batch, &home.path);
+        committed.map_err(|fault| engine.cause_of(fault, &home.path))?;
         self.replace(View::open(engine, home)?);
         writer.rewrite = rewrite;
         if let Some(rewrite) = &mut writer.rewrite {
@@ -208,8 +244,8 @@ impl Backend {
         Ok(())
     }
 
-    /// Refuses further commits, and saves what the next [`Backend::open`] would otherwise have to
-    /// read the whole file for. Readers continue to work.
+    /// Refuses further commits, and saves the checksums by which the next [`Backend::open`]
+    /// verifies the file. Readers continue to work.
     pub fn finish(&self) -> Result<(), Fault> {
         let Home { disk, path, .. } = &self.shared.home;
         let mut writer = self.shared.writer.lock();

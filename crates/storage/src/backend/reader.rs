@@ -55,7 +55,7 @@ impl View {
     }
 
     pub(super) fn fault(&self, error: impl Into<redb::Error>) -> Fault {
-        fault("read", &self.path)(error)
+        self.engine.cause_of(fault("read", &self.path)(error), &self.path)
     }
 
     /// Checks and returns a stored value.

@@ -1,5 +1,5 @@
 //! The checksums of all blocks, in a file beside the database. Written at a clean shutdown, so that
-//! the next start need not read the whole database. Layout: `docs/formats/checkpoint.md`.
+//! the next start can verify the database with one sequential read. Layout: `docs/formats/checkpoint.md`.
 //!
 //! They are valid only for exactly the file of which they were taken. The engine's header
 //! identifies it: it names the last commit and contains a checksum of its root, which covers all
@@ -65,7 +65,7 @@ pub(super) fn load(disk: &dyn Disk, path: &Path) -> Result<Option<Arc<Blocks>>, 
     let (mut head, content) = bytes.split_at(HEAD_BYTES);
     let is_ours = head.copy_to_bytes(MAGIC.len())[..] == MAGIC && head.get_u32_le() == VERSION;
     if !is_ours || head.get_u32_le() != crc32c::crc32c(content) {
-        tracing::warn!(path = %saved.display(), "the saved sums are damaged; reading the whole database");
+        tracing::warn!(path = %saved.display(), "the saved sums are damaged; checking the whole database");
         return Ok(None);
     }
     let (header, mut sums) = content.split_at(ENGINE_HEADER_BYTES);

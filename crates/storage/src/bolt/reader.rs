@@ -17,8 +17,8 @@ use super::page::{
 };
 use crate::disk::{Disk, File, OpenMode};
 use crate::fault::{Fault, OrFault};
+use crate::remedy::FILE as REMEDY;
 
-const REMEDY: &str = "use another backup, or copy the file anew from a healthy member";
 /// The largest size of a node: far more than two of etcd's largest values.
 const NODE_BYTES_MAX: u64 = 1 << 30;
 /// A tree with two children per branch has used all page ids at this depth.

@@ -2,8 +2,9 @@
 //!
 //! A log is a directory of segments of 64 MB. [`Wal::append`] encodes into a buffer, [`Wal::flush`]
 //! writes the buffer with one call, [`Wal::sync`] makes it durable. An append that exceeds the
-//! segment's size begins the next segment, for which space is reserved in advance. [`Wal::recover`]
-//! reads everything back, cuts a torn tail, and refuses a log that is damaged before it.
+//! segment's size begins the next segment, for which space is reserved in advance. [`inspect()`]
+//! reads everything back, and refuses a log that is damaged before its tail; [`Wal::resume`] cuts a
+//! torn tail and continues the log.
 //!
 //! Guarantees: what was appended before a successful `sync` is read back, in order, after any
 //! crash; nothing is written after a failed write or sync (later calls return the same fault). Left
@@ -18,10 +19,12 @@ use prost::Message;
 use proto::etcdserverpb::Metadata;
 use proto::{raftpb, walpb};
 
-use crate::datadir::{create_dir_all, sync_parent};
+use crate::datadir::{create_dir_all, sync_directory_name};
 use crate::disk::{Disk, File, OpenMode};
 use crate::fault::{Fault, OrFault};
+use crate::remedy;
 
+mod inspect;
 mod read_back;
 mod reader;
 mod record;
@@ -31,8 +34,10 @@ mod segment;
 #[cfg(test)]
 mod tests;
 
-pub use read_back::{commit_index, newest_snapshot_record, read_entries, snapshot_records};
-pub use recover::{Recovered, Repair};
+pub use inspect::{Inspected, Recovered, Repair, inspect};
+pub use read_back::{
+    commit_index, first_snapshot_record, newest_snapshot_record, read_entries, snapshot_records,
+};
 
 use record::{Encoder, Kind};
 use segment::{Name, Segment, Spare};
@@ -155,7 +160,7 @@ impl Wal {
         }
         create_dir_all(&*disk, dir)?;
         // The directory may exist from an earlier start that crashed before its name was durable.
-        sync_parent(&*disk, dir)?;
+        sync_directory_name(&*disk, dir)?;
         let metadata = Bytes::from(identity.encode_to_vec());
         let mut encoder = Encoder::new(0);
         encoder.checksum();
@@ -189,18 +194,18 @@ impl Wal {
         Ok(wal)
     }
 
-    /// Opens the log in `dir` and reads the entries after `start`.
-    ///
-    /// The log must contain the snapshot record of `start`. A torn tail is cut after copying the
-    /// segment to a file with the suffix `.broken`. Everything behind the end of the log is
-    /// overwritten with zeros, durably, so that old bytes are never read as new records.
+    /// [`inspect()`] and [`Self::resume`], with all entries after `start` in memory.
     pub fn recover(
         disk: Arc<dyn Disk>,
         dir: &Path,
         start: LogPosition,
         options: Options,
     ) -> Result<(Self, Recovered), Fault> {
-        Self::recover_applied(disk, dir, start, AppliedEntries::default(), options)
+        let (log, recovered) =
+            inspect(&*disk, dir, start, AppliedEntries::default(), OpenMode::ReadWrite)?;
+        let mut wal = Self::resume(disk, log, options)?;
+        wal.prepare_spare();
+        Ok((wal, recovered))
     }
 
     /// Appends entries, in order, and then the hard state unless it is empty. An entry replaces
@@ -272,6 +277,18 @@ impl Wal {
     /// possible. Their space is freed when they are closed, which takes long for large files.
     pub fn take_removed(&mut self) -> Vec<Box<dyn File>> {
         std::mem::take(&mut self.removed)
+    }
+
+    /// Fails if the current segment was removed or replaced: a start would not find what is
+    /// appended to it.
+    pub fn check_present(&self) -> Result<(), Fault> {
+        let Segment { path, file, .. } = &self.tail;
+        if self.disk.exists(path).or_fault("look for", path)?
+            && file.has_name().or_fault("look at", path)?
+        {
+            return Ok(());
+        }
+        Err(Fault::unusable(path, "it was removed while the member was running", remedy::LOG))
     }
 
     /// Returns counters and the current position.
@@ -359,6 +376,8 @@ impl Wal {
         };
         let bytes = self.options.segment_bytes;
         let next = self.spare.publish(&*self.disk, &self.dir, bytes, name, head)?;
+        // Neither synced nor checked: a log without the trailer is as valid.
+        let _ = self.tail.file.write_all_at(used, &segment::TRAILER);
         self.older.push(std::mem::replace(&mut self.tail, next));
         self.tail_offset = head.len() as u64;
         self.stats.written_bytes += self.tail_offset;
@@ -370,9 +389,9 @@ impl Wal {
         Ok(())
     }
 
-    /// A failure only costs the reservation: the next cut tries again, and a failure there is a
-    /// fault.
-    fn prepare_spare(&mut self) {
+    /// Reserves space for the next segment. A failure only costs the reservation: the next cut tries
+    /// again, and a failure there is a fault.
+    pub fn prepare_spare(&mut self) {
         let prepared = self.spare.prepare(&*self.disk, &self.dir, self.options.segment_bytes);
         if let Err(fault) = prepared {
             tracing::warn!(%fault, "no space is reserved for the next log segment");

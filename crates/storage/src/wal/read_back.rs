@@ -44,6 +44,19 @@ pub fn newest_snapshot_record(
     Ok(None)
 }
 
+/// Reads the first snapshot record above index 0, if the log still has its first segment and the
+/// record is in it.
+pub fn first_snapshot_record(
+    disk: &dyn Disk,
+    dir: &Path,
+) -> Result<Option<walpb::Snapshot>, Fault> {
+    let Some(name) = segment::list(disk, dir)?.into_iter().find(|name| name.sequence == 0) else {
+        return Ok(None);
+    };
+    let found = SnapshotRecords::read(&[Segment::open(disk, dir, name)?])?;
+    Ok(found.snapshots.into_iter().find(|record| record.index > 0))
+}
+
 /// Reads the commit index of a log that is not being written, and checks all of its records.
 pub fn commit_index(disk: &dyn Disk, dir: &Path) -> Result<u64, Fault> {
     Ok(SnapshotRecords::read(&newest_segments(disk, dir)?)?.commit.unwrap_or(0))

@@ -25,6 +25,7 @@ use super::segment::Segment;
 use crate::disk::File;
 use crate::fault::{Fault, OrFault};
 use crate::length;
+use crate::remedy::LOG as REMEDY;
 
 /// Bytes read at a time. An entry keeps the whole piece in memory.
 const PIECE_BYTES: u64 = 256 << 10;
@@ -33,9 +34,6 @@ const PIECE_BYTES: u64 = 256 << 10;
 const SECTOR_BYTES: u64 = 512;
 
 const WORD: u64 = WORD_BYTES as u64;
-
-const REMEDY: &str = "entries from there on may have been acknowledged, so they are not cut: restore the file, or \
-                      remove this member from the cluster and add it again with an empty data directory";
 
 /// The result of reading on.
 #[derive(Debug)]

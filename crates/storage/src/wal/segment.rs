@@ -3,13 +3,19 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use crate::disk::{Disk, File, OpenMode};
+use crate::datadir::open_locked;
+use crate::disk::{Disk, File, Lock, OpenMode};
 use crate::fault::{Fault, OrFault};
+use crate::remedy::LOG as REMEDY;
 
 const SUFFIX: &str = ".wal";
 
 /// Digits of each number in a name.
 const DIGITS: usize = 16;
+
+/// What follows the last record of a segment once the next segment exists, so that the loss of that
+/// one is noticed. Readers stop at the zero word.
+pub(super) const TRAILER: [u8; 16] = *b"\0\0\0\0\0\0\0\0qrt next";
 
 /// The name of a segment: `<sequence>-<index>.wal`, sixteen hexadecimal digits each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,22 +68,13 @@ impl Segment {
     /// Opens a segment for writing and locks it.
     pub(super) fn open_locked(disk: &dyn Disk, dir: &Path, name: Name) -> Result<Self, Fault> {
         let path = dir.join(name.to_string());
-        let file = open_locked(disk, &path, OpenMode::ReadWrite)?;
+        let file = open_locked(disk, &path, OpenMode::ReadWrite, Lock::Record)?;
         Ok(Self { name, path, file })
     }
 
     /// Returns the length of the file.
     pub(super) fn len(&self) -> Result<u64, Fault> {
         self.file.len().or_fault("measure", &self.path)
-    }
-}
-
-fn open_locked(disk: &dyn Disk, path: &Path, mode: OpenMode) -> Result<Box<dyn File>, Fault> {
-    let file = disk.open(path, mode).or_fault("open", path)?;
-    if file.try_lock().or_fault("lock", path)? {
-        Ok(file)
-    } else {
-        Err(Fault::Locked { path: path.to_owned() })
     }
 }
 
@@ -96,8 +93,6 @@ pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<Name>, Fault> {
 /// it to the end. Earlier ones hold only lower or overwritten entries. Fails if a segment between
 /// them is missing.
 pub(super) fn from_index(names: &[Name], dir: &Path, index: u64) -> Result<Vec<Name>, Fault> {
-    const REMEDY: &str =
-        "put the missing file back, or remove this member and add it again with an empty directory";
     let Some(first) = names.iter().rposition(|name| name.index <= index) else {
         return Err(Fault::unusable(
             dir,
@@ -153,10 +148,14 @@ impl Spare {
     pub(super) fn prepare(&mut self, disk: &dyn Disk, dir: &Path, bytes: u64) -> Result<(), Fault> {
         if self.ready.is_none() {
             let path = Self::path(dir, self.count % 2);
-            let file = open_locked(disk, &path, OpenMode::Create)?;
+            let file = open_locked(disk, &path, OpenMode::Create, Lock::Record)?;
             // A spare left by an earlier failure may hold any bytes.
             file.set_len(0).or_fault("empty", &path)?;
-            file.allocate(bytes).or_fault("reserve space for", &path)?;
+            file.allocate(bytes).or_fault("reserve space for", &path).inspect_err(|_fault| {
+                // A part of the reservation would take the last free space. The next attempt empties
+                // the file, too.
+                let _ = file.set_len(0);
+            })?;
             self.count += 1;
             self.ready = Some((path, file));
         }

@@ -13,6 +13,7 @@ use node::Bootstrap;
 use storage::datadir::DataDir;
 use storage::{Disk, OsDisk};
 
+use super::owner::Owner;
 use super::restore::{self, ADVERTISED, CLUSTER, NAME, check_new, outermost_missing};
 use crate::command::{Flag, Invocation, Kind};
 use crate::exit::{ERROR, Failure};
@@ -44,6 +45,7 @@ pub(super) fn convert(
     invocation.values.set(&CLUSTER, &cluster);
     let cluster = restore::cluster(&invocation)?;
     let new = outermost_missing(&to.join("member"));
+    let _owner = Owner::of(&to, &[&to.join("member")]);
     write(from, wal_dir, &to, (&name, &cluster)).map_err(|error| {
         if let Some(dir) = &new {
             restore::remove(dir);

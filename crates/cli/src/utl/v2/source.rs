@@ -4,17 +4,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use machine::{Machine, Progress, schema};
+use machine::{Database, Machine, Progress, schema};
+use node::{Purpose, StartError};
 use proto::raftpb::{Entry, EntryType};
-use storage::backend::{Backend, Options};
-use storage::datadir::DataDir;
-use storage::{Disk, File, LogPosition, OpenMode, OrFault as _, snap, wal};
+use storage::backend::{Backend, Options, is_missing};
+use storage::bolt::Bolt;
+use storage::datadir::{DataDir, open_locked};
+use storage::{Disk, File, Lock, LogPosition, OpenMode, OrFault as _, snap, wal};
 
 use super::Error;
 use super::store::Store;
 
 /// Bytes of the log in memory at a time.
 const LOG_BYTES: usize = 16 << 20;
+
+const REMEDY: &str = "use the directory of another member, or a backup";
 
 /// A data directory, or a snapshot alone.
 #[derive(Debug)]
@@ -25,9 +29,9 @@ pub(super) struct Source {
     /// The last entry in the snapshot.
     index: u64,
     log: Option<PathBuf>,
-    database: Option<PathBuf>,
-    /// A running etcd would hold it. Never read.
-    _lock: Option<Box<dyn File>>,
+    database: Option<Bolt>,
+    /// A running etcd would hold one of them. Never read.
+    _locks: Vec<Box<dyn File>>,
 }
 
 impl Source {
@@ -42,16 +46,20 @@ impl Source {
             let snapshot = snap::load(&*disk, path)?;
             let store = decode(&snapshot.data, path)?;
             let index = snapshot.metadata.index;
-            return Ok(Self { disk, store, index, log: None, database: None, _lock: None });
+            return Ok(Self { disk, store, index, log: None, database: None, _locks: Vec::new() });
         }
-        let dir = path.join("member/snap");
-        let log = wal.map_or_else(|| path.join("member/wal"), Path::to_owned);
-        let lock = lock(&*disk, &log)?;
-        let (store, index) = newest_snapshot(&*disk, &dir, &log)?;
-        // A leader may have sent a database that was not installed yet.
-        let databases = [snap::database_path(&dir, index), dir.join("db")];
-        let database = databases.into_iter().find(|path| path.exists());
-        Ok(Self { disk, store, index, log: Some(log), database, _lock: Some(lock) })
+        let data_dir = DataDir::locate(path, wal);
+        let locks = lock(&*disk, data_dir.wal())?;
+        let database = database(&disk, path, wal)?;
+        let (store, index) = newest_snapshot(&*disk, data_dir.snap(), data_dir.wal())?;
+        Ok(Self {
+            disk,
+            store,
+            index,
+            log: Some(data_dir.wal().to_owned()),
+            database,
+            _locks: locks,
+        })
     }
 
     /// Returns the keys of the v2 API, and a new database in `data_dir` with the others, with its revision.
@@ -59,26 +67,36 @@ impl Source {
         let (beside, path) = (data_dir.snap().join("db.tmp.v2"), data_dir.database());
         let options = Options::default();
         let Some(database) = &self.database else {
-            let (disk, buckets) = (Arc::clone(&self.disk), schema::BUCKETS);
+            let (disk, buckets) = (Arc::clone(&self.disk), schema::TABLES);
             let backend = Backend::create_beside(disk, &beside, &path, buckets, options)?;
             self.replay(|_entry| Ok(()))?;
+            if let Some(log) = self.log
+                && (self.store.is_of_etcd_3() || has_records_of_etcd_3(&*self.disk, &log)?)
+            {
+                let log = log.display();
+                return Err(format!(
+                    "{log} is the log of an etcd 3, but its database is missing, so the keys of the v3 API would be lost; \
+                     use the directory of another member, or name a snapshot file to take only the keys of the v2 API"
+                )
+                .into());
+            }
             return Ok((self.store, backend, 0));
         };
         let backend = machine::import(&self.disk, database, &beside, &path, options)?;
         let mut machine = Machine::recover(backend.clone(), machine::Options::default())?;
         self.replay(|entry| apply(&mut machine, entry))?;
-        commit(&mut machine)?;
+        machine.commit()?;
         let revision = machine.reader().revision();
         Ok((self.store, backend, revision))
     }
 
-    /// Applies the committed entries after the snapshot.
+    /// Applies all entries after the snapshot. etcd writes its commit index late, so those beyond it may have been acknowledged.
     fn replay(&mut self, mut also: impl FnMut(&Entry) -> Result<(), Error>) -> Result<(), Error> {
         let Some(log) = &self.log else { return Ok(()) };
         let committed = wal::commit_index(&*self.disk, log)?;
-        let (mut next, mut end) = (self.index + 1, committed + 1);
+        let mut next = self.index + 1;
         loop {
-            let entries = wal::read_entries(&*self.disk, log, next..end, LOG_BYTES)?;
+            let entries = wal::read_entries(&*self.disk, log, next..u64::MAX, LOG_BYTES)?;
             for entry in &entries {
                 self.store.apply(entry).map_err(|error| {
                     format!("{}: entry {} cannot be read: {error}", log.display(), entry.index)
@@ -91,13 +109,19 @@ impl Source {
             }
             if next <= committed {
                 let log = log.display();
-                return Err(format!("{log}: the entries {next} to {committed} are missing").into());
+                return Err(format!(
+                    "{log}: the entries {next} to {committed} are missing; {REMEDY}"
+                )
+                .into());
             }
-            if end == u64::MAX || self.store.members() > 1 {
-                return Ok(());
+            let entries = next - 1 - committed;
+            if entries > 0 && self.store.members() > 1 {
+                tracing::warn!(
+                    entries,
+                    "kept the last entries of the log, which are not known to be committed"
+                );
             }
-            // What the only member has written is committed.
-            end = u64::MAX;
+            return Ok(());
         }
     }
 }
@@ -107,19 +131,44 @@ fn decode(data: &[u8], path: &Path) -> Result<Store, Error> {
     store.map_err(|error| format!("{} holds no keys of the v2 API: {error}", path.display()).into())
 }
 
-/// Locks the last segment of a log, like the etcd that writes it.
-fn lock(disk: &dyn Disk, log: &Path) -> Result<Box<dyn File>, Error> {
-    let mut names = disk.list(log).or_fault("list", log)?;
+/// Opens the database of an etcd 3, which has to belong to the log.
+fn database(disk: &Arc<dyn Disk>, path: &Path, wal: Option<&Path>) -> Result<Option<Bolt>, Error> {
+    if is_missing(&**disk, &DataDir::locate(path, wal).database())? {
+        return Ok(None);
+    }
+    let plan = node::inspect(disk, path, wal, Purpose::Read).plan;
+    match plan.map_err(|fault| StartError::refused(fault, path, wal))?.database {
+        Some((Database::Etcd(image), _)) => Ok(Some(image)),
+        Some((Database::Ours(_), _)) => Err(format!(
+            "{} is converted already; start quorate on it with --enable-v2",
+            path.display()
+        )
+        .into()),
+        None => Ok(None),
+    }
+}
+
+/// Returns whether a snapshot record names the voters, as those of etcd 3.5 and later do.
+fn has_records_of_etcd_3(disk: &dyn Disk, log: &Path) -> Result<bool, storage::Fault> {
+    let records = wal::snapshot_records(disk, log)?;
+    Ok(records.iter().any(|record| record.index > 0 && record.conf_state.is_some()))
+}
+
+/// Keeps an etcd from writing to the last segment of a log. Its kind of lock depends on its release.
+fn lock(disk: &dyn Disk, log: &Path) -> Result<Vec<Box<dyn File>>, Error> {
+    let mut names = if log.exists() { disk.list(log).or_fault("list", log)? } else { Vec::new() };
     names.retain(|name| Path::new(name).extension().is_some_and(|end| end == "wal"));
     let Some(last) = names.pop() else {
-        return Err(format!("{} holds no log of an etcd", log.display()).into());
+        return Err(format!(
+            "{} holds no log of an etcd; if the log has its own directory, name it with --wal-dir",
+            log.display()
+        )
+        .into());
     };
     let path = log.join(last);
-    let file = disk.open(&path, OpenMode::ReadWrite).or_fault("open", &path)?;
-    if file.try_lock().or_fault("lock", &path)? {
-        return Ok(file);
-    }
-    Err(storage::Fault::Locked { path }.into())
+    let locks =
+        [Lock::Whole, Lock::Record].map(|kind| open_locked(disk, &path, OpenMode::Read, kind));
+    Ok(locks.into_iter().collect::<Result<_, _>>()?)
 }
 
 /// Reads the newest snapshot that the log knows. Without one, the log begins with the first entry.
@@ -130,9 +179,10 @@ fn newest_snapshot(disk: &dyn Disk, dir: &Path, log: &Path) -> Result<(Store, u6
     let newest = indexes.filter_map(|(_, index)| u64::from_str_radix(index, 16).ok()).max();
     if let Some(newest) = newest.filter(|newest| *newest > committed) {
         let log = log.display();
-        return Err(
-            format!("{log} ends at {committed}, but there is a snapshot at {newest}").into()
-        );
+        return Err(format!(
+            "{log} ends at {committed}, but there is a snapshot at {newest}; {REMEDY}"
+        )
+        .into());
     }
     for mark in wal::snapshot_records(disk, log)?.iter().rev() {
         let path = snap::path(dir, mark.term, mark.index);
@@ -157,12 +207,8 @@ fn apply(machine: &mut Machine, entry: &Entry) -> Result<(), Error> {
         entry.r#type() != EntryType::EntryNormal || machine::legacy_path(&entry.data).is_some();
     let data = if is_other { Bytes::new() } else { entry.data.clone() };
     while machine.apply(at, &data, &mut machine.new_slice())? == Progress::Unfinished {}
-    if machine.tail_is_full() { commit(machine) } else { Ok(()) }
-}
-
-fn commit(machine: &mut Machine) -> Result<(), Error> {
-    if let Some(job) = machine.take_commit() {
-        machine.backend_done(job.run())?;
+    if machine.tail_is_full() {
+        machine.commit()?;
     }
     Ok(())
 }

@@ -287,6 +287,12 @@ impl Store {
         }
     }
 
+    /// Returns whether the cluster has had the v3 API.
+    pub(super) fn is_of_etcd_3(&self) -> bool {
+        let version = self.nodes.get(VERSION).and_then(|node| node.value.as_deref());
+        version.is_some_and(|version| version.starts_with("3."))
+    }
+
     /// Removes what has expired at `time`.
     pub(super) fn expire(&mut self, time: i64) {
         while let Some((_, path)) =

@@ -41,7 +41,7 @@ fn nodes_become_keys_with_their_indexes_as_revisions() {
     write_member(&from, &to).expect("a whole directory");
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     let path = to.join("member/snap/db");
-    let backend = Backend::open(disk, &path, schema::BUCKETS, Options::default()).expect("there");
+    let backend = Backend::open(disk, &path, schema::TABLES, Options::default()).expect("there");
     let records = backend.reader().expect("open").range(schema::KEY, ..);
     let records = records.map(|pair| KeyValue::decode(pair.expect("whole").1).expect("whole"));
     let found: Vec<_> = records

@@ -209,7 +209,7 @@ impl File for CrashFile {
         self.set_len(extended)
     }
 
-    fn try_lock(&self) -> io::Result<bool> {
+    fn try_lock(&self, _kind: crate::Lock) -> io::Result<bool> {
         Ok(true)
     }
 }

@@ -89,7 +89,7 @@ fn assert_damage_is_found(make_ready: impl Fn(&Backend)) {
 }
 
 #[test]
-fn after_an_orderly_end_blocks_are_verified_when_they_are_read() {
+fn after_an_orderly_end_damage_in_any_block_is_found_by_opening() {
     let disk = MemDisk::new();
     let (backend, model) = filled(&disk);
     backend.finish().unwrap();
@@ -105,8 +105,11 @@ fn after_an_orderly_end_blocks_are_verified_when_they_are_read() {
         let damaged = MemDisk::new();
         damaged.insert(path(), bytes);
         damaged.insert(&saved_sums::path_for(path()), sums.clone());
-        assert!(saved_sums::load(&damaged, path()).unwrap().is_some(), "nothing else was read");
-        let result = open(damaged).and_then(|backend| contents(&backend));
+        let saved = saved_sums::load(&damaged, path()).unwrap().expect("of this file");
+        let file = damaged.open(path(), OpenMode::Read).unwrap();
+        let is_known = saved.sums()[at / 4096] != 0;
+        assert_eq!(saved.match_file(&*file).unwrap(), !is_known, "byte {at}");
+        let result = open(damaged).map(|backend| contents(&backend).expect("it was verified"));
         found += u32::from(assert_right_or_fault(result, &model, &format!("byte {at}")));
     }
     assert!(found > 10, "only {found}");
@@ -202,4 +205,47 @@ fn a_database_of_etcd_is_named_in_the_message() {
     assert!(matches!(error, Fault::Unusable { .. }), "{error:?}");
     assert!(error.to_string().contains("it is a database of etcd (bbolt)"), "{error}");
     assert_eq!(disk.contents(path()).unwrap(), image, "it is as it was");
+}
+
+#[test]
+fn the_last_block_keeps_its_checksum_when_the_file_is_opened() {
+    use super::super::checked::{Blocks, CheckedFile};
+    use super::super::deferred::DeferredFile;
+    let disk = MemDisk::new();
+    disk.insert(path(), vec![1; 2 * 4096]);
+    let file = DeferredFile::new(disk.open(path(), OpenMode::Read).unwrap().into(), false).unwrap();
+    let blocks = Arc::new(Blocks::of_sums(vec![5, 6]));
+    CheckedFile::new(Arc::new(file), Arc::clone(&blocks)).unwrap();
+    assert_eq!(blocks.sums(), [5, 6]);
+}
+
+#[test]
+fn a_commit_after_a_damaged_read_names_the_damage() {
+    let disk = MemDisk::new();
+    drop(filled(&disk));
+    let options = Options { cache_bytes: 0, ..Options::default() };
+    let backend = Backend::open(Arc::new(disk.clone()), path(), TABLES, options).unwrap();
+    let file = disk.open(path(), OpenMode::ReadWrite).unwrap();
+    file.write_all_at(4096, &vec![1; crate::length(file.len().unwrap()) - 4096]).unwrap();
+    let first = contents(&backend).unwrap_err().to_string();
+    let next = backend.commit(&WriteBatch::new(vec![(META, put("more", "x"))])).unwrap_err();
+    assert!(first.contains("is not what was written there"), "{first}");
+    assert_eq!(next.to_string(), first);
+}
+
+#[test]
+fn inspecting_writes_nothing_and_respects_the_lock() {
+    let disk = MemDisk::new();
+    let (running, model) = filled(&disk);
+    let inspect = |disk: &MemDisk| {
+        let disk = Arc::new(disk.clone());
+        Backend::inspect(disk, (path(), path()), OpenMode::Read, TABLES, Options::default())
+    };
+    assert!(matches!(inspect(&disk), Err(Fault::Locked { .. })));
+    // As a crash leaves it, so that the engine has to repair it.
+    let (crashed, bytes) = (MemDisk::new(), disk.contents(path()).unwrap());
+    crashed.insert(path(), bytes.clone());
+    drop(running);
+    assert_eq!(contents(&inspect(&crashed).unwrap()).unwrap(), model);
+    assert!(crashed.contents(path()).unwrap() == bytes);
 }

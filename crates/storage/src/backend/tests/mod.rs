@@ -198,7 +198,7 @@ fn a_file_of_a_newer_layout_is_refused() {
         options: Options::default(),
         views: Arc::default(),
     };
-    let engine = Engine::open(&home, path(), OpenMode::Create).unwrap();
+    let engine = Engine::create(&home, path()).unwrap();
     let transaction = engine.begin(path()).unwrap();
     let mut stored = Vec::new();
     record::encode(b"format", &2_u32.to_le_bytes(), &mut stored);

@@ -310,9 +310,14 @@ fn data_of_applied_entries_is_left_out_where_it_is_much() {
     drop(wal);
     for (index, bytes_max, emptied) in [(0, 0, 0), (12, 0, 12), (12, 1000, 10), (12, 5000, 0)] {
         let applied = AppliedEntries { index, bytes_max };
-        let (_, recovered) =
-            Wal::recover_applied(disk(), dir.path(), LogPosition::default(), applied, SMALL)
-                .unwrap();
+        let (_, recovered) = super::super::inspect(
+            &*disk(),
+            dir.path(),
+            LogPosition::default(),
+            applied,
+            crate::OpenMode::Read,
+        )
+        .unwrap();
         let lengths: Vec<_> = recovered.entries.iter().map(|entry| entry.data.len()).collect();
         assert_eq!(lengths, [vec![0; emptied], vec![100; 19 - emptied]].concat(), "{applied:?}");
         assert_eq!(recovered.emptied, emptied);

@@ -107,8 +107,8 @@ impl File for FailingFile {
         self.1.allocate(len)
     }
 
-    fn try_lock(&self) -> io::Result<bool> {
-        self.1.try_lock()
+    fn try_lock(&self, kind: crate::Lock) -> io::Result<bool> {
+        self.1.try_lock(kind)
     }
 }
 

@@ -1,0 +1,145 @@
+//! The commands that lead from a refused data directory to a member that serves.
+
+use std::path::Path;
+
+use node::shell_word;
+use serde::Serialize;
+
+use super::Report;
+
+/// One way out.
+#[derive(Debug, Serialize)]
+pub(super) struct Remedy {
+    /// The situation that it is for.
+    pub(super) when: String,
+    /// For a shell on the member's machine, in order. They remove no file.
+    pub(super) commands: Vec<String>,
+    /// What is left to do.
+    pub(super) then: &'static str,
+}
+
+/// Returns the ways out, the one that loses least first. None if the reason for the refusal names the only one.
+pub(super) fn remedies(report: &Report) -> Vec<Remedy> {
+    let findings = &report.findings;
+    if !findings.needs_recovery {
+        return Vec::new();
+    }
+    let words = Words::of(report);
+    let mut remedies = Vec::new();
+    if findings.log.is_none() && findings.damage.is_empty() {
+        remedies.push(Remedy {
+            when: "If the log has its own directory".to_owned(),
+            commands: vec![format!(
+                "quorate utl check --data-dir {} --wal-dir WAL_DIR",
+                words.root
+            )],
+            then: "Then start the member with that --wal-dir.",
+        });
+    }
+    let is_alone = report.member().is_some() && findings.membership.members().len() == 1;
+    if !is_alone {
+        remedies.push(words.replace(report));
+    }
+    let alone = if is_alone { "To" } else { "If no other member has the data, to" };
+    if findings.can_be_forced {
+        remedies.push(Remedy {
+            when: format!("{alone} go on with all entries that are left"),
+            commands: vec![format!("cp -a {0}/member {0}/member.before", words.root)],
+            then: "Then start the member once with --force-new-cluster.",
+        });
+    } else if let Some(database) =
+        findings.database.as_ref().filter(|_| findings.is_database_intact)
+    {
+        let when = format!(
+            "{alone} go on with the database, which has the entries up to {}",
+            database.applied.index
+        );
+        remedies.push(words.restore(when, &format!("{} --skip-hash-check", word(&database.path))));
+    }
+    remedies.push(words.restore(format!("{alone} go back to a backup"), "backup.db"));
+    remedies
+}
+
+/// What the commands name, quoted. Capital letters stand for what the directory does not say.
+struct Words {
+    root: String,
+    wal_dir: Option<String>,
+    id: String,
+    name: String,
+    peer_urls: String,
+    cluster: String,
+}
+
+impl Words {
+    fn of(report: &Report) -> Self {
+        let member = report.member();
+        let name = member
+            .map(|member| member.name.as_str())
+            .filter(|name| !name.is_empty())
+            .unwrap_or("NAME");
+        let urls = member.map(|member| member.peer_urls.clone()).filter(|urls| !urls.is_empty());
+        let urls = urls.unwrap_or_else(|| vec!["PEER_URL".to_owned()]);
+        let cluster: Vec<String> = urls.iter().map(|url| format!("{name}={url}")).collect();
+        Self {
+            root: word(&report.root),
+            wal_dir: report.wal_dir.as_deref().map(word),
+            id: report.identity().map_or_else(|| "ID".to_owned(), |it| format!("{:x}", it.member)),
+            name: shell_word(name),
+            peer_urls: shell_word(&urls.join(",")),
+            cluster: shell_word(&cluster.join(",")),
+        }
+    }
+
+    fn replace(&self, report: &Report) -> Remedy {
+        let Self { id, name, peer_urls, .. } = self;
+        let own = report.identity().map(|identity| identity.member);
+        let others =
+            report.findings.membership.members().filter(|it| Some(it.id) != own && !it.is_learner);
+        let urls: Vec<&str> =
+            others.filter_map(|member| member.client_urls.first()).map(String::as_str).collect();
+        let endpoints =
+            if urls.is_empty() { "OTHER_MEMBER".to_owned() } else { shell_word(&urls.join(",")) };
+        let ctl = format!("quorate ctl --endpoints {endpoints} member");
+        let mut commands = vec![format!("{ctl} remove {id}")];
+        commands.extend(self.set_aside());
+        commands.push(format!("{ctl} add --peer-urls {peer_urls} -- {name}"));
+        Remedy {
+            when: "If a majority of the members runs, to replace this one".to_owned(),
+            commands,
+            then: "Then start the member with the settings that the last command prints.",
+        }
+    }
+
+    /// The directories may be mount points, so only what is in them is moved.
+    fn set_aside(&self) -> Vec<String> {
+        let mut commands = vec![format!("mv -T {0}/member {0}/member.old", self.root)];
+        commands.extend(
+            self.wal_dir.iter().map(|wal| format!("mv {wal}/*.wal {}/member.old/", self.root)),
+        );
+        commands
+    }
+
+    fn restore(&self, when: String, source: &str) -> Remedy {
+        let Self { root, name, peer_urls, cluster, .. } = self;
+        let mut commands = vec![format!(
+            "quorate utl snapshot restore {source} --data-dir {root}/restored --name={name} --initial-cluster={cluster} \
+             --initial-advertise-peer-urls {peer_urls}"
+        )];
+        commands.push(format!("chown -R --reference={root} {root}/restored"));
+        commands.extend(self.set_aside());
+        commands.extend(
+            self.wal_dir.iter().map(|wal| format!("mv {root}/restored/member/wal/*.wal {wal}/")),
+        );
+        commands.push(format!("mv {root}/restored/member {root}/ && rmdir {root}/restored"));
+        Remedy {
+            when,
+            commands,
+            then: "Then start the member, which is a new cluster, and add the others to it.",
+        }
+    }
+}
+
+fn word(path: &Path) -> String {
+    let path = std::path::absolute(path).unwrap_or_else(|_no_directory| path.to_owned());
+    shell_word(&path.to_string_lossy())
+}

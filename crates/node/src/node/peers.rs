@@ -1,0 +1,84 @@
+//! Which messages of other members reach raft.
+
+use std::time::Duration;
+
+use machine::{History, Label};
+use proto::raftpb;
+
+use super::Node;
+#[cfg(feature = "planted-faults")]
+use crate::fault_injection::{Planted, is_planted};
+use crate::{Effects, Stop};
+
+impl Node {
+    pub(super) fn step(&mut self, messages: Vec<raftpb::Message>) {
+        for message in messages {
+            let (from, history) = (message.from, History::from_wire(message.history));
+            if !self.admits(&message) || self.has_no_room_for(&message) {
+                continue;
+            }
+            if let Err(reason) = self.check_proposed(&message) {
+                tracing::warn!(from, %reason, "dropped a proposal of a peer that cannot be applied");
+                continue;
+            }
+            match self.consensus.step(message, self.internal.ids.next()) {
+                Ok(()) => {
+                    if self.machine.membership().member(from).is_some() {
+                        self.leadership.record_contact(from, self.clock.now());
+                    }
+                    if history != self.machine.history() && from == self.consensus.status().leader {
+                        self.machine.learn_history(history);
+                    }
+                }
+                Err(reason) => tracing::warn!(from, %reason, "dropped a message of a peer"),
+            }
+        }
+    }
+
+    pub(super) fn admits(&mut self, message: &raftpb::Message) -> bool {
+        self.history.admits(message, &self.machine, &mut self.consensus, self.clock.now())
+    }
+
+    /// Stops for good if the log has lost entries: after a restart, another leader would not know that.
+    pub(super) fn check_history(&mut self) {
+        self.history.report(&self.consensus);
+        let lost = self.history.lost_entries(&self.consensus, self.config.raft.election_timeout());
+        if let Some((lost, &label)) = lost.zip(self.machine.label()) {
+            self.machine.set_label(Label { has_lost_entries: true, ..label });
+            self.stop_by(Stop::LostEntries(lost), Duration::ZERO);
+        }
+    }
+
+    /// Returns whether a message has to be dropped because a bound is reached. The leader sends its entries again, as
+    /// if they had been lost on the network; a proposal times out at its proposer.
+    fn has_no_room_for(&self, message: &raftpb::Message) -> bool {
+        let is_log_full = self.wal.pending_bytes() > self.requests.proposals.bytes_max();
+        match message.r#type() {
+            raftpb::MessageType::MsgProp => is_log_full || self.is_apply_queue_full(),
+            raftpb::MessageType::MsgApp => {
+                !message.entries.is_empty() && self.is_apply_queue_full()
+            }
+            _ => false,
+        }
+    }
+
+    /// Checks the proposals of a peer: an entry that cannot be applied would stop every member.
+    fn check_proposed(&self, message: &raftpb::Message) -> Result<(), machine::EntryFault> {
+        if message.r#type() != raftpb::MessageType::MsgProp {
+            return Ok(());
+        }
+        message.entries.iter().try_for_each(|entry| self.machine.check_proposed(entry))
+    }
+
+    /// Lets each message say which history this member belongs to.
+    pub(super) fn with_history(&self, mut effects: Effects) -> Effects {
+        #[cfg(feature = "planted-faults")]
+        if is_planted(Planted::UncheckedHistory) {
+            return effects;
+        }
+        for message in &mut effects.messages {
+            message.history = self.machine.history().to_wire();
+        }
+        effects
+    }
+}

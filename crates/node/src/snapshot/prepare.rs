@@ -1,0 +1,65 @@
+//! Converts the database of a leader's snapshot to a state that the node can install.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use machine::schema::ConfState;
+use machine::{Database, History, Label, Machine};
+use proto::raftpb;
+use storage::bolt::Bolt;
+use storage::{Disk, Fault, LogPosition, OrFault as _, backend, snap};
+
+use super::v2_store::decode_membership;
+use crate::{Identity, PreparedState};
+
+const REMEDY: &str = "update the leader to the newest patch release and remove the members that do not exist, or \
+                      move the leadership to another member";
+
+/// Imports the file that was received with `message` into a backend beside `database`, and recovers the machine of
+/// the member `own` from it. Removes the received file.
+pub fn prepare_snapshot(
+    disk: &Arc<dyn Disk>,
+    database: &Path,
+    (own, message): (Identity, &raftpb::Message),
+    options: (backend::Options, machine::Options),
+) -> Result<PreparedState, machine::Fault> {
+    let snapshot = message.snapshot.clone().unwrap_or_default();
+    let (dir, index) = (database.parent().unwrap_or(database), snapshot.metadata.index);
+    let (received, beside) = (snap::database_path(dir, index), snap::import_path(dir, index));
+    let label = Label::new(own.member, own.cluster, History::from_wire(message.history));
+    let prepared = import(disk, [&received, &beside, database], (&snapshot, label), options);
+    let removed = disk.remove_file(&received).or_fault("remove", &received);
+    // The next start removes what was imported so far, if this fails.
+    prepared
+        .and_then(|prepared| Ok(removed.map(|()| prepared)?))
+        .inspect_err(|_fault| drop(disk.remove_file(&beside)))
+}
+
+fn import(
+    disk: &Arc<dyn Disk>,
+    [received, beside, database]: [&Path; 3],
+    (snapshot, label): (&raftpb::Snapshot, Label),
+    (backend_options, machine_options): (backend::Options, machine::Options),
+) -> Result<PreparedState, machine::Fault> {
+    let image = Bolt::open(&**disk, received)?;
+    let source = Database::Etcd(image.clone());
+    // Before 3.6, etcd trusts the v2 store in the message, and not its bucket.
+    let trusted =
+        if source.storage_version()?.is_none() { decode_membership(&snapshot.data) } else { None };
+    let membership = trusted.map_or_else(|| source.membership(), Ok)?;
+    let (found, expected) =
+        (ConfState::of(&membership), ConfState::from(&snapshot.metadata.conf_state));
+    if found != expected {
+        let what = format!("it has {found}, but the leader's log has {expected}");
+        return Err(Fault::unusable(received, what, REMEDY).into());
+    }
+    let LogPosition { index, term } = source.applied()?;
+    let applied =
+        LogPosition { index, term: if term == 0 { snapshot.metadata.term } else { term } };
+    let backend = machine::import(disk, &image, beside, database, backend_options)?;
+    machine::set_members(&backend, &membership, applied)?;
+    let mut machine = Machine::recover(backend.clone(), machine_options)?;
+    machine.set_label(label);
+    machine.commit()?;
+    Ok(PreparedState { machine, backend })
+}

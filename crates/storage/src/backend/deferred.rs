@@ -1,0 +1,173 @@
+//! The engine's file, whose changes can be kept in memory.
+//!
+//! The engine writes whenever it opens a file: it marks the file as in use, and repairs it after a
+//! crash. Until [`DeferredFile::release`] these changes are visible to the engine only, so a file
+//! can be read on a full or read-only disk, and a start that is refused leaves it as it was. The
+//! changes are a few pages, whatever the size of the file.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::RwLock;
+
+use crate::disk::File;
+use crate::length;
+
+/// A file, and the changes that have not reached it.
+#[derive(Debug)]
+pub(super) struct DeferredFile {
+    file: Arc<dyn File>,
+    /// The length of `file` before any change.
+    stored_len: u64,
+    /// In the engine's order, on which its recovery after a crash depends.
+    changes: RwLock<Vec<Change>>,
+    is_released: AtomicBool,
+}
+
+#[derive(Debug)]
+enum Change {
+    Write { offset: u64, data: Vec<u8> },
+    SetLen(u64),
+    Sync,
+}
+
+impl DeferredFile {
+    /// Wraps `file`. If it `is_released`, changes go to it from the beginning.
+    pub(super) fn new(file: Arc<dyn File>, is_released: bool) -> io::Result<Self> {
+        let (stored_len, is_released) = (file.len()?, AtomicBool::new(is_released));
+        Ok(Self { file, stored_len, changes: RwLock::default(), is_released })
+    }
+
+    /// Makes the changes so far, and lets later ones through. No other thread may use the file
+    /// during the call, nor any after an error.
+    pub(super) fn release(&self) -> io::Result<()> {
+        let changes = self.changes.read();
+        for change in changes.iter() {
+            match change {
+                Change::Write { offset, data } => self.file.write_all_at(*offset, data)?,
+                Change::SetLen(len) => self.file.set_len(*len)?,
+                Change::Sync => self.file.sync_data()?,
+            }
+        }
+        drop(changes);
+        self.is_released.store(true, Ordering::Release);
+        *self.changes.write() = Vec::new();
+        Ok(())
+    }
+
+    fn is_released(&self) -> bool {
+        self.is_released.load(Ordering::Acquire)
+    }
+
+    pub(super) fn len(&self) -> io::Result<u64> {
+        if self.is_released() {
+            return self.file.len();
+        }
+        Ok(self.changes.read().iter().fold(self.stored_len, |len, change| match change {
+            Change::Write { offset, data } => len.max(offset + data.len() as u64),
+            Change::SetLen(len) => *len,
+            Change::Sync => len,
+        }))
+    }
+
+    pub(super) fn read_exact_at(&self, start: u64, out: &mut [u8]) -> io::Result<()> {
+        if self.is_released() {
+            return self.file.read_exact_at(start, out);
+        }
+        let end = start.saturating_add(out.len() as u64);
+        if end > self.len()? {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        // The position in `out` that is nearest to an offset of the file.
+        let within = |offset: u64| length(offset.clamp(start, end) - start);
+        let (stored, beyond) = out.split_at_mut(within(self.stored_len));
+        if !stored.is_empty() {
+            self.file.read_exact_at(start, stored)?;
+        }
+        beyond.fill(0);
+        for change in self.changes.read().iter() {
+            match change {
+                Change::Write { offset, data } => {
+                    let part = &mut out[within(*offset)..within(offset + data.len() as u64)];
+                    if !part.is_empty() {
+                        let skipped = length(start.saturating_sub(*offset));
+                        part.copy_from_slice(&data[skipped..skipped + part.len()]);
+                    }
+                }
+                Change::SetLen(len) => out[within(*len)..].fill(0),
+                Change::Sync => {}
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn write_all_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        if self.is_released() {
+            return self.file.write_all_at(offset, data);
+        }
+        self.changes.write().push(Change::Write { offset, data: data.to_vec() });
+        Ok(())
+    }
+
+    pub(super) fn set_len(&self, len: u64) -> io::Result<()> {
+        if self.is_released() {
+            return self.file.set_len(len);
+        }
+        self.changes.write().push(Change::SetLen(len));
+        Ok(())
+    }
+
+    pub(super) fn sync_data(&self) -> io::Result<()> {
+        if self.is_released() {
+            return self.file.sync_data();
+        }
+        self.changes.write().push(Change::Sync);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::disk::{Disk as _, OpenMode};
+    use crate::mem::MemDisk;
+
+    proptest! {
+        #[test]
+        fn changes_are_read_back_and_reach_the_file_only_when_released(
+            stored in prop::collection::vec(1_u8.., 0..40),
+            changes in prop::collection::vec((0_usize..60, prop::collection::vec(1_u8.., 0..20)), 0..8),
+        ) {
+            let (disk, path) = (MemDisk::new(), Path::new("db"));
+            disk.insert(path, stored.clone());
+            let file = disk.open(path, OpenMode::ReadWrite).unwrap();
+            let file = DeferredFile::new(file.into(), false).unwrap();
+            let mut expected = stored.clone();
+            for (offset, data) in changes {
+                if data.len() < 4 {
+                    file.set_len(offset as u64).unwrap();
+                    expected.resize(offset, 0);
+                } else {
+                    file.write_all_at(offset as u64, &data).unwrap();
+                    expected.resize(expected.len().max(offset + data.len()), 0);
+                    expected[offset..offset + data.len()].copy_from_slice(&data);
+                }
+            }
+            for start in 0..expected.len() {
+                let expected = &expected[start..expected.len().min(start + 9)];
+                let mut found = vec![0xff; expected.len()];
+                file.read_exact_at(start as u64, &mut found).unwrap();
+                prop_assert_eq!(found, expected);
+            }
+            prop_assert!(file.read_exact_at(expected.len() as u64, &mut [0]).is_err());
+            prop_assert_eq!(disk.contents(path), Some(stored));
+            file.release().unwrap();
+            prop_assert_eq!(disk.contents(path), Some(expected));
+        }
+    }
+}

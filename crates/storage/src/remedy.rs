@@ -1,0 +1,21 @@
+//! What an operator can do about damaged files; the end of a [`crate::Fault`]'s text.
+//!
+//! None of them advises to put back a copy of the data directory: a member that has forgotten its
+//! votes and acknowledgments can make its cluster lose writes.
+
+/// For a log that cannot be used. The database may be intact.
+pub const LOG: &str = "remove this member from the cluster and add it again with an empty data directory; if no \
+                       other member has the data, make a new cluster of its database with `quorate utl snapshot \
+                       restore member/snap/db --skip-hash-check`";
+
+/// For a log that has lost entries at its end.
+pub const LOG_END: &str = "remove this member from the cluster and add it again with an empty data directory; if no \
+                           other member has the data, start once with --force-new-cluster to go on with what is left";
+
+/// For a database that cannot be used.
+pub const DATABASE: &str = "remove this member from the cluster and add it again with an empty data directory; if \
+                            no other member has the data, restore a backup with `quorate utl snapshot restore`";
+
+/// For a file that may be a backup or the database of a member.
+pub const FILE: &str = "use another backup; if this is the database of a member, remove the member from the cluster \
+                        and add it again with an empty data directory";
