@@ -39,6 +39,7 @@ mod peer_port;
 mod peer_tls;
 mod random;
 mod recipes;
+mod recovery;
 mod releases;
 mod restore;
 mod slow;

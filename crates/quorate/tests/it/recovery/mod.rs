@@ -1,0 +1,8 @@
+//! What happens around a running cluster: starts, restores and offline tools on a bad day.
+
+mod damage;
+mod directory;
+mod earlier_etcds;
+mod histories;
+mod pause;
+mod tools;
