@@ -120,3 +120,44 @@ impl HistoryCheck {
         Some(LostEntries { last: consensus.last(), acknowledged: missing.acknowledged })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use storage::Disk;
+    use storage::mem::MemDisk;
+
+    use super::*;
+    use crate::tests::world::{config, member};
+    use crate::{Event, Node};
+
+    #[test]
+    fn a_member_does_not_vote_while_a_leader_knows_of_entries_that_it_lacks() {
+        let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
+        let mut config = config("m1");
+        config.bootstrap.members = (1..=3).map(member).collect();
+        let mut node = Node::start(&disk, config, Now::default()).expect("an empty disk").node;
+        let to = node.status().member();
+        let peers: Vec<u64> =
+            node.machine().membership().members().map(|it| it.id).filter(|id| *id != to).collect();
+        let mut answers = |kind: MessageType, from, commit| {
+            let (term, log_term, index) = (2, 1, 3);
+            let message = raftpb::Message {
+                r#type: kind.into(),
+                to,
+                from,
+                term,
+                log_term,
+                index,
+                commit,
+                ..Default::default()
+            };
+            node.handle(Event::Step(vec![message]));
+            node.advance().messages.iter().any(|answer| !answer.reject)
+        };
+        assert!(answers(MessageType::MsgPreVote, peers[1], 0));
+        assert!(!answers(MessageType::MsgHeartbeat, peers[0], 4));
+        assert!(!answers(MessageType::MsgPreVote, peers[1], 0));
+    }
+}

@@ -77,8 +77,8 @@ impl Offline {
                     .into(),
             });
         };
-        let _owner = Owner::of(&source, &[data_dir.snap(), data_dir.wal()]);
-        Ok(Self { disk, data_dir, database, source, log, _owner })
+        let owner = Owner::of(&source, &[data_dir.snap(), data_dir.wal()]);
+        Ok(Self { disk, data_dir, database, source, log, _owner: owner })
     }
 
     /// Takes the log, for a command that cannot do without it.

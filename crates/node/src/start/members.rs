@@ -6,13 +6,13 @@
 use machine::membership::{Member, Membership};
 use machine::schema::ConfState;
 use storage::datadir::DataDir;
-use storage::{Disk, Fault, snap};
+use storage::{Disk, Fault, remedy, snap};
 
 use super::inspect::DatabaseFindings;
 use super::log::{Log, is_of_restore};
 use crate::snapshot::v2_store::decode_membership;
 
-const REMEDY: &str = "start etcd on it again, update that to the newest patch release, and remove the members that \
+const ETCD_REMEDY: &str = "start etcd on it again, update that to the newest patch release, and remove the members that \
                       do not exist; or make a new cluster of it with `quorate utl snapshot restore member/snap/db \
                       --skip-hash-check`";
 
@@ -24,7 +24,8 @@ pub(super) fn checked(
     log: &Log,
 ) -> Result<Membership, Fault> {
     let (start, is_complete) = at_start(disk, data_dir, log)?;
-    let refuse = |what| Err(Fault::unusable(&found.path, what, REMEDY));
+    let remedy = if found.is_etcds { ETCD_REMEDY } else { remedy::LOG };
+    let refuse = |what| Err(Fault::unusable(&found.path, what, remedy));
     let at_start = ConfState::of(&start);
     if let Some(recorded) = log.record.conf_state.as_ref().map(ConfState::from)
         && log.record.index > 0

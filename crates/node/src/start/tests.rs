@@ -12,7 +12,7 @@ use storage::OpenMode;
 use storage::mem::MemDisk;
 
 use super::*;
-use crate::tests::world::config;
+use crate::tests::world::{config, write};
 use crate::{Event, Proposal, Token, membership_document, prepare_snapshot};
 
 const PUTS: i64 = 30;
@@ -43,10 +43,7 @@ impl Place {
             while !effects.wal.is_empty() || !effects.backend.is_empty() {
                 let Effects { wal: jobs, backend, .. } = std::mem::take(&mut effects);
                 for job in jobs {
-                    if let Some((file, _)) = &job.snapshot {
-                        snap::save(&*self.disk, self.dirs.snap(), file).expect("room");
-                    }
-                    let result = job.append_to(&mut wal).and_then(|()| wal.sync());
+                    let result = write(&*self.disk, self.dirs.snap(), &mut wal, &job);
                     effects.append(node.handle(Event::WalDone { job: job.job, result }));
                 }
                 backend

@@ -145,7 +145,7 @@ pub(super) fn data_dir(name: &str) -> PathBuf {
     PathBuf::from(format!("/{name}.etcd"))
 }
 
-pub(super) fn member(index: usize) -> InitialMember {
+pub(crate) fn member(index: usize) -> InitialMember {
     InitialMember { name: format!("m{index}"), peer_urls: vec![format!("http://m{index}:2380")] }
 }
 
@@ -307,7 +307,12 @@ impl World {
 }
 
 /// Carries out one job like the WAL thread.
-fn write(disk: &dyn Disk, snap_dir: &Path, wal: &mut Wal, job: &WalJob) -> Result<(), Fault> {
+pub(crate) fn write(
+    disk: &dyn Disk,
+    snap_dir: &Path,
+    wal: &mut Wal,
+    job: &WalJob,
+) -> Result<(), Fault> {
     if let Some((snapshot, _)) = &job.snapshot {
         snap::save(disk, snap_dir, snapshot)?;
     }

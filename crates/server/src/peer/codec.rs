@@ -367,6 +367,15 @@ mod tests {
         }
     }
 
+    #[test]
+    fn short_frames_keep_the_history_of_their_messages() {
+        let sent: Vec<raftpb::Message> = (7..)
+            .zip([0, 0, 5, 5, 6])
+            .map(|(index, history)| raftpb::Message { history, ..append(3, (index, 3), 1) })
+            .collect();
+        assert_eq!(decoded(Kind::MsgApp, &encoded(Kind::MsgApp, &sent), 100), Ok(sent));
+    }
+
     /// Appends of one leader: a probe, entries, a commit only, a jump back, another term.
     fn appends() -> Vec<raftpb::Message> {
         vec![

@@ -328,7 +328,9 @@ impl<'a> Cluster<'a> {
         for job in wal {
             process.wal.push(job);
         }
-        backend.into_iter().for_each(|job| process.backend.push(job));
+        for job in backend {
+            process.backend.push(job);
+        }
         let read: Vec<Event> = log_reads.into_iter().map(|read| process.read_log(read)).collect();
         self.messages.extend(messages.into_iter().map(|message| (member, message)));
         completions.into_iter().try_for_each(|completion| self.complete(member, completion))?;

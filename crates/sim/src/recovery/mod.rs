@@ -72,7 +72,9 @@ impl Drill {
         if self == Self::RestoreMinority {
             backup.restore(&mut cluster, minority)?;
         } else {
-            all.iter().for_each(|member| cluster.end(*member));
+            for member in &all {
+                cluster.end(*member);
+            }
             if self == Self::FormAgain {
                 cluster.begin_history(majority, Keys::new());
             } else {

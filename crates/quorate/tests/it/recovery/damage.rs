@@ -89,7 +89,9 @@ async fn live(cluster: &mut Cluster, name: &str, flags: &[&str]) -> Life {
     let second = write(cluster, name).await;
     cluster.run(1, &cluster.list(2), "existing");
     assert!(cluster.places[1].server.as_ref().expect("it runs").serves());
-    [1, 0].into_iter().for_each(|member| cluster.stop(member));
+    for member in [1, 0] {
+        cluster.stop(member);
+    }
     let learner = sample("learner", Directory::read(&cluster.data(1)), (second, second));
     let stopped = sample("stopped", Directory::read(&cluster.data(0)), (second, second));
 

@@ -58,7 +58,9 @@ fn restore(cluster: &Cluster, member: usize, backup: &Path) {
 
 async fn start_two(cluster: &mut Cluster) -> Client {
     let all = cluster.list(3);
-    [0, 1].into_iter().for_each(|member| cluster.run(member, &all, "new"));
+    for member in [0, 1] {
+        cluster.run(member, &all, "new");
+    }
     assert!([0, 1].into_iter().all(|member| server(cluster, member).serves()));
     let client = cluster.client(0).await;
     for number in 0..20 {
@@ -82,7 +84,9 @@ async fn a_member_from_before_a_restore_stays_out() {
     let backup = backup.path().join("backup.db");
     let mut cluster = with_backup(&backup).await;
     (0..3).for_each(|member| cluster.kill(member));
-    [0, 1].into_iter().for_each(|member| restore(&cluster, member, &backup));
+    for member in [0, 1] {
+        restore(&cluster, member, &backup);
+    }
     assert_ne!(check(&cluster.data(0))["cluster"], check(&cluster.data(2))["cluster"]);
     let client = start_two(&mut cluster).await;
     assert_excluded(&mut cluster);
