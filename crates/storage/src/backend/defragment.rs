@@ -52,6 +52,8 @@ pub(super) struct Rewrite {
     /// Changes committed since the last step to records that were already copied.
     record: Vec<(TableId, Op)>,
     record_bytes: u64,
+    /// The size of all changes since the last step.
+    committed_bytes: u64,
     /// The fault of a commit that applied these changes; the next step reports it.
     failed: Option<Fault>,
 }
@@ -90,7 +92,15 @@ impl Rewrite {
         remove_if_exists(&*home.disk, &temporary)?;
         let engine = Engine::create(home, &temporary)?;
         let stage = Stage::Copy(Place::default());
-        Ok(Self { temporary, engine, stage, record: Vec::new(), record_bytes: 0, failed: None })
+        Ok(Self {
+            temporary,
+            engine,
+            stage,
+            record: Vec::new(),
+            record_bytes: 0,
+            committed_bytes: 0,
+            failed: None,
+        })
     }
 
     /// Notes the changes of a commit to the old file.
@@ -99,6 +109,7 @@ impl Rewrite {
             return;
         }
         for (table, op) in &batch.ops {
+            self.committed_bytes += op.bytes();
             let is_copied = match &self.stage {
                 Stage::Copy(place) => place.is_behind(*table, op.key()),
                 Stage::Verify(_) | Stage::Swap => true,
@@ -131,16 +142,18 @@ impl Rewrite {
             return Err(fault.into());
         }
         self.catch_up(home)?;
+        // Writers that add more than a step between two steps would otherwise never be overtaken.
+        let bytes_max = home.options.step_bytes.max(2 * std::mem::take(&mut self.committed_bytes));
         match &mut self.stage {
             Stage::Copy(place) => {
-                if copy(&self.engine, &self.temporary, home, place, before)? {
+                if copy(&self.engine, &self.temporary, home, (place, bytes_max), before)? {
                     // Reopened, the engine reads from the disk what it verifies.
                     self.engine = self.engine.reopen(home, &self.temporary)?;
                     self.stage = Stage::Verify(Place::default());
                 }
             }
             Stage::Verify(place) => {
-                if verify(&self.engine, &self.temporary, home, place)? {
+                if verify(&self.engine, &self.temporary, home, (place, bytes_max))? {
                     self.stage = Stage::Swap;
                 }
             }
@@ -223,12 +236,11 @@ fn copy(
     engine: &Engine,
     path: &Path,
     home: &Home,
-    place: &mut Place,
+    (place, bytes_max): (&mut Place, u64),
     before: &View,
 ) -> Result<bool, Fault> {
     let transaction = engine.begin(path)?;
     let mut change = Change::default();
-    let bytes_max = home.options.step_bytes;
     while let Some(source) = before.tables().get(place.table)
         && change.added < bytes_max
     {
@@ -249,10 +261,14 @@ fn copy(
 }
 
 /// Verifies some records of the new file from `place` on. Returns whether it has reached the end.
-fn verify(engine: &Engine, path: &Path, home: &Home, place: &mut Place) -> Result<bool, Fault> {
+fn verify(
+    engine: &Engine,
+    path: &Path,
+    home: &Home,
+    (place, bytes_max): (&mut Place, u64),
+) -> Result<bool, Fault> {
     let transaction = engine.database.begin_read().map_err(fault("read", path))?;
     let mut bytes = 0;
-    let bytes_max = home.options.step_bytes;
     while let Some(name) = home.tables.get(place.table)
         && bytes < bytes_max
     {

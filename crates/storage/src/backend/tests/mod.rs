@@ -269,6 +269,18 @@ fn the_changes_noted_between_steps_are_bounded() {
     assert!(model.values().all(|value| *value == vec![2; 1000]));
 }
 
+#[test]
+fn a_defragmentation_ends_although_writers_add_more_than_a_step_between_steps() {
+    let options = Options { step_bytes: 1_000, ..Options::default() };
+    let backend = Backend::open(Arc::new(MemDisk::new()), path(), TABLES, options).unwrap();
+    let record = |i: u32| (KEY, put(i.to_be_bytes().to_vec(), vec![1; 100]));
+    let has_ended = (0..50).any(|round| {
+        commit(&backend, (round * 30..round * 30 + 30).map(record).collect());
+        backend.defragment_step().unwrap()
+    });
+    assert!(has_ended);
+}
+
 fn any_batch() -> impl Strategy<Value = WriteBatch> {
     let table = prop::sample::select(vec![KEY, META]);
     let key = (0_u16..300).prop_map(|key| Bytes::copy_from_slice(&key.to_be_bytes()));
