@@ -60,6 +60,8 @@ pub(super) struct Cluster<'a> {
     tokens: u64,
     /// The members that have answered a put and those that have answered a read, since `serve` began.
     served: [BTreeSet<usize>; 2],
+    /// The members that were sent a snapshot since then.
+    pub(super) have_snapshot: BTreeSet<usize>,
     settings: Settings,
     now: Duration,
     rng: Rng,
@@ -82,6 +84,7 @@ impl<'a> Cluster<'a> {
             calls: BTreeMap::new(),
             tokens: 0,
             served: Default::default(),
+            have_snapshot: BTreeSet::new(),
             settings: serving,
             now: Duration::ZERO,
             rng: Rng::new(seed).fork(7),
@@ -137,6 +140,7 @@ impl<'a> Cluster<'a> {
         members.iter().try_for_each(|member| self.start(*member))?;
         self.calls.clear();
         self.served = Default::default();
+        self.have_snapshot.clear();
         let mut ticks_left = SERVING_TICKS;
         for _ in 0..TICKS_MAX {
             self.call()?;
@@ -294,6 +298,7 @@ impl<'a> Cluster<'a> {
         if let Some(to) =
             to.filter(|to| self.members[*to].process.as_ref().is_some_and(Process::is_idle))
         {
+            self.have_snapshot.insert(to);
             let file =
                 made_of(&reader, &mut message).map_err(|error| Violation(error.to_string()))?;
             let transfer = Transfer { from, from_life: 0, message, file };

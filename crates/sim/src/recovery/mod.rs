@@ -108,8 +108,8 @@ fn put_back(cluster: &mut Cluster<'_>, all: &[usize]) -> Result<(), Violation> {
     cluster.start(follower)?;
     let others: Vec<usize> = all.iter().copied().filter(|member| *member != follower).collect();
     cluster.serve(&others)?;
-    // Only that leader knows what the member had acknowledged.
-    if cluster.leader() != Some((leader, term)) {
+    // Only that leader knows what the member had acknowledged, and its snapshot gives that back.
+    if cluster.leader() != Some((leader, term)) || cluster.have_snapshot.contains(&follower) {
         return Ok(());
     }
     check(cluster.members[follower].process.is_none(), || {
