@@ -94,16 +94,22 @@ impl Database {
         Ok(self.pairs(schema::KEY).next().transpose()?.is_some())
     }
 
-    /// Reads all data, and returns the [`History::origin`] of a cluster that begins with it.
+    /// Reads the data, and returns the [`History::origin`] of a cluster that begins with it.
+    ///
+    /// The scheduled compaction stands for the records up to it: a server removes some of those even without a quorum.
     pub fn origin(&self) -> Result<u32, storage::Fault> {
-        let mut origin = None;
+        let compaction = self.get(schema::META, schema::SCHEDULED_COMPACT)?;
+        let compacted = compaction.as_ref().and_then(|revision| revision.first_chunk::<8>());
+        let mut origin = compacted.map(|main| crc32c::crc32c(main));
         for table in
             [schema::ALARM, schema::AUTH_ROLES, schema::AUTH_USERS, schema::KEY, schema::LEASE]
         {
             for pair in self.pairs(table) {
                 let (key, value) = pair?;
-                let sum = crc32c::crc32c_append(origin.unwrap_or(0), &key);
-                origin = Some(crc32c::crc32c_append(sum, &value));
+                if table != schema::KEY || key.first_chunk() > compacted {
+                    let sum = crc32c::crc32c_append(origin.unwrap_or(0), &key);
+                    origin = Some(crc32c::crc32c_append(sum, &value));
+                }
             }
         }
         Ok(origin.map_or(History::EMPTY_ORIGIN, |sum| sum.max(History::EMPTY_ORIGIN + 1)))

@@ -95,8 +95,9 @@ impl HistoryCheck {
                 peers =
                     self.foreign.keys().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(","),
                 "this member cannot serve: its data belongs to another history than that of its peers, because only \
-                 some members were restored or formed again; restore all members from the same snapshot, or remove \
-                 this member from the cluster and add it again with an empty data directory"
+                 some members were restored or formed again; restore all members from the same snapshot with a new \
+                 --initial-cluster-token, or remove this member from the cluster and add it again with an empty data \
+                 directory"
             );
         }
     }

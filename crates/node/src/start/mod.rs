@@ -8,6 +8,7 @@ pub(crate) mod inspect;
 pub(crate) mod log;
 pub(crate) mod restore;
 
+mod beginning;
 mod belong;
 mod force_new_cluster;
 mod members;
@@ -30,7 +31,7 @@ use storage::{Disk, Fault, LogPosition, snap};
 
 use self::force_new_cluster::force_new_cluster;
 use self::inspect::{Inspection, Plan, Purpose, inspect, start_consensus};
-use self::log::{Log, append_record, is_of_restore};
+use self::log::{Log, append_record};
 use self::new_cluster::NewCluster;
 use crate::config::Config;
 use crate::consensus::{self, RecoveredLog};
@@ -203,18 +204,18 @@ fn label(
         // Only a forced start gets here with lost entries.
         return Ok(Label { has_lost_entries: false, ..stored });
     }
-    let (origin, awaits_first_request) = match (&plan.log, &plan.database) {
-        (Some(log), Some((database, _))) if log.is_just_restored() => (database.origin()?, true),
+    let origin = match (&plan.log, &plan.database) {
+        (Some(log), Some((database, _))) if log.is_just_restored() => database.origin()?,
         (Some(log), _) if !log.is_unused() => {
-            // Where a member of ours has started on the same restore, it knows the origin.
-            let first = wal::first_snapshot_record(disk, plan.data_dir.wal()).unwrap_or_default();
-            let is_restored = first.as_ref().is_some_and(is_of_restore);
-            (if is_restored { 0 } else { History::EMPTY_ORIGIN }, log.recovered.applied == 0)
+            return Ok(beginning::label(disk, plan.data_dir.wal(), log.recovered.applied));
         }
-        _ if config.bootstrap.joins.is_some() => (0, true),
-        _ => (History::EMPTY_ORIGIN, true),
+        _ if config.bootstrap.joins.is_some() => 0,
+        _ => History::EMPTY_ORIGIN,
     };
-    Ok(Label { awaits_first_request, ..Label::new(0, 0, History { origin, first_request: 0 }) })
+    Ok(Label {
+        awaits_first_request: true,
+        ..Label::new(0, 0, History { origin, first_request: 0 })
+    })
 }
 
 /// Returns the log to start with: the one that was read, or the first one of a new member.

@@ -36,8 +36,9 @@ mod tests;
 
 pub use inspect::{Inspected, Recovered, Repair, inspect};
 pub use read_back::{
-    commit_index, first_snapshot_record, newest_snapshot_record, read_entries, snapshot_records,
+    commit_index, newest_snapshot_record, read_entries, snapshot_records, visit_first_segment,
 };
+pub use record::Record;
 
 use record::{Encoder, Kind};
 use segment::{Name, Segment, Spare};

@@ -1,7 +1,7 @@
 //! Reads a log that may be open for writing: old entries for slow followers, and the snapshot
 //! records from which a start chooses.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::path::Path;
 
 use prost::Message;
@@ -44,17 +44,24 @@ pub fn newest_snapshot_record(
     Ok(None)
 }
 
-/// Reads the first snapshot record above index 0, if the log still has its first segment and the
-/// record is in it.
-pub fn first_snapshot_record(
+/// Passes the records of the log's very first segment to `visit`. Returns false if that breaks, or
+/// if the segment was removed.
+pub fn visit_first_segment(
     disk: &dyn Disk,
     dir: &Path,
-) -> Result<Option<walpb::Snapshot>, Fault> {
+    mut visit: impl FnMut(Record) -> ControlFlow<()>,
+) -> Result<bool, Fault> {
     let Some(name) = segment::list(disk, dir)?.into_iter().find(|name| name.sequence == 0) else {
-        return Ok(None);
+        return Ok(false);
     };
-    let found = SnapshotRecords::read(&[Segment::open(disk, dir, name)?])?;
-    Ok(found.snapshots.into_iter().find(|record| record.index > 0))
+    let segments = [Segment::open(disk, dir, name)?];
+    let mut reader = Reader::new(&segments)?;
+    while let Next::Record(record) = reader.next()? {
+        if visit(record).is_break() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Reads the commit index of a log that is not being written, and checks all of its records.

@@ -100,14 +100,17 @@ impl Kind {
 }
 
 /// A record with a valid checksum.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) enum Record {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Record {
     /// An encoded `etcdserverpb.Metadata`; kept as bytes because every segment repeats it.
     Metadata(Bytes),
+    /// A new entry, which replaces those from its index on.
     Entry(raftpb::Entry),
+    /// The hard state from here on.
     State(raftpb::HardState),
     /// The running checksum at the end of the segment before.
     Checksum(u32),
+    /// A position from which the log can be read.
     Snapshot(walpb::Snapshot),
 }
 

@@ -51,6 +51,8 @@ fn restore(cluster: &Cluster, member: usize, backup: &Path) {
         text(&data),
         "--initial-advertise-peer-urls",
         &place.peer,
+        "--bump-revision=1000",
+        "--mark-compacted",
     ];
     utl(&[&["snapshot", "restore", text(backup), "--initial-cluster", &all], &own[..]].concat())
         .expect("restored");
@@ -115,7 +117,52 @@ async fn a_member_of_an_earlier_cluster_with_the_same_ids_stays_out() {
     let client = start_two(&mut cluster).await;
     assert_eq!(check(&cluster.data(0))["cluster"], check(&cluster.data(2))["cluster"]);
     assert_excluded(&mut cluster);
+    remove_label(&mut cluster, 2);
+    assert_excluded(&mut cluster);
     assert_eq!(client.get("key").await.expect("it serves"), None);
+}
+
+/// Gives a member the data that etcd would have left.
+fn remove_label(cluster: &mut Cluster, member: usize) {
+    cluster.stop(member);
+    utl(&["convert", "--to=etcd", "--data-dir", text(&cluster.data(member))]).expect("converted");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_of_a_restored_cluster_are_taken_over_whatever_their_logs_begin_with() {
+    let backup = tempfile::tempdir().expect("a directory");
+    let backup = backup.path().join("backup.db");
+    let mut cluster = with_backup(&backup).await;
+    for member in 0..3 {
+        cluster.kill(member);
+        restore(&cluster, member, &backup);
+    }
+    // A new member then gets a later snapshot than that of the restore.
+    for place in &mut cluster.places {
+        place.flags =
+            ["--snapshot-count=5", "--snapshot-catchup-entries=1", "--strict-reconfig-check=false"]
+                .map(str::to_owned)
+                .to_vec();
+    }
+    // It compacts the restored data without a quorum.
+    cluster.run(0, &cluster.list(3), "new");
+    server(&mut cluster, 0).wait_for_line("no leader: a majority");
+    remove_label(&mut cluster, 0);
+    let client = start_two(&mut cluster).await;
+    let id = check(&cluster.data(2))["member"].as_str().map(|id| u64::from_str_radix(id, 16));
+    let remove = proto::etcdserverpb::MemberRemoveRequest { id: id.expect("an id").expect("hex") };
+    client.cluster().member_remove(remove).await.expect("removed");
+    remove_label(&mut cluster, 1);
+    cluster.rerun(1);
+    let peer_urls = vec![cluster.places[2].peer.clone()];
+    let add = proto::etcdserverpb::MemberAddRequest { peer_urls, is_learner: true };
+    cluster.client(0).await.cluster().member_add(add).await.expect("added");
+    std::fs::remove_dir_all(cluster.data(2)).expect("ours");
+    cluster.run(2, &cluster.list(3), "existing");
+    assert!(server(&mut cluster, 2).serves());
+    remove_label(&mut cluster, 2);
+    cluster.rerun(2);
+    assert!(server(&mut cluster, 2).serves());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
