@@ -40,6 +40,16 @@ impl DataDir {
         Ok(())
     }
 
+    /// Lists the directories and files that a member writes to. Some may not exist yet.
+    pub fn written_paths(&self, disk: &dyn Disk) -> Vec<PathBuf> {
+        let member = self.root.join("member");
+        let mut paths = vec![member, self.snap.clone(), self.database(), self.wal.clone()];
+        let mut names = disk.list(&self.wal).unwrap_or_default();
+        names.retain(|name| Path::new(name).extension().is_some_and(|it| it == "wal"));
+        paths.extend(names.pop().map(|newest| self.wal.join(newest)));
+        paths
+    }
+
     /// Creates what is missing, takes the lock unless it is held, and removes temporary files that
     /// a crash left behind. The log's directory is created together with the log, not here.
     pub fn prepare(&mut self, disk: &dyn Disk) -> Result<(), Fault> {

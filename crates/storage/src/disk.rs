@@ -54,6 +54,10 @@ pub trait Disk: Send + Sync + Debug {
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Returns how many bytes can still be written to the file system of `path`.
     fn available_bytes(&self, path: &Path) -> io::Result<u64>;
+    /// Fails if `path` exists and this process cannot write to it. Changes nothing.
+    fn check_writable(&self, _path: &Path) -> io::Result<()> {
+        Ok(())
+    }
     /// Returns the permission bits of `path`; 0700 on a disk without permissions.
     fn mode(&self, path: &Path) -> io::Result<u32> {
         self.exists(path)?.then_some(0o700).ok_or_else(|| io::ErrorKind::NotFound.into())

@@ -35,8 +35,8 @@ pub enum Fault {
     },
     /// The process lacks the right to do it.
     #[error(
-        "cannot {operation} {}: permission denied; make the file and its directories accessible (0700) to the user \
-         that runs this process",
+        "cannot {operation} {}: permission denied; give the file and its directories to the user that runs this \
+         process (chown -R), with access for the owner (0700)",
         path.display()
     )]
     Denied {
@@ -99,6 +99,11 @@ impl Fault {
             io::ErrorKind::StorageFull => Self::Full { operation, path, cause: FullCause::Space },
             io::ErrorKind::QuotaExceeded => Self::Full { operation, path, cause: FullCause::Quota },
             io::ErrorKind::PermissionDenied => Self::Denied { operation, path },
+            kind @ io::ErrorKind::ReadOnlyFilesystem => {
+                let text =
+                    "the file system is read-only; check it for errors, and mount it for writing";
+                Self::Io { operation, path, source: Arc::new(io::Error::new(kind, text)) }
+            }
             _ => Self::Io { operation, path, source: Arc::new(source) },
         }
     }

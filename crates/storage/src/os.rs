@@ -78,6 +78,18 @@ impl Disk for OsDisk {
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
 
+    fn check_writable(&self, path: &Path) -> io::Result<()> {
+        use rustix::fs::{Access, AtFlags, CWD, accessat};
+        match accessat(CWD, path, Access::WRITE_OK, AtFlags::EACCESS) {
+            Err(errno @ (Errno::ACCESS | Errno::ROFS)) => Err(errno.into()),
+            Err(Errno::NOENT) if path.is_symlink() => Err(io::Error::other(
+                "it is a link whose target is missing; mount the target, or remove the link",
+            )),
+            // Some container runtimes forbid the call itself.
+            _ => Ok(()),
+        }
+    }
+
     fn mode(&self, path: &Path) -> io::Result<u32> {
         Ok(fs::metadata(path)?.permissions().mode() & 0o777)
     }

@@ -35,6 +35,13 @@ impl Drop for Owner {
     }
 }
 
+/// Returns the first of `paths` that belongs to another user than `root`. Root can write to it, a service may not.
+pub(super) fn first_foreign<'a>(root: &Path, paths: &'a [PathBuf]) -> Option<&'a PathBuf> {
+    let user = |path: &Path| std::fs::metadata(path).ok().map(|found| found.uid());
+    let own = user(root).filter(|own| *own != ROOT)?;
+    paths.iter().find(|path| user(path).is_some_and(|user| user != own))
+}
+
 fn give(path: &Path, (user, group): (u32, u32)) -> io::Result<()> {
     let found = std::fs::symlink_metadata(path)?;
     if found.is_dir() {

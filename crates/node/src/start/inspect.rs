@@ -151,7 +151,10 @@ impl Inspector<'_> {
         // The log of a running member may end with a record that is being written.
         if !self.findings.is_in_use {
             let faults = [database.as_ref().err(), log.as_ref().err()];
-            self.findings.damage = faults.into_iter().flatten().cloned().collect();
+            let is_damage =
+                |it: &&Fault| !matches!(it, Fault::Storage(storage::Fault::Denied { .. }));
+            self.findings.damage =
+                faults.into_iter().flatten().filter(is_damage).cloned().collect();
         }
         let (database, log) = (database?, log?);
         let mut plan =
@@ -160,6 +163,9 @@ impl Inspector<'_> {
         if self.is_for_start() {
             self.check_take_over(&plan).inspect_err(|_fault| self.is_take_over_refused = true)?;
             self.prepare_start(&mut plan)?;
+            for path in plan.data_dir.written_paths(&**self.disk) {
+                self.disk.check_writable(&path).or_fault("write to", &path)?;
+            }
         }
         Ok(plan)
     }

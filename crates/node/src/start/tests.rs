@@ -46,9 +46,9 @@ impl Place {
                     let result = write(&*self.disk, self.dirs.snap(), &mut wal, &job);
                     effects.append(node.handle(Event::WalDone { job: job.job, result }));
                 }
-                backend
-                    .into_iter()
-                    .for_each(|job| effects.append(node.handle(Event::BackendDone(job.run()))));
+                for job in backend {
+                    effects.append(node.handle(Event::BackendDone(job.run())));
+                }
                 effects.append(node.advance());
             }
         };

@@ -10,11 +10,12 @@ use node::{DatabaseFindings, Findings, Identity, Inspection, LogFindings, Purpos
 use serde_json::{Value, json};
 use storage::datadir::DataDir;
 use storage::{Disk, OsDisk, backend};
+use tracing::subscriber::{NoSubscriber, with_default};
 
 use self::remedies::{Remedy, remedies};
-use super::report;
 use super::restore::WAL_DIR;
 use super::status::check_exists;
+use super::{owner, report};
 use crate::command::{Command, Flag, Invocation};
 use crate::exit::{BAD_FEATURE, ERROR, Failure};
 use crate::go::push;
@@ -68,11 +69,11 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     if !matches!(format, Format::Simple | Format::Json) {
         return Err(Failure::new(BAD_FEATURE, "check supports the output formats simple and json"));
     }
-    check_exists("stat", &root)?;
-    if !root.is_dir()
-        || ["snap", "wal", "db"].iter().any(|part| root.join(part).exists())
-            && !root.join("member").exists()
-    {
+    // A log without its data directory is a case for the report.
+    check_exists("stat", wal_dir.as_ref().filter(|dir| dir.exists()).unwrap_or(&root))?;
+    let parts = ["snap", "wal", "db"].map(|part| root.join(part));
+    let is_too_deep = parts.iter().any(|part| part.exists() && Some(part) != wal_dir.as_ref());
+    if root.is_file() || (is_too_deep && !root.join("member").exists()) {
         let text = format!(
             "{} is no data directory: name the directory that holds `member`",
             root.display()
@@ -91,8 +92,13 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
 impl Report {
     fn of(root: PathBuf, wal_dir: Option<PathBuf>) -> Self {
         let disk: Arc<dyn Disk> = Arc::new(OsDisk);
-        let Inspection { findings, plan } =
-            node::inspect(&disk, &root, wal_dir.as_deref(), Purpose::Check);
+        let inspect = || node::inspect(&disk, &root, wal_dir.as_deref(), Purpose::Check);
+        // The log lines of the recovery in memory would look like those of a running member.
+        let Inspection { mut findings, plan } = with_default(NoSubscriber::new(), inspect);
+        let written = DataDir::locate(&root, wal_dir.as_deref()).written_paths(&*disk);
+        findings.notes.extend(owner::first_foreign(&root, &written).map(|path| {
+            format!("if the member may write to {}, which has another owner", path.display())
+        }));
         let verdict = match plan {
             Ok(plan) if plan.log.is_none() => Verdict::New,
             Ok(_) => Verdict::Succeeds,
@@ -165,10 +171,8 @@ impl Report {
         }
         for Remedy { when, commands, then } in remedies(self) {
             push(&mut text, format_args!("\n{when}:\n"));
-            for command in commands {
-                push(&mut text, format_args!("    {}\n", printable(&command)));
-            }
-            push(&mut text, format_args!("{then}\n"));
+            let commands: Vec<String> = commands.iter().map(|it| printable(it)).collect();
+            push(&mut text, format_args!("    {}\n{then}\n", commands.join(" &&\n    ")));
         }
         text
     }
@@ -176,12 +180,10 @@ impl Report {
     fn database_text(&self) -> String {
         match (&self.findings.database, self.format) {
             (Some(DatabaseFindings { path, storage_version, applied, .. }), Some(format)) => {
-                let version =
-                    storage_version.map_or_else(|| "before 3.6".to_owned(), |it| it.to_string());
+                let version = storage_version.map(|it| format!(", storage version {it}"));
+                let version = version.unwrap_or_default();
                 let (path, index) = (path.display(), applied.index);
-                format!(
-                    "{path}: format of {format}, storage version {version}, applied index {index}"
-                )
+                format!("{path}: format of {format}{version}, applied index {index}")
             }
             (_, Some(format)) => format!("format of {format}; in use, and not read"),
             (_, None) => unread(&self.data_dir().database()),

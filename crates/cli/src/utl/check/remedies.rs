@@ -12,7 +12,7 @@ use super::Report;
 pub(super) struct Remedy {
     /// The situation that it is for.
     pub(super) when: String,
-    /// For a shell on the member's machine, in order. They remove no file.
+    /// For a shell on the member's machine, each if the one before has succeeded. They remove and replace no file.
     pub(super) commands: Vec<String>,
     /// What is left to do.
     pub(super) then: &'static str,
@@ -36,6 +36,18 @@ pub(super) fn remedies(report: &Report) -> Vec<Remedy> {
             then: "Then start the member with that --wal-dir.",
         });
     }
+    let has_whole_history = findings.log.is_some_and(|log| log.start == 0);
+    if has_whole_history && !findings.is_database_intact && report.data_dir().database().exists() {
+        remedies.push(Remedy {
+            when: "To make the database again from the log, which has all entries".to_owned(),
+            commands: vec![format!(
+                "mv {}/member/snap/db {}",
+                words.root,
+                unused(report, "db.broken")
+            )],
+            then: "Then start the member.",
+        });
+    }
     let is_alone = report.member().is_some() && findings.membership.members().len() == 1;
     if !is_alone {
         remedies.push(words.replace(report));
@@ -44,7 +56,7 @@ pub(super) fn remedies(report: &Report) -> Vec<Remedy> {
     if findings.can_be_forced {
         remedies.push(Remedy {
             when: format!("{alone} go on with all entries that are left"),
-            commands: vec![format!("cp -a {0}/member {0}/member.before", words.root)],
+            commands: vec![format!("cp -a {}/member {}", words.root, words.aside)],
             then: "Then start the member once with --force-new-cluster.",
         });
     } else if let Some(database) =
@@ -63,6 +75,10 @@ pub(super) fn remedies(report: &Report) -> Vec<Remedy> {
 /// What the commands name, quoted. Capital letters stand for what the directory does not say.
 struct Words {
     root: String,
+    /// Where the present files go.
+    aside: String,
+    /// Where a restore goes before it takes their place.
+    restored: String,
     wal_dir: Option<String>,
     id: String,
     name: String,
@@ -82,6 +98,8 @@ impl Words {
         let cluster: Vec<String> = urls.iter().map(|url| format!("{name}={url}")).collect();
         Self {
             root: word(&report.root),
+            aside: unused(report, "member.old"),
+            restored: unused(report, "restored"),
             wal_dir: report.wal_dir.as_deref().map(word),
             id: report.identity().map_or_else(|| "ID".to_owned(), |it| format!("{:x}", it.member)),
             name: shell_word(name),
@@ -112,31 +130,45 @@ impl Words {
 
     /// The directories may be mount points, so only what is in them is moved.
     fn set_aside(&self) -> Vec<String> {
-        let mut commands = vec![format!("mv -T {0}/member {0}/member.old", self.root)];
-        commands.extend(
-            self.wal_dir.iter().map(|wal| format!("mv {wal}/*.wal {}/member.old/", self.root)),
-        );
+        let Self { root, aside, .. } = self;
+        let mut commands =
+            vec![format!("mkdir -p {root}/member"), format!("mv -T {root}/member {aside}")];
+        let move_log =
+            |wal| format!("find {wal}/ -maxdepth 1 -name '*.wal' -exec mv -t {aside} {{}} +");
+        commands.extend(self.wal_dir.iter().map(move_log));
         commands
     }
 
     fn restore(&self, when: String, source: &str) -> Remedy {
-        let Self { root, name, peer_urls, cluster, .. } = self;
+        let Self { root, restored, name, peer_urls, cluster, .. } = self;
         let mut commands = vec![format!(
-            "quorate utl snapshot restore {source} --data-dir {root}/restored --name={name} --initial-cluster={cluster} \
+            "quorate utl snapshot restore {source} --data-dir {restored} --name={name} --initial-cluster={cluster} \
              --initial-advertise-peer-urls {peer_urls}"
         )];
-        commands.push(format!("chown -R --reference={root} {root}/restored"));
+        commands.push(format!("chown -R --reference={root} {restored}"));
         commands.extend(self.set_aside());
         commands.extend(
-            self.wal_dir.iter().map(|wal| format!("mv {root}/restored/member/wal/*.wal {wal}/")),
+            self.wal_dir.iter().map(|wal| format!("mv {restored}/member/wal/*.wal {wal}/")),
         );
-        commands.push(format!("mv {root}/restored/member {root}/ && rmdir {root}/restored"));
+        commands.push(format!("mv {restored}/member {root}/"));
+        commands.push(format!("rmdir {restored}"));
         Remedy {
             when,
             commands,
             then: "Then start the member, which is a new cluster, and add the others to it.",
         }
     }
+}
+
+/// Returns a path in the data directory that begins with `name`, and that no earlier repair has left.
+fn unused(report: &Report, name: &str) -> String {
+    let mut path = report.root.join(name);
+    let mut number = 1;
+    while path.symlink_metadata().is_ok() {
+        number += 1;
+        path = report.root.join(format!("{name}{number}"));
+    }
+    word(&path)
 }
 
 fn word(path: &Path) -> String {

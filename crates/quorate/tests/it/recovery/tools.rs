@@ -58,6 +58,27 @@ async fn the_files_of_a_running_member_are_left_alone() {
     assert_eq!(count(&server).await, 20);
 }
 
+fn run_first_remedy(report: &str) {
+    let first = report.split("\n\n").nth(1).expect("a remedy");
+    let commands: Vec<&str> = first.lines().filter_map(|line| line.strip_prefix("    ")).collect();
+    let script = format!("quorate() {{ \"$QUORATE\" \"$@\"; }}\n{}", commands.join("\n"));
+    let output = Command::new("sh")
+        .args(["-c", &script])
+        .env("QUORATE", binary())
+        .output()
+        .expect("a shell");
+    assert!(output.status.success(), "{script}\n{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_commands_that_check_prints_lead_from_a_damaged_database_to_all_keys() {
+    let server = stopped(&Setup::new()).await;
+    let root = server.data_dir();
+    fs::write(root.join("member/snap/db"), "damage").expect("written");
+    run_first_remedy(&utl(&["check", "--data-dir", text(root)]).expect_err("damaged"));
+    assert_eq!(count(&Setup::new().data_dir(root).start()).await, 20);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_commands_that_check_prints_lead_from_a_damaged_log_to_all_keys() {
     let parent = TempDir::new().expect("a directory");
@@ -77,15 +98,12 @@ async fn the_commands_that_check_prints_lead_from_a_damaged_log_to_all_keys() {
         report.contains(&format!("damage    {} is damaged at offset", segment.display())),
         "{report}"
     );
-    let first = report.split("\n\n").nth(1).expect("a remedy");
-    let commands: Vec<&str> = first.lines().filter_map(|line| line.strip_prefix("    ")).collect();
-    let script = format!("quorate() {{ \"$QUORATE\" \"$@\"; }}\n{}", commands.join("\n"));
-    let output = Command::new("sh")
-        .args(["-ec", &script])
-        .env("QUORATE", binary())
-        .output()
-        .expect("a shell");
-    assert!(output.status.success(), "{script}\n{output:?}");
+    fs::create_dir(root.join("member.old")).expect("new");
+    fs::write(root.join("member.old/earlier"), "repair").expect("written");
+    run_first_remedy(
+        &utl(&["check", "--data-dir", text(&root), "--wal-dir", text(&log)]).expect_err("damaged"),
+    );
+    assert_eq!(fs::read_dir(root.join("member.old")).expect("there").count(), 1);
     assert_eq!(count(&setup.start()).await, 20);
 }
 
@@ -163,6 +181,28 @@ fn a_member_whose_files_are_removed_stops() {
     }
 }
 
+/// Makes permissions apply to root, too.
+const WITHOUT_PRIVILEGES: &str = r#"[ "$(id -u)" != 0 ] ||
+    set -- setpriv --inh-caps -all --bounding-set -dac_override,-dac_read_search "$@""#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_directory_that_cannot_be_written_is_refused_before_any_change() {
+    let server = stopped(&Setup::new()).await;
+    let (root, log) = (server.data_dir(), server.data_dir().join("member/wal"));
+    let set_mode =
+        |mode| fs::set_permissions(&log, fs::Permissions::from_mode(mode)).expect("ours");
+    set_mode(0o500);
+    let before = stamp(root);
+    let mut refused = Setup::new().data_dir(root).after_shell(WITHOUT_PRIVILEGES).spawn();
+    assert_eq!((refused.wait_code(), stamp(root)), (1, before));
+    set_mode(0o700);
+    assert!(refused.log().contains("chown"), "{}", refused.log());
+
+    fs::remove_dir_all(root.join("member")).expect("ours");
+    std::os::unix::fs::symlink("not mounted", root.join("member")).expect("new");
+    assert!(check(root)["reason"].to_string().contains("mount the target"));
+}
+
 #[test]
 fn a_member_starts_below_a_directory_that_it_cannot_list() {
     let parent = TempDir::new().expect("a directory");
@@ -171,9 +211,7 @@ fn a_member_starts_below_a_directory_that_it_cannot_list() {
     let set_mode =
         |mode| fs::set_permissions(parent.path(), fs::Permissions::from_mode(mode)).expect("ours");
     set_mode(0o111);
-    let without_privileges = r#"[ "$(id -u)" != 0 ] ||
-        set -- setpriv --inh-caps -all --bounding-set -dac_override,-dac_read_search "$@""#;
-    let serves = Setup::new().data_dir(&root).after_shell(without_privileges).spawn().serves();
+    let serves = Setup::new().data_dir(&root).after_shell(WITHOUT_PRIVILEGES).spawn().serves();
     set_mode(0o700);
     assert!(serves);
 }
