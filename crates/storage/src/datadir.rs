@@ -41,13 +41,11 @@ impl DataDir {
     }
 
     /// Lists the directories and files that a member writes to. Some may not exist yet.
-    pub fn written_paths(&self, disk: &dyn Disk) -> Vec<PathBuf> {
+    pub fn written_paths(&self, disk: &dyn Disk) -> Result<Vec<PathBuf>, Fault> {
         let member = self.root.join("member");
         let mut paths = vec![member, self.snap.clone(), self.database(), self.wal.clone()];
-        let mut names = disk.list(&self.wal).unwrap_or_default();
-        names.retain(|name| Path::new(name).extension().is_some_and(|it| it == "wal"));
-        paths.extend(names.pop().map(|newest| self.wal.join(newest)));
-        paths
+        paths.extend(crate::wal::last_segment(disk, &self.wal)?);
+        Ok(paths)
     }
 
     /// Creates what is missing, takes the lock unless it is held, and removes temporary files that

@@ -163,7 +163,7 @@ impl Inspector<'_> {
         if self.is_for_start() {
             self.check_take_over(&plan).inspect_err(|_fault| self.is_take_over_refused = true)?;
             self.prepare_start(&mut plan)?;
-            for path in plan.data_dir.written_paths(&**self.disk) {
+            for path in plan.data_dir.written_paths(&**self.disk)? {
                 self.disk.check_writable(&path).or_fault("write to", &path)?;
             }
         }

@@ -147,6 +147,11 @@ pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, Fault> {
     Ok(!segment::list(disk, dir)?.is_empty())
 }
 
+/// Returns the path of the last segment of the log in `dir`, if there is a log.
+pub fn last_segment(disk: &dyn Disk, dir: &Path) -> Result<Option<PathBuf>, Fault> {
+    Ok(segment::list(disk, dir)?.pop().map(|name| dir.join(name.to_string())))
+}
+
 impl Wal {
     /// Creates a log in `dir`, which must hold none. Durable when this returns.
     pub fn create(

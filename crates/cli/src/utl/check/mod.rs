@@ -95,10 +95,13 @@ impl Report {
         let inspect = || node::inspect(&disk, &root, wal_dir.as_deref(), Purpose::Check);
         // The log lines of the recovery in memory would look like those of a running member.
         let Inspection { mut findings, plan } = with_default(NoSubscriber::new(), inspect);
-        let written = DataDir::locate(&root, wal_dir.as_deref()).written_paths(&*disk);
-        findings.notes.extend(owner::first_foreign(&root, &written).map(|path| {
-            format!("if the member may write to {}, which has another owner", path.display())
-        }));
+        let written = plan.as_ref().ok().and_then(|plan| plan.data_dir.written_paths(&*disk).ok());
+        if let Some(path) = written.as_deref().and_then(|paths| owner::first_foreign(&root, paths))
+        {
+            let note =
+                format!("if the member may write to {}, which has another owner", path.display());
+            findings.notes.push(note);
+        }
         let verdict = match plan {
             Ok(plan) if plan.log.is_none() => Verdict::New,
             Ok(_) => Verdict::Succeeds,

@@ -156,16 +156,13 @@ fn has_records_of_etcd_3(disk: &dyn Disk, log: &Path) -> Result<bool, storage::F
 
 /// Keeps an etcd from writing to the last segment of a log. Its kind of lock depends on its release.
 fn lock(disk: &dyn Disk, log: &Path) -> Result<Vec<Box<dyn File>>, Error> {
-    let mut names = if log.exists() { disk.list(log).or_fault("list", log)? } else { Vec::new() };
-    names.retain(|name| Path::new(name).extension().is_some_and(|end| end == "wal"));
-    let Some(last) = names.pop() else {
+    let Some(path) = wal::last_segment(disk, log)? else {
         return Err(format!(
             "{} holds no log of an etcd; if the log has its own directory, name it with --wal-dir",
             log.display()
         )
         .into());
     };
-    let path = log.join(last);
     let locks =
         [Lock::Whole, Lock::Record].map(|kind| open_locked(disk, &path, OpenMode::Read, kind));
     Ok(locks.into_iter().collect::<Result<_, _>>()?)
