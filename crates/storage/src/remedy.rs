@@ -12,6 +12,11 @@ pub const LOG: &str = "remove this member from the cluster and add it again with
 pub const LOG_END: &str = "remove this member from the cluster and add it again with an empty data directory; if no \
                            other member has the data, start once with --force-new-cluster to go on with what is left";
 
+/// For the data of a member without its log.
+pub const NO_LOG: &str = "if the log has its own directory, mount it and name it with --wal-dir; if it is lost, remove \
+                          this member from the cluster and add it again with an empty data directory, or make a new \
+                          cluster of its database with `quorate utl snapshot restore member/snap/db --skip-hash-check`";
+
 /// For a database that cannot be used.
 pub const DATABASE: &str = "remove this member from the cluster and add it again with an empty data directory; if \
                             no other member has the data, restore a backup with `quorate utl snapshot restore`";

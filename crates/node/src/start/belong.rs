@@ -11,11 +11,6 @@ use storage::{Disk, Fault, LogPosition, remedy, snap, wal};
 use super::inspect::DatabaseFindings;
 use super::log::{Log, is_of_restore};
 
-const NO_LOG_REMEDY: &str = "if the log has its own directory, mount it and name it with --wal-dir; if it is lost, \
-                             remove this member from the cluster and add it again with an empty data directory, or \
-                             make a new cluster of its database with `quorate utl snapshot restore member/snap/db \
-                             --skip-hash-check`";
-
 /// An open database, and what it says of itself.
 type Opened<'a> = (&'a Database, &'a DatabaseFindings);
 
@@ -36,7 +31,7 @@ pub(super) fn check_new(
             "there is no log, but {} holds the data of a member",
             data_dir.snap().display()
         );
-        return Err(Fault::unusable(data_dir.wal(), what, NO_LOG_REMEDY).into());
+        return Err(Fault::unusable(data_dir.wal(), what, remedy::NO_LOG).into());
     }
     Ok(())
 }

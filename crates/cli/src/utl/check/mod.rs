@@ -9,7 +9,7 @@ use machine::membership::Member;
 use node::{DatabaseFindings, Findings, Identity, Inspection, LogFindings, Purpose};
 use serde_json::{Value, json};
 use storage::datadir::DataDir;
-use storage::{Disk, OsDisk, backend};
+use storage::{Disk, OsDisk, backend, remedy};
 use tracing::subscriber::{NoSubscriber, with_default};
 
 use self::remedies::{Remedy, remedies};
@@ -252,8 +252,8 @@ fn unread(path: &Path) -> String {
 
 /// Cuts the general advice off the text of a fault: the report has the commands.
 fn without_remedy(fault: &str) -> &str {
-    let ends = ["; remove this member", "; use another backup", "; if the log has its own"];
-    &fault[..ends.iter().filter_map(|end| fault.find(end)).min().unwrap_or(fault.len())]
+    let general = [remedy::LOG, remedy::LOG_END, remedy::NO_LOG, remedy::DATABASE, remedy::FILE];
+    general.iter().find_map(|it| fault.strip_suffix(it)?.strip_suffix("; ")).unwrap_or(fault)
 }
 
 /// Escapes control characters: names and keys are chosen by others, and must not command the terminal.
