@@ -209,9 +209,12 @@ impl Node {
             Event::Step(messages) => self.step(messages),
             Event::PeerUnreachable { peer } => self.consensus.unreachable(peer),
             Event::InstallSnapshot { token, message, prepared } => {
-                let message = Some(*message).filter(|message| self.admits(message));
-                let install = &mut self.snapshots.install;
-                install.offer(token, message, prepared, &mut self.consensus, &mut effects);
+                if self.admits(&message) {
+                    let install = &mut self.snapshots.install;
+                    install.offer(token, *message, prepared, &mut self.consensus, &mut effects);
+                } else {
+                    self.snapshots.install.reject(token, prepared, &mut effects);
+                }
             }
             Event::SnapshotSent { peer, is_done } => {
                 self.consensus.snapshot_sent(peer, is_done);

@@ -44,19 +44,16 @@ impl SnapshotInstall {
         self.accepted.is_some()
     }
 
-    /// Offers a snapshot to raft. Without its `message`, it is discarded.
+    /// Offers a snapshot to raft.
     pub(crate) fn offer(
         &mut self,
         token: Token,
-        message: Option<raftpb::Message>,
+        message: raftpb::Message,
         prepared: Box<PreparedState>,
         consensus: &mut Consensus,
         effects: &mut Effects,
     ) {
         let position = prepared.machine.applied();
-        let Some(message) = message else {
-            return self.discard(PendingSnapshot { token, position, prepared }, effects);
-        };
         let LogPosition { index, term } = position;
         let metadata = message.snapshot.as_ref().map(|snapshot| &snapshot.metadata);
         let is_equal = metadata.is_some_and(|said| (said.index, said.term) == (index, term));
@@ -125,6 +122,17 @@ impl SnapshotInstall {
     ) {
         self.finishing.push_back((token, true));
         effects.backend.push(BackendJob::InstallFile(backend));
+    }
+
+    /// Rejects a snapshot without showing it to raft.
+    pub(crate) fn reject(
+        &mut self,
+        token: Token,
+        prepared: Box<PreparedState>,
+        effects: &mut Effects,
+    ) {
+        let position = prepared.machine.applied();
+        self.discard(PendingSnapshot { token, position, prepared }, effects);
     }
 
     /// Removes the file of a snapshot that was not accepted.
