@@ -37,7 +37,7 @@ impl Database {
             return Backend::inspect(disk, (from, path), mode, schema::TABLES, options)
                 .map(Self::Ours);
         }
-        let file = open_locked(&**disk, from, mode, Lock::Whole)?;
+        let file = open_locked(&**disk, from, mode, Lock::Flock)?;
         match Bolt::from_file(file, from) {
             Err(storage::Fault::Damaged { .. }) if !bolt::is_database(&**disk, from)? => {
                 let what = "it begins like no database of Quorate or of etcd";

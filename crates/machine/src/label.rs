@@ -93,7 +93,7 @@ impl History {
         u64::from(self.origin) << 32 | u64::from(self.first_request)
     }
 
-    /// Decodes that of a raft message.
+    /// Decodes the field `history` of a raft message.
     #[expect(clippy::cast_possible_truncation, reason = "takes the two halves")]
     pub fn from_wire(wire: u64) -> Self {
         Self { origin: (wire >> 32) as u32, first_request: wire as u32 }
@@ -101,7 +101,7 @@ impl History {
 }
 
 impl EntrySum {
-    /// Computes that of the entry at `at`.
+    /// Computes the checksum of the entry at `at`.
     pub fn of(at: LogPosition, data: &[u8]) -> Self {
         Self { index: at.index, term: at.term, sum: crc32c::crc32c(data).max(1) }
     }

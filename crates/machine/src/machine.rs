@@ -58,7 +58,7 @@ pub struct Machine {
     checkpointed: (i64, i64),
     /// Written with each commit; `None` outside of a member.
     label: Option<Label>,
-    /// The last request since then. Its checksum is computed once per commit.
+    /// The last request since the last commit. Its checksum is computed once per commit.
     last_request: Option<(LogPosition, Bytes)>,
 }
 
@@ -96,7 +96,7 @@ impl Machine {
         self.label.map(|label| label.history).unwrap_or_default()
     }
 
-    /// Takes what is not known of the history from that of the `leader`.
+    /// Fills the unknown parts of the history from the `leader`'s.
     pub fn learn_history(&mut self, leader: History) {
         if let Some(label) = self.label {
             // A member that will apply the first request compares it instead.

@@ -35,7 +35,7 @@ impl DataDir {
     pub fn lock(&mut self, disk: &dyn Disk, mode: OpenMode) -> Result<(), Fault> {
         let path = self.lock_path();
         if disk.exists(&path).or_fault("look for", &path)? {
-            self.lock = Some(open_locked(disk, &path, mode, Lock::Whole)?);
+            self.lock = Some(open_locked(disk, &path, mode, Lock::Flock)?);
         }
         Ok(())
     }
@@ -58,7 +58,7 @@ impl DataDir {
             warn_if_open_to_others(disk, dir)?;
         }
         if self.lock.is_none() {
-            self.lock = Some(open_locked(disk, &self.lock_path(), OpenMode::Create, Lock::Whole)?);
+            self.lock = Some(open_locked(disk, &self.lock_path(), OpenMode::Create, Lock::Flock)?);
         }
         remove_leftovers(disk, &self.snap)
     }

@@ -31,9 +31,9 @@ pub enum OpenMode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lock {
     /// A `flock`, for databases.
-    Whole,
-    /// A record lock, for log segments.
-    Record,
+    Flock,
+    /// An `fcntl` lock of the open file description, for log segments.
+    Fcntl,
 }
 
 /// A tree of files.

@@ -285,8 +285,8 @@ mod tests {
         assert_eq!(end.kind(), io::ErrorKind::UnexpectedEof);
         let reader = disk.open(Path::new("/f"), OpenMode::Read).unwrap();
         assert!(reader.write_all_at(0, b"y").is_err());
-        assert!(file.try_lock(Lock::Whole).unwrap() && !reader.try_lock(Lock::Whole).unwrap());
+        assert!(file.try_lock(Lock::Flock).unwrap() && !reader.try_lock(Lock::Flock).unwrap());
         drop(file);
-        assert!(reader.try_lock(Lock::Whole).unwrap());
+        assert!(reader.try_lock(Lock::Flock).unwrap());
     }
 }

@@ -130,7 +130,7 @@ struct OsFile {
 const F_SETSIG: libc::c_int = 10;
 
 impl OsFile {
-    fn lock_whole(&self) -> Result<(), Errno> {
+    fn flock(&self) -> Result<(), Errno> {
         let operation = if self.is_writable {
             FlockOperation::NonBlockingLockExclusive
         } else {
@@ -143,7 +143,7 @@ impl OsFile {
     /// any other handle of the file is closed.
     #[expect(unsafe_code, reason = "rustix has no locks of open file descriptions")]
     #[expect(clippy::cast_possible_truncation, reason = "the constants are 0, 1 and 2")]
-    fn lock_record(&self) -> Result<(), Errno> {
+    fn fcntl_lock(&self) -> Result<(), Errno> {
         let kind = if self.is_writable { libc::F_WRLCK } else { libc::F_RDLCK };
         let whole_file = libc::flock {
             l_type: kind as libc::c_short,
@@ -158,7 +158,7 @@ impl OsFile {
         }
         match Errno::from_io_error(&io::Error::last_os_error()) {
             // As in etcd, for systems without such locks.
-            Some(Errno::INVAL) | None => self.lock_whole(),
+            Some(Errno::INVAL) | None => self.flock(),
             Some(errno) => Err(errno),
         }
     }
@@ -224,8 +224,8 @@ impl File for OsFile {
 
     fn try_lock(&self, kind: Lock) -> io::Result<bool> {
         let locked = match kind {
-            Lock::Whole => self.lock_whole(),
-            Lock::Record => self.lock_record(),
+            Lock::Flock => self.flock(),
+            Lock::Fcntl => self.fcntl_lock(),
         };
         match locked {
             Ok(()) => Ok(true),
@@ -288,7 +288,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         let open = |mode| OsDisk.open(&path, mode).unwrap();
-        for kind in [Lock::Whole, Lock::Record] {
+        for kind in [Lock::Flock, Lock::Fcntl] {
             let writer = open(OpenMode::Create);
             assert!(writer.try_lock(kind).unwrap());
             // Closing one of these must not end the lock.
@@ -308,7 +308,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let open = || OsDisk.open(&dir.path().join("f"), OpenMode::Create).unwrap();
         let (first, second) = (open(), open());
-        assert!(first.try_lock(Lock::Whole).unwrap() && second.try_lock(Lock::Record).unwrap());
+        assert!(first.try_lock(Lock::Flock).unwrap() && second.try_lock(Lock::Fcntl).unwrap());
     }
 
     #[test]

@@ -294,7 +294,7 @@ impl Inspector<'_> {
                     return Err(fault.into());
                 }
                 tracing::warn!(%fault, "forcing a new cluster: going on with the entries that are left");
-                log.reach(found.applied);
+                log.skip_to(found.applied);
             }
             Err(fault) => return Err(fault.into()),
         }

@@ -29,7 +29,7 @@ pub struct Log {
     pub(super) record: walpb::Snapshot,
     pub(super) recovered: RecoveredLog,
     pub(super) repair: Option<wal::Repair>,
-    /// Whether the beginning of `recovered` has no record yet: see [`Log::reach`].
+    /// Whether the beginning of `recovered` has no record yet: see [`Log::skip_to`].
     pub(super) needs_record: bool,
 }
 
@@ -99,7 +99,7 @@ impl Log {
     }
 
     /// Makes the log begin at `applied` unless it contains that entry. What it has instead is older.
-    pub(super) fn reach(&mut self, applied: LogPosition) {
+    pub(super) fn skip_to(&mut self, applied: LogPosition) {
         if self.contains(applied) {
             return;
         }

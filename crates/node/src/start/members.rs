@@ -63,7 +63,7 @@ pub(super) fn as_far_as_known(
     replay(disk, data_dir, log, (start, log.recovered.hard_state.commit), |_member| true)
 }
 
-/// Returns the membership at the beginning of the log, and whether more than ids and votes are known of it.
+/// Returns the membership at the beginning of the log, and whether its names and URLs are known, too.
 fn at_start(disk: &dyn Disk, data_dir: &DataDir, log: &Log) -> Result<(Membership, bool), Fault> {
     let record = &log.record;
     if record.index == 0 {

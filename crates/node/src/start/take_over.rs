@@ -116,7 +116,7 @@ pub(super) fn set_aside(
     is_kept: bool,
 ) -> Result<(), Fault> {
     let database = data_dir.database();
-    // Of a time before etcd has run here: what they say is of another file.
+    // These checkpoints describe the database from before a conversion to etcd.
     for extension in ["sums", "index"] {
         remove_if_exists(disk, &database.with_added_extension(extension))?;
     }

@@ -67,7 +67,7 @@ fn end_of(message: &raftpb::Message) -> LogPosition {
 pub struct Encoder {
     kind: Kind,
     reached: LogPosition,
-    /// That of the last whole message, which short frames have no room for.
+    /// The history in the last full message. Short frames have no field for it.
     history: u64,
 }
 
@@ -153,7 +153,7 @@ pub struct Decoder {
     /// The receiving member.
     to: u64,
     reached: LogPosition,
-    /// That of the last whole message.
+    /// The history in the last full message, which applies to the short frames after it.
     history: u64,
     input: Input,
     state: State,

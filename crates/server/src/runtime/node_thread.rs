@@ -81,7 +81,7 @@ impl Runner {
         }
     }
 
-    /// Returns the time from which on a turn begins with a tick.
+    /// Returns when the next tick is due.
     pub(super) fn next_tick(&self) -> Instant {
         self.next_tick
     }

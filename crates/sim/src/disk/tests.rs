@@ -190,13 +190,13 @@ fn a_lock_is_held_by_one_handle_until_it_or_its_process_ends() {
     let mount = disk.mount();
     let first = write(&*mount, "/a", b"x");
     let second = mount.open(path("/a"), OpenMode::ReadWrite).unwrap();
-    assert!(first.try_lock(Lock::Whole).unwrap() && first.try_lock(Lock::Whole).unwrap());
-    assert!(!second.try_lock(Lock::Whole).unwrap());
+    assert!(first.try_lock(Lock::Flock).unwrap() && first.try_lock(Lock::Flock).unwrap());
+    assert!(!second.try_lock(Lock::Flock).unwrap());
     drop(first);
-    assert!(second.try_lock(Lock::Whole).unwrap());
+    assert!(second.try_lock(Lock::Flock).unwrap());
     disk.kill();
     let mount = disk.mount();
-    assert!(mount.open(path("/a"), OpenMode::ReadWrite).unwrap().try_lock(Lock::Whole).unwrap());
+    assert!(mount.open(path("/a"), OpenMode::ReadWrite).unwrap().try_lock(Lock::Flock).unwrap());
 }
 
 #[test]

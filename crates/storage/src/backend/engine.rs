@@ -55,7 +55,7 @@ pub(super) struct Engine {
 impl Engine {
     /// Creates a database in the new file `path`, with the tables and settings of `home`.
     pub(super) fn create(home: &Home, path: &Path) -> Result<Self, Fault> {
-        let file = open_locked(&*home.disk, path, OpenMode::CreateNew, Lock::Whole)?;
+        let file = open_locked(&*home.disk, path, OpenMode::CreateNew, Lock::Flock)?;
         let file = DeferredFile::new(file.into(), true).or_fault("open", path)?;
         Self::open_known(home, path, Arc::new(file), false, Arc::default())
     }
@@ -63,7 +63,7 @@ impl Engine {
     /// Opens and locks the database at `path` by `mode`. Nothing is written to it before
     /// [`Self::release`].
     pub(super) fn open(home: &Home, path: &Path, mode: OpenMode) -> Result<Self, Fault> {
-        let file = open_locked(&*home.disk, path, mode, Lock::Whole)?;
+        let file = open_locked(&*home.disk, path, mode, Lock::Flock)?;
         check_geometry(&*file, path)?;
         let verifies = home.options.verify_on_open;
         let known = if verifies { known_blocks(&*home.disk, &*file, path)? } else { None };

@@ -68,7 +68,7 @@ impl Segment {
     /// Opens a segment for writing and locks it.
     pub(super) fn open_locked(disk: &dyn Disk, dir: &Path, name: Name) -> Result<Self, Fault> {
         let path = dir.join(name.to_string());
-        let file = open_locked(disk, &path, OpenMode::ReadWrite, Lock::Record)?;
+        let file = open_locked(disk, &path, OpenMode::ReadWrite, Lock::Fcntl)?;
         Ok(Self { name, path, file })
     }
 
@@ -148,7 +148,7 @@ impl Spare {
     pub(super) fn prepare(&mut self, disk: &dyn Disk, dir: &Path, bytes: u64) -> Result<(), Fault> {
         if self.ready.is_none() {
             let path = Self::path(dir, self.count % 2);
-            let file = open_locked(disk, &path, OpenMode::Create, Lock::Record)?;
+            let file = open_locked(disk, &path, OpenMode::Create, Lock::Fcntl)?;
             // A spare left by an earlier failure may hold any bytes.
             file.set_len(0).or_fault("empty", &path)?;
             file.allocate(bytes).or_fault("reserve space for", &path).inspect_err(|_fault| {

@@ -164,7 +164,7 @@ fn lock(disk: &dyn Disk, log: &Path) -> Result<Vec<Box<dyn File>>, Error> {
         .into());
     };
     let locks =
-        [Lock::Whole, Lock::Record].map(|kind| open_locked(disk, &path, OpenMode::Read, kind));
+        [Lock::Flock, Lock::Fcntl].map(|kind| open_locked(disk, &path, OpenMode::Read, kind));
     Ok(locks.into_iter().collect::<Result<_, _>>()?)
 }
 
