@@ -1,7 +1,7 @@
 //! The configuration file: YAML or JSON.
 //!
 //! etcd uses Go's JSON decoder, whose behavior is visible: keys match in any case, `null` keeps the default, unknown
-//! keys are ignored, durations are integer nanoseconds, and a value of the wrong type is an error that names a Go type.
+//! keys are ignored unless they look like a restriction, durations are integer nanoseconds, and a value of the wrong type is an error that names a Go type.
 
 use std::io::Read;
 use std::path::Path;
@@ -10,10 +10,11 @@ use serde_json::{Map, Value as Json};
 use service::go_duration::GoDuration;
 use service::url::Url;
 
+use super::document::Node;
 use super::exit::Exit;
 use super::flag::{Flag, Kind, Place, Value};
-use super::table;
 use super::values::Values;
+use super::{restrictions, table};
 use crate::logging::json_type;
 
 /// Larger files are refused. A device or a log file, given by mistake, might be endless.
@@ -42,8 +43,10 @@ fn read_text(path: &Path) -> Result<String, (&'static str, std::io::Error)> {
 
 /// Decodes a document into settings.
 pub(super) fn parse(text: &str) -> Result<Values, Exit> {
-    let document: Json = serde_yaml_ng::from_str(text)
-        .map_err(|error| Exit::invalid(format!("error converting YAML to JSON: yaml: {error}")))?;
+    let invalid = |error| Exit::invalid(format!("error converting YAML to JSON: yaml: {error}"));
+    let written: Node =
+        serde_yaml_ng::from_str(text).map_err(|error| invalid(error.to_string()))?;
+    let document = written.resolved().map_err(invalid)?;
     let mut values = Values::default();
     let entries = match &document {
         Json::Null => return Ok(values),
@@ -68,7 +71,14 @@ pub(super) fn parse(text: &str) -> Result<Values, Exit> {
     if entries.contains_key("v2-deprecation") {
         values.mark("v2-deprecation");
     }
+    restrictions::check_file(&written, &values).map_err(Exit::invalid)?;
     Ok(values)
+}
+
+/// Returns the keys that lead to a flag in a file, if any do.
+pub(super) fn key_of(name: &str) -> Option<String> {
+    let flag = table::all().chain(table::FILE_ONLY).find(|flag| flag.name == name)?;
+    Some(path_of(flag)?.join("."))
 }
 
 fn path_of(flag: &'static Flag) -> Option<Vec<&'static str>> {

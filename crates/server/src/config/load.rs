@@ -9,8 +9,8 @@ use service::go_duration::GoDuration;
 use super::exit::Exit;
 use super::values::Values;
 use super::{
-    Config, command_line, environment, file, help, notices, old_names, resolve, unsupported,
-    validate,
+    Config, command_line, environment, file, help, notices, old_names, resolve, restrictions,
+    unsupported, validate,
 };
 use crate::logging::{Level, Notice};
 
@@ -84,9 +84,15 @@ pub(super) fn gather(
     let sourced = if from_command_line {
         let environment = old_names::replace_variables(environment, notices);
         environment::apply(&mut values, &environment, notices)
+            .and_then(|()| {
+                restrictions::check_variables(&environment, &values).map_err(Exit::invalid)
+            })
             .map(|()| raise_timeouts(&values, notices))
     } else {
-        file::read(Path::new(&path)).map(|from_file| values = from_file)
+        file::read(Path::new(&path)).and_then(|from_file| {
+            let line = std::mem::replace(&mut values, from_file);
+            restrictions::check_replaced(&line, environment, &values).map_err(Exit::invalid)
+        })
     };
     let checked = sourced.and_then(|()| validate::check(&values, from_command_line, notices));
     if checked.is_ok() && !from_command_line {
@@ -106,6 +112,7 @@ pub(super) fn gather(
     notices::warn_deprecated(&values, notices);
     let config = resolve::config(&values, from_command_line, default_host, notices)?;
     validate::check_start(&config, notices).map_err(Exit::start_failed)?;
+    restrictions::check_listeners(&config, notices).map_err(Exit::invalid)?;
     unsupported::check(&config).map_err(Exit::invalid)?;
     notices::warn_unusual(&config, notices);
     Ok(config)

@@ -10,6 +10,7 @@
 
 mod bootstrap;
 mod command_line;
+mod document;
 mod environment;
 mod exit;
 mod features;
@@ -20,6 +21,7 @@ mod load;
 mod notices;
 mod old_names;
 mod resolve;
+mod restrictions;
 mod suggest;
 mod table;
 mod unsupported;
@@ -330,7 +332,7 @@ pub struct TlsInfo {
     pub client_key_file: Option<PathBuf>,
     /// CAs for the certificates of the other side.
     pub trusted_ca_file: Option<PathBuf>,
-    /// Revocation list, DER.
+    /// Revocation lists, PEM or DER.
     pub crl_file: Option<PathBuf>,
     /// Require and verify client certificates.
     pub client_cert_auth: bool,

@@ -198,7 +198,7 @@ const SECURITY: &[Flag] = flags! {
         "Certificate for connections to the own listener, where it differs from --cert-file.";
     "client-key-file": Text = "", Under("client-transport-security.client-key-file"),
         "Key of that certificate.";
-    "client-crl-file": Text = "", Nowhere, "Revocation list (DER) of client certificates.";
+    "client-crl-file": Text = "", Nowhere, "Revocation list (PEM or DER) of client certificates.";
     "client-cert-allowed-hostname": Words = "", Under("client-transport-security.allowed-hostname"),
         "Host names, one of which a client certificate must be valid for.";
     "trusted-ca-file": Text = "", Under("client-transport-security.trusted-ca-file"),
@@ -224,7 +224,7 @@ const SECURITY: &[Flag] = flags! {
     "peer-auto-tls": Bool = "false", Under("peer-transport-security.auto-tls"),
         "Generate a certificate for the peer listeners.";
     "self-signed-cert-validity": Uint = "1", Top, "Years that generated certificates are valid.";
-    "peer-crl-file": Text = "", Nowhere, "Revocation list (DER) of peers' certificates.";
+    "peer-crl-file": Text = "", Nowhere, "Revocation list (PEM or DER) of peers' certificates.";
     "cipher-suites": Words = "", Top,
         "TLS 1.2 cipher suites by their Go names; empty for a good choice.";
     "cors": Origins = "*", Translated, "Origins that browsers may call from; * for all.";

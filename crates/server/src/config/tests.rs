@@ -499,11 +499,11 @@ fn variables_are_used_reported_and_never_shadowed() {
 #[test]
 fn a_file_replaces_flags_and_variables() {
     let loaded = load_file(
-        "name: m1\ndata-dir: /d\nlisten-client-urls: http://127.0.0.1:1, http://127.0.0.1:2\n\
+        "name: m1\ndata-dir: /d\nlisten-client-urls: https://127.0.0.1:1, http://127.0.0.1:2\n\
          warning-apply-duration: 5000000\nlog-outputs: [stdout]\nauto-compaction-retention: \"1\"\n\
-         client-transport-security:\n  cert-file: c\n  key-file: k\n  allowed-hostname: [h]\n\
+         client-transport-security:\n  cert-file: c\n  key-file: k\n  allowed-hostname: [h]\n  trusted-ca-file: a\n\
          socket-options: {reuse-port: true}\nunknown: [1]\nPRE-VOTE: no\ncors: http://a:1\n\
-         heartbeat-interval: 1e2\nwal-dir: ~\nclient-crl-file: ignored\nname: m2\n",
+         heartbeat-interval: 1e2\nwal-dir: ~\nclient-crl-file:\nname: m2\n",
     )
     .unwrap();
     let config = loaded.config;

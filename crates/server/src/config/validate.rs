@@ -243,7 +243,7 @@ pub(super) fn check_start(config: &Config, notices: &mut Vec<Notice>) -> Result<
                 url,
             ));
         }
-        if !url.is_secure() && config.tls.client.client_cert_auth {
+        if !url.is_secure() && config.tls.client.requires_client_certificate() {
             notices.push(ignored(
                 "scheme is http or unix while --client-cert-auth is enabled; ignoring client cert auth for \
                  this URL",

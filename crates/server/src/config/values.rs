@@ -54,6 +54,13 @@ impl Values {
         self.given.contains(name)
     }
 
+    /// Returns whether `name` has its default, set or not.
+    pub(super) fn is_default(&self, name: &str) -> bool {
+        let value = self.value(name);
+        // Files write an empty text where they mean the default.
+        value == Self::default().value(name) || value == Value::Text(String::new())
+    }
+
     fn value(&self, name: &str) -> Value {
         if let Some(value) = self.values.get(name) {
             return value.clone();

@@ -1,0 +1,349 @@
+//! Settings that restrict access either take effect, or the start is refused.
+//!
+//! etcd ignores them in many cases, often without a word. The member then runs, and admits everybody.
+
+use serde_json::Value as Json;
+
+use super::document::Node;
+use super::flag::variable;
+use super::load::Environment;
+use super::values::Values;
+use super::{Config, TlsInfo, Url, suggest};
+use crate::logging::{Level, Notice};
+
+/// The flags about the certificates of clients and of peers, and the other names that people give them in files.
+const CERTIFICATES: [([&str; 2], &[&str]); 5] = [
+    (["client-cert-auth", "peer-client-cert-auth"], &["cert-auth"]),
+    (["trusted-ca-file", "peer-trusted-ca-file"], &["ca-file", "peer-ca-file"]),
+    (["client-crl-file", "peer-crl-file"], &["crl-file"]),
+    (["client-cert-allowed-cn", "peer-cert-allowed-cn"], &["allowed-cn", "cert-allowed-cn"]),
+    (
+        ["client-cert-allowed-hostname", "peer-cert-allowed-hostname"],
+        &["allowed-hostname", "cert-allowed-hostname"],
+    ),
+];
+
+/// The other flags that restrict access.
+const OTHERS: [&str; 4] = ["cors", "host-whitelist", "tls-min-version", "cipher-suites"];
+
+fn flags() -> impl Iterator<Item = &'static str> {
+    CERTIFICATES.iter().flat_map(|(flags, _)| *flags).chain(OTHERS)
+}
+
+/// Returns whether `flag` restricts anything. A CA alone already makes certificates required.
+fn is_in_force(values: &Values, flag: &str) -> bool {
+    let by_authority = flag.strip_suffix("client-cert-auth");
+    !values.is_default(flag)
+        || by_authority.is_some_and(|side| !values.is_default(&format!("{side}trusted-ca-file")))
+}
+
+/// Returns whether `text` would lift a restriction or leave its default.
+fn is_lenient(text: &str) -> bool {
+    let lenient = ["", "*", "[]", "null", "false", "f", "0", "no", "off", "tls1.2"];
+    lenient.contains(&text.to_lowercase().as_str())
+}
+
+/// Returns whether `word` is `name`, in any case and with any separators, or with a few wrong letters.
+fn resembles(word: &str, name: &str) -> bool {
+    let letters = |text: &str| text.replace(['-', '_', '.', ' '], "").to_lowercase();
+    let (word, name) = (letters(word), letters(name));
+    let typos_max = (name.len() / 7).min(2);
+    word.len() <= name.len() + typos_max && suggest::distance(&word, &name) <= typos_max
+}
+
+/// Returns the flags of which the entry at `path` may be meant to set one.
+fn meant_by(path: &[&str]) -> Vec<&'static str> {
+    let Some((key, groups)) = path.split_last() else { return Vec::new() };
+    let is_key = |name: &&str| resembles(key, name);
+    let Some((flags, _)) = CERTIFICATES.iter().find(|(a, b)| a.iter().chain(*b).any(is_key)) else {
+        return OTHERS.into_iter().filter(is_key).collect();
+    };
+    let mentions = |keys: &[&str], word| keys.iter().any(|key| key.to_lowercase().contains(word));
+    if mentions(path, "peer") {
+        vec![flags[1]]
+    } else if groups.is_empty() || mentions(groups, "client") {
+        vec![flags[0]]
+    } else {
+        // An unknown group may hold an anchor for either side.
+        flags.to_vec()
+    }
+}
+
+/// Refuses a file with a restriction that is misspelled, misplaced or replaced, and so missing in `values`.
+pub(super) fn check_file(document: &Node, values: &Values) -> Result<(), String> {
+    let mut result = Ok(());
+    document.visit(&[], &mut |path, value: Json| {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let meant = meant_by(path);
+        if let Some(flag) = meant.first()
+            && result.is_ok()
+            && !is_lenient(&text)
+            && !meant.iter().any(|flag| is_in_force(values, flag))
+        {
+            let remedy = match super::file::key_of(flag) {
+                Some(key) => format!("it has to be {key}, and each key may occur only once"),
+                None => format!("a file has no such key, so use --{flag} and no file"),
+            };
+            let key = path.join(".");
+            result = Err(format!("{key} in the configuration file would have no effect: {remedy}"));
+        }
+    });
+    result
+}
+
+/// Refuses restrictions in flags and variables that a file, which replaces those, does not have.
+pub(super) fn check_replaced(
+    line: &Values,
+    environment: &Environment,
+    file: &Values,
+) -> Result<(), String> {
+    for flag in flags().filter(|flag| !is_in_force(file, flag)) {
+        let name = if !line.is_default(flag) {
+            format!("--{flag}")
+        } else if environment.get(&variable(flag)).is_some_and(|text| !is_lenient(text)) {
+            variable(flag)
+        } else {
+            continue;
+        };
+        return Err(format!(
+            "{name} would have no effect, because a configuration file replaces all flags and variables: use only one \
+             of the two"
+        ));
+    }
+    Ok(())
+}
+
+/// Refuses a misspelled variable whose restriction is missing in `values`.
+pub(super) fn check_variables(environment: &Environment, values: &Values) -> Result<(), String> {
+    let is_known = |key: &str| super::table::all().any(|flag| variable(flag.name) == key);
+    for (key, text) in environment {
+        let Some(word) = key.strip_prefix("ETCD_").filter(|_| !is_lenient(text)) else { continue };
+        if let Some(flag) = flags().find(|flag| resembles(word, flag))
+            && !is_known(key)
+            && !is_in_force(values, flag)
+        {
+            return Err(format!("{key} would have no effect: did you mean {}?", variable(flag)));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses restrictions on certificates that no listener would apply.
+pub(super) fn check_listeners(config: &Config, notices: &mut Vec<Notice>) -> Result<(), String> {
+    let urls = &config.urls;
+    let clients = [&urls.listen_client, &urls.listen_client_http, &urls.listen_metrics];
+    check_side(&config.tls.client, false, clients.into_iter().flatten().any(Url::is_secure))?;
+    check_side(&config.tls.peer, true, urls.listen_peer.iter().any(Url::is_secure))?;
+    if given(&config.tls.peer, true).next().is_some() {
+        for url in urls.listen_peer.iter().filter(|url| !url.is_secure()) {
+            let text = "scheme is http or unix; certificates of peers are not checked on this URL";
+            notices.push(Notice::new(Level::Warn, text).with("peer-url", url.as_str()));
+        }
+    }
+    Ok(())
+}
+
+fn check_side(info: &TlsInfo, is_peer: bool, has_tls: bool) -> Result<(), String> {
+    let Some(flag) = given(info, is_peer).next() else { return Ok(()) };
+    let (peer, side) = if is_peer { ("peer-", "peer") } else { ("", "client") };
+    let reason = if info.auto && info.is_empty() {
+        format!(
+            "--{peer}auto-tls verifies no certificates. Use --{peer}cert-file and --{peer}key-file instead"
+        )
+    } else if !has_tls && is_peer && !info.client_cert_auth {
+        // The other flags apply to outgoing connections, too. Members need that while they change to TLS one by one.
+        return Ok(());
+    } else if !has_tls {
+        format!("no URL in --listen-{side}-urls has TLS. Use https, or remove the setting")
+    } else if !info.requires_client_certificate() {
+        format!("no certificates are asked for. Set --{peer}trusted-ca-file")
+    } else {
+        return Ok(());
+    };
+    Err(format!("--{flag} would have no effect: {reason}"))
+}
+
+/// Returns the flags about the other side's certificates that are set.
+fn given(info: &TlsInfo, is_peer: bool) -> impl Iterator<Item = &'static str> {
+    let set = [
+        info.client_cert_auth,
+        info.trusted_ca_file.is_some(),
+        info.crl_file.is_some(),
+        !info.allowed_cns.is_empty(),
+        !info.allowed_hostnames.is_empty(),
+    ];
+    let flags = CERTIFICATES.iter().map(move |(flags, _)| flags[usize::from(is_peer)]);
+    flags.zip(set).filter_map(|(flag, is_set)| is_set.then_some(flag))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::super::{Config, load};
+
+    const HTTPS: &str =
+        "--listen-client-urls=https://127.0.0.1:1 --advertise-client-urls=https://127.0.0.1:1";
+    const PEER_HTTPS: &str = "--listen-peer-urls=https://127.0.0.1:2";
+    const URLS: &str = "listen-client-urls: https://127.0.0.1:1\n";
+    const PAIR: &str = "cert-file: c, key-file: k";
+
+    /// Loads flags and variables in `words`, with a file unless `file` is empty.
+    fn loaded(words: &str, file: &str) -> Result<Config, String> {
+        let (flags, variables): (Vec<_>, Vec<_>) =
+            words.split_whitespace().partition(|word| word.starts_with('-'));
+        let mut arguments: Vec<_> =
+            ["etcd"].iter().chain(&flags).map(ToString::to_string).collect();
+        let mut temporary = tempfile::NamedTempFile::new().unwrap();
+        if !file.is_empty() {
+            temporary.write_all(file.as_bytes()).unwrap();
+            arguments.push(format!("--config-file={}", temporary.path().display()));
+        }
+        let variables = variables.iter().filter_map(|word| word.split_once('='));
+        let environment =
+            variables.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        load(&arguments, &environment)
+            .map(|loaded| loaded.config)
+            .map_err(|exit| format!("{exit:?}"))
+    }
+
+    fn assert_refused(words: &str, file: &str, setting: &str, reason: &str) {
+        let error = loaded(words, file).err().unwrap_or_else(|| panic!("{words} {file} starts"));
+        let is_named = error.contains(setting) && error.contains("would have no effect");
+        assert!(is_named && error.contains(reason), "{words} {file}: {error}");
+    }
+
+    #[test]
+    fn flags_that_no_listener_would_apply_are_refused() {
+        let pair = "--cert-file=c --key-file=k";
+        for flag in [
+            "--client-cert-auth",
+            "--trusted-ca-file=a",
+            "--client-crl-file=a",
+            "--client-cert-allowed-hostname=a",
+        ] {
+            let name = flag.split('=').next().unwrap();
+            assert_refused(&format!("{HTTPS} --auto-tls {flag}"), "", name, "--auto-tls");
+            assert_refused(&format!("{pair} {flag}"), "", name, "--listen-client-urls");
+        }
+        for flag in [
+            "--peer-client-cert-auth",
+            "--peer-trusted-ca-file=a",
+            "--peer-crl-file=a",
+            "--peer-cert-allowed-cn=a",
+        ] {
+            let name = flag.split('=').next().unwrap();
+            assert_refused(
+                &format!("{PEER_HTTPS} --peer-auto-tls {flag}"),
+                "",
+                name,
+                "--peer-auto-tls",
+            );
+        }
+        assert_refused(
+            "--peer-client-cert-auth",
+            "",
+            "--peer-client-cert-auth",
+            "--listen-peer-urls",
+        );
+        assert_refused(
+            &format!("{HTTPS} {pair} --client-crl-file=a"),
+            "",
+            "--client-crl-file",
+            "--trusted-ca-file",
+        );
+        assert_refused(
+            &format!("{PEER_HTTPS} --peer-cert-allowed-cn=a"),
+            "",
+            "allowed-cn",
+            "--peer-trusted-ca-file",
+        );
+        assert_refused(
+            "ETCD_CLIENT_CERTS_AUTH=true",
+            "",
+            "ETCD_CLIENT_CERTS_AUTH",
+            "ETCD_CLIENT_CERT_AUTH?",
+        );
+        for words in [
+            format!("{HTTPS} {pair} --auto-tls --client-cert-auth"),
+            format!(
+                "{HTTPS} --listen-client-urls=https://127.0.0.1:1,http://127.0.0.1:3 {pair} --client-cert-auth"
+            ),
+            "--peer-trusted-ca-file=a --peer-cert-file=c --peer-key-file=k".to_owned(),
+            format!(
+                "{HTTPS} --auto-tls --client-cert-auth=false ETCD_PORT=1 ETCD_CA_FILE=a ETCD_CERTS=b"
+            ),
+        ] {
+            loaded(&words, "").unwrap();
+        }
+    }
+
+    #[test]
+    fn restrictions_that_a_file_would_drop_are_refused() {
+        let group = "client-transport-security";
+        let right = "client-transport-security.client-cert-auth";
+        for (text, key, remedy) in [
+            (format!("{group}: {{{PAIR}, client-cert-auht: true}}"), "client-cert-auht", right),
+            (format!("{group}: {{{PAIR}, client_cert_auth: yes}}"), "client_cert_auth", right),
+            (format!("{group}: {{{PAIR}}}\nclient-cert-auth: true"), "client-cert-auth in", right),
+            (
+                format!("{group}: {{client-cert-auth: true}}\n{group}: {{{PAIR}}}"),
+                right,
+                "only once",
+            ),
+            (
+                format!("{group}: {{{PAIR}, client-cert-auth: true, client-cert-auth: false}}"),
+                right,
+                "only once",
+            ),
+            (format!("{group}: {{{PAIR}, ca-file: a}}"), "ca-file", "trusted-ca-file"),
+            (
+                format!("{group}: {{{PAIR}, trusted-ca-file: a, crl-file: a}}"),
+                "crl-file",
+                "--client-crl-file",
+            ),
+            (
+                "peer-transport-securty: {allowed-cn: [a]}".to_owned(),
+                "securty",
+                "peer-transport-security.allowed-cn",
+            ),
+            ("host-whitelst: a".to_owned(), "host-whitelst", "host-whitelist"),
+        ] {
+            assert_refused("", &format!("{URLS}{text}"), key, remedy);
+        }
+        assert_refused("--client-crl-file=a", "name: a", "--client-crl-file", "replaces all flags");
+        assert_refused(
+            "ETCD_PEER_CLIENT_CERT_AUTH=true",
+            "name: a",
+            "ETCD_PEER_CLIENT",
+            "replaces all flags",
+        );
+        let in_force = format!(
+            "{URLS}{group}: {{{PAIR}, trusted-ca-file: a, ca-file: a}}\nclient-cert-auth: true"
+        );
+        loaded("--client-cert-auth ETCD_TRUSTED_CA_FILE=a", &in_force).unwrap();
+        loaded("ETCD_CLIENT_CERT_AUTH=false", "client-cert-auth: false\ncrl-file:\ncores: 2\n1: 2")
+            .unwrap();
+    }
+
+    #[test]
+    fn merge_keys_are_applied_in_the_order_of_etcd() {
+        let client = |entries: &str| {
+            let anchors = "a: &a {client-cert-auth: true, trusted-ca-file: a}\nb: &b {<<: *a, trusted-ca-file: b}\n";
+            let text = format!("{URLS}{anchors}client-transport-security: {{{PAIR}, {entries}}}");
+            loaded("", &text).map(|config| config.tls.client)
+        };
+        for (entries, authority) in [
+            ("<<: *a", "a"),
+            ("<<: *b", "b"),
+            ("<<: [*a, *b]", "a"),
+            ("<<: *a, trusted-ca-file: own", "own"),
+            ("trusted-ca-file: own, <<: *a", "a"),
+        ] {
+            let info = client(entries).unwrap();
+            assert!(info.client_cert_auth, "{entries}");
+            assert_eq!(info.trusted_ca_file, Some(authority.into()), "{entries}");
+        }
+        assert!(client("<<: 1").unwrap_err().contains("map merge requires map"));
+    }
+}
