@@ -11,7 +11,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 use crate::client::{Client, Leader};
-use crate::error::{is_never_sent, wants_new_token};
+use crate::error::{is_never_sent, is_transport, wants_new_token};
 use crate::link::Link;
 use crate::{Credentials, Error};
 
@@ -154,7 +154,12 @@ impl Client {
         if is_never_sent(status) {
             self.shared.links.broken(link);
         }
-        Error::from(status.clone())
+        match (Error::from(status.clone()), self.shared.links.refusal()) {
+            (Error::Refused { code, .. }, Some(text)) if is_transport(status) => {
+                Error::Refused { code, text }
+            }
+            (error, _) => error,
+        }
     }
 
     fn check_size(&self, message: &impl Message) -> Result<(), Error> {

@@ -148,6 +148,12 @@ impl Client {
         self.in_time(async { Ok(work.await) }).await
     }
 
+    /// Returns the error at the deadline. If a server refuses this client's certificate, it says so.
+    fn deadline_exceeded(&self) -> Error {
+        let refused = |text| Error::Refused { code: Code::DeadlineExceeded, text };
+        self.shared.links.refusal().map_or(Error::DeadlineExceeded, refused)
+    }
+
     /// Runs `call` until the deadline.
     pub(crate) async fn in_time<T>(
         &self,
@@ -158,10 +164,10 @@ impl Client {
             Ok(Err(Error::Refused { code: Code::DeadlineExceeded | Code::Cancelled, .. }))
                 if Instant::now() >= deadline =>
             {
-                Err(Error::DeadlineExceeded)
+                Err(self.deadline_exceeded())
             }
             Ok(answer) => answer,
-            Err(_elapsed) => Err(Error::DeadlineExceeded),
+            Err(_elapsed) => Err(self.deadline_exceeded()),
         }
     }
 

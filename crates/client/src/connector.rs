@@ -1,16 +1,20 @@
 //! Opens the transport of a connection: TCP or a Unix socket, with or without TLS.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 
 use crate::endpoint::Address;
+use crate::tls::explain;
 
 /// The transport of a connection.
 pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -22,6 +26,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 pub(crate) struct Connector {
     pub(crate) address: Address,
     pub(crate) tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
+    /// Why the server has refused the last connection after its handshake.
+    pub(crate) refusal: watch::Sender<Option<String>>,
 }
 
 impl Connector {
@@ -35,7 +41,83 @@ impl Connector {
             Address::Unix(path) => Box::new(UnixStream::connect(path).await?),
         };
         let Some((config, name)) = self.tls else { return Ok(TokioIo::new(stream)) };
-        let secured = TlsConnector::from(config).connect(name, stream).await?;
-        Ok(TokioIo::new(Box::new(secured)))
+        let stream = TlsConnector::from(config).connect(name, stream).await.map_err(explain)?;
+        Ok(TokioIo::new(Box::new(Secured { stream, refusal: Some(self.refusal) })))
+    }
+}
+
+/// A TLS stream that notes why the server refuses it. With TLS 1.3, the server checks the client's certificate after the
+/// client's handshake has ended, and the HTTP libraries report its alert only as a closed connection.
+struct Secured<T> {
+    stream: T,
+    /// `None` once it is known whether the server refuses.
+    refusal: Option<watch::Sender<Option<String>>>,
+}
+
+impl<T: Duplex> Secured<T> {
+    /// Replaces the error of a write with the alert that may be waiting to be read.
+    fn written<R>(
+        &mut self,
+        cx: &mut Context<'_>,
+        result: Poll<io::Result<R>>,
+    ) -> Poll<io::Result<R>> {
+        if matches!(result, Poll::Ready(Err(_)))
+            && self.refusal.is_some()
+            && let Poll::Ready(Err(alert)) =
+                Pin::new(self).poll_read(cx, &mut ReadBuf::new(&mut [0]))
+        {
+            return Poll::Ready(Err(alert));
+        }
+        result
+    }
+}
+
+impl<T: Duplex> AsyncRead for Secured<T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let result =
+            std::task::ready!(Pin::new(&mut self.stream).poll_read(cx, buf)).map_err(explain);
+        if let Some(refusal) = self.refusal.take() {
+            let alert =
+                result.as_ref().err().filter(|error| error.kind() == io::ErrorKind::InvalidData);
+            refusal.send_replace(alert.map(ToString::to_string));
+        }
+        Poll::Ready(result)
+    }
+}
+
+impl<T: Duplex> AsyncWrite for Secured<T> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let result = Pin::new(&mut self.stream).poll_write(cx, buf);
+        self.written(cx, result)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let result = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
+        self.written(cx, result)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let result = Pin::new(&mut self.stream).poll_flush(cx);
+        self.written(cx, result)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

@@ -247,7 +247,7 @@ pub(crate) fn wants_new_token(error: &Error, has_password: bool) -> bool {
 }
 
 /// Returns whether the transport failed, as opposed to the member.
-fn is_transport(status: &Status) -> bool {
+pub(crate) fn is_transport(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
 }
 

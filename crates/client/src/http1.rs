@@ -14,6 +14,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
+use tokio::sync::watch;
 
 use crate::connector::Connector;
 use crate::endpoint::{Endpoint, Security};
@@ -74,7 +75,8 @@ impl HttpClient {
         } else {
             None
         };
-        let connector = Connector { address: endpoint.address, tls };
+        let connector =
+            Connector { address: endpoint.address, tls, refusal: watch::Sender::default() };
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, connector.connect()).await??;
         let (sender, connection) = handshake(connected).await.map_err(io::Error::other)?;
         // It ends with the sender, and the request reports what is wrong with it.

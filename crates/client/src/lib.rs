@@ -28,6 +28,7 @@ mod snapshot;
 pub mod tls;
 mod wait;
 mod watch;
+pub mod x509;
 
 pub use client::Client;
 pub use config::{Config, Credentials, Tls};

@@ -49,6 +49,8 @@ pub(crate) struct Link {
 pub(crate) struct Links {
     slots: Arc<watch::Sender<Vec<Slot>>>,
     turn: AtomicUsize,
+    /// Why the last TLS connection was refused after its handshake.
+    refusal: watch::Sender<Option<String>>,
     /// Aborts the tasks when dropped.
     _tasks: JoinSet<()>,
 }
@@ -61,7 +63,7 @@ impl Links {
         }
         let tls = config.tls.as_ref().map(tls::client_config).transpose()?;
         let slots = Arc::new(watch::Sender::new(vec![Slot::default(); config.endpoints.len()]));
-        let mut tasks = JoinSet::new();
+        let (mut tasks, refusal) = (JoinSet::new(), watch::Sender::default());
         for (index, text) in config.endpoints.iter().enumerate() {
             let endpoint = Endpoint::parse(text)?;
             let tls = match (endpoint.security, &tls) {
@@ -80,10 +82,11 @@ impl Links {
                 }
             };
             let transport = transport(config, &endpoint, secured.is_some())?;
-            let connector = Connector { address: endpoint.address, tls: secured };
+            let connector =
+                Connector { address: endpoint.address, tls: secured, refusal: refusal.clone() };
             tasks.spawn(keep_connected(index, transport, connector, Arc::clone(&slots)));
         }
-        Ok(Self { slots, turn: AtomicUsize::new(0), _tasks: tasks })
+        Ok(Self { slots, turn: AtomicUsize::new(0), refusal, _tasks: tasks })
     }
 
     /// Returns an open connection. Waits for the first one.
@@ -119,7 +122,12 @@ impl Links {
 
     /// Why no connection stands, as far as it is known.
     pub(crate) fn failure(&self) -> Option<String> {
-        self.slots.borrow().iter().find_map(|slot| slot.failure.clone())
+        self.slots.borrow().iter().find_map(|slot| slot.failure.clone()).or_else(|| self.refusal())
+    }
+
+    /// Returns why a server has refused the last TLS connection, if it has.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        self.refusal.borrow().clone()
     }
 }
 

@@ -77,9 +77,13 @@ pub(super) async fn connect(config: client::Config) -> Result<Client, Failure> {
             tokio::time::timeout(FIRST_FAILURE_MAX, client.first_failure()).await
     {
         let failure = failure.split(" (os error").next().unwrap_or_default();
-        let text = format!(
-            "no server at {endpoints}: {failure}. 'quorate' starts one, --endpoints names others"
-        );
+        let text = if failure.contains("x509: ") || failure.contains("tls: ") {
+            format!("no TLS connection to {endpoints}: {failure}")
+        } else {
+            format!(
+                "no server at {endpoints}: {failure}. 'quorate' starts one, --endpoints names others"
+            )
+        };
         return Err(Failure::new(BAD_CONNECTION, text));
     }
     Ok(client)

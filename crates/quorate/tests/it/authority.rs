@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, CertificateRevocationListParams, DnType,
@@ -80,6 +81,18 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, name);
         params.extended_key_usages = usages;
         params.serial_number = Some(SerialNumber::from(serial));
+        self.sign_params(&params)
+    }
+
+    /// Signs a certificate that expires soon.
+    pub(crate) fn sign_for(&self, name: &str, validity: Duration) -> Pair {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.not_after = (SystemTime::now() + validity).into();
+        self.sign_params(&params)
+    }
+
+    fn sign_params(&self, params: &CertificateParams) -> Pair {
         let key = KeyPair::generate_for(self.algorithm).expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("signed");
         Pair { certificate, key }

@@ -13,6 +13,7 @@ mod budgets;
 mod calls;
 mod canceled_requests;
 mod client;
+mod client_tls;
 mod cluster;
 mod command_line;
 mod corruption;

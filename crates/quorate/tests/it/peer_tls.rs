@@ -147,6 +147,7 @@ async fn members_change_to_tls_one_after_the_other() {
     let mut cluster = planned(&authority);
     for place in &mut cluster.places {
         place.peer = place.peer.replace("https:", "http:");
+        place.flags.retain(|flag| flag != "--peer-client-cert-auth");
     }
     cluster.run_all();
     for number in 0..3 {
@@ -157,6 +158,7 @@ async fn members_change_to_tls_one_after_the_other() {
         updated.expect("it serves");
         cluster.stop(number);
         cluster.places[number].peer = url;
+        cluster.places[number].flags = flags(&authority, &cluster.places[number].name);
         cluster.rerun(number);
         cluster.client(number).await.put("k", number.to_string()).await.expect("it serves");
         cluster.check_equal().await;
@@ -217,7 +219,11 @@ async fn both_sides_check_the_name_in_the_certificate() {
     }
     assert!(cluster.places[0].server.as_ref().expect("it runs").serves(), "two are enough");
     let third = cluster.places[2].server.as_ref().expect("it runs");
-    third.wait_for_line("remote error: tls: bad certificate");
+    third.wait_for_line("remote error: tls: unknown certificate: the log of the other side");
+    third.wait_for_line("own certificate will be refused");
+    let first = cluster.places[0].server.as_ref().expect("it runs");
+    first.wait_for_line("it has none of the allowed names");
+    assert!(!first.log().contains("own certificate will be refused"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,15 +6,13 @@ use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::KeyPair as RsaKeyPair;
 use aws_lc_rs::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, RsaEncoding};
-use aws_lc_rs::signature::{EcdsaSigningAlgorithm, ParsedPublicKey, VerificationAlgorithm};
+use aws_lc_rs::signature::{
+    EcdsaSigningAlgorithm, ParsedPublicKey, RsaPssSaltLength, VerificationAlgorithm,
+};
 use aws_lc_rs::{constant_time, hmac};
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
-use rustls_pki_types::PrivateKeyDer;
-use rustls_pki_types::pem::PemObject as _;
+use client::tls::{private_key, public_key};
 
 use super::Error;
-use crate::tls::public_key_of;
 
 /// What an algorithm needs to sign and to verify.
 enum Kind {
@@ -58,10 +56,21 @@ const ALGORITHMS: &[(&str, Kind)] = &[
     ("EdDSA", Kind::Ed25519),
 ];
 
+/// RFC 7518 wants a salt as long as the hash, but older Go libraries and `openssl` sign with the longest one.
+const LONGEST_SALTS: &[(&str, &dyn VerificationAlgorithm)] = &[
+    ("PS256", &signature::RSA_PSS_2048_8192_SHA256.with_pss_salt_length(RsaPssSaltLength::Max)),
+    ("PS384", &signature::RSA_PSS_2048_8192_SHA384.with_pss_salt_length(RsaPssSaltLength::Max)),
+    ("PS512", &signature::RSA_PSS_2048_8192_SHA512.with_pss_salt_length(RsaPssSaltLength::Max)),
+];
+
 /// The keys of one algorithm.
 pub(super) enum Keys {
     Secret(hmac::Key),
-    Pair { private: Option<Private>, public: ParsedPublicKey },
+    /// The public key is there once for each form of signature.
+    Pair {
+        private: Option<Private>,
+        public: Vec<ParsedPublicKey>,
+    },
 }
 
 /// A key that signs.
@@ -96,13 +105,18 @@ impl Keys {
             Kind::Ed25519 => &signature::ED25519,
         };
         let private = private.map(|pem| Private::parse(kind, pem)).transpose()?;
+        let invalid = |error: &dyn fmt::Display| Error::Option(format!("pub-key: {error}"));
         let public = match (public, &private) {
-            (Some(pem), _) => parse_public(pem)?,
+            (Some(pem), _) => public_key(pem).map_err(|reason| invalid(&reason))?,
             (None, Some(private)) => private.public()?,
             (None, None) => return Err(Error::MissingKey),
         };
-        let public = ParsedPublicKey::new(verification, public)
-            .map_err(|error| Error::Option(format!("pub-key: {error}")))?;
+        let longest_salt = LONGEST_SALTS.iter().find(|(known, _)| known == name);
+        let public = std::iter::once(verification)
+            .chain(longest_salt.map(|(_, verification)| *verification))
+            .map(|verification| ParsedPublicKey::new(verification, &public))
+            .collect::<Result<_, _>>()
+            .map_err(|error| invalid(&error))?;
         let keys = Self::Pair { private, public };
         if keys.sign(b"").is_some_and(|signature| !keys.verify(b"", &signature)) {
             return Err(Error::KeyMismatch);
@@ -134,7 +148,9 @@ impl Keys {
                 let expected = hmac::sign(key, message);
                 constant_time::verify_slices_are_equal(expected.as_ref(), signature).is_ok()
             }
-            Self::Pair { public, .. } => public.verify_sig(message, signature).is_ok(),
+            Self::Pair { public, .. } => {
+                public.iter().any(|public| public.verify_sig(message, signature).is_ok())
+            }
         }
     }
 }
@@ -142,8 +158,7 @@ impl Keys {
 impl Private {
     fn parse(kind: &Kind, pem: &[u8]) -> Result<Self, Error> {
         let invalid = |error: &dyn fmt::Display| Error::Option(format!("priv-key: {error}"));
-        let key = PrivateKeyDer::from_pem_slice(pem)
-            .map_err(|error| invalid(&client::tls::pem_text(&error)))?;
+        let key = private_key(pem).map_err(|reason| invalid(&reason))?;
         let der = key.secret_der();
         let parsed = match kind {
             Kind::Rsa(encoding, _) => RsaKeyPair::from_der(der)
@@ -167,13 +182,4 @@ impl Private {
         };
         der.map(|der| der.as_ref().to_vec()).map_err(|_unspecified| Error::KeyMismatch)
     }
-}
-
-/// Reads a public key, which may be in a certificate.
-fn parse_public(pem: &[u8]) -> Result<Vec<u8>, Error> {
-    let lines = String::from_utf8_lossy(pem);
-    let lines = lines.lines().filter(|line| !line.starts_with("-----")).map(str::trim);
-    let der = BASE64_STANDARD.decode(lines.collect::<String>());
-    let der = der.map_err(|error| Error::Option(format!("pub-key: {error}")))?;
-    Ok(public_key_of(&der).unwrap_or(der))
 }

@@ -14,7 +14,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use machine::Author;
 use quick_cache::sync::Cache;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Number, Value};
 use service::SignedTokens;
 use service::api::status::{Code, Status};
@@ -69,10 +69,15 @@ struct Header<'a> {
 struct Claims {
     username: String,
     revision: f64,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "time", skip_serializing_if = "Option::is_none")]
     exp: Option<Number>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "time", skip_serializing_if = "Option::is_none")]
     nbf: Option<Number>,
+}
+
+/// Reads a time that is present. `null` is none, and must not pass for a token without an end.
+fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Number>, D::Error> {
+    Number::deserialize(deserializer).map(Some)
 }
 
 impl WebTokens {
@@ -87,6 +92,8 @@ impl WebTokens {
         for option in options.split(',').filter(|option| !option.is_empty()) {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
             match name {
+                // Templates of deployments leave a key that they do not have empty.
+                "pub-key" | "priv-key" if option.ends_with('=') && value.is_empty() => {}
                 _ if value.is_empty() => return Err(Error::Option(format!("{option:?}"))),
                 "sign-method" => method = value,
                 "pub-key" => public = Some(read(name, value)?),

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{RSA_PSS_SHA256, RsaKeyPair, RsaPssSaltLength};
 use rcgen::{KeyPair, SignatureAlgorithm};
 use tempfile::TempDir;
 
@@ -150,6 +152,8 @@ fn tokens_of_others_need_a_user_and_a_revision() {
         r#"{"username":"ann","revision":"7"}"#,
         r#"{"username":7,"revision":7}"#,
         r#"{"username":"ann","revision":7,"exp":"never"}"#,
+        r#"{"username":"ann","revision":7,"exp":null}"#,
+        r#"{"username":"ann","revision":7,"nbf":null}"#,
         r#"{"username":"ann","revision":7,"exp":1700000000}"#,
         r#"{"username":"ann","revision":7,"nbf":1700000001}"#,
         "[]",
@@ -157,6 +161,30 @@ fn tokens_of_others_need_a_user_and_a_revision() {
     ] {
         assert!(checked(bad).is_err(), "{bad}");
     }
+}
+
+#[test]
+fn key_files_and_salts_may_have_the_forms_that_etcd_takes() {
+    let directory = tempfile::tempdir().unwrap();
+    let [private, _public] = pair(&directory, "rsa", &rcgen::PKCS_RSA_SHA256);
+    let signing = WebTokens::new(&format!("sign-method=PS256,pub-key=,{private}")).unwrap();
+    let key =
+        KeyPair::from_pem(&fs::read_to_string(directory.path().join("rsa.key")).unwrap()).unwrap();
+    let certificate =
+        |key: &KeyPair| rcgen::CertificateParams::default().self_signed(key).unwrap().pem();
+    let path = directory.path().join("chain.pem");
+    let chain = [certificate(&key), certificate(&KeyPair::generate().unwrap())].concat();
+    fs::write(&path, format!("Certificate:\n    Data:\n{chain}")).unwrap();
+    let verifying =
+        WebTokens::new(&format!("sign-method=PS256,priv-key=,pub-key={}", path.display())).unwrap();
+    let token = signing.signed(&ann(), NOW).unwrap();
+    assert_eq!(verifying.checked(&token, NOW).unwrap(), ann());
+    let (message, mut signature) = (token.rsplit_once('.').unwrap().0, [0; 256]);
+    let pair = RsaKeyPair::from_pkcs8(key.serialized_der()).unwrap();
+    let longest = const { &RSA_PSS_SHA256.with_pss_salt_length(RsaPssSaltLength::Max) };
+    pair.sign(longest, &SystemRandom::new(), message.as_bytes(), &mut signature).unwrap();
+    let token = format!("{message}.{}", BASE64.encode(signature));
+    assert_eq!(verifying.checked(&token, NOW).unwrap(), ann());
 }
 
 #[test]

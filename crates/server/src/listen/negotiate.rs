@@ -130,7 +130,20 @@ where
         return Ok(ended());
     };
     let remote = remote.with_common_name(tls.user_of(&stream));
-    negotiated(stream, remote, &protocols, serving, draining, slot).await
+    let refusal = tls.refusal(&stream);
+    let served = negotiated(stream, remote.clone(), &protocols, serving, draining, slot).await?;
+    let Some(refusal) = refusal else { return Ok(served) };
+    Ok(Box::pin(async move {
+        tokio::select! {
+            // First, so that a client that has waited with its first bytes gets no request through.
+            biased;
+            error = refusal => {
+                tracing::warn!(%remote, %error, "closed a connection of a client whose certificate is no longer accepted");
+                Ok(())
+            }
+            served = served => served,
+        }
+    }))
 }
 
 fn ended<'a>() -> ServeFuture<'a> {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use client::x509::Refusal;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -108,7 +109,7 @@ impl Connector {
 /// Starts HTTP on an open connection, which ends when `refusal` does.
 pub async fn connect_http<T>(
     stream: T,
-    refusal: impl Future<Output = rustls::Error> + 'static,
+    refusal: impl Future<Output = Refusal> + 'static,
 ) -> io::Result<Connection>
 where
     T: AsyncRead + AsyncWrite + Unpin + 'static,

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use client::x509::Refusal;
+use futures_util::FutureExt as _;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use http_body_util::Either;
@@ -154,7 +156,10 @@ impl PeerHttp {
             () = cut.notified() => None,
         };
         if let Some(stream) = accepted {
-            let refusal = tls.refusal(&stream);
+            let refusal = match tls.refusal(&stream) {
+                Some(refusal) => refusal.left_future(),
+                None => pending().right_future(),
+            };
             self.serve_http(stream, remote, (cut, slot), refusal).await;
         }
     }
@@ -165,7 +170,7 @@ impl PeerHttp {
         io: impl Io + 'static,
         remote: Remote,
         (cut, slot): (Rc<Notify>, Slot),
-        refusal: impl Future<Output = rustls::Error>,
+        refusal: impl Future<Output = Refusal>,
     ) {
         let requests = Cell::default();
         let socket = SharedSocket::new(io);

@@ -7,42 +7,38 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use client::dns::{HostName, LookupError, Resolver};
-use rustls::pki_types::CertificateDer;
-
-use super::certificate::{Names, names};
+use client::x509::Certificate;
 
 /// Time for all lookups.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns why the certificate `leaf` does not belong to `address`, if it does not.
-pub(super) async fn check(leaf: &CertificateDer<'_>, address: IpAddr) -> Result<(), String> {
-    let names = names(leaf)?;
-    let address = address.to_canonical();
-    if (names.dns.is_empty() && names.addresses.is_empty()) || names.addresses.contains(&address) {
-        return Ok(());
+pub(super) async fn check(leaf: &[u8], address: IpAddr) -> Result<(), String> {
+    let leaf = Certificate::parse(leaf).map_err(|reason| reason.to_string())?;
+    let (names, address) = (leaf.host_names(), address.to_canonical());
+    match leaf.check_host(&address.to_string()) {
+        Err(_) if !names.is_empty() => {}
+        Err(reason) if leaf.addresses().next().is_some() => return Err(reason.to_string()),
+        _ => return Ok(()),
     }
-    if names.dns.is_empty() {
-        let valid: Vec<_> = names.addresses.iter().map(ToString::to_string).collect();
-        return Err(format!("x509: certificate is valid for {}, not {address}", valid.join(", ")));
-    }
-    let failed = match tokio::time::timeout(LOOKUP_TIMEOUT, is_among(&names, address)).await {
+    let failed = match tokio::time::timeout(LOOKUP_TIMEOUT, is_among(names, address)).await {
         Ok(Ok(true)) => return Ok(()),
         Ok(Ok(false)) => String::new(),
         Ok(Err(error)) => format!(" ({error})"),
         Err(_elapsed) => " (the name server did not respond in time)".to_owned(),
     };
-    Err(format!("tls: \"{address}\" does not match any of DNSNames {:?}{failed}", names.dns))
+    Err(format!("tls: \"{address}\" does not match any of DNSNames {names:?}{failed}"))
 }
 
-async fn is_among(names: &Names, address: IpAddr) -> Result<bool, LookupError> {
+async fn is_among(names: &[&str], address: IpAddr) -> Result<bool, LookupError> {
     let found = Resolver::of_system().names(address).await;
     if let Ok(found) = &found
-        && found.iter().any(|HostName(found)| names.dns.iter().any(|name| covers(name, found)))
+        && found.iter().any(|HostName(found)| names.iter().any(|name| covers(name, found)))
     {
         return Ok(true);
     }
-    for name in names.dns.iter().filter(|name| !name.starts_with("*.")) {
-        let resolved = tokio::net::lookup_host((name.as_str(), 0)).await;
+    for name in names.iter().filter(|name| !name.starts_with("*.")) {
+        let resolved = tokio::net::lookup_host((*name, 0)).await;
         if resolved.is_ok_and(|mut all| all.any(|found| found.ip().to_canonical() == address)) {
             return Ok(true);
         }

@@ -1,41 +1,43 @@
 //! Certificates, keys, CAs and revocation lists, which are read again when their files have changed.
 //!
-//! A changed file that cannot be used is logged once. What it contained before stays in force: while a file is being
-//! replaced, it may be missing or half written.
+//! Files are checked at each handshake and on a timer. One that cannot be used is tried again on the timer, and logged
+//! when the error changes. What it contained before stays in force: while a file is being replaced, it may be missing or
+//! half written.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::client::tls::pem_text;
+use ::client::tls::{
+    FileError, Rules, Verifier, read_pair, read_revoked, read_roots, system_roots,
+};
+use ::client::x509::{Revoked, Roots};
 use parking_lot::Mutex;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{CertificateError, RootCertStore};
+use rustls::sign::SingleCertAndKey;
 use tracing::{info, warn};
 
-use super::Error;
-use super::certificate::revoked_serials;
+use super::open::OpenConnections;
+use super::{Error, Pair};
 use crate::config::TlsInfo;
 
-/// Time between two checks of the files while a connection is open.
+/// Time between two checks of the files, and of the certificates of open connections.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The content of files.
 struct Content<T> {
     paths: Vec<PathBuf>,
-    read: Box<dyn Fn() -> Result<T, Error> + Send + Sync>,
+    read: Box<dyn Fn() -> Result<T, FileError> + Send + Sync>,
     loaded: Mutex<Loaded<T>>,
 }
 
 struct Loaded<T> {
     stamps: Vec<Option<Stamp>>,
     value: Arc<T>,
+    /// Why the files with these stamps could not be used.
+    failure: Option<String>,
 }
 
 /// File attributes that change with the content.
@@ -45,6 +47,13 @@ struct Stamp {
     inode: u64,
     bytes: u64,
     modified: (i64, i64),
+}
+
+/// The occasion of a check.
+#[derive(PartialEq, Eq, Clone, Copy)]
+enum Occasion {
+    Use,
+    Timer,
 }
 
 /// Returns the attributes of the files that exist.
@@ -65,27 +74,34 @@ impl<T> Content<T> {
     /// Reads the files for the first time.
     fn new(
         paths: Vec<PathBuf>,
-        read: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
-    ) -> Result<Self, Error> {
+        read: impl Fn() -> Result<T, FileError> + Send + Sync + 'static,
+    ) -> Result<Self, FileError> {
         // The attributes are read first, so that a change in between is detected by the next use.
         let stamps = stamps(&paths);
-        let value = Arc::new(read()?);
-        Ok(Self { paths, read: Box::new(read), loaded: Mutex::new(Loaded { stamps, value }) })
+        let loaded = Loaded { stamps, value: Arc::new(read()?), failure: None };
+        Ok(Self { paths, read: Box::new(read), loaded: Mutex::new(loaded) })
     }
 
-    fn current(&self) -> Arc<T> {
+    fn current(&self, occasion: Occasion) -> Arc<T> {
         let stamps = stamps(&self.paths);
         let mut loaded = self.loaded.lock();
-        if loaded.stamps != stamps {
+        // A repair, such as `chmod`, need not change the stamps.
+        if loaded.stamps != stamps || (loaded.failure.is_some() && occasion == Occasion::Timer) {
             let files = self.paths.iter().map(|path| path.display().to_string());
             let files = files.collect::<Vec<_>>().join(", ");
-            match (self.read)() {
+            match (self.read)().map_err(|error| error.to_string()) {
                 Ok(value) => {
                     info!(files, "using changed TLS files");
-                    loaded.value = Arc::new(value);
+                    (loaded.value, loaded.failure) = (Arc::new(value), None);
                 }
+                Err(error) if loaded.failure.as_ref() == Some(&error) => {}
                 Err(error) => {
-                    warn!(files, %error, "cannot use changed TLS files; what they contained before stays in force");
+                    warn!(
+                        files,
+                        error,
+                        "cannot use changed TLS files; what they contained before stays in force"
+                    );
+                    loaded.failure = Some(error);
                 }
             }
             loaded.stamps = stamps;
@@ -100,19 +116,20 @@ pub(super) struct Credentials {
     /// The certificate that it shows, with its key.
     pub(super) pair: Option<Arc<SingleCertAndKey>>,
     /// The CAs that it trusts; `None` stands for those of the system.
-    pub(super) roots: Option<Arc<RootCertStore>>,
-    /// Serial numbers of revoked certificates.
-    pub(super) revoked: Option<Arc<BTreeSet<Vec<u8>>>>,
+    roots: Option<Arc<Roots>>,
+    revoked: Option<Arc<Revoked>>,
 }
 
 impl Credentials {
-    /// The trusted CAs.
-    pub(super) fn trusted(&self) -> Arc<RootCertStore> {
-        self.roots.clone().unwrap_or_else(|| {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            Arc::new(roots)
-        })
+    /// Returns what the certificates of the other side have to meet.
+    pub(super) fn rules(&self, info: &TlsInfo) -> Rules {
+        Rules {
+            roots: Some(self.roots.clone().unwrap_or_else(|| Arc::new(system_roots()))),
+            common_names: info.allowed_cns.clone(),
+            hosts: info.allowed_hostnames.clone(),
+            domain: None,
+            revoked: self.revoked.clone(),
+        }
     }
 
     fn is_same(&self, other: &Self) -> bool {
@@ -125,22 +142,27 @@ impl Credentials {
     }
 }
 
-/// Makes a configuration.
-type Configure<T> = Box<dyn Fn(&Credentials) -> Result<T, Error> + Send + Sync>;
+/// Makes a configuration of rustls, and returns it with its verifier.
+type Configure<T> = Box<dyn Fn(&Credentials) -> Result<(T, Arc<Verifier>), Error> + Send + Sync>;
 
 /// A TLS configuration that follows its files.
 pub(super) struct Configured<T> {
     pair: Option<Content<SingleCertAndKey>>,
-    roots: Option<Content<RootCertStore>>,
-    revoked: Option<Content<BTreeSet<Vec<u8>>>>,
+    roots: Option<Content<Roots>>,
+    revoked: Option<Content<Revoked>>,
     configure: Configure<T>,
-    made: Mutex<Option<Made<T>>>,
+    made: Mutex<Option<Arc<Made<T>>>>,
+    /// The connections that were made with it.
+    pub(super) open: OpenConnections,
 }
 
-struct Made<T> {
-    credentials: Credentials,
-    value: Arc<T>,
-    version: u64,
+/// The configuration for one content of the files.
+pub(super) struct Made<T> {
+    pub(super) credentials: Credentials,
+    pub(super) config: Arc<T>,
+    verifier: Arc<Verifier>,
+    /// Grows with each change of the files.
+    pub(super) version: u64,
 }
 
 impl<T> fmt::Debug for Configured<T> {
@@ -149,14 +171,14 @@ impl<T> fmt::Debug for Configured<T> {
     }
 }
 
-impl<T> Configured<T> {
-    /// Reads the files. `pair` has the certificate to show.
+impl<T: Send + Sync + 'static> Configured<T> {
+    /// Reads the files, and starts the timer if there are any. `pair` has the certificate to show.
     pub(super) fn new(
-        pair: Option<(&Path, &Path)>,
+        pair: Option<Pair<'_>>,
         info: &TlsInfo,
         provider: &Arc<CryptoProvider>,
-        configure: impl Fn(&Credentials) -> Result<T, Error> + Send + Sync + 'static,
-    ) -> Result<Self, Error> {
+        configure: impl Fn(&Credentials) -> Result<(T, Arc<Verifier>), Error> + Send + Sync + 'static,
+    ) -> Result<Arc<Self>, Error> {
         let pair = pair.map(|(cert, key)| {
             let (cert, key, provider) = (cert.to_owned(), key.to_owned(), Arc::clone(provider));
             let paths = vec![cert.clone(), key.clone()];
@@ -166,113 +188,58 @@ impl<T> Configured<T> {
             info!(trusted_ca_file = %path.display(), "Loading cert pool");
             Content::new(vec![path.clone()], move || read_roots(&path))
         });
-        let revoked = info.crl_file.clone().map(|path| {
-            Content::new(vec![path.clone()], move || {
-                let serials = revoked_serials(&read_file(&path)?);
-                serials.map_err(|reason| Error::Content { path: path.clone(), reason })
-            })
-        });
-        Ok(Self {
+        let revoked = info.crl_file.clone();
+        let revoked =
+            revoked.map(|path| Content::new(vec![path.clone()], move || read_revoked(&path)));
+        let has_files = pair.is_some() || roots.is_some() || revoked.is_some();
+        let configured = Arc::new(Self {
             pair: pair.transpose()?,
             roots: roots.transpose()?,
             revoked: revoked.transpose()?,
             configure: Box::new(configure),
             made: Mutex::default(),
-        })
+            open: OpenConnections::default(),
+        });
+        if has_files {
+            configured.start_timer().map_err(Error::Timer)?;
+        }
+        Ok(configured)
+    }
+
+    /// Starts a thread, because reading files and verifying many chains would delay requests. It ends with `self`.
+    fn start_timer(self: &Arc<Self>) -> std::io::Result<()> {
+        let weak = Arc::downgrade(self);
+        let run = move || {
+            loop {
+                std::thread::sleep(CHECK_INTERVAL);
+                let Some(configured) = weak.upgrade() else { return };
+                if let Ok(made) = configured.checked(Occasion::Timer) {
+                    configured.open.check(&made.verifier, made.version);
+                }
+            }
+        };
+        std::thread::Builder::new().name("tls-files".into()).spawn(run).map(drop)
     }
 
     /// Returns the configuration for the present content of the files. Fails only as long as there has been none.
-    pub(super) fn current(&self) -> Result<Arc<T>, Error> {
-        let now = Credentials {
-            pair: self.pair.as_ref().map(Content::current),
-            roots: self.roots.as_ref().map(Content::current),
-            revoked: self.revoked.as_ref().map(Content::current),
+    pub(super) fn current(&self) -> Result<Arc<Made<T>>, Error> {
+        self.checked(Occasion::Use)
+    }
+
+    fn checked(&self, occasion: Occasion) -> Result<Arc<Made<T>>, Error> {
+        let credentials = Credentials {
+            pair: self.pair.as_ref().map(|content| content.current(occasion)),
+            roots: self.roots.as_ref().map(|content| content.current(occasion)),
+            revoked: self.revoked.as_ref().map(|content| content.current(occasion)),
         };
         let mut made = self.made.lock();
-        if let Some(made) = &*made
-            && made.credentials.is_same(&now)
-        {
-            return Ok(Arc::clone(&made.value));
+        if let Some(made) = made.as_ref().filter(|made| made.credentials.is_same(&credentials)) {
+            return Ok(Arc::clone(made));
         }
         let version = made.as_ref().map_or(0, |made| made.version) + 1;
-        let former = made.as_ref().map(|made| Arc::clone(&made.value));
-        let value = match ((self.configure)(&now), former) {
-            (Ok(value), _) => Arc::new(value),
-            (Err(error), None) => return Err(error),
-            (Err(error), Some(former)) => {
-                warn!(%error, "cannot use changed TLS files; the former configuration stays in force");
-                former
-            }
-        };
-        *made = Some(Made { credentials: now, value: Arc::clone(&value), version });
-        Ok(value)
-    }
-
-    /// Waits until the files have changed in a way that makes `check` fail, and returns its error.
-    pub(super) async fn failure(
-        &self,
-        check: impl Fn(&T) -> Result<(), rustls::Error>,
-    ) -> rustls::Error {
-        let mut checked = None;
-        loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
-            let Ok(current) = self.current() else { continue };
-            if checked.as_ref().is_some_and(|checked| Arc::ptr_eq(checked, &current)) {
-                continue;
-            }
-            if let Err(error) = check(&current) {
-                return error;
-            }
-            checked = Some(current);
-        }
-    }
-
-    /// Returns a number that grows with each change of the files.
-    pub(super) fn version(&self) -> u64 {
-        // Without a configuration there is no connection that could need another one.
-        drop(self.current());
-        self.made.lock().as_ref().map_or(0, |made| made.version)
-    }
-}
-
-fn read_file(path: &Path) -> Result<Vec<u8>, Error> {
-    std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })
-}
-
-pub(super) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let content = |reason: String| Error::Content { path: path.to_owned(), reason };
-    let certificates = CertificateDer::pem_slice_iter(&read_file(path)?)
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| content(pem_text(&error)))?;
-    if certificates.is_empty() {
-        return Err(content("no certificate found".to_owned()));
-    }
-    Ok(certificates)
-}
-
-fn read_roots(path: &Path) -> Result<RootCertStore, Error> {
-    let mut roots = RootCertStore::empty();
-    let (usable, _unusable) = roots.add_parsable_certificates(read_certificates(path)?);
-    if usable == 0 {
-        let reason = "no certificate in it can be a CA".to_owned();
-        return Err(Error::Content { path: path.to_owned(), reason });
-    }
-    Ok(roots)
-}
-
-/// Reads a certificate chain and its key, in any of the usual formats, and checks that they match.
-pub(super) fn read_pair(
-    cert: &Path,
-    key: &Path,
-    provider: &CryptoProvider,
-) -> Result<CertifiedKey, Error> {
-    let chain = read_certificates(cert)?;
-    let private = PrivateKeyDer::from_pem_slice(&read_file(key)?)
-        .map_err(|error| Error::Content { path: key.to_owned(), reason: pem_text(&error) })?;
-    let pair = CertifiedKey::new(chain, provider.key_provider.load_private_key(private)?);
-    match pair.keys_match() {
-        // Only certificates of version 3 can be read. Clients may accept older ones, which etcd shows, too.
-        Err(rustls::Error::InvalidCertificate(CertificateError::Other(_))) | Ok(()) => Ok(pair),
-        Err(error) => Err(error.into()),
+        // What can fail here does not depend on the files.
+        let (config, verifier) = (self.configure)(&credentials)?;
+        let new = Made { credentials, config: Arc::new(config), verifier, version };
+        Ok(Arc::clone(made.insert(Arc::new(new))))
     }
 }

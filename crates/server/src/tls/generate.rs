@@ -1,4 +1,4 @@
-//! `--auto-tls` and `--peer-auto-tls`: a self-signed certificate that is generated once and kept.
+//! `--auto-tls` and `--peer-auto-tls`: a self-signed certificate that is generated once and kept while it is valid.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -6,19 +6,20 @@ use std::net::IpAddr;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use ::client::tls::read_pair;
+use ::client::x509::Purpose;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair, KeyUsagePurpose, SanType,
 };
 use tracing::{info, warn};
 
-use super::files::read_pair;
-use super::{Error, suites};
+use super::{Error, own, suites};
 
 /// Maximum validity: dates in certificates end with the year 9999.
 const YEARS_MAX: u32 = 1000;
 
-/// Returns the certificate and key files in `directory`. Generates them if they are missing.
+/// Returns the certificate and key files in `directory`. Generates them if they are missing or have expired.
 pub(super) fn self_signed(
     directory: &Path,
     hosts: &[&str],
@@ -27,8 +28,9 @@ pub(super) fn self_signed(
     let (cert, key) = (directory.join("cert.pem"), directory.join("key.pem"));
     if cert.exists() && key.exists() {
         let provider = suites::provider(&[]).map_err(Error::Suites)?;
-        match read_pair(&cert, &key, &provider) {
-            Ok(_usable) => return Ok((cert, key)),
+        let pair = read_pair(&cert, &key, &provider).map_err(|error| error.to_string());
+        match pair.and_then(|_usable| own::verify(&cert, Purpose::Server, None)) {
+            Ok(()) => return Ok((cert, key)),
             Err(error) => {
                 let path = cert.display();
                 warn!(%path, %error, "replacing an unusable generated certificate");

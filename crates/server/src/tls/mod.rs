@@ -5,13 +5,13 @@
 //! an error if it contains no others).
 
 mod addresses;
-mod certificate;
 mod client;
 mod files;
 mod generate;
+mod open;
+mod own;
 mod server;
 mod suites;
-mod verify;
 
 #[cfg(test)]
 mod tests;
@@ -24,7 +24,6 @@ use tracing::warn;
 use crate::config::{Tls, TlsInfo, TlsVersion, Url};
 use crate::logging::io_text;
 
-pub use certificate::public_key_of;
 pub use client::ClientTls;
 pub use files::CHECK_INTERVAL;
 pub use server::ServerTls;
@@ -41,15 +40,9 @@ pub enum Error {
         /// The certificate file.
         cert: String,
     },
-    /// A file that cannot be read.
-    #[error("open {}: {}", path.display(), io_text(source))]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        #[source]
-        source: std::io::Error,
-    },
+    /// A file that cannot be read, or has invalid content.
+    #[error("{0}")]
+    File(#[from] ::client::tls::FileError),
     /// A file that cannot be written.
     #[error("write {}: {}", path.display(), io_text(source))]
     Write {
@@ -58,14 +51,6 @@ pub enum Error {
         /// The cause.
         #[source]
         source: std::io::Error,
-    },
-    /// A file with invalid content.
-    #[error("{}: {reason}", path.display())]
-    Content {
-        /// The file.
-        path: PathBuf,
-        /// The reason.
-        reason: String,
     },
     /// The certificate or key for outgoing connections is missing.
     #[error(
@@ -96,11 +81,14 @@ pub enum Error {
     /// A certificate that cannot be generated.
     #[error("cannot generate a certificate: {0}")]
     Generate(#[from] rcgen::Error),
-    /// CAs that cannot verify certificates.
+    /// Certificates are required, but nothing is trusted.
     #[error(
-        "cannot verify certificates without a CA (--trusted-ca-file, --peer-trusted-ca-file): {0}"
+        "cannot verify certificates without a CA (--trusted-ca-file, --peer-trusted-ca-file): the system has none"
     )]
-    Verifier(#[from] rustls::server::VerifierBuilderError),
+    NoAuthority,
+    /// The thread that checks the files cannot be started.
+    #[error("cannot start the thread that checks TLS files: {}", io_text(.0))]
+    Timer(#[source] std::io::Error),
 }
 
 /// A certificate file and its key file.
@@ -168,7 +156,7 @@ pub fn with_generated(
     let directory = data_dir.join("fixtures").join(kind);
     let hosts: Vec<_> = listen.iter().map(|url| url.host()).collect();
     let (cert, key) = generate::self_signed(&directory, &hosts, validity_years)?;
-    // As in etcd, no client certificates are required with a generated certificate.
+    // No restriction is lost here: the configuration refuses them with a generated certificate.
     Ok(TlsInfo {
         cert_file: Some(cert.clone()),
         key_file: Some(key.clone()),

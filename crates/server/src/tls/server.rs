@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::pki_types::{CertificateDer, UnixTime};
+use ::client::tls::{Rules, Verifier, explain, read_pair};
+use ::client::x509::{Certificate, Purpose, Refusal};
 use rustls::server::NoServerSessionStorage;
-use rustls::server::danger::ClientCertVerifier as _;
 use rustls::sign::SingleCertAndKey;
 use rustls::{ServerConfig, ServerConnection};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -15,10 +15,8 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::{debug, info, warn};
 
-use super::certificate::common_name;
-use super::files::{Configured, read_pair};
-use super::verify::{self, ClientVerifier};
-use super::{Endpoint, Error, addresses, shown, suites, versions};
+use super::files::{Configured, Credentials};
+use super::{Endpoint, Error, addresses, own, shown, suites, versions};
 use crate::config::{Tls, TlsInfo};
 use crate::logging::io_text;
 
@@ -28,17 +26,12 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// The TLS of one kind of listener.
 #[derive(Debug)]
 pub struct ServerTls {
-    configured: Configured<Accepting>,
+    configured: Arc<Configured<ServerConfig>>,
     endpoint: Endpoint,
     /// Whether common names of clients count as names of users.
     names_users: bool,
     /// Whether a client's certificate has to belong to its address.
     checks_addresses: bool,
-}
-
-struct Accepting {
-    config: Arc<ServerConfig>,
-    verifier: Option<Arc<ClientVerifier>>,
 }
 
 impl ServerTls {
@@ -58,33 +51,34 @@ impl ServerTls {
         let configure = {
             let (info, provider) = (info.clone(), Arc::clone(&provider));
             let (versions, protocols) = (versions(tls), protocols(endpoint));
-            move |credentials: &_| {
+            move |credentials: &Credentials| {
+                let verifies = info.requires_client_certificate();
+                let rules = if verifies { credentials.rules(&info) } else { Rules::default() };
+                if rules.roots.as_ref().is_some_and(|roots| roots.is_empty()) {
+                    return Err(Error::NoAuthority);
+                }
+                let verifier = Arc::new(Verifier::new(rules));
                 let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
                     .with_protocol_versions(&versions)?;
-                let verifier = info
-                    .requires_client_certificate()
-                    .then(|| ClientVerifier::new(&info, credentials, Arc::clone(&provider)))
-                    .transpose()?;
-                let builder = match &verifier {
-                    Some(verifier) => {
-                        builder.with_client_cert_verifier(Arc::<ClientVerifier>::clone(verifier))
-                    }
-                    None => builder.with_no_client_auth(),
+                let builder = if verifies {
+                    builder.with_client_cert_verifier(Arc::<Verifier>::clone(&verifier))
+                } else {
+                    builder.with_no_client_auth()
                 };
                 let pair = credentials.pair.as_ref().expect("listeners have one");
                 let mut config = builder.with_cert_resolver(Arc::<SingleCertAndKey>::clone(pair));
                 config.alpn_protocols.clone_from(&protocols);
-                if verifier.is_some() {
+                if verifies {
                     // A resumed session does not send the client certificate again, so a revoked or expired one would
                     // still be accepted.
                     config.session_storage = Arc::new(NoServerSessionStorage {});
                     config.send_tls13_tickets = 0;
                 }
-                Ok(Accepting { config: Arc::new(config), verifier })
+                Ok((config, verifier))
             }
         };
         let configured = Configured::new(Some(pair), info, &provider, configure)?;
-        configured.current()?;
+        check_own_certificates(info, endpoint, &configured.current()?.credentials)?;
         info!(
             cert_file = shown(info.cert_file.as_deref()),
             key_file = shown(info.key_file.as_deref()),
@@ -121,8 +115,8 @@ impl ServerTls {
                 LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
             let named = hello.client_hello().server_name().map(str::to_owned);
             server_name = named.unwrap_or_default();
-            let accepting = self.configured.current().map_err(std::io::Error::other)?;
-            hello.into_stream(Arc::clone(&accepting.config)).await
+            let made = self.configured.current().map_err(std::io::Error::other)?;
+            hello.into_stream(Arc::clone(&made.config)).await
         };
         let failure = match tokio::time::timeout(HANDSHAKE_MAX, handshake).await {
             Ok(Ok(stream)) => return Some(stream),
@@ -133,8 +127,7 @@ impl ServerTls {
             // Clients that disconnect are not worth a warning.
             debug!(remote_addr = %remote, server_name, error = "EOF", "{}", self.rejection());
         } else {
-            let cause = failure.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
-            let text = cause.and_then(verify::refusal).unwrap_or_else(|| io_text(&failure));
+            let text = io_text(&explain(failure));
             warn!(remote_addr = %remote, server_name, error = text, "{}", self.rejection());
         }
         None
@@ -158,26 +151,34 @@ impl ServerTls {
         }
     }
 
-    /// Returns a future that waits until the client's certificate is refused, because the CAs or the revocation list have
-    /// changed.
+    /// Returns a future that waits until the client's certificate has been revoked, has expired or is no longer trusted.
+    /// There is none if the client has no certificate.
     pub fn refusal<S>(
-        self: &Arc<Self>,
+        &self,
         stream: &TlsStream<S>,
-    ) -> impl Future<Output = rustls::Error> + use<S> {
-        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let chain: Vec<_> = chain.iter().cloned().map(CertificateDer::into_owned).collect();
-        let (tls, connected) = (Arc::clone(self), UnixTime::now());
-        async move {
-            // The time of the handshake: an expired certificate does not end a connection.
-            let check = |accepting: &Accepting| match (&accepting.verifier, &chain[..]) {
-                (Some(verifier), [leaf, rest @ ..]) => {
-                    verifier.verify_client_cert(leaf, rest, connected).map(drop)
-                }
-                _ => Ok(()),
-            };
-            tls.configured.failure(check).await
-        }
+    ) -> Option<impl Future<Output = Refusal> + use<S>> {
+        self.configured.open.refusal(stream.get_ref().1.peer_certificates()?, None)
     }
+}
+
+fn check_own_certificates(
+    info: &TlsInfo,
+    endpoint: Endpoint,
+    credentials: &Credentials,
+) -> Result<(), Error> {
+    let rules = || {
+        let rules = info.trusted_ca_file.is_some().then(|| credentials.rules(info))?;
+        Some(match endpoint {
+            Endpoint::Peer => rules,
+            // Allowed names and revocations are meant for clients only.
+            Endpoint::Client => Rules { roots: rules.roots, ..Rules::default() },
+        })
+    };
+    own::check(info.server_pair()?.0, Purpose::Server, rules());
+    if let (Endpoint::Peer, Some((cert, _key))) = (endpoint, info.client_pair()?) {
+        own::check(cert, Purpose::Client, rules());
+    }
+    Ok(())
 }
 
 /// Returns the protocols that are offered. Members of etcd speak HTTP/1.1 if none is.
@@ -191,5 +192,5 @@ fn protocols(endpoint: Endpoint) -> Vec<Vec<u8>> {
 /// Returns the common name of the client's verified certificate, if it has one.
 pub(super) fn client_common_name(connection: &ServerConnection) -> Option<String> {
     let leaf = connection.peer_certificates()?.first()?;
-    common_name(leaf).filter(|name| !name.is_empty())
+    Some(Certificate::parse(leaf).ok()?.common_name().to_owned()).filter(|name| !name.is_empty())
 }

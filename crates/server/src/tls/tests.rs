@@ -5,21 +5,20 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
-use ::client::tls::AcceptAny;
+use ::client::tls::{Rules, Verifier, read_pair};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer,
     KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber,
 };
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{PrivateKeyDer, ServerName};
+use rustls::pki_types::ServerName;
+use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, HandshakeKind};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 
-use super::files::read_certificates;
 use super::server::client_common_name;
 use super::*;
 
@@ -120,14 +119,12 @@ fn client_config(client: Option<&(PathBuf, PathBuf)>) -> Arc<ClientConfig> {
         .with_safe_default_protocol_versions()
         .unwrap()
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AcceptAny { provider }));
+        .with_custom_certificate_verifier(Arc::new(Verifier::new(Rules::default())));
     let mut config = match client {
-        Some((cert, key)) => builder
-            .with_client_auth_cert(
-                read_certificates(cert).unwrap(),
-                PrivateKeyDer::from_pem_file(key).unwrap(),
-            )
-            .unwrap(),
+        Some((cert, key)) => {
+            let pair = SingleCertAndKey::from(read_pair(cert, key, &provider).unwrap());
+            builder.with_client_cert_resolver(Arc::new(pair))
+        }
         None => builder.with_no_client_auth(),
     };
     config.alpn_protocols = vec![b"h2".to_vec()];
@@ -374,18 +371,119 @@ fn generated_certificates_are_kept_and_unusable_ones_replaced() {
     assert!(meet(&server(&info, &any()), None).is_some());
 }
 
+fn pem(label: &str, der: &[u8]) -> String {
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", BASE64_STANDARD.encode(der))
+}
+
 #[test]
-fn certificates_of_version_1_are_shown() {
+fn certificates_of_version_1_are_shown_and_accepted() {
+    let authority = Authority::new();
+    // Signatures of Ed25519 have a fixed length, so the certificate can be changed in place.
+    let key = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
+    let issuer = Issuer::new(CertificateParams::default(), &key);
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, "old");
+    let [root, leaf] = [CertificateParams::default(), params].map(|params| {
+        let mut der = params.signed_by(&key, &issuer).unwrap().der().to_vec();
+        let version = der.windows(5).position(|bytes| bytes == [0xa0, 3, 2, 1, 2]).unwrap();
+        der[version + 4] = 0;
+        let (start, end) = (2 + usize::from(der[1] & 0x7f), der.len() - 64);
+        // The algorithm and the head of the signature take ten bytes.
+        let signature = rcgen::SigningKey::sign(&key, &der[start..end - 10]).unwrap();
+        pem("CERTIFICATE", &[&der[..end], &signature].concat())
+    });
+    let pair = (authority.path("old.pem"), authority.path("old.key"));
+    fs::write(authority.path("ca.pem"), root).unwrap();
+    fs::write(&pair.0, leaf).unwrap();
+    fs::write(&pair.1, key.serialize_pem()).unwrap();
+    let info = TlsInfo {
+        cert_file: Some(pair.0.clone()),
+        key_file: Some(pair.1.clone()),
+        trusted_ca_file: Some(authority.path("ca.pem")),
+        ..TlsInfo::default()
+    };
+    for version in [TlsVersion::V12, TlsVersion::V13] {
+        let met = meet(&server(&info, &options(&[], version, version)), Some(&pair));
+        assert_eq!(met.expect("a handshake").client_name.as_deref(), Some("old"));
+    }
+}
+
+#[test]
+fn a_client_needs_the_key_of_its_certificate() {
+    let authority = Authority::new();
+    let info = TlsInfo { trusted_ca_file: Some(authority.path("ca.pem")), ..authority.info() };
+    let provider = suites::provider(&[]).unwrap();
+    let [own, stolen] = ["own", "stolen"].map(|name| {
+        let (cert, key) = authority.sign(name, name, 7);
+        read_pair(&cert, &key, &provider).unwrap()
+    });
+    for version in [TlsVersion::V12, TlsVersion::V13] {
+        let server = server(&info, &options(&[], version, version));
+        for (chain, is_met) in [(&own.cert, true), (&stolen.cert, false)] {
+            let pair = rustls::sign::CertifiedKey::new(chain.clone(), Arc::clone(&own.key));
+            let mut config = Arc::unwrap_or_clone(client_config(None));
+            config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(pair));
+            assert_eq!(meet_again(&server, &Arc::new(config)).is_some(), is_met);
+        }
+    }
+}
+
+#[test]
+fn files_may_have_the_forms_that_etcd_takes() {
+    let authority = Authority::new();
+    let (ca, list) = (authority.path("ca.pem"), authority.revoke(7));
+    let info = TlsInfo {
+        trusted_ca_file: Some(ca.clone()),
+        crl_file: Some(list.clone()),
+        ..authority.info()
+    };
+    let rewrite = |path: &Path, change: &dyn Fn(String) -> String| {
+        fs::write(path, change(fs::read_to_string(path).unwrap())).unwrap();
+    };
+    rewrite(info.key_file.as_ref().unwrap(), &|key| key.replace(" PRIVATE", " RSA PRIVATE"));
+    let retired = Authority::new();
+    let comment = format!("#{}", fs::read_to_string(retired.path("ca.pem")).unwrap());
+    rewrite(&ca, &|ca| format!("{}\n{comment}{ca}{}", &ca[..100], &ca[..100]));
+    // Version 1: an algorithm, an empty issuer, a time and the serial number 8. Nothing after that is read.
+    let time = b"\x17\x0d260101000000Z";
+    let first = [&b"\x30\x30\x30\x2e\x30\x05\x06\x03\x2b\x65\x70\x30\x00"[..], time];
+    let old = [&first.concat()[..], b"\x30\x14\x30\x12\x02\x01\x08", time].concat();
+    fs::write(&list, pem("X509 CRL", &fs::read(&list).unwrap()) + &pem("X509 CRL", &old)).unwrap();
+    let server = server(&info, &any());
+    let is_met = |serial| meet(&server, Some(&authority.sign("client", "a", serial))).is_some();
+    assert_eq!([7, 8, 9].map(is_met), [false, false, true]);
+    assert!(meet(&server, Some(&retired.sign("client", "a", 9))).is_none());
+}
+
+#[test]
+fn errors_about_keys_name_the_file_and_the_cause() {
     let authority = Authority::new();
     let info = authority.info();
-    let path = info.cert_file.as_ref().unwrap();
-    let mut der = read_certificates(path).unwrap()[0].to_vec();
-    let version = der.windows(5).position(|bytes| bytes == [0xa0, 3, 2, 1, 2]).unwrap();
-    der[version + 4] = 0;
-    let text = BASE64_STANDARD.encode(der);
-    let pem = format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n");
-    fs::write(path, pem).unwrap();
-    server(&info, &any());
+    let key = info.key_file.as_ref().unwrap();
+    let own = fs::read_to_string(key).unwrap();
+    for (text, cause) in [
+        (own.replace(" PRIVATE", " ENCRYPTED PRIVATE"), "the key is encrypted"),
+        (own.replacen("-----\n", "-----\nProc-Type: 4,ENCRYPTED\n\n", 1), "the key is encrypted"),
+        (KeyPair::generate().unwrap().serialize_pem(), "does not match"),
+        (String::new(), "no private key found"),
+    ] {
+        fs::write(key, text).unwrap();
+        let error = ServerTls::new(&info, &any(), Endpoint::Client).unwrap_err().to_string();
+        assert!(error.contains(key.to_str().unwrap()) && error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn an_expired_generated_certificate_is_replaced() {
+    let directory = tempfile::tempdir().unwrap();
+    let (cert, key) = generate::self_signed(directory.path(), &["localhost"], 1).unwrap();
+    let mut params = CertificateParams::default();
+    params.not_after = rcgen::date_time_ymd(2021, 1, 1);
+    let key = KeyPair::from_pem(&fs::read_to_string(key).unwrap()).unwrap();
+    let expired = params.self_signed(&key).unwrap().pem();
+    fs::write(&cert, &expired).unwrap();
+    generate::self_signed(directory.path(), &["localhost"], 1).unwrap();
+    assert_ne!(fs::read_to_string(&cert).unwrap(), expired);
 }
 
 #[test]
