@@ -1,0 +1,79 @@
+package certificates
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// TestSecurityPage runs the commands of docs/security.md as they stand there, with loopback addresses and free ports.
+// A block of commands has its name in the comment before it.
+func TestSecurityPage(t *testing.T) {
+	directory, programs, ports := t.TempDir(), t.TempDir(), freePorts(2)
+	must(0, os.Symlink(*server, filepath.Join(programs, "quorate")))
+	network := fmt.Sprintf("127.%d.%d.", 1+rand.IntN(254), 1+rand.IntN(254))
+	// On one machine, every connection comes from 127.0.0.1, which the certificates of members name, too.
+	here := strings.NewReplacer("10.0.0.", network, ":2379", ":"+ports[0], ":2380", ":"+ports[1])
+	blocks := map[string]string{}
+	pattern := regexp.MustCompile("(?ms)(?:^<!-- (\\S+) -->\n)?^```sh\n(.*?)^```")
+	for _, match := range pattern.FindAllStringSubmatch(string(must(os.ReadFile("../../docs/security.md"))), -1) {
+		blocks[match[1]] = here.Replace(match[2])
+	}
+	block := func(name string) string {
+		commands, ok := blocks[name]
+		if delete(blocks, name); !ok {
+			t.Fatalf("the page has no block %q", name)
+		}
+		return commands
+	}
+	path := "PATH=" + programs + ":" + os.Getenv("PATH")
+
+	shell(t, directory, block("tls-certificates"), path)
+	var logs []string
+	start := block("tls-member")
+	for number := 1; number <= 3; number++ {
+		environment := []string{path, fmt.Sprint("NAME=m", number), fmt.Sprint("ADDRESS=", network, number)}
+		logs = append(logs, background(t, directory, environment, "bash", "-euc", start))
+	}
+	allLog := func(text string) func() bool {
+		return func() bool {
+			for _, log := range logs {
+				if !strings.Contains(string(must(os.ReadFile(log))), text) {
+					return false
+				}
+			}
+			return true
+		}
+	}
+	eventually(t, "all members serve", allLog("serving client traffic securely"))
+	client := block("tls-client")
+	shell(t, directory, client+block("tls-users"), path)
+	asApp := func(words string) (string, error) {
+		output, log, err := try(directory, strings.SplitN(client, "\nquorate", 2)[0]+"\nETCDCTL_CERT=app.pem ETCDCTL_KEY=app.key quorate ctl "+words, path)
+		return output + log, err
+	}
+	if output, err := asApp("get /app/greeting"); err != nil || !strings.Contains(output, "hello") {
+		t.Errorf("app cannot read its key: %s", output)
+	}
+	if output, _ := asApp("get /other"); !strings.Contains(output, "permission denied") {
+		t.Errorf("app reads other keys: %s", output)
+	}
+	shell(t, directory, block("tls-revoke"), path)
+	eventually(t, "all members have the new list", allLog("using changed TLS files"))
+	if output, err := asApp("--command-timeout=1s get /app/greeting"); err == nil || !strings.Contains(output, "remote error: tls") {
+		t.Errorf("app is not refused: %s", output)
+	}
+	shell(t, directory, client, path)
+	for _, log := range logs {
+		if text := string(must(os.ReadFile(log))); strings.Contains(text, "own certificate") {
+			t.Errorf("a member warns about its certificate:\n%s", text)
+		}
+	}
+	for name := range blocks {
+		t.Errorf("the block %q is not run", name)
+	}
+}
