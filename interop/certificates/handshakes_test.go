@@ -52,6 +52,10 @@ func TestHandshakes(t *testing.T) {
 		t.Run(each.name+"/member", func(t *testing.T) { each.member(t, rows) })
 		t.Run(each.name+"/ctl", func(t *testing.T) { each.client(t, rows) })
 	}
+	_, log, err := try(directory, `"$SERVER" ctl --endpoints=https://127.0.0.1:`+freePorts(1)[0]+" --cert=rsa-1024.pem --key=rsa-1024.key get k", "SERVER="+*server)
+	if err == nil || !strings.Contains(log, "rsa-1024.key: x509: RSA keys below 2048 bits are refused") {
+		t.Errorf("the refusal of an own short key lacks the file or the cause: %s", log)
+	}
 	t.Logf("%d certificates", len(rows))
 }
 

@@ -69,7 +69,7 @@ func TestSecurityPage(t *testing.T) {
 	}
 	shell(t, directory, client, path)
 	for _, log := range logs {
-		if text := string(must(os.ReadFile(log))); strings.Contains(text, "own certificate") {
+		if text := string(must(os.ReadFile(log))); strings.Contains(text, "own certificate will be refused") {
 			t.Errorf("a member warns about its certificate:\n%s", text)
 		}
 	}

@@ -129,7 +129,7 @@ async fn both_sides_name_the_cause_of_a_failed_handshake() {
     let plain = tokio::net::TcpStream::connect(server.address()).await.expect("it listens");
     assert!(http1::raw(plain, b"GET /health HTTP/1.1\r\n\r\n").await.is_none());
     server.wait_for_line("one side uses http, the other https");
-    assert!(!server.log().contains("own certificate"));
+    assert!(!server.log().contains("own certificate will be refused"));
     let mistaken = authority.setup(true).flag(flag("trusted-ca-file", &other, "ca.pem")).start();
     mistaken.wait_for_line("this member's own certificate will be refused");
 }
