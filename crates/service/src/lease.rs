@@ -8,36 +8,39 @@ use proto::etcdserverpb::{
     LeaseRevokeRequest, LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 
-use crate::admission::access::{Permit, author};
+use crate::admission::Permit;
+use crate::admission::access::{ReadRight, author};
 use crate::admission::reserved::RESERVED;
-use crate::api::call::Caller;
 use crate::api::decode;
 use crate::api::errors;
 use crate::api::payload::Payload;
 use crate::api::status::Status;
 use crate::api::streams::{Disconnected, RequestStream, ResponseStream};
 use crate::context::Context;
-use crate::kv::propose::{log_request, propose_and_encode};
+use crate::kv::encode;
 use crate::leader_request::ask_leader;
-use crate::maintenance;
 use crate::runtime::{MemberRequest, MemberResponse, unless};
+use crate::write::{check_space, log_request, propose};
 
 pub(crate) async fn grant(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     mut request: LeaseGrantRequest,
 ) -> Result<Payload, Status> {
-    maintenance::check_space(context, Some(caller), quota::LEASE_COST).await?;
+    check_space(context, Some(permit), quota::LEASE_COST).await?;
     while request.id == 0 {
         // A request ID without its sign bit is unique enough; the log refuses one that is in use.
         request.id = (context.node.request_id() & !(1 << 63)).cast_signed();
     }
-    propose_and_encode(context, Some(caller), log_request!(lease_grant, request)).await
+    Ok(encode::applied(
+        context,
+        propose(context, Some(permit), log_request!(lease_grant, request)).await?,
+    ))
 }
 
 pub(crate) async fn revoke(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     request: LeaseRevokeRequest,
 ) -> Result<Payload, Status> {
     if context.options.v2 {
@@ -47,12 +50,15 @@ pub(crate) async fn revoke(
             return Err(errors::RESERVED_KEY);
         }
     }
-    propose_and_encode(context, Some(caller), log_request!(lease_revoke, request)).await
+    Ok(encode::applied(
+        context,
+        propose(context, Some(permit), log_request!(lease_revoke, request)).await?,
+    ))
 }
 
 pub(crate) async fn time_to_live(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     request: LeaseTimeToLiveRequest,
 ) -> Result<Payload, Status> {
     let request = MemberRequest::TimeToLive { lease: request.id, keys: request.keys };
@@ -60,7 +66,7 @@ pub(crate) async fn time_to_live(
     let MemberResponse::TimeToLive(times) = response else {
         unreachable!("a time-to-live is answered by one, not {response:?}")
     };
-    Permit::to_access(context, caller, Access::Read, &times.keys)?.confirm(context)?;
+    ReadRight::to_access(context, permit, Access::Read, &times.keys)?.confirm(context)?;
     let header = Some(context.header(context.reader().revision()));
     Ok(Payload::of(&LeaseTimeToLiveResponse { header, ..times }))
 }
@@ -78,14 +84,14 @@ pub(crate) async fn times(
     Ok(LeaseTimeToLiveResponse { header: None, id, ttl, granted_ttl, keys })
 }
 
-pub(crate) async fn leases(context: &Context, caller: &Caller) -> Result<Payload, Status> {
+pub(crate) async fn leases(context: &Context, permit: &Permit<'_>) -> Result<Payload, Status> {
     let answer = context.node.lease(LeaseRequestKind::Leases).await?;
     let Answer::Leases(ids) = answer else {
         unreachable!("a list of leases is answered by one, not {answer:?}")
     };
-    if needs_rights(context, caller)? {
+    if needs_rights(context, permit)? {
         for &id in &*ids {
-            check_keys(context, caller, id, Access::Read).await?;
+            check_keys(context, permit, id, Access::Read).await?;
         }
     }
     Ok(Payload::of(&LeaseLeasesResponse {
@@ -95,19 +101,19 @@ pub(crate) async fn leases(context: &Context, caller: &Caller) -> Result<Payload
 }
 
 /// Returns whether access to leases depends on their keys: unless authentication is disabled, or the caller an administrator.
-fn needs_rights(context: &Context, caller: &Caller) -> Result<bool, Status> {
-    let author = author(context, Some(caller))?;
+fn needs_rights(context: &Context, permit: &Permit<'_>) -> Result<bool, Status> {
+    let author = author(context, Some(permit))?;
     Ok(context.reader().auth().check_admin(&author).is_err())
 }
 
 /// Refuses a caller without access to all keys of a lease.
 async fn check_keys(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     lease: i64,
     access: Access,
 ) -> Result<(), Status> {
-    Permit::to_access(context, caller, access, &keys(context, lease).await?).map(drop)
+    ReadRight::to_access(context, permit, access, &keys(context, lease).await?).map(drop)
 }
 
 /// Returns the keys of a lease, as it is applied here.
@@ -122,7 +128,7 @@ pub(crate) async fn keys(context: &Context, id: i64) -> Result<Vec<Bytes>, Statu
 /// Answers each keep-alive in order until the client has finished or is gone.
 pub(crate) async fn keep_alive_stream(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     mut requests: impl RequestStream,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
@@ -132,18 +138,22 @@ pub(crate) async fn keep_alive_stream(
         let message =
             message.inspect_err(|status| context.thread_stats().keep_alive_broken(status))?;
         let Some(message) = message else { return Ok(()) };
-        let payload = keep_alive(context, caller, message).await?;
+        let payload = keep_alive(context, permit, message).await?;
         if out.send(payload).await == Err(Disconnected) {
             return Err(errors::CANCELED);
         }
     }
 }
 
-async fn keep_alive(context: &Context, caller: &Caller, message: Bytes) -> Result<Payload, Status> {
+async fn keep_alive(
+    context: &Context,
+    permit: &Permit<'_>,
+    message: Bytes,
+) -> Result<Payload, Status> {
     let LeaseKeepAliveRequest { id } =
         decode(message).inspect_err(|status| context.thread_stats().keep_alive_broken(status))?;
-    if needs_rights(context, caller)? {
-        Box::pin(check_keys(context, caller, id, Access::Write)).await?;
+    if needs_rights(context, permit)? {
+        Box::pin(check_keys(context, permit, id, Access::Write)).await?;
     }
     let mut revision = context.reader().revision();
     let renewed = if context.status().is_leader() {

@@ -27,9 +27,11 @@ mod leader_request;
 mod lease;
 mod maintenance;
 mod recipes;
+mod records;
 mod snapshot;
 pub mod v2;
 mod watch;
+mod write;
 
 #[cfg(feature = "planted-faults")]
 pub mod fault_injection;
@@ -43,4 +45,4 @@ pub use auth::{Options as AuthOptions, Seed, SignedTokens};
 pub use context::{MemberHandles, Options};
 pub use machine::ETCD_VERSION;
 pub use maintenance::storage_version;
-pub use services::Services;
+pub use services::{Duty, Services};

@@ -12,15 +12,16 @@ use proto::etcdserverpb::{
 use proto::membershippb::DowngradeInfoSetRequest;
 
 use crate::ETCD_VERSION;
-use crate::admission::access::{administrator, author};
-use crate::api::call::Caller;
+use crate::admission::Permit;
+use crate::admission::access::administrator;
 use crate::api::errors;
 use crate::api::payload::Payload;
 use crate::api::status::Status;
 use crate::context::Context;
-use crate::kv::propose::{log_request, propose, propose_and_encode};
+use crate::kv::encode;
 use crate::runtime::HashReported;
 use crate::snapshot;
+use crate::write::{log_request, propose};
 
 /// How often a caller checks that waits for a physical compaction.
 const COMPACTION_POLL: Duration = Duration::from_millis(5);
@@ -28,41 +29,16 @@ const COMPACTION_POLL: Duration = Duration::from_millis(5);
 /// Lists alarms for any user; sets and clears them for administrators.
 pub(crate) async fn alarm(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     request: AlarmRequest,
 ) -> Result<Payload, Status> {
     if request.action != i32::from(alarm_request::AlarmAction::Get) {
-        administrator(context, caller)?;
+        administrator(context, permit)?;
     }
-    propose_and_encode(context, Some(caller), log_request!(alarm, request)).await
-}
-
-/// Refuses a request that would exceed the quota, and raises the alarm that says so to the whole cluster.
-pub(crate) async fn check_space(
-    context: &Context,
-    caller: Option<&Caller>,
-    cost: u64,
-) -> Result<(), Status> {
-    if context.reader().has_room(cost) {
-        return Ok(());
-    }
-    // The alarm stops all writers, so a caller without a user must not cause it.
-    author(context, caller)?;
-    Box::pin(raise_alarm(context, AlarmType::Nospace, context.status().member())).await;
-    Err(errors::NO_SPACE)
-}
-
-/// Raises an alarm about a member in the whole cluster.
-pub(crate) async fn raise_alarm(context: &Context, alarm: AlarmType, member_id: u64) {
-    let activate = AlarmRequest {
-        action: alarm_request::AlarmAction::Activate.into(),
-        member_id,
-        alarm: alarm.into(),
-    };
-    let request = log_request!(alarm, activate);
-    if let Err(status) = propose(context, None, request).await {
-        tracing::warn!(%status, "failed to activate alarm");
-    }
+    Ok(encode::applied(
+        context,
+        propose(context, Some(permit), log_request!(alarm, request)).await?,
+    ))
 }
 
 pub(crate) fn status(context: &Context) -> Payload {

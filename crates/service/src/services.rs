@@ -14,10 +14,9 @@ use machine::{EventBatch, Reader, TxnBounds, TxnDecodeError};
 use node::{Completion, Event, Failure, Now, SharedStatus};
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
 
-use crate::admission::admit;
 use crate::admission::require_leader::{require_leader, watch_leader};
-
-use crate::api::call::{Call, Caller};
+use crate::admission::{Permit, admit};
+use crate::api::call::Caller;
 use crate::api::errors;
 use crate::api::method::Method;
 use crate::api::payload::Payload;
@@ -45,6 +44,15 @@ const SHORT_TXN_PARTS_MAX: usize = 10_000;
 pub struct Services {
     context: Rc<Context>,
     v2_progress: Rc<v2::Progress>,
+}
+
+/// Whom a thread serves, which decides about its background tasks.
+#[derive(Debug, Clone, Copy)]
+pub enum Duty {
+    /// Clients.
+    Clients,
+    /// Other members, whose data a leader compares with its own.
+    Peers(corruption::Settings),
 }
 
 /// What the node has for one thread.
@@ -81,21 +89,22 @@ impl Services {
         message: Bytes,
     ) -> Result<Payload, Status> {
         let context = &self.context;
-        admit(context, method, caller).await?;
-        let call = Call { method, caller, started: context.now() };
+        let permit = &admit(context, method, caller).await?;
         match method {
-            Method::Range => kv::range(context, &call, range_request(context, message)?).await,
-            Method::Put => kv::put(context, &call, decode(message)?).await,
+            Method::Range => kv::range(context, permit, range_request(context, message)?).await,
+            Method::Put => kv::put(context, permit, decode(message)?).await,
             Method::Txn if is_long_txn(context, &message) => {
-                Box::pin(long_txn(context, &call, message)).await
+                Box::pin(long_txn(context, permit, message)).await
             }
-            Method::Txn => kv::txn(context, &call, decode_txn(message, txn_bounds(context))?).await,
+            Method::Txn => {
+                kv::txn(context, permit, decode_txn(message, txn_bounds(context))?).await
+            }
             Method::DeleteRange => {
-                Box::pin(kv::delete_range(context, &call, decode(message)?)).await
+                Box::pin(kv::delete_range(context, permit, decode(message)?)).await
             }
             _ => {
-                let response = Box::pin(rarer_unary(context, caller, method, message)).await;
-                slow_log::log_call(context, &call, Content::unknown);
+                let response = Box::pin(rarer_unary(context, permit, message)).await;
+                slow_log::log_call(context, permit, Content::unknown);
                 response
             }
         }
@@ -110,14 +119,14 @@ impl Services {
         out: &mut impl ResponseStream,
     ) -> Result<(), Status> {
         let context = &self.context;
-        admit(context, method, caller).await?;
+        let permit = &admit(context, method, caller).await?;
         match method {
             Method::RangeStream => {
-                range_stream::stream(context, caller, decode(message)?, out).await
+                range_stream::stream(context, permit, decode(message)?, out).await
             }
             Method::Snapshot => snapshot::stream(context, caller.responses(), out).await,
             Method::Observe => {
-                let observed = Box::pin(election::observe(context, caller, decode(message)?, out));
+                let observed = Box::pin(election::observe(context, permit, decode(message)?, out));
                 require_leader(context, caller, observed).await
             }
             Method::HealthWatch => {
@@ -137,15 +146,15 @@ impl Services {
         out: &mut impl ResponseStream,
     ) -> Result<(), Status> {
         let context = &self.context;
-        admit(context, method, caller).await?;
+        let permit = &admit(context, method, caller).await?;
         match method {
-            Method::Watch => watch::serve(context, caller, requests, out).await,
+            Method::Watch => watch::serve(context, permit, requests, out).await,
             Method::LeaseKeepAlive if caller.requires_leader() => {
-                let renewed = Box::pin(lease::keep_alive_stream(context, caller, requests, out));
+                let renewed = Box::pin(lease::keep_alive_stream(context, permit, requests, out));
                 require_leader(context, caller, renewed).await
             }
             Method::LeaseKeepAlive => {
-                lease::keep_alive_stream(context, caller, requests, out).await
+                lease::keep_alive_stream(context, permit, requests, out).await
             }
             _ => unreachable!("{} is no bidirectional method", method.path()),
         }
@@ -266,63 +275,64 @@ impl Services {
         }
     }
 
-    /// Ends streams that require a leader when there has been none for a while. To be run for as long as clients are served.
-    pub async fn watch_leader(&self) {
-        watch_leader(&self.context).await;
-    }
-
-    /// Ends tokens that were not used for long, and watchers whose users have lost the permission. To be run for as long as
-    /// clients are served.
-    pub async fn enforce_permissions(&self) {
-        auth::enforce(&self.context).await;
-    }
-
-    /// Deletes nodes of the v2 API that have expired. To be run for as long as clients are served, by one thread.
-    pub async fn expire_nodes(&self) {
-        v2::expiry::run(&self.context).await;
-    }
-
-    /// Compares this member's data with that of the others from time to time, while it leads.
-    pub async fn check_corruption(&self, settings: corruption::Settings) {
-        corruption::run(&self.context, settings).await;
+    /// Starts the tasks that run beside calls for as long as the thread does.
+    pub fn start_tasks(&self, duty: Duty) {
+        macro_rules! start {
+            ($task:path $(, $argument:expr)?) => {{
+                let context = Rc::clone(&self.context);
+                let task = async move { $task(&context $(, $argument)?).await };
+                self.context.runtime.spawn(Box::pin(task));
+            }};
+        }
+        match duty {
+            Duty::Peers(settings) => start!(corruption::run, settings),
+            Duty::Clients => {
+                start!(watch_leader);
+                start!(auth::enforce);
+                // One thread does the rest for all of them.
+                if self.context.node.thread() == 0 && self.context.options.v2 {
+                    start!(v2::expiry::run);
+                }
+            }
+        }
     }
 }
 
 /// The methods whose futures are boxed, so that those of gets and puts stay small.
 async fn rarer_unary(
     context: &Rc<Context>,
-    caller: &Caller,
-    method: Method,
+    permit: &Permit<'_>,
     message: Bytes,
 ) -> Result<Payload, Status> {
+    let method = permit.method;
     match method {
-        Method::Compact => kv::compact(context, caller, decode(message)?).await,
-        Method::LeaseGrant => lease::grant(context, caller, decode(message)?).await,
-        Method::LeaseRevoke => lease::revoke(context, caller, decode(message)?).await,
-        Method::LeaseTimeToLive => lease::time_to_live(context, caller, decode(message)?).await,
-        Method::LeaseLeases => lease::leases(context, caller).await,
+        Method::Compact => kv::compact(context, permit, decode(message)?).await,
+        Method::LeaseGrant => lease::grant(context, permit, decode(message)?).await,
+        Method::LeaseRevoke => lease::revoke(context, permit, decode(message)?).await,
+        Method::LeaseTimeToLive => lease::time_to_live(context, permit, decode(message)?).await,
+        Method::LeaseLeases => lease::leases(context, permit).await,
         Method::MemberList => cluster::list(context, decode(message)?).await,
         Method::MemberAdd => cluster::add(context, decode(message)?).await,
         Method::MemberRemove => cluster::remove(context, decode(message)?).await,
         Method::MemberUpdate => cluster::update(context, decode(message)?).await,
         Method::MemberPromote => cluster::promote(context, decode(message)?).await,
-        Method::Alarm => maintenance::alarm(context, caller, decode(message)?).await,
+        Method::Alarm => maintenance::alarm(context, permit, decode(message)?).await,
         Method::StatusOf => Ok(maintenance::status(context)),
         Method::Defragment => maintenance::defragment(context).await,
         Method::Hash => maintenance::hash(context).await,
         Method::HashKv => maintenance::hash_kv(context, decode(message)?).await,
         Method::MoveLeader => maintenance::move_leader(context, decode(message)?).await,
         Method::Downgrade => maintenance::downgrade(context, decode(message)?).await,
-        Method::Lock => lock::lock(context, caller, decode(message)?).await,
-        Method::Unlock => lock::unlock(context, caller, decode(message)?).await,
-        Method::Campaign => election::campaign(context, caller, decode(message)?).await,
-        Method::Proclaim => election::proclaim(context, caller, decode(message)?).await,
-        Method::Leader => election::leader(context, caller, decode(message)?).await,
-        Method::Resign => election::resign(context, caller, decode(message)?).await,
-        Method::AuthStatus => auth::status(context, caller).await,
-        Method::Authenticate => auth::authenticate(context, caller, decode(message)?).await,
+        Method::Lock => lock::lock(context, permit, decode(message)?).await,
+        Method::Unlock => lock::unlock(context, permit, decode(message)?).await,
+        Method::Campaign => election::campaign(context, permit, decode(message)?).await,
+        Method::Proclaim => election::proclaim(context, permit, decode(message)?).await,
+        Method::Leader => election::leader(context, permit, decode(message)?).await,
+        Method::Resign => election::resign(context, permit, decode(message)?).await,
+        Method::AuthStatus => auth::status(context, permit).await,
+        Method::Authenticate => auth::authenticate(context, permit, decode(message)?).await,
         Method::UserGet | Method::UserList | Method::RoleGet | Method::RoleList => {
-            auth::read(context, caller, method, message).await
+            auth::read(context, permit, method, message).await
         }
         Method::AuthEnable
         | Method::AuthDisable
@@ -334,7 +344,7 @@ async fn rarer_unary(
         | Method::RoleAdd
         | Method::RoleDelete
         | Method::RoleGrantPermission
-        | Method::RoleRevokePermission => auth::change(context, caller, method, message).await,
+        | Method::RoleRevokePermission => auth::change(context, permit, method, message).await,
         Method::HealthCheck => health::check(&decode(message)?),
         Method::HealthList => Ok(health::list()),
         Method::Range
@@ -373,14 +383,18 @@ fn is_long_txn(context: &Context, message: &Bytes) -> bool {
 }
 
 /// Serves such a transaction; a thread for long work decodes it.
-async fn long_txn(context: &Context, call: &Call<'_>, message: Bytes) -> Result<Payload, Status> {
-    let reservation = call.caller.client().requests().try_reserve(message.len());
+async fn long_txn(
+    context: &Context,
+    permit: &Permit<'_>,
+    message: Bytes,
+) -> Result<Payload, Status> {
+    let reservation = permit.caller().client().requests().try_reserve(message.len());
     let reservation = reservation.ok_or(errors::TOO_MANY_INCOMPLETE)?;
     let bounds = txn_bounds(context);
     let decode = move || decode_txn(message, bounds);
     let request = context.workers.requests.run(decode).await??;
     drop(reservation);
-    kv::txn(context, call, request).await
+    kv::txn(context, permit, request).await
 }
 
 /// Decodes a transaction as far as its check needs it. One that is nested too deep has more operations than any bound allows.

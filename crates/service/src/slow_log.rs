@@ -11,7 +11,7 @@ use machine::{Reply, TxnReply};
 use prost::Message as _;
 use proto::etcdserverpb::{InternalRaftRequest, RangeRequest, ResponseHeader, TxnRequest};
 
-use crate::api::call::Call;
+use crate::admission::Permit;
 use crate::context::Context;
 use crate::go_duration::GoDuration;
 use crate::kv::encode::Encode;
@@ -96,14 +96,14 @@ impl Content {
 }
 
 /// Logs a call that took long, and at debug level every call.
-pub(crate) fn log_call(context: &Context, call: &Call<'_>, content: impl FnOnce() -> Content) {
-    log_call_of(context, call, context.since(call.started), content);
+pub(crate) fn log_call(context: &Context, permit: &Permit<'_>, content: impl FnOnce() -> Content) {
+    log_call_of(context, permit, context.since(permit.started), content);
 }
 
 /// Like [`log_call`], for a call that took `took`.
 pub(crate) fn log_call_of(
     context: &Context,
-    call: &Call<'_>,
+    permit: &Permit<'_>,
     took: Duration,
     content: impl FnOnce() -> Content,
 ) {
@@ -111,13 +111,13 @@ pub(crate) fn log_call_of(
     if !is_slow && !tracing::enabled!(tracing::Level::DEBUG) {
         return;
     }
-    write_stats(context, call, took, is_slow, &content());
+    write_stats(context, permit, took, is_slow, &content());
 }
 
 #[cold]
 fn write_stats(
     context: &Context,
-    call: &Call<'_>,
+    permit: &Permit<'_>,
     took: Duration,
     is_slow: bool,
     content: &Content,
@@ -129,8 +129,8 @@ fn write_stats(
             tracing::$level!(
                 "start time" = %start.strftime("%Y-%m-%dT%H:%M:%S%.6fZ"),
                 "time spent" = %GoDuration::from(took),
-                remote = %call.caller.remote(),
-                "response type" = call.method.path(),
+                remote = %permit.caller().remote(),
+                "response type" = permit.method.path(),
                 "request count" = content.request_count,
                 "request size" = content.request_size,
                 "response count" = content.response_count,

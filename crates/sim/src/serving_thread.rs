@@ -18,7 +18,7 @@ use service::runtime::{MemberError, MemberRequest};
 use service::services::Delivery;
 use service::stats::Stats;
 use service::worker_pool::LongWork;
-use service::{Caller, MemberHandles, Options, Services, corruption};
+use service::{Caller, Duty, MemberHandles, Options, Services, corruption};
 
 use crate::client::connection::Connection;
 use crate::client::v2;
@@ -116,15 +116,9 @@ impl ServingThread {
         let runtime = SimRuntime::new(rng, unix_start);
         let stats = Arc::new(Stats::new(1));
         let services = Services::new(0, member, options, stats, Rc::new(runtime.clone()));
-        let own = services.clone();
-        runtime.start(None, Box::pin(async move { own.watch_leader().await }));
-        if settings.options.v2 {
-            let own = services.clone();
-            runtime.start(None, Box::pin(async move { own.expire_nodes().await }));
-        }
+        services.start_tasks(Duty::Clients);
         if let Some(corruption) = settings.corruption {
-            let own = services.clone();
-            runtime.start(None, Box::pin(async move { own.check_corruption(corruption).await }));
+            services.start_tasks(Duty::Peers(corruption));
         }
         Self {
             runtime,

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use service::Duty;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, LocalSet};
 
@@ -62,18 +63,7 @@ pub fn spawn(
 async fn run(number: u8, shared: Shared, mut sockets: mpsc::Receiver<AcceptedSocket>) {
     let services = shared.member.services(number);
     let [_sending, delivering] = shared.member.connect(number, &services);
-    let enforcing = {
-        let services = services.clone();
-        tokio::task::spawn_local(async move { services.enforce_permissions().await })
-    };
-    let leader = {
-        let services = services.clone();
-        tokio::task::spawn_local(async move { services.watch_leader().await })
-    };
-    let expiring = (services.options().v2 && number == 0).then(|| {
-        let services = services.clone();
-        tokio::task::spawn_local(async move { services.expire_nodes().await })
-    });
+    services.start_tasks(Duty::Clients);
     let Shared { limits, metrics, draining, .. } = shared;
     let serving = Rc::new(Serving { services, metrics, limits });
     let mut connections = JoinSet::new();
@@ -84,9 +74,4 @@ async fn run(number: u8, shared: Shared, mut sockets: mpsc::Receiver<AcceptedSoc
     }
     while connections.join_next().await.is_some() {}
     delivering.abort();
-    leader.abort();
-    enforcing.abort();
-    if let Some(expiring) = expiring {
-        expiring.abort();
-    }
 }

@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use node::{COMMIT_DELAY_MAX, Event};
-use service::corruption;
+use service::{Duty, corruption};
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
@@ -127,10 +127,7 @@ impl PeerThread {
             services.clone(),
             self.downgrade_interval,
         );
-        let checks = {
-            let (services, settings) = (services.clone(), self.corruption);
-            async move { services.check_corruption(settings).await }
-        };
+        services.start_tasks(Duty::Peers(self.corruption));
         let status = Arc::clone(&member.handles.status);
         let server = PeerHttp::new(Rc::clone(&transport), services, self.snapshots, network);
         let server = Rc::new(server);
@@ -139,7 +136,6 @@ impl PeerThread {
             tokio::task::spawn_local(send_heartbeats(Rc::clone(&transport))),
             tokio::task::spawn_local(version_monitor::watch(Rc::clone(&transport), status)),
             tokio::task::spawn_local(downgrade),
-            tokio::task::spawn_local(checks),
         ];
         loop {
             let outgoing = poll_fn(|context| self.outbox.poll_take(context)).await;

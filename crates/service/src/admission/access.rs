@@ -1,6 +1,6 @@
 //! Who a caller is, and what it needs while authentication is enabled (`docs/reference/auth.md`).
 //!
-//! [`Method::needs`] says it for each method. Rights to keys are checked where the keys are known: before a read by [`Permit`], and
+//! [`Method::needs`] says it for each method. Rights to keys are checked where the keys are known: before a read by [`ReadRight`], and
 //! while an entry is applied by the machine, which gets the request's author in the entry's header.
 
 use std::cell::RefCell;
@@ -11,9 +11,9 @@ use machine::{Access, Auth, Author, ROOT, is_same_secret};
 use proto::etcdserverpb::TxnRequest;
 use sha2::{Digest as _, Sha256};
 
-use crate::api::call::Caller;
+use crate::admission::Permit;
 use crate::api::errors;
-use crate::api::method::{Method, Needs};
+use crate::api::method::Needs;
 use crate::api::status::Status;
 use crate::context::Context;
 
@@ -23,28 +23,28 @@ const RECENT_TOKENS: usize = 32;
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Refuses a caller without what the method needs, as far as that does not depend on the request.
-pub(crate) fn authorize(context: &Context, method: Method, caller: &Caller) -> Result<(), Status> {
+pub(super) fn authorize(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {
     if !context.reader().auth().is_enabled() {
         return Ok(());
     }
-    match method.needs() {
+    match permit.method.needs() {
         Needs::Nothing | Needs::Rights => Ok(()),
-        Needs::User => author(context, Some(caller)).map(drop),
-        Needs::Administrator => administrator(context, caller),
+        Needs::User => author(context, Some(permit)).map(drop),
+        Needs::Administrator => administrator(context, permit),
     }
 }
 
 /// Refuses a caller who is no administrator.
-pub(crate) fn administrator(context: &Context, caller: &Caller) -> Result<(), Status> {
-    let author = author(context, Some(caller))?;
+pub(crate) fn administrator(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {
+    let author = author(context, Some(permit))?;
     Ok(context.reader().auth().check_admin(&author)?)
 }
 
 /// Returns whether a caller's token was created by an entry that is not applied here yet.
-pub(crate) fn has_newer_token(context: &Context, method: Method, caller: &Caller) -> bool {
-    caller.token().is_some_and(|token| {
+pub(super) fn has_newer_token(context: &Context, permit: &Permit<'_>) -> bool {
+    permit.caller().token().is_some_and(|token| {
         context.reader().auth().is_enabled()
-            && method.needs() != Needs::Nothing
+            && permit.method.needs() != Needs::Nothing
             && machine::token_index(token)
                 .is_some_and(|index| index > context.status().applied_index())
     })
@@ -52,21 +52,21 @@ pub(crate) fn has_newer_token(context: &Context, method: Method, caller: &Caller
 
 /// Returns in whose name a request is made: that of its caller, or of `root` if there is none, because the member makes the
 /// request itself. An empty name while authentication is disabled.
-pub(crate) fn author(context: &Context, caller: Option<&Caller>) -> Result<Author, Status> {
+pub(crate) fn author(context: &Context, permit: Option<&Permit<'_>>) -> Result<Author, Status> {
     let auth = context.reader().auth();
     if !auth.is_enabled() {
         return Ok(Author::default());
     }
-    match caller {
-        Some(caller) => user(context, auth, caller),
+    match permit {
+        Some(permit) => user(context, auth, permit),
         None => {
             Ok(Author { username: Bytes::from_static(ROOT.as_bytes()), revision: auth.revision() })
         }
     }
 }
 
-fn user(context: &Context, auth: &Auth, caller: &Caller) -> Result<Author, Status> {
-    if let Some(token) = caller.token() {
+fn user(context: &Context, auth: &Auth, permit: &Permit<'_>) -> Result<Author, Status> {
+    if let Some(token) = permit.caller().token() {
         let author = match &context.options.auth.signed_tokens {
             Some(tokens) => tokens.verify(token),
             None => context
@@ -80,7 +80,7 @@ fn user(context: &Context, auth: &Auth, caller: &Caller) -> Result<Author, Statu
             errors::INVALID_AUTH_TOKEN
         });
     }
-    let name = caller.common_name().ok_or(errors::USER_EMPTY)?;
+    let name = permit.caller().common_name().ok_or(errors::USER_EMPTY)?;
     Ok(Author { username: Bytes::copy_from_slice(name.as_bytes()), revision: auth.revision() })
 }
 
@@ -131,8 +131,8 @@ fn fingerprint(token: &str) -> String {
 pub(crate) struct Subscriber(Bytes);
 
 impl Subscriber {
-    pub(crate) fn new(context: &Context, caller: &Caller) -> Result<Self, Status> {
-        let author = author(context, Some(caller))?;
+    pub(crate) fn new(context: &Context, permit: &Permit<'_>) -> Result<Self, Status> {
+        let author = author(context, Some(permit))?;
         let is_old = author.revision < context.reader().auth().revision();
         if is_old && !author.username.is_empty() {
             return Err(errors::AUTH_REVISION_OLD);
@@ -160,20 +160,20 @@ impl Subscriber {
 /// have changed, and data been written, after the check.
 #[derive(Debug, Clone, Copy)]
 #[must_use]
-pub(crate) struct Permit {
+pub(crate) struct ReadRight {
     /// 0 if authentication was disabled; `None` if the member reads for itself.
     revision: Option<u64>,
 }
 
-impl Permit {
+impl ReadRight {
     /// Checks whether a caller may read a range; the member itself may, without one.
     pub(crate) fn to_read(
         context: &Context,
-        caller: Option<&Caller>,
+        permit: Option<&Permit<'_>>,
         key: &[u8],
         range_end: &[u8],
     ) -> Result<Self, Status> {
-        Self::checked(context, caller, |auth, author| {
+        Self::checked(context, permit, |auth, author| {
             Ok(auth.check_range(author, Access::Read, key, range_end)?)
         })
     }
@@ -181,35 +181,35 @@ impl Permit {
     /// Checks whether a caller may execute a transaction. Does not look at the other keys of leases that it puts into.
     pub(crate) fn to_execute(
         context: &Context,
-        caller: &Caller,
+        permit: &Permit<'_>,
         txn: &TxnRequest,
     ) -> Result<Self, Status> {
-        Self::checked(context, Some(caller), |auth, author| Ok(auth.check_txn(author, txn)?))
+        Self::checked(context, Some(permit), |auth, author| Ok(auth.check_txn(author, txn)?))
     }
 
     /// Checks whether a caller has access to all of `keys`.
     pub(crate) fn to_access(
         context: &Context,
-        caller: &Caller,
+        permit: &Permit<'_>,
         access: Access,
         keys: &[Bytes],
     ) -> Result<Self, Status> {
-        Self::checked(context, Some(caller), |auth, author| {
+        Self::checked(context, Some(permit), |auth, author| {
             Ok(auth.check_keys(author, access, keys)?)
         })
     }
 
     fn checked(
         context: &Context,
-        caller: Option<&Caller>,
+        permit: Option<&Permit<'_>>,
         check: impl FnOnce(&Auth, &Author) -> Result<(), Status>,
     ) -> Result<Self, Status> {
         let auth = context.reader().auth();
-        let Some(caller) = caller else { return Ok(Self { revision: None }) };
+        let Some(permit) = permit else { return Ok(Self { revision: None }) };
         if !auth.is_enabled() {
             return Ok(Self { revision: Some(0) });
         }
-        let author = user(context, auth, caller)?;
+        let author = user(context, auth, permit)?;
         check(auth, &author)?;
         Ok(Self { revision: Some(author.revision) })
     }

@@ -1,9 +1,14 @@
 //! Checks that a call has to pass before it is served.
 
+use std::borrow::Cow;
+
+use node::Now;
+
 use crate::api::call::Caller;
 use crate::api::errors;
 use crate::api::method::Method;
 use crate::api::status::Status;
+use crate::budget::Budget;
 use crate::context::Context;
 use access::{authorize, has_newer_token};
 use require_leader::{lacks_leader, wait_for_leader};
@@ -13,28 +18,56 @@ pub(crate) mod require_leader;
 pub(crate) mod reserved;
 pub(crate) mod validate;
 
+/// A call that has passed [`admit`]. The call holds it until it ends, and needs it to read or write for its caller.
+#[derive(Debug, Clone)]
+pub(crate) struct Permit<'a> {
+    caller: Cow<'a, Caller>,
+    pub(crate) method: Method,
+    /// When the call was admitted.
+    pub(crate) started: Now,
+}
+
+impl Permit<'_> {
+    pub(crate) fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    /// Memory for responses to the caller.
+    pub(crate) fn responses(&self) -> &Budget {
+        self.caller.responses()
+    }
+
+    /// Copies the permit for a task that may outlast the call.
+    pub(crate) fn to_owned(&self) -> Permit<'static> {
+        Permit { caller: Cow::Owned(self.caller().clone()), ..*self }
+    }
+}
+
 /// Refuses what is not served now, not by a learner, or not to this caller, and counts the call for its client's version.
-pub(crate) async fn admit(
+pub(crate) async fn admit<'a>(
     context: &Context,
     method: Method,
-    caller: &Caller,
-) -> Result<(), Status> {
+    caller: &'a Caller,
+) -> Result<Permit<'a>, Status> {
     if context.status().is_learner() && !is_served_by_learners(method) {
         return Err(errors::NOT_SUPPORTED_FOR_LEARNER);
     }
     context.known_clients.count(&context.stats.clients, method.kind(), caller.api_version());
-    if lacks_leader(context, caller) || has_newer_token(context, method, caller) {
-        Box::pin(wait(context, method, caller)).await?;
+    let mut permit = Permit { caller: Cow::Borrowed(caller), method, started: context.now() };
+    if lacks_leader(context, caller) || has_newer_token(context, &permit) {
+        Box::pin(wait(context, &permit)).await?;
+        permit.started = context.now();
     }
-    authorize(context, method, caller)
+    authorize(context, &permit)?;
+    Ok(permit)
 }
 
 /// Waits for a leader if the caller wants one, and until this member knows the caller's token.
-async fn wait(context: &Context, method: Method, caller: &Caller) -> Result<(), Status> {
-    if lacks_leader(context, caller) {
+async fn wait(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {
+    if lacks_leader(context, permit.caller()) {
         wait_for_leader(context).await?;
     }
-    if has_newer_token(context, method, caller) {
+    if has_newer_token(context, permit) {
         // Afterwards everything is applied that was committed before, and so a token that exists is known. etcd waits for the
         // index in the token, which a client may choose.
         context.read_index().await?;

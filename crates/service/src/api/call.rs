@@ -4,9 +4,6 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use node::Now;
-
-use crate::api::method::Method;
 use crate::budget::Budget;
 
 /// Requests of one connection that may wait for the hash of a password. All calls of a client may
@@ -156,12 +153,4 @@ impl Caller {
     pub(crate) fn api_version(&self) -> &str {
         self.api_version.as_deref().unwrap_or("unknown")
     }
-}
-
-/// A unary call as its client sees it.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Call<'a> {
-    pub(crate) method: Method,
-    pub(crate) caller: &'a Caller,
-    pub(crate) started: Now,
 }

@@ -17,16 +17,17 @@ use proto::etcdserverpb::{
     InternalRaftRequest,
 };
 
+use crate::admission::Permit;
 use crate::admission::access::{administrator, author};
-use crate::api::call::Caller;
 use crate::api::decode;
 use crate::api::errors;
 use crate::api::method::Method;
 use crate::api::payload::Payload;
 use crate::api::status::Status;
 use crate::context::Context;
-use crate::kv::propose::{log_request, propose, propose_and_encode};
+use crate::kv::encode;
 use crate::watch;
+use crate::write::{log_request, propose};
 
 pub(crate) mod password;
 mod secrets;
@@ -62,10 +63,10 @@ impl std::fmt::Debug for Seed {
 }
 
 /// Returns whether authentication is enabled. Callers need no user, but a token has to be valid.
-pub(crate) async fn status(context: &Context, caller: &Caller) -> Result<Payload, Status> {
+pub(crate) async fn status(context: &Context, permit: &Permit<'_>) -> Result<Payload, Status> {
     context.read_index().await?;
-    if caller.token().is_some() {
-        author(context, Some(caller))?;
+    if permit.caller().token().is_some() {
+        author(context, Some(permit))?;
     }
     let reader = context.reader();
     let auth = reader.auth().status();
@@ -80,7 +81,7 @@ pub(crate) async fn status(context: &Context, caller: &Caller) -> Result<Payload
 /// refused when the password has been changed since.
 pub(crate) async fn authenticate(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     request: AuthenticateRequest,
 ) -> Result<Payload, Status> {
     let AuthenticateRequest { name, password } = request;
@@ -89,14 +90,15 @@ pub(crate) async fn authenticate(
     loop {
         let auth = context.reader().auth();
         let (hash, checked_at) = auth.password_hash(&name)?;
-        if !password::is_right(context, caller, password.clone(), hash).await? {
+        if !password::is_right(context, permit.caller(), password.clone(), hash).await? {
             tracing::warn!("user-name" = name, "invalid authentication was requested");
             return Err(errors::AUTH_FAILED);
         }
         if let Some(tokens) = &context.options.auth.signed_tokens {
             let author = Author { username: name.into(), revision: checked_at };
             let tokens = Arc::clone(tokens);
-            let token = password::run(context, caller, move || tokens.sign(&author)).await??;
+            let token =
+                password::run(context, permit.caller(), move || tokens.sign(&author)).await??;
             let header = Some(context.header(context.reader().revision()));
             return Ok(Payload::of(&AuthenticateResponse { header, token }));
         }
@@ -125,7 +127,7 @@ pub(crate) async fn authenticate(
 /// must not be in the log.
 pub(crate) async fn change(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     method: Method,
     message: Bytes,
 ) -> Result<Payload, Status> {
@@ -137,7 +139,7 @@ pub(crate) async fn change(
             let mut add: AuthUserAddRequest = decode(message)?;
             let password = std::mem::take(&mut add.password);
             if !matches!(add.options, Some(UserAddOptions { no_password: true })) {
-                add.hashed_password = new_hash(context, caller, password).await?;
+                add.hashed_password = new_hash(context, permit, password).await?;
             }
             request.auth_user_add = Some(add);
         }
@@ -147,7 +149,7 @@ pub(crate) async fn change(
             let password = std::mem::take(&mut change.password);
             // An empty password is stored as an empty hash, which no password has.
             if !password.is_empty() {
-                change.hashed_password = new_hash(context, caller, password).await?;
+                change.hashed_password = new_hash(context, permit, password).await?;
             }
             request.auth_user_change_password = Some(change);
         }
@@ -161,24 +163,28 @@ pub(crate) async fn change(
         }
         other => unreachable!("{} changes no user and no role", other.path()),
     }
-    propose_and_encode(context, Some(caller), request).await
+    Ok(encode::applied(context, propose(context, Some(permit), request).await?))
 }
 
 /// Hashes a new password. Only the requests of administrators wait for that.
-async fn new_hash(context: &Context, caller: &Caller, password: String) -> Result<String, Status> {
+async fn new_hash(
+    context: &Context,
+    permit: &Permit<'_>,
+    password: String,
+) -> Result<String, Status> {
     let password = password::shorten(password);
-    if administrator(context, caller).is_err() {
+    if administrator(context, permit).is_err() {
         // The role may have been granted through another member.
         context.read_index().await?;
-        administrator(context, caller)?;
+        administrator(context, permit)?;
     }
-    Ok(machine::encode_hash(&password::hash(context, caller, password).await?))
+    Ok(machine::encode_hash(&password::hash(context, permit.caller(), password).await?))
 }
 
 /// Serves the methods that read users and roles.
 pub(crate) async fn read(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     method: Method,
     message: Bytes,
 ) -> Result<Payload, Status> {
@@ -187,21 +193,21 @@ pub(crate) async fn read(
     let auth = context.reader().auth();
     Ok(match method {
         Method::UserList => {
-            administrator(context, caller)?;
+            administrator(context, permit)?;
             Payload::of(&AuthUserListResponse { header, users: auth.users() })
         }
         Method::RoleList => {
-            administrator(context, caller)?;
+            administrator(context, permit)?;
             Payload::of(&AuthRoleListResponse { header, roles: auth.roles() })
         }
         Method::UserGet => {
             let AuthUserGetRequest { name } = decode(message)?;
-            let roles = auth.roles_of(&author(context, Some(caller))?, &name)?;
+            let roles = auth.roles_of(&author(context, Some(permit))?, &name)?;
             Payload::of(&AuthUserGetResponse { header, roles })
         }
         Method::RoleGet => {
             let AuthRoleGetRequest { role } = decode(message)?;
-            let perm = auth.permissions_of(&author(context, Some(caller))?, &role)?;
+            let perm = auth.permissions_of(&author(context, Some(permit))?, &role)?;
             Payload::of(&AuthRoleGetResponse { header, perm })
         }
         other => unreachable!("{} reads no user and no role", other.path()),

@@ -17,9 +17,10 @@ use proto::etcdserverpb::{AlarmType, RangeRequest};
 use crate::api::status::Status;
 use crate::context::Context;
 use crate::go_duration::GoDuration;
-use crate::maintenance::{hash_for_members, raise_alarm};
+use crate::maintenance::hash_for_members;
 use crate::runtime::{HashReported, LocalFuture, MemberError, MemberRequest, MemberResponse};
 use crate::url::Url;
+use crate::write::raise_alarm;
 
 mod compare;
 

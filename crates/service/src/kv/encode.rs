@@ -10,6 +10,7 @@ use crate::api::payload::{
     PIECE_BYTES, Payload, field_len, put_field, put_frame, put_varint_field, varint_field_len,
 };
 use crate::budget::Reservation;
+use crate::context::Context;
 use crate::kv::large_range::Pages;
 
 const HEADER: u32 = 1;
@@ -27,6 +28,11 @@ pub(crate) trait Encode {
 pub(crate) fn reply(header: &ResponseHeader, reply: &Reply) -> Payload {
     let len = reply.len(header);
     Payload::build(len, |buffer| reply.put(header, buffer))
+}
+
+/// Encodes the reply to an applied request whose records, if it has any, are not counted yet.
+pub(crate) fn applied(context: &Context, (revision, applied): (i64, Reply)) -> Payload {
+    reply(&context.header(revision), &applied).counted_if_free(&context.options.responses)
 }
 
 /// The fields of a `RangeResponse` after its records.

@@ -4,15 +4,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use machine::{RangeReply, Reply, TxnReply, quota};
+use machine::{RangeReply, Reply, TxnReply, is_read_only, quota};
 use node::Now;
 use proto::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest, request_op,
+    CompactionRequest, DeleteRangeRequest, InternalRaftRequest, PutRequest, RangeRequest,
+    TxnRequest, request_op,
 };
 
-use crate::admission::access::Permit;
+use crate::admission::Permit;
+use crate::admission::access::ReadRight;
 use crate::admission::{reserved, validate};
-use crate::api::call::{Call, Caller};
 use crate::api::payload::Payload;
 use crate::api::status::Status;
 use crate::budget::{Budget, FREE_BYTES, Reservation};
@@ -20,28 +21,25 @@ use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection;
 use crate::kv::encode::Encode as _;
-use crate::kv::propose::{
-    has_members_before_3_7, log_request, propose, propose_and_encode, propose_call,
-};
-use crate::recipes::{op, request_of};
 use crate::slow_log::{self, Content, SlowApply};
+use crate::write::txn::{op, request_of};
+use crate::write::{Entry, check_space, has_members_before_3_7, log_request, propose};
 use crate::{maintenance, redact};
 
 pub(crate) mod disk_gets;
 pub(crate) mod encode;
 pub(crate) mod large_range;
-pub(crate) mod propose;
 pub(crate) mod range_stream;
 
 /// Serves a client's range.
 pub(crate) async fn range(
     context: &Rc<Context>,
-    call: &Call<'_>,
+    permit: &Permit<'_>,
     request: RangeRequest,
 ) -> Result<Payload, Status> {
     validate::range(&request)?;
-    let (answer, took) = timed_range(context, Some(call.caller), &request, call.started).await;
-    slow_log::log_call_of(context, call, took, || {
+    let (answer, took) = timed_range(context, Some(permit), &request, permit.started).await;
+    slow_log::log_call_of(context, permit, took, || {
         let answer = answer.as_ref().ok();
         Content::of_range(&request, answer.map(|ranged| ranged.count_and_size()))
     });
@@ -60,7 +58,7 @@ pub(crate) async fn own_range(
 
 async fn timed_range(
     context: &Rc<Context>,
-    caller: Option<&Caller>,
+    permit: Option<&Permit<'_>>,
     request: &RangeRequest,
     started: Now,
 ) -> (Result<Ranged, Status>, Duration) {
@@ -73,11 +71,11 @@ async fn timed_range(
         }
         reading = context.now();
     }
-    let answer = match Permit::to_read(context, caller, &request.key, &request.range_end) {
-        Ok(permit) => {
-            let budget = caller.map_or(&context.options.responses, Caller::responses);
+    let answer = match ReadRight::to_read(context, permit, &request.key, &request.range_end) {
+        Ok(right) => {
+            let budget = permit.map_or(&context.options.responses, Permit::responses);
             let answer = read_range(context, request, budget).await;
-            permit.confirm(context).and(answer)
+            right.confirm(context).and(answer)
         }
         Err(refused) => Err(refused),
     };
@@ -178,37 +176,60 @@ pub(crate) fn ranged(
 
 pub(crate) async fn put(
     context: &Context,
-    call: &Call<'_>,
+    permit: &Permit<'_>,
     request: PutRequest,
 ) -> Result<Payload, Status> {
-    maintenance::check_space(context, Some(call.caller), quota::put_cost(&request)).await?;
+    check_space(context, Some(permit), quota::put_cost(&request)).await?;
     validate::put(&request)?;
-    propose_call(context, call, log_request!(put, request)).await
+    propose_call(context, permit, log_request!(put, request)).await
+}
+
+/// Proposes a client's request and encodes the response. Logs the call if it was slow.
+fn propose_call(
+    context: &Context,
+    permit: &Permit<'_>,
+    request: InternalRaftRequest,
+) -> impl Future<Output = Result<Payload, Status>> {
+    // Encoded immediately, so that the waiting future is small.
+    let entry = Entry::new(context, Some(permit), request);
+    async move {
+        let entry = entry?;
+        let mut applied = entry.apply(context, Some(permit)).await;
+        let held = applied.as_mut().ok().and_then(|(.., held)| held.take());
+        let answer = applied.as_ref().map(|(revision, reply, _)| {
+            encode::reply(&context.header(*revision), reply).holding(held)
+        });
+        slow_log::log_call(context, permit, || {
+            let len = answer.as_ref().map_or(0, |payload| payload.message_len());
+            Content::of_entry(&entry.data, applied.as_ref().ok().map(|(_, reply, _)| reply), len)
+        });
+        answer.map_err(Clone::clone)
+    }
 }
 
 pub(crate) async fn delete_range(
     context: &Context,
-    call: &Call<'_>,
+    permit: &Permit<'_>,
     request: DeleteRangeRequest,
 ) -> Result<Payload, Status> {
     validate::delete_range(&request)?;
     if context.options.v2
         && let Some(parts) = reserved::spare(&request)
     {
-        return delete_parts(context, call.caller, parts).await;
+        return delete_parts(context, permit, parts).await;
     }
-    propose_call(context, call, log_request!(delete_range, request)).await
+    propose_call(context, permit, log_request!(delete_range, request)).await
 }
 
 /// Deletes several ranges at once; the response is that of a single deletion.
 async fn delete_parts(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     parts: [DeleteRangeRequest; 2],
 ) -> Result<Payload, Status> {
     let success = parts.map(|part| op(request_op::Request::RequestDeleteRange(part))).into();
     let txn = TxnRequest { success, ..TxnRequest::default() };
-    let (revision, reply) = propose(context, Some(caller), request_of(txn)).await?;
+    let (revision, reply) = propose(context, Some(permit), request_of(txn)).await?;
     let Reply::Txn(txn) = reply else {
         unreachable!("a transaction is answered by one, not {reply:?}")
     };
@@ -224,23 +245,23 @@ async fn delete_parts(
 
 pub(crate) async fn txn(
     context: &Context,
-    call: &Call<'_>,
+    permit: &Permit<'_>,
     request: TxnRequest,
 ) -> Result<Payload, Status> {
-    maintenance::check_space(context, Some(call.caller), quota::txn_cost(&request)).await?;
+    check_space(context, Some(permit), quota::txn_cost(&request)).await?;
     validate::txn(&request, context.options.txn_ops_max)?;
     if !is_read_only(&request) {
-        let is_allowed = || Permit::to_execute(context, call.caller, &request)?.confirm(context);
+        let is_allowed = || ReadRight::to_execute(context, permit, &request)?.confirm(context);
         if has_members_before_3_7(context) && is_allowed().is_err() {
             // The permission may have been granted through another member, and not have been applied here yet.
             context.read_index().await?;
         }
         let request = request_of(request);
-        return propose_call(context, call, request).await;
+        return propose_call(context, permit, request).await;
     }
     let request = Arc::new(request);
     let started = context.now();
-    let answer = read_only_txn(context, call.caller, &request).await;
+    let answer = read_only_txn(context, permit, &request).await;
     let took = context.since(started);
     context.thread_stats().read_only_txn(answer.is_ok(), took);
     if took > context.options.slow_apply {
@@ -255,7 +276,7 @@ pub(crate) async fn txn(
     let answer = answer.map(|(revision, reply, held)| {
         encode::reply(&context.header(revision), &Reply::Txn(reply)).holding(held)
     });
-    slow_log::log_call(context, call, || {
+    slow_log::log_call(context, permit, || {
         let len = answer.as_ref().map_or(0, Payload::message_len);
         Content::of_txn(&request, succeeded, len)
     });
@@ -264,15 +285,15 @@ pub(crate) async fn txn(
 
 async fn read_only_txn(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     request: &Arc<TxnRequest>,
 ) -> Result<(i64, TxnReply, Option<Reservation>), Status> {
     if !is_serializable(request) {
         context.read_index().await?;
     }
-    let permit = Permit::to_execute(context, caller, request)?;
+    let right = ReadRight::to_execute(context, permit, request)?;
     let reader = context.reader().clone();
-    let mut account = caller.responses().account();
+    let mut account = permit.responses().account();
     let request = Arc::clone(request);
     let answer = context
         .read_blocking(move || {
@@ -281,17 +302,17 @@ async fn read_only_txn(
             Ok((revision, reply, account.close()))
         })
         .await;
-    permit.confirm(context).and(answer)
+    right.confirm(context).and(answer)
 }
 
 pub(crate) async fn compact(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     request: CompactionRequest,
 ) -> Result<Payload, Status> {
     let physical = request.physical.then_some(request.revision);
-    let payload =
-        propose_and_encode(context, Some(caller), log_request!(compaction, request)).await?;
+    let applied = propose(context, Some(permit), log_request!(compaction, request)).await?;
+    let payload = encode::applied(context, applied);
     if let Some(revision) = physical {
         maintenance::wait_for_compaction(context, revision).await?;
     }
@@ -313,12 +334,6 @@ impl Ranged {
     fn count_and_size(&self) -> (i64, usize) {
         (self.count, self.payload.message_len())
     }
-}
-
-/// Returns whether a transaction holds ranges only; a nested one, even an empty one, counts as a write.
-fn is_read_only(request: &TxnRequest) -> bool {
-    let mut ops = request.success.iter().chain(&request.failure);
-    ops.all(|op| matches!(op.request, Some(request_op::Request::RequestRange(_))))
 }
 
 /// Returns whether a read-only transaction may be answered from local state: when it has ranges, and all of them may. One

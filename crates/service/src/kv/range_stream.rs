@@ -8,9 +8,9 @@ use machine::{Page, RangePager, RangeReply};
 use prost::Message;
 use proto::etcdserverpb::RangeRequest;
 
-use crate::admission::access::Permit;
+use crate::admission::Permit;
+use crate::admission::access::ReadRight;
 use crate::admission::validate;
-use crate::api::call::Caller;
 use crate::api::errors;
 use crate::api::payload::{Payload, field_len, put_field};
 use crate::api::status::Status;
@@ -27,7 +27,7 @@ const FIRST_CHUNK_KEYS: i64 = 10;
 
 pub(crate) async fn stream(
     context: &Rc<Context>,
-    caller: &Caller,
+    permit: &Permit<'_>,
     request: RangeRequest,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
@@ -35,15 +35,15 @@ pub(crate) async fn stream(
     if !request.serializable {
         context.read_index().await?;
     }
-    let permit = Permit::to_read(context, Some(caller), &request.key, &request.range_end)?;
-    let budget = caller.responses();
+    let right = ReadRight::to_read(context, Some(permit), &request.key, &request.range_end)?;
+    let budget = permit.responses();
     if !request.count_only && !RangePager::can_page(&request) {
-        return stream_sorted(context, &request, (budget, permit), out).await;
+        return stream_sorted(context, &request, (budget, right), out).await;
     }
     let mut chunks = Chunks::new(request, context.options.request_bytes_max);
     loop {
         let (revision, reply, held) = read_chunk(context, &chunks, budget).await?;
-        permit.confirm(context)?;
+        right.confirm(context)?;
         let header_revision = chunks.pin(revision);
         match chunks.take(reply) {
             Chunk::Middle(reply) => send(out, encode::range_part(&reply), held).await?,
@@ -62,7 +62,7 @@ pub(crate) async fn stream(
 async fn stream_sorted(
     context: &Rc<Context>,
     request: &RangeRequest,
-    (budget, permit): (&Budget, Permit),
+    (budget, right): (&Budget, ReadRight),
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
     let (pager, mut account) = open_pager(context, request, budget).await?;
@@ -74,7 +74,7 @@ async fn stream_sorted(
         let Page { kvs, end } = pages.next().await?;
         let bytes = COPIES * kvs.iter().map(|record| record.len()).sum::<usize>();
         let held = hold_chunk(context, budget, bytes).await?;
-        permit.confirm(context)?;
+        right.confirm(context)?;
         let (more, count) = end.unwrap_or_default();
         let reply = RangeReply { kvs, more, count };
         if end.is_some() {

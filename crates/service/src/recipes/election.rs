@@ -12,24 +12,25 @@ use proto::v3electionpb::{
     ProclaimResponse, ResignRequest, ResignResponse,
 };
 
+use crate::admission::Permit;
 use crate::admission::access::Subscriber;
-use crate::api::call::Caller;
 use crate::api::errors;
 use crate::api::payload::Payload;
 use crate::api::status::Status;
 use crate::api::streams::{Disconnected, ResponseStream};
 use crate::context::Context;
-use crate::recipes::{Session, acquire, first_of, if_created_at, prefix_end, prefix_of};
+use crate::recipes::{Session, acquire, first_of, if_created_at, prefix_of};
+use crate::records::prefix_end;
 use crate::runtime::unless;
 use crate::watch;
 
 pub(crate) async fn campaign(
     context: &Rc<Context>,
-    caller: &Caller,
+    permit: &Permit<'_>,
     request: CampaignRequest,
 ) -> Result<Payload, Status> {
     let CampaignRequest { name, lease, value } = request;
-    let session = Session { context, caller, name: &name, lease };
+    let session = Session { context, permit, name: &name, lease };
     let held = acquire(session, Some(value), errors::ELECTION_NOT_LEADER).await?;
     let leader = LeaderKey { name, key: held.key, rev: held.create_revision, lease: held.lease };
     let header = Some(context.header(held.entered_at));
@@ -38,46 +39,46 @@ pub(crate) async fn campaign(
 
 pub(crate) async fn proclaim(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     request: ProclaimRequest,
 ) -> Result<Payload, Status> {
     let leader = request.leader.ok_or(errors::ELECTION_LEADER_MISSING)?;
-    let revision = put_as_leader(context, caller, &leader, request.value).await?;
+    let revision = put_as_leader(context, permit, &leader, request.value).await?;
     Ok(Payload::of(&ProclaimResponse { header: Some(context.header(revision)) }))
 }
 
 pub(crate) async fn leader(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     request: LeaderRequest,
 ) -> Result<Payload, Status> {
-    let (revision, leader) = current_leader(context, Some(caller), &request.name).await?;
+    let (revision, leader) = current_leader(context, Some(permit), &request.name).await?;
     let kv = Some(leader.ok_or(errors::ELECTION_NO_LEADER)?);
     Ok(Payload::of(&LeaderResponse { header: Some(context.header(revision)), kv }))
 }
 
 pub(crate) async fn resign(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     request: ResignRequest,
 ) -> Result<Payload, Status> {
     let leader = request.leader.ok_or(errors::ELECTION_LEADER_MISSING)?;
     let delete = DeleteRangeRequest { key: leader.key.clone(), ..DeleteRangeRequest::default() };
     let delete = request_op::Request::RequestDeleteRange(delete);
     let (revision, _was_leader) =
-        if_created_at(context, caller, &leader.key, leader.rev, delete).await?;
+        if_created_at(context, permit, &leader.key, leader.rev, delete).await?;
     Ok(Payload::of(&ResignResponse { header: Some(context.header(revision)) }))
 }
 
 /// Sends the current leader, then every change of it, then the next leader, until the client is gone.
 pub(crate) async fn observe(
     context: &Rc<Context>,
-    caller: &Caller,
+    permit: &Permit<'_>,
     request: LeaderRequest,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
-    let subscriber = Subscriber::new(context, caller)?;
-    let mut current = current_leader(context, Some(caller), &request.name).await?;
+    let subscriber = Subscriber::new(context, permit)?;
+    let mut current = current_leader(context, Some(permit), &request.name).await?;
     loop {
         let (revision, leader) = match current {
             (revision, Some(leader)) => (revision, leader),
@@ -144,13 +145,13 @@ async fn send_leader(
 
 async fn current_leader(
     context: &Context,
-    caller: Option<&Caller>,
+    permit: Option<&Permit<'_>>,
     name: &Bytes,
 ) -> Result<(i64, Option<KeyValue>), Status> {
     let prefix = prefix_of(name);
     first_of(
         context,
-        caller,
+        permit,
         RangeRequest {
             range_end: prefix_end(&prefix),
             key: prefix,
@@ -165,14 +166,14 @@ async fn current_leader(
 
 async fn put_as_leader(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     leader: &LeaderKey,
     value: Bytes,
 ) -> Result<i64, Status> {
     let put =
         PutRequest { key: leader.key.clone(), value, lease: leader.lease, ..PutRequest::default() };
     let put = request_op::Request::RequestPut(put);
-    match if_created_at(context, caller, &leader.key, leader.rev, put).await? {
+    match if_created_at(context, permit, &leader.key, leader.rev, put).await? {
         (revision, true) => Ok(revision),
         (_, false) => Err(errors::ELECTION_NOT_LEADER),
     }

@@ -5,32 +5,32 @@ use std::rc::Rc;
 use proto::etcdserverpb::DeleteRangeRequest;
 use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
-use crate::api::call::Caller;
+use crate::admission::Permit;
 use crate::api::errors;
 use crate::api::payload::Payload;
 use crate::api::status::Status;
 use crate::context::Context;
-use crate::kv::propose::log_request;
 use crate::recipes::{Session, acquire, checked_key, propose_for_recipe};
+use crate::write::log_request;
 
 pub(crate) async fn lock(
     context: &Rc<Context>,
-    caller: &Caller,
+    permit: &Permit<'_>,
     request: LockRequest,
 ) -> Result<Payload, Status> {
     let LockRequest { name, lease } = request;
-    let session = Session { context, caller, name: &name, lease };
+    let session = Session { context, permit, name: &name, lease };
     let held = acquire(session, None, errors::MUTEX_SESSION_EXPIRED).await?;
     Ok(Payload::of(&LockResponse { header: Some(context.header(held.first_at)), key: held.key }))
 }
 
 pub(crate) async fn unlock(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     request: UnlockRequest,
 ) -> Result<Payload, Status> {
     let delete = DeleteRangeRequest { key: checked_key(request.key)?, ..Default::default() };
     let delete = log_request!(delete_range, delete);
-    let (revision, _deleted) = propose_for_recipe(context, caller, delete).await?;
+    let (revision, _deleted) = propose_for_recipe(context, permit, delete).await?;
     Ok(Payload::of(&UnlockResponse { header: Some(context.header(revision)) }))
 }

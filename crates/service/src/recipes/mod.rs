@@ -19,22 +19,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_channel::oneshot;
-use machine::{AuthRefusal, Outcome, Refusal, Reply, RequestKind};
+use machine::{AuthRefusal, Outcome, Refusal, Reply};
 use proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, LeaseRevokeRequest,
-    PutRequest, RangeRequest, RequestOp, TxnRequest, compare, range_request, request_op,
+    DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
+    RangeRequest, TxnRequest, compare, range_request, request_op,
 };
 use proto::mvccpb::KeyValue;
 
-use crate::admission::access::{Permit, Subscriber};
-use crate::api::call::Caller;
+use crate::admission::Permit;
+use crate::admission::access::{ReadRight, Subscriber};
 use crate::api::errors;
 use crate::api::status::{Code, Status};
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
-use crate::kv::propose::{encode_as, log_request, outcome, propose, read_records};
+use crate::records::{prefix_end, record_of};
 use crate::watch;
+use crate::write::txn::{compare_revision, op, request_of};
+use crate::write::{Entry, log_request, propose};
 
 pub(crate) mod election;
 pub(crate) mod lock;
@@ -87,7 +89,7 @@ struct QueueGuard {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Session<'a> {
     pub(crate) context: &'a Rc<Context>,
-    pub(crate) caller: &'a Caller,
+    pub(crate) permit: &'a Permit<'a>,
     pub(crate) name: &'a Bytes,
     /// The lease that the session ends with, or 0: then it gets one.
     pub(crate) lease: i64,
@@ -101,13 +103,13 @@ pub(crate) async fn acquire(
     value: Option<Bytes>,
     lost: Status,
 ) -> Result<Acquired, Status> {
-    let Session { context, caller, name, lease } = session;
+    let Session { context, permit, name, lease } = session;
     // The wait may take longer than the caller's token is valid.
-    let user = Subscriber::new(context, caller).map_err(as_recipe_error)?;
+    let user = Subscriber::new(context, permit).map_err(as_recipe_error)?;
     let (sender, entered) = oneshot::channel();
     let entering = enter(
         Rc::clone(context),
-        caller.clone(),
+        permit.to_owned(),
         name.clone(),
         lease,
         value.clone().unwrap_or_default(),
@@ -135,7 +137,7 @@ pub(crate) async fn acquire(
         let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
         let put = request_op::Request::RequestPut(put);
         let (revision, is_there) =
-            if_created_at(context, caller, &key, create_revision, put).await?;
+            if_created_at(context, permit, &key, create_revision, put).await?;
         if !is_there {
             return Err(lost);
         }
@@ -147,13 +149,13 @@ pub(crate) async fn acquire(
 /// Puts the session's key into the queue unless it is there.
 async fn enter(
     context: Rc<Context>,
-    caller: Caller,
+    permit: Permit<'static>,
     name: Bytes,
     lease: i64,
     value: Bytes,
 ) -> Result<QueuePosition, Status> {
     let (lease, granted) = if lease == 0 {
-        let (lease, guard) = grant_for_waiter(&context, &caller).await?;
+        let (lease, guard) = grant_for_waiter(&context, &permit).await?;
         (lease, Some(guard))
     } else {
         (lease, None)
@@ -166,14 +168,13 @@ async fn enter(
         success: vec![op(request_op::Request::RequestPut(put))],
         failure: vec![op(request_op::Request::RequestRange(get))],
     };
-    let id = context.node.request_id();
-    let data = encode_as(&context, Some(&caller), id, request_of(txn)).map_err(as_recipe_error)?;
-    let outcome = match outcome(&context, RequestKind::Txn, id, data.clone()).await {
+    let entry = Entry::new(&context, Some(&permit), request_of(txn)).map_err(as_recipe_error)?;
+    let outcome = match entry.outcome(&context).await {
         Ok(outcome) => outcome,
         Err(failure) => {
             // A lease of its own takes the key with it, and refuses a transaction that is applied later.
             if granted.is_none() {
-                start_removal(&context, remove_late(Rc::clone(&context), id, key));
+                start_removal(&context, remove_late(Rc::clone(&context), entry.id, key));
             }
             return Err(as_recipe_error(failure.into()));
         }
@@ -182,7 +183,7 @@ async fn enter(
     let former = match outcome.result.map_err(|refusal| as_recipe_error(refusal.into()))? {
         Reply::Txn(txn) if txn.succeeded => None,
         reply => {
-            let read = read_records(&context, &data, reply, &context.options.responses).await;
+            let read = entry.read_records(&context, reply, permit.responses().account()).await;
             match read.map_err(as_recipe_error)?.0 {
                 Reply::Txn(txn) => first_record(txn.responses.into_iter().next())?,
                 other => unreachable!("a transaction is answered by one, not {other:?}"),
@@ -201,13 +202,13 @@ async fn enter(
 /// Grants a lease for a call that brings none; the guard revokes it, even if the grant's outcome is unknown.
 async fn grant_for_waiter(
     context: &Rc<Context>,
-    caller: &Caller,
+    permit: &Permit<'_>,
 ) -> Result<(i64, QueueGuard), Status> {
     let id = (context.node.request_id() & !(1 << 63)).cast_signed();
     let guard = QueueGuard::new(context, log_request!(lease_revoke, LeaseRevokeRequest { id }));
     propose_for_recipe(
         context,
-        caller,
+        permit,
         log_request!(lease_grant, LeaseGrantRequest { ttl: DEFAULT_TTL, id }),
     )
     .await?;
@@ -274,7 +275,7 @@ fn planted_own_key(own: Option<KeyValue>, position: &QueuePosition) -> Option<Ke
 /// Carries out `request` if `key` exists with this create revision; returns the revision and whether it did.
 pub(crate) async fn if_created_at(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     key: &Bytes,
     create_revision: i64,
     request: request_op::Request,
@@ -286,24 +287,24 @@ pub(crate) async fn if_created_at(
         success: vec![op(request)],
         failure: Vec::new(),
     };
-    match propose_for_recipe(context, caller, request_of(txn)).await? {
+    match propose_for_recipe(context, permit, request_of(txn)).await? {
         (revision, Reply::Txn(txn)) => Ok((revision, txn.succeeded)),
         (_, other) => unreachable!("a transaction is answered by one, not {other:?}"),
     }
 }
 
-/// Reads linearizably and returns the revision and the first key. Checks the rights of `caller`, if there is one.
+/// Reads linearizably and returns the revision and the first key. Checks the rights of the permit's user, if there is one.
 pub(crate) async fn first_of(
     context: &Context,
-    caller: Option<&Caller>,
+    permit: Option<&Permit<'_>>,
     request: RangeRequest,
 ) -> Result<(i64, Option<KeyValue>), Status> {
     context.read_index().await.map_err(as_recipe_error)?;
-    let permit = Permit::to_read(context, caller, &request.key, &request.range_end);
-    let permit = permit.map_err(as_recipe_error)?;
+    let right = ReadRight::to_read(context, permit, &request.key, &request.range_end);
+    let right = right.map_err(as_recipe_error)?;
     let reader = context.reader().clone();
     let read = context.read_blocking(move || reader.range(&request)).await;
-    permit.confirm(context).map_err(as_recipe_error)?;
+    right.confirm(context).map_err(as_recipe_error)?;
     let (revision, reply) = read.map_err(as_recipe_error)?;
     Ok((revision, reply.kvs.first().map(record_of).transpose()?))
 }
@@ -311,10 +312,10 @@ pub(crate) async fn first_of(
 /// Proposes a request. Errors keep their text, but have the code Unknown, as in etcd.
 pub(crate) async fn propose_for_recipe(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     request: InternalRaftRequest,
 ) -> Result<(i64, Reply), Status> {
-    propose(context, Some(caller), request).await.map_err(as_recipe_error)
+    propose(context, Some(permit), request).await.map_err(as_recipe_error)
 }
 
 /// Removes what a call has left behind, after its end.
@@ -365,8 +366,8 @@ async fn outcome_of_all(
 ) -> Option<Outcome> {
     while !context.node.has_ended() {
         // Encoded each time, since the auth revision may have changed.
-        let data = encode_as(context, None, id, request.clone()).ok()?;
-        match outcome(context, RequestKind::Txn, id, data).await {
+        let entry = Entry::with_id(context, None, id, request.clone()).ok()?;
+        match entry.outcome(context).await {
             Ok(Outcome { result: Err(Refusal::Auth(AuthRefusal::RevisionOld)), .. }) => {}
             Ok(outcome) => return Some(outcome),
             Err(_failure) => context.sleep(RETRY_PAUSE).await,
@@ -414,33 +415,8 @@ fn waiter_key(name: &Bytes, lease: i64) -> Bytes {
     [name, id.as_bytes()].concat().into()
 }
 
-/// Compares the creation or the last change of a key.
-pub(crate) fn compare_revision(key: &Bytes, equal_to: compare::TargetUnion) -> Compare {
-    let target = match equal_to {
-        compare::TargetUnion::ModRevision(_) => compare::CompareTarget::Mod,
-        _ => compare::CompareTarget::Create,
-    };
-    Compare {
-        result: compare::CompareResult::Equal.into(),
-        target: target.into(),
-        key: key.clone(),
-        target_union: Some(equal_to),
-        range_end: Bytes::new(),
-    }
-}
-
-/// A transaction as a log entry.
-pub(crate) fn request_of(txn: TxnRequest) -> InternalRaftRequest {
-    log_request!(txn, txn)
-}
-
 fn as_recipe_error(status: Status) -> Status {
     Status { code: Code::Unknown, ..status }
-}
-
-/// An operation of a transaction.
-pub(crate) fn op(request: request_op::Request) -> RequestOp {
-    RequestOp { request: Some(request) }
 }
 
 /// An empty key is refused before it reaches the log.
@@ -453,28 +429,9 @@ pub(crate) fn prefix_of(name: &Bytes) -> Bytes {
     [name, &b"/"[..]].concat().into()
 }
 
-/// The end of the range of all keys that begin with `prefix`.
-pub(crate) fn prefix_end(prefix: &Bytes) -> Bytes {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < 0xff {
-            end.push(last + 1);
-            return end.into();
-        }
-    }
-    Bytes::from_static(b"\0")
-}
-
 fn first_record(response: Option<(i64, Reply)>) -> Result<Option<KeyValue>, Status> {
     match response {
         Some((_, Reply::Range(range))) => range.kvs.first().map(record_of).transpose(),
         other => unreachable!("a range is answered by one, not {other:?}"),
     }
-}
-
-/// Decodes a record of the store.
-pub(crate) fn record_of(record: &Bytes) -> Result<KeyValue, Status> {
-    prost::Message::decode(record.clone()).map_err(|error| {
-        Status::new(Code::Internal, format!("a stored record is damaged: {error}"))
-    })
 }

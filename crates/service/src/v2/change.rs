@@ -19,9 +19,9 @@ use crate::api::status::Status;
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
-use crate::kv::propose::propose;
-use crate::maintenance;
-use crate::recipes::{record_of, request_of};
+use crate::records::record_of;
+use crate::write::txn::request_of;
+use crate::write::{check_space, propose};
 
 /// Carries out a change. A request is refused only by a state that is at least as new as the request.
 pub(super) async fn change(
@@ -158,7 +158,7 @@ pub(super) async fn transact(
     context: &Context,
     txn: TxnRequest,
 ) -> Result<(i64, TxnReply), Status> {
-    maintenance::check_space(context, None, quota::txn_cost(&txn)).await?;
+    check_space(context, None, quota::txn_cost(&txn)).await?;
     match propose(context, None, request_of(txn)).await? {
         (revision, Reply::Txn(reply)) => Ok((revision, reply)),
         (_, other) => unreachable!("a transaction is answered by one, not {other:?}"),

@@ -15,9 +15,9 @@ use super::tree::Tree;
 use crate::api::errors;
 use crate::api::status::Status;
 use crate::context::Context;
-use crate::kv::propose::{log_request, propose};
 use crate::lease;
-use crate::recipes::record_of;
+use crate::records::record_of;
+use crate::write::{log_request, propose};
 
 /// The longest TTL after which the member that has written a node ends it.
 pub(super) const SHORT_TTL: Duration = Duration::from_secs(10);

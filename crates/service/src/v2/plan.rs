@@ -2,9 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RequestOp, compare, request_op,
-};
+use proto::etcdserverpb::{Compare, RequestOp, compare};
 use proto::mvccpb::KeyValue;
 
 use super::error::{Error, ErrorCode};
@@ -15,7 +13,7 @@ use super::tree::{Tree, below};
 use crate::api::status::Status;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
-use crate::recipes::{compare_revision, op};
+use crate::write::txn::{compare_revision, delete, put};
 
 /// The transaction for a change.
 #[derive(Debug)]
@@ -301,17 +299,6 @@ fn deletion(path: &Path, action: Action) -> RequestOp {
     let value = path.as_str().to_owned().into();
     let stored = Stored { value, action: action.into(), ..Stored::default() };
     put(Bytes::from_static(DELETION), &stored, 0, false)
-}
-
-pub(super) fn put(key: Bytes, stored: &Stored, lease: i64, prev_kv: bool) -> RequestOp {
-    let value = stored.encode_to_vec().into();
-    let put = PutRequest { key, value, lease, prev_kv, ..PutRequest::default() };
-    op(request_op::Request::RequestPut(put))
-}
-
-pub(super) fn delete(key: Bytes, range_end: Bytes, prev_kv: bool) -> RequestOp {
-    let delete = DeleteRangeRequest { key, range_end, prev_kv };
-    op(request_op::Request::RequestDeleteRange(delete))
 }
 
 fn is_there(key: &Bytes) -> Compare {

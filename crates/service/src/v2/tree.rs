@@ -12,7 +12,7 @@ use super::path::{Area, Path};
 use crate::api::status::Status;
 use crate::context::Context;
 use crate::kv::large_range::PageReader;
-use crate::recipes::record_of;
+use crate::records::{self, record_of};
 
 /// The nodes as of one revision.
 #[derive(Debug, Clone)]
@@ -107,13 +107,7 @@ impl Tree {
             revision: self.revision,
             ..RangeRequest::default()
         };
-        let (_, reply) = if let Some(found) = self.context.reader().range_resident(&request) {
-            found?
-        } else {
-            let reader = self.context.reader().clone();
-            self.context.read_blocking(move || reader.range(&request)).await?
-        };
-        reply.kvs.iter().map(record_of).collect()
+        records::read(&self.context, request).await
     }
 
     /// An error as of this revision.

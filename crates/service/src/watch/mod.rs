@@ -19,8 +19,8 @@ use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request};
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 
+use crate::admission::Permit;
 use crate::admission::require_leader::leader_lost;
-use crate::api::call::Caller;
 use crate::api::decode;
 use crate::api::errors;
 use crate::api::payload::Payload;
@@ -128,7 +128,7 @@ enum Turn {
 /// Serves one watch stream until its client is gone. It does not end when the client has finished sending.
 pub(crate) async fn serve(
     context: &Rc<Context>,
-    caller: &Caller,
+    permit: &Permit<'_>,
     mut requests: impl RequestStream,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
@@ -136,7 +136,7 @@ pub(crate) async fn serve(
     context.watches.borrow_mut().rights.open(stream.id);
     let mut has_requests = true;
     let mut progress = ProgressTimer { context, next: None };
-    let mut leader_lost = pin!(leader_lost(context, caller));
+    let mut leader_lost = pin!(leader_lost(context, permit.caller()));
     let mut has_sent = false;
     loop {
         let takes_requests = has_requests && stream.has_room();
@@ -172,7 +172,7 @@ pub(crate) async fn serve(
             Turn::Send => {
                 stream.send_answers(out).await.map_err(|Disconnected| errors::WATCH_CANCELED)?;
             }
-            Turn::Request(Ok(Some(message))) => stream.request(caller, message, &mut progress)?,
+            Turn::Request(Ok(Some(message))) => stream.request(permit, message, &mut progress)?,
             Turn::Request(Ok(None)) => has_requests = false,
             Turn::Request(Err(broken)) => {
                 context.thread_stats().watch_broken(&broken);
@@ -244,7 +244,7 @@ impl OpenStream {
 
     fn request(
         &self,
-        caller: &Caller,
+        permit: &Permit<'_>,
         message: Bytes,
         progress: &mut ProgressTimer<'_>,
     ) -> Result<(), Status> {
@@ -255,7 +255,7 @@ impl OpenStream {
                 if create.progress_notify {
                     progress.start();
                 }
-                let subscriber = rights::check(&self.context, caller, &create);
+                let subscriber = rights::check(&self.context, permit, &create);
                 self.change(|watches, id| match subscriber {
                     Ok(subscriber) => {
                         let watcher = watches.hub.create(id, &create, &watches.reader);

@@ -9,8 +9,8 @@ use machine::watch::{Refused, StreamId};
 use proto::etcdserverpb::WatchCreateRequest;
 
 use super::{Watches, pump};
+use crate::admission::Permit;
 use crate::admission::access::Subscriber;
-use crate::api::call::Caller;
 use crate::api::errors;
 use crate::api::status::Status;
 use crate::context::Context;
@@ -68,13 +68,13 @@ impl Rights {
 /// requested, where the end `"\0"` stands for all keys from the first one on. A negative revision is refused first, by the hub.
 pub(super) fn check(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     create: &WatchCreateRequest,
 ) -> Result<Option<Subscriber>, Refused> {
     if create.start_revision < 0 || !context.reader().auth().is_enabled() {
         return Ok(None);
     }
-    let checked = Subscriber::new(context, caller).and_then(|subscriber| {
+    let checked = Subscriber::new(context, permit).and_then(|subscriber| {
         subscriber.check(context, &first_key(create.key.clone()), &create.range_end)?;
         Ok(Some(subscriber))
     });

@@ -9,10 +9,10 @@ use serde::de::DeserializeOwned;
 use super::Refusal;
 use super::accounts::{ROOT, Role, User};
 use crate::api::status::Status;
-use crate::recipes::{compare_revision, prefix_end};
+use crate::records::prefix_end;
 use crate::v2::node::{Stored, damaged};
-use crate::v2::plan::{delete, put};
 use crate::v2::tree::Tree;
+use crate::write::txn::{compare_revision, delete, put};
 
 /// Whether authentication is enabled.
 const STATE: &[u8] = b"\0v2a";

@@ -1,0 +1,41 @@
+//! Records that the member reads for itself, decoded.
+
+use bytes::Bytes;
+use proto::etcdserverpb::RangeRequest;
+use proto::mvccpb::KeyValue;
+
+use crate::api::status::{Code, Status};
+use crate::context::Context;
+
+/// Returns the records of a short range. Holds all of them in memory.
+pub(crate) async fn read(
+    context: &Context,
+    request: RangeRequest,
+) -> Result<Vec<KeyValue>, Status> {
+    let (_, reply) = if let Some(found) = context.reader().range_resident(&request) {
+        found?
+    } else {
+        let reader = context.reader().clone();
+        context.read_blocking(move || reader.range(&request)).await?
+    };
+    reply.kvs.iter().map(record_of).collect()
+}
+
+/// Decodes a record of the store.
+pub(crate) fn record_of(record: &Bytes) -> Result<KeyValue, Status> {
+    prost::Message::decode(record.clone()).map_err(|error| {
+        Status::new(Code::Internal, format!("a stored record is damaged: {error}"))
+    })
+}
+
+/// The end of the range of all keys that begin with `prefix`.
+pub(crate) fn prefix_end(prefix: &Bytes) -> Bytes {
+    let mut end = prefix.to_vec();
+    while let Some(last) = end.pop() {
+        if last < 0xff {
+            end.push(last + 1);
+            return end.into();
+        }
+    }
+    Bytes::from_static(b"\0")
+}

@@ -1,0 +1,9 @@
+//! The one way into the log for keys, leases, alarms and users. Every API builds its requests,
+//! checks the quota and proposes here. A client's request needs its [`crate::admission::Permit`].
+
+mod propose;
+mod space;
+pub(crate) mod txn;
+
+pub(crate) use propose::{Entry, has_members_before_3_7, log_request, propose};
+pub(crate) use space::{check_space, raise_alarm};

@@ -1,0 +1,207 @@
+//! Proposes requests and waits until they are applied.
+
+use bytes::Bytes;
+use machine::{Author, Outcome, ReadError, Reply, RequestKind};
+use node::{Failure, Now};
+use prost::Message;
+use proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
+
+use crate::admission::access::{ReadRight, author};
+use crate::admission::{Permit, reserved};
+use crate::api::errors;
+use crate::api::status::Status;
+use crate::budget::{Account, Reservation};
+use crate::context::Context;
+
+/// Makes a request one of the log: `log_request!(put, request)`.
+macro_rules! log_request {
+    ($field:ident, $request:expr) => {
+        proto::etcdserverpb::InternalRaftRequest {
+            $field: Some($request),
+            ..proto::etcdserverpb::InternalRaftRequest::default()
+        }
+    };
+}
+pub(crate) use log_request;
+
+/// Puts `request` into the log and waits until it is applied here. Returns the revision and the reply.
+///
+/// The request is encoded immediately, so the waiting future is small.
+pub(crate) fn propose(
+    context: &Context,
+    permit: Option<&Permit<'_>>,
+    request: InternalRaftRequest,
+) -> impl Future<Output = Result<(i64, Reply), Status>> {
+    let entry = Entry::new(context, permit, request);
+    async move {
+        let (revision, reply, _held) = entry?.apply(context, permit).await?;
+        Ok((revision, reply))
+    }
+}
+
+/// A request that is ready for the log.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    kind: RequestKind,
+    /// The request ID, by which the outcome finds its caller.
+    pub(crate) id: u64,
+    /// The encoded `InternalRaftRequest`.
+    pub(crate) data: Bytes,
+}
+
+impl Entry {
+    /// Encodes a request in the name of the permit's user. Without a permit, the member makes the request itself.
+    pub(crate) fn new(
+        context: &Context,
+        permit: Option<&Permit<'_>>,
+        request: InternalRaftRequest,
+    ) -> Result<Self, Status> {
+        Self::with_id(context, permit, context.node.request_id(), request)
+    }
+
+    /// Like [`Self::new`], under a request ID of the caller's choice.
+    pub(crate) fn with_id(
+        context: &Context,
+        permit: Option<&Permit<'_>>,
+        id: u64,
+        mut request: InternalRaftRequest,
+    ) -> Result<Self, Status> {
+        if context.options.v2 && permit.is_some() {
+            reserved::check(&request)?;
+        }
+        let (Author { username, revision }, refusal) = match author(context, permit) {
+            Ok(author) => (author, None),
+            // As in etcd, a request that is too long is refused for that, and only then for its missing user.
+            Err(status) if status == errors::USER_EMPTY => (Author::default(), Some(status)),
+            Err(status) => return Err(status),
+        };
+        let username = String::from_utf8_lossy(&username).into_owned();
+        request.header = Some(RequestHeader { id, username, auth_revision: revision });
+        if request.encoded_len() > context.options.request_bytes_max {
+            return Err(errors::REQUEST_TOO_LARGE);
+        }
+        if let Some(status) = refusal {
+            return Err(status);
+        }
+        if let (Some(txn), Some(permit)) = (&request.txn, permit)
+            && has_members_before_3_7(context)
+        {
+            // Where no client waits for the answer, these members leave out the ranges before they check permissions: a transaction with
+            // a forbidden range would be executed there, and refused elsewhere.
+            ReadRight::to_execute(context, permit, txn)?.confirm(context)?;
+        }
+        Ok(Self { kind: kind(&request), id, data: request.encode_to_vec().into() })
+    }
+
+    /// Waits until the entry is applied here. Returns the revision, the reply, and the memory that is reserved for it.
+    pub(crate) async fn apply(
+        &self,
+        context: &Context,
+        permit: Option<&Permit<'_>>,
+    ) -> Result<(i64, Reply, Option<Reservation>), Status> {
+        let Outcome { revision, result } = self.outcome(context).await?;
+        let reply = result?;
+        if reply.is_complete() {
+            return Ok((revision, reply, None));
+        }
+        let budget = permit.map_or(&context.options.responses, Permit::responses);
+        let (reply, held) = Box::pin(self.read_records(context, reply, budget.account())).await?;
+        Ok((revision, reply, held))
+    }
+
+    /// Waits for the outcome, whose reply may lack records. After most failures the request may still be applied.
+    pub(crate) async fn outcome(&self, context: &Context) -> Result<Outcome, Failure> {
+        let in_flight = InFlight::new(context, self.kind);
+        let proposed = context.node.propose(self.id, self.data.clone()).await;
+        in_flight.end(proposed.as_ref().err().copied());
+        proposed
+    }
+
+    /// Reads the records that the reply of the outcome lacks.
+    pub(crate) async fn read_records(
+        &self,
+        context: &Context,
+        reply: Reply,
+        mut account: Account,
+    ) -> Result<(Reply, Option<Reservation>), Status> {
+        let unread = context.reader().unread_reply(&self.data, reply);
+        let is_resident = unread.is_resident();
+        let read = move || {
+            // Twice: as records, and as the message.
+            let reply = unread.read(&mut |bytes| account.take(2 * bytes))?;
+            Ok((reply, account.close()))
+        };
+        match if is_resident { read() } else { context.workers.short.run(read).await? } {
+            Err(ReadError::NoRoom) => Err(errors::APPLIED_WITHOUT_ANSWER),
+            Err(ReadError::Refused(_)) => Err(errors::APPLIED_THEN_COMPACTED),
+            read => context.check_read(read),
+        }
+    }
+}
+
+/// Returns whether permissions of transactions have to be checked before they get into the log.
+pub(crate) fn has_members_before_3_7(context: &Context) -> bool {
+    context.reader().auth().is_enabled()
+        && context.cluster().cluster_version.is_none_or(|version| version.series() < (3, 7))
+}
+
+/// Times a request. If it is dropped before its end, it has failed: its caller has gone away.
+struct InFlight<'a> {
+    context: &'a Context,
+    kind: RequestKind,
+    started: Now,
+    has_ended: bool,
+}
+
+impl<'a> InFlight<'a> {
+    fn new(context: &'a Context, kind: RequestKind) -> Self {
+        Self { context, kind, started: context.now(), has_ended: false }
+    }
+
+    fn end(mut self, failure: Option<Failure>) {
+        self.has_ended = true;
+        let stats = self.context.thread_stats();
+        stats.proposed(self.kind, failure.is_none(), self.context.since(self.started));
+        // As in etcd, requests that were never proposed do not count as failed proposals.
+        if !matches!(failure, None | Some(Failure::TooManyRequests | Failure::Stopped)) {
+            stats.proposal_failed();
+        }
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        if !self.has_ended {
+            let stats = self.context.thread_stats();
+            stats.proposed(self.kind, false, self.context.since(self.started));
+            stats.proposal_failed();
+        }
+    }
+}
+
+/// Returns the kind of a client's request.
+fn kind(request: &InternalRaftRequest) -> RequestKind {
+    let kinds = [
+        (request.put.is_some(), RequestKind::Put),
+        (request.txn.is_some(), RequestKind::Txn),
+        (request.delete_range.is_some(), RequestKind::DeleteRange),
+        (request.lease_grant.is_some(), RequestKind::LeaseGrant),
+        (request.lease_revoke.is_some(), RequestKind::LeaseRevoke),
+        (request.compaction.is_some(), RequestKind::Compaction),
+        (request.alarm.is_some(), RequestKind::Alarm),
+        (request.downgrade_info_set.is_some(), RequestKind::DowngradeInfoSet),
+        (request.authenticate.is_some(), RequestKind::Authenticate),
+        (request.auth_enable.is_some(), RequestKind::AuthEnable),
+        (request.auth_disable.is_some(), RequestKind::AuthDisable),
+        (request.auth_user_add.is_some(), RequestKind::AuthUserAdd),
+        (request.auth_user_delete.is_some(), RequestKind::AuthUserDelete),
+        (request.auth_user_change_password.is_some(), RequestKind::AuthUserChangePassword),
+        (request.auth_user_grant_role.is_some(), RequestKind::AuthUserGrantRole),
+        (request.auth_user_revoke_role.is_some(), RequestKind::AuthUserRevokeRole),
+        (request.auth_role_add.is_some(), RequestKind::AuthRoleAdd),
+        (request.auth_role_delete.is_some(), RequestKind::AuthRoleDelete),
+        (request.auth_role_grant_permission.is_some(), RequestKind::AuthRoleGrantPermission),
+        (request.auth_role_revoke_permission.is_some(), RequestKind::AuthRoleRevokePermission),
+    ];
+    kinds.into_iter().find_map(|(is_it, kind)| is_it.then_some(kind)).unwrap_or(RequestKind::NoOp)
+}
