@@ -790,6 +790,8 @@ impl Node {
                 }
                 self.internal.applied(purpose, &outcome, self.clock.now());
                 if purpose == Purpose::Attributes {
+                    // The logins before this entry may be so old that their tokens have expired at the other members.
+                    self.machine.reader().auth().forget_tokens();
                     tracing::info!(name = self.config.name, "published local member to cluster");
                 }
             }

@@ -10,12 +10,9 @@ use machine::{Fault, ReadError, Reader};
 use node::{Now, RequestIds, SharedStatus};
 use proto::etcdserverpb::ResponseHeader;
 
-use crate::admission::access::RecentTokens;
-use crate::admission::require_leader::LeaderLoss;
 use crate::api::errors;
 use crate::api::status::{Code, Status};
-use crate::auth::password::KnownPasswords;
-use crate::auth::{self, Secrets};
+use crate::auth;
 use crate::budget::{Budget, Reservation};
 use crate::hashes::Hashes;
 use crate::kv::disk_gets::DiskGets;
@@ -23,6 +20,7 @@ use crate::node_client::NodeClient;
 use crate::peer_activity::PeerActivity;
 use crate::recipes::Removals;
 use crate::runtime::{Runtime, unless};
+use crate::signal::Signal;
 use crate::stats::{KnownClients, Stats, ThreadStats};
 use crate::watch::Watches;
 use crate::worker_pool::{LongWork, Workers};
@@ -94,11 +92,10 @@ pub struct Context {
     pub(crate) known_clients: KnownClients,
     pub(crate) watches: RefCell<Watches>,
     pub(crate) disk_gets: DiskGets,
-    pub(crate) leader_loss: LeaderLoss,
+    /// There has been no leader for long.
+    pub(crate) leader_loss: Signal,
     pub(crate) removals: Removals,
-    pub(crate) secrets: Secrets,
-    pub(crate) recent_tokens: RecentTokens,
-    pub(crate) known_passwords: KnownPasswords,
+    pub(crate) auth: auth::Local,
     /// The highest name that this thread has proposed for a node in order.
     pub(crate) last_v2_name: Cell<i64>,
 }
@@ -117,7 +114,7 @@ impl Context {
             watches: RefCell::new(Watches::new(reader.clone(), &options)),
             disk_gets: DiskGets::new(reader.clone(), Rc::clone(&runtime), workers.short.clone()),
             node: NodeClient::new(thread, reader, status, ids),
-            secrets: Secrets::new(options.auth.seed.clone(), thread),
+            auth: auth::Local::new(&options.auth, thread),
             options,
             stats,
             runtime,
@@ -125,10 +122,8 @@ impl Context {
             peers,
             hashes,
             known_clients: KnownClients::default(),
-            leader_loss: LeaderLoss::default(),
+            leader_loss: Signal::default(),
             removals: Removals::default(),
-            recent_tokens: RecentTokens::default(),
-            known_passwords: KnownPasswords::default(),
             last_v2_name: Cell::default(),
         }
     }

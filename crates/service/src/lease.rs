@@ -9,7 +9,8 @@ use proto::etcdserverpb::{
 };
 
 use crate::admission::Permit;
-use crate::admission::access::{ReadRight, author};
+use crate::admission::access::ReadRight;
+use crate::admission::identity::author;
 use crate::admission::reserved::RESERVED;
 use crate::api::decode;
 use crate::api::errors;

@@ -11,6 +11,7 @@ pub mod node_client;
 pub mod peer_activity;
 pub mod runtime;
 pub mod services;
+mod signal;
 pub mod stats;
 mod waiting;
 pub mod worker_pool;

@@ -264,6 +264,8 @@ impl Services {
         let Delivery { completions, events, has_gap, is_last } = delivery;
         // Events first: a client that learns that its write is applied may ask a watch for it at once.
         if !events.is_empty() || has_gap {
+            // These events may be from after a revocation.
+            watch::recheck(&self.context);
             self.context.watches.borrow_mut().publish(&events, has_gap);
             watch::pump(&self.context);
         }
@@ -288,9 +290,13 @@ impl Services {
             Duty::Peers(settings) => start!(corruption::run, settings),
             Duty::Clients => {
                 start!(watch_leader);
-                start!(auth::enforce);
+                start!(auth::enforce::end_waits);
                 // One thread does the rest for all of them.
-                if self.context.node.thread() == 0 && self.context.options.v2 {
+                if self.context.node.thread() != 0 {
+                    return;
+                }
+                start!(auth::enforce::expire_tokens);
+                if self.context.options.v2 {
                     start!(v2::expiry::run);
                 }
             }

@@ -53,6 +53,9 @@ pub(crate) struct Store {
     /// The permissions of each user, computed on first use after a change.
     permissions: BTreeMap<Bytes, OnceLock<Permissions>>,
     tokens: Tokens,
+    /// For each user, a revision since which its password is unchanged. etcd's buckets have no place for it, so it begins with
+    /// the revision that was loaded.
+    same_password_since: BTreeMap<Bytes, u64>,
 }
 
 /// Changes of the backend.
@@ -60,10 +63,13 @@ type Ops = Vec<(TableId, Op)>;
 
 impl Store {
     pub(crate) fn new(is_enabled: bool, revision: u64, users: Vec<User>, roles: Vec<Role>) -> Self {
-        let users = users.into_iter().map(|user| (user.name.clone(), user)).collect();
+        let users: BTreeMap<_, _> =
+            users.into_iter().map(|user| (user.name.clone(), user)).collect();
         let roles = roles.into_iter().map(|role| (role.name.clone(), role)).collect();
         let (permissions, tokens) = (BTreeMap::new(), Tokens::default());
-        let mut store = Self { is_enabled, revision, users, roles, permissions, tokens };
+        let same_password_since = users.keys().map(|name| (name.clone(), revision)).collect();
+        let mut store =
+            Self { is_enabled, revision, users, roles, permissions, tokens, same_password_since };
         store.forget_permissions();
         store
     }
@@ -169,6 +175,14 @@ impl Store {
         self.commit_revision(ops);
     }
 
+    /// Stores a user with a new password, which ends its tokens.
+    fn put_password(&mut self, user: User, ops: &mut Ops) {
+        let name = user.name.clone();
+        self.tokens.remove_user(&name);
+        self.put_user(user, ops);
+        self.same_password_since.insert(name, self.revision);
+    }
+
     fn put_role(&mut self, role: Role, ops: &mut Ops) {
         ops.push((schema::AUTH_ROLES, Op::Put(role.name.clone(), schema::message_value(&role))));
         self.roles.insert(role.name.clone(), role);
@@ -206,7 +220,7 @@ impl Store {
         };
         let user =
             User { name: request.name.into(), password, roles: vec![], options: Some(options) };
-        self.put_user(user, ops);
+        self.put_password(user, ops);
         Ok(())
     }
 
@@ -216,6 +230,7 @@ impl Store {
         }
         let user = self.users.remove(name.as_bytes()).ok_or(AuthRefusal::UserNotFound)?;
         self.tokens.remove_user(&user.name);
+        self.same_password_since.remove(&user.name);
         ops.push((schema::AUTH_USERS, Op::Delete(user.name)));
         self.commit_revision(ops);
         Ok(())
@@ -233,8 +248,7 @@ impl Store {
         } else {
             Bytes::new()
         };
-        self.tokens.remove_user(&user.name);
-        self.put_user(User { password, ..user }, ops);
+        self.put_password(User { password, ..user }, ops);
         Ok(())
     }
 

@@ -112,6 +112,27 @@ impl Auth {
         }
     }
 
+    /// Removes all tokens.
+    pub fn forget_tokens(&self) {
+        self.store.write().tokens = tokens::Tokens::default();
+    }
+
+    /// Returns whether a user exists.
+    pub fn has_user(&self, name: &[u8]) -> bool {
+        self.store.read().users.contains_key(name)
+    }
+
+    /// Refuses the author of a signed token whose user was deleted since, or may have got another password. One with a later
+    /// revision passes: its user may not be applied here yet.
+    pub fn check_signed(&self, author: &Author) -> Result<(), AuthRefusal> {
+        self.checked(|store| match store.same_password_since.get(&author.username) {
+            Some(since) if *since <= author.revision => Ok(()),
+            _ if author.revision > store.revision => Ok(()),
+            None if author.revision == store.revision => Err(AuthRefusal::UserNotFound),
+            Some(_) | None => Err(AuthRefusal::RevisionOld),
+        })
+    }
+
     /// Refuses authors who are no administrators. Does not compare revisions.
     pub fn check_admin(&self, author: &Author) -> Result<(), AuthRefusal> {
         self.checked(|store| store.check_admin(author))

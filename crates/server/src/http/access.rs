@@ -31,6 +31,22 @@ fn without_port(host: &str) -> &str {
     host.split_once(':').map_or(host, |(name, _)| name)
 }
 
+/// Refuses a request that a page of another origin has made a browser send. CORS headers only keep the response from the page.
+pub fn check_origin(headers: &HeaderMap, allowed: &AllowList) -> Result<(), &'static str> {
+    match headers.get(ORIGIN) {
+        Some(origin) if !allowed.allows(origin.to_str().unwrap_or_default()) => {
+            Err("the Origin of the request is not listed in --cors\n")
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Returns whether a page in a browser has made the request. The browser adds its client certificate to the requests of any
+/// page, so the certificate must not count as their user.
+pub fn is_from_page(headers: &HeaderMap) -> bool {
+    headers.contains_key(ORIGIN)
+}
+
 /// Adds the CORS headers for a browser from `request`'s origin.
 pub fn add_cors(request: &HeaderMap, allowed: &AllowList, response: &mut HeaderMap) {
     let origin = match allowed {

@@ -24,7 +24,7 @@ use super::connection::{self, Connection};
 use super::json::Shape;
 use super::list::List;
 use super::serving::Serving;
-use super::{JSON, answer};
+use super::{JSON, access, answer};
 use crate::http::partial_request::PartialRequest;
 
 const GRPC_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
@@ -125,7 +125,7 @@ async fn unary(
 ) -> Result<Response<ResponseBody>, Status> {
     let shape = Shape::of(method);
     let message = decode(serving, &shape, connection(head), body).await?;
-    let caller = caller(head)?;
+    let caller = caller(serving, method, head)?;
     let call = async {
         let payload = serving.services.unary(method, &caller, message).await?;
         let budget = caller.responses();
@@ -231,7 +231,7 @@ async fn streaming(
     head: &http::request::Parts,
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, Status> {
-    let caller = caller(head)?;
+    let caller = caller(&serving, method, head)?;
     let connection = connection(head);
     let shape = Shape::of(method);
     let (sender, receiver) = mpsc::channel(LINES_AHEAD_MAX);
@@ -382,8 +382,21 @@ impl RequestStream for Documents {
 }
 
 /// Returns the caller of a request.
-fn caller(head: &http::request::Parts) -> Result<Caller, Status> {
-    connection::caller(&metadata(&head.headers), connection(head).client())
+fn caller(
+    serving: &Serving,
+    method: Method,
+    head: &http::request::Parts,
+) -> Result<Caller, Status> {
+    let caller = connection::caller(&metadata(&head.headers), connection(head).client())?;
+    if !access::is_from_page(&head.headers) {
+        return Ok(caller);
+    }
+    let needs_user = serving.services.reader().auth().is_enabled()
+        && !matches!(method, Method::Authenticate | Method::AuthStatus);
+    if needs_user && caller.token().is_none() && caller.common_name().is_some() {
+        return Err(errors::CERTIFICATE_OF_BROWSER);
+    }
+    Ok(caller.forwarded())
 }
 
 /// Returns the connection of a request.

@@ -128,6 +128,8 @@ pub async fn respond(
     }
     let mut response = if head.method == Method::OPTIONS {
         Response::new(ResponseBody::from(Bytes::new()))
+    } else if let Err(reason) = access::check_origin(&head.headers, &options.origins) {
+        text(StatusCode::FORBIDDEN, reason)
     } else {
         routed(serving, options, &head, body).await
     };

@@ -5,13 +5,10 @@
 //! sooner, and know none for a moment, in which clients open the watches again that they had with the former leader. One task
 //! checks for all open streams of a thread: there may be thousands, and none of them needs a timer.
 
-use std::cell::{Cell, RefCell};
 use std::pin::Pin;
-use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use node::Now;
-use slab::Slab;
 
 use crate::api::call::Caller;
 use crate::api::errors;
@@ -24,48 +21,6 @@ const LEADERLESS_CHECKS_MAX: u32 = 3;
 
 /// How often a new call checks for a leader while there is none.
 const LEADER_POLL: Duration = Duration::from_millis(10);
-
-/// Wakes the streams of a thread that require a leader when there has been none for long.
-#[derive(Debug, Default)]
-pub(crate) struct LeaderLoss {
-    /// How often that was the case.
-    count: Cell<u64>,
-    streams: RefCell<Slab<Waker>>,
-}
-
-/// A stream's entry in [`LeaderLoss`].
-struct Entry<'a> {
-    loss: &'a LeaderLoss,
-    key: usize,
-}
-
-impl LeaderLoss {
-    fn notify(&self) {
-        self.count.set(self.count.get() + 1);
-        self.streams.borrow().iter().for_each(|(_, waker)| waker.wake_by_ref());
-    }
-
-    /// Waits for the next notification.
-    async fn next(&self) {
-        let count = self.count.get();
-        let entry =
-            Entry { loss: self, key: self.streams.borrow_mut().insert(Waker::noop().clone()) };
-        std::future::poll_fn(|task| {
-            if self.count.get() != count {
-                return Poll::Ready(());
-            }
-            self.streams.borrow_mut()[entry.key].clone_from(task.waker());
-            Poll::Pending
-        })
-        .await;
-    }
-}
-
-impl Drop for Entry<'_> {
-    fn drop(&mut self) {
-        self.loss.streams.borrow_mut().remove(self.key);
-    }
-}
 
 /// Returns whether a new call of `caller` has to wait for a leader first.
 pub(crate) fn lacks_leader(context: &Context, caller: &Caller) -> bool {

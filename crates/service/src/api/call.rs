@@ -99,7 +99,7 @@ pub struct Caller {
     api_version: Option<Box<str>>,
     /// `None` if the client did not send one.
     token: Option<Box<str>>,
-    /// Whether the request was forwarded by a proxy, whose certificate says nothing about the client.
+    /// Whether the request was forwarded by a proxy or a browser, whose certificate says nothing about the client.
     is_forwarded: bool,
 }
 
@@ -114,18 +114,18 @@ impl Caller {
         Self { token, ..self }
     }
 
-    /// Marks the request as forwarded by a proxy.
+    /// Marks the request as forwarded by a proxy or a browser.
     pub fn forwarded(self) -> Self {
         Self { is_forwarded: true, ..self }
     }
 
     /// The auth token that the client has sent.
-    pub(crate) fn token(&self) -> Option<&str> {
+    pub fn token(&self) -> Option<&str> {
         self.token.as_deref()
     }
 
     /// The common name in the client's own certificate.
-    pub(crate) fn common_name(&self) -> Option<&str> {
+    pub fn common_name(&self) -> Option<&str> {
         self.client.0.remote.common_name.as_deref().filter(|_| !self.is_forwarded)
     }
 

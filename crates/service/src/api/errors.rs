@@ -80,6 +80,8 @@ table! {
     APPLIED_THEN_COMPACTED = OutOfRange, "the request was applied, but a compaction has removed the revision of its response";
     /// A change of keys that belong to the v2 API. etcd has none.
     RESERVED_KEY = PermissionDenied, "keys that begin with \"\\0v2\" belong to the v2 API (--enable-v2)";
+    /// A request of a page, for which the browser has shown its certificate. etcd's gateway takes no certificate for a user.
+    CERTIFICATE_OF_BROWSER = PermissionDenied, "a client certificate does not count as the user of a request with an Origin header: send a token";
     /// A snapshot stream of which the client takes nothing. etcd waits without end.
     SNAPSHOT_UNREAD = Aborted, "the snapshot was not read for a minute: it is ended, because an open one keeps freed space from being used";
     /// Authentication cannot be switched on without its first user.

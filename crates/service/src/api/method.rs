@@ -191,6 +191,37 @@ methods! {
 }
 
 impl Method {
+    /// Returns whether it reads or changes users and roles, or turns authentication on or off.
+    pub(crate) fn is_about_users(self) -> bool {
+        self.service() == Self::Authenticate.service()
+            && !matches!(self, Self::Authenticate | Self::AuthStatus)
+    }
+
+    /// Returns whether it may change members, users, alarms, the history or the cluster's version.
+    pub(crate) const fn changes_cluster(self) -> bool {
+        matches!(
+            self,
+            Self::Compact
+                | Self::MemberAdd
+                | Self::MemberRemove
+                | Self::MemberUpdate
+                | Self::MemberPromote
+                | Self::Alarm
+                | Self::Downgrade
+                | Self::AuthEnable
+                | Self::AuthDisable
+                | Self::UserAdd
+                | Self::UserDelete
+                | Self::UserChangePassword
+                | Self::UserGrantRole
+                | Self::UserRevokeRole
+                | Self::RoleAdd
+                | Self::RoleDelete
+                | Self::RoleGrantPermission
+                | Self::RoleRevokePermission
+        )
+    }
+
     #[cold]
     fn explain_unknown(path: &str) -> UnknownPath {
         let Some((service, method)) = path.strip_prefix('/').and_then(|rest| rest.rsplit_once('/'))

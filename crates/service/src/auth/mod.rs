@@ -3,12 +3,11 @@
 //! Changes go through the log, and the machine checks while applying them that their author is an administrator. Reads are
 //! linearizable reads of the same state; etcd puts them into the log, too.
 
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use machine::{Author, Reply};
+use machine::{AuthRefusal, Author, Reply};
 use proto::authpb::UserAddOptions;
 use proto::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleGetResponse, AuthRoleListResponse, AuthStatusResponse,
@@ -18,7 +17,8 @@ use proto::etcdserverpb::{
 };
 
 use crate::admission::Permit;
-use crate::admission::access::{administrator, author};
+use crate::admission::access::administrator;
+use crate::admission::identity::{RecentTokens, author};
 use crate::api::decode;
 use crate::api::errors;
 use crate::api::method::Method;
@@ -26,18 +26,17 @@ use crate::api::payload::Payload;
 use crate::api::status::Status;
 use crate::context::Context;
 use crate::kv::encode;
-use crate::watch;
+use crate::signal::Signal;
 use crate::write::{log_request, propose};
 
+pub(crate) mod enforce;
 pub(crate) mod password;
 mod secrets;
 mod signed;
 
-pub(crate) use secrets::Secrets;
+use password::KnownPasswords;
+use secrets::Secrets;
 pub use signed::SignedTokens;
-
-/// The longest time for which a watcher continues after its user has lost the permission.
-const ENFORCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How users are authenticated.
 #[derive(Debug, Clone, Default)]
@@ -59,6 +58,27 @@ pub struct Seed(pub [u8; 32]);
 impl std::fmt::Debug for Seed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Seed")
+    }
+}
+
+/// What one thread keeps between calls.
+#[derive(Debug)]
+pub(crate) struct Local {
+    secrets: Secrets,
+    known_passwords: KnownPasswords,
+    pub(crate) recent_tokens: RecentTokens,
+    /// Users or roles have changed.
+    pub(crate) changed: Signal,
+}
+
+impl Local {
+    pub(crate) fn new(options: &Options, thread: u8) -> Self {
+        Self {
+            secrets: Secrets::new(options.seed.clone(), thread),
+            known_passwords: KnownPasswords::default(),
+            recent_tokens: RecentTokens::default(),
+            changed: Signal::default(),
+        }
     }
 }
 
@@ -89,9 +109,13 @@ pub(crate) async fn authenticate(
     context.read_index().await?;
     loop {
         let auth = context.reader().auth();
-        let (hash, checked_at) = auth.password_hash(&name)?;
+        let (hash, checked_at) = auth.password_hash(&name).inspect_err(|refusal| {
+            if *refusal != AuthRefusal::NotEnabled {
+                password::log_failure(permit.caller(), &name);
+            }
+        })?;
         if !password::is_right(context, permit.caller(), password.clone(), hash).await? {
-            tracing::warn!("user-name" = name, "invalid authentication was requested");
+            password::log_failure(permit.caller(), &name);
             return Err(errors::AUTH_FAILED);
         }
         if let Some(tokens) = &context.options.auth.signed_tokens {
@@ -102,7 +126,7 @@ pub(crate) async fn authenticate(
             let header = Some(context.header(context.reader().revision()));
             return Ok(Payload::of(&AuthenticateResponse { header, token }));
         }
-        let secret = context.secrets.token();
+        let secret = context.auth.secrets.token();
         let request = InternalAuthenticateRequest {
             name: name.clone(),
             password: String::new(),
@@ -173,11 +197,7 @@ async fn new_hash(
     password: String,
 ) -> Result<String, Status> {
     let password = password::shorten(password);
-    if administrator(context, permit).is_err() {
-        // The role may have been granted through another member.
-        context.read_index().await?;
-        administrator(context, permit)?;
-    }
+    administrator(context, permit)?;
     Ok(machine::encode_hash(&password::hash(context, permit.caller(), password).await?))
 }
 
@@ -212,17 +232,4 @@ pub(crate) async fn read(
         }
         other => unreachable!("{} reads no user and no role", other.path()),
     })
-}
-
-/// Ends what has lost its permission: tokens that were not used for long, and watchers of users who may not read their range
-/// now. Runs for as long as the thread serves clients.
-pub(crate) async fn enforce(context: &Rc<Context>) {
-    loop {
-        context.sleep(ENFORCE_INTERVAL).await;
-        // The tokens are the same for all threads.
-        if context.node.thread() == 0 {
-            context.reader().auth().expire_tokens(context.now().0, context.options.auth.token_ttl);
-        }
-        watch::recheck(context);
-    }
 }

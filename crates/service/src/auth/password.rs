@@ -12,6 +12,8 @@ use crate::context::Context;
 
 /// Passwords that each thread remembers.
 const KNOWN_MAX: usize = 64;
+/// What the log shows of a name, which any client can choose.
+const LOGGED_NAME_BYTES_MAX: usize = 256;
 
 /// Passwords that were right a short time ago, as digests that only this process can compute. A password that has been changed
 /// since has another hash, and so another digest.
@@ -26,13 +28,20 @@ pub(super) fn shorten(mut password: String) -> String {
     password
 }
 
+/// Logs a failed login of either API. Operators alert on this line.
+pub(crate) fn log_failure(caller: &Caller, name: &str) {
+    let name = &name[..name.floor_char_boundary(LOGGED_NAME_BYTES_MAX)];
+    let remote = caller.remote();
+    tracing::warn!("user-name" = name, "remote-addr" = %remote, "invalid authentication was requested");
+}
+
 /// Hashes a new password.
 pub(crate) async fn hash(
     context: &Context,
     caller: &Caller,
     password: String,
 ) -> Result<String, Status> {
-    let (salt, cost) = (context.secrets.salt(), context.options.auth.bcrypt_cost);
+    let (salt, cost) = (context.auth.secrets.salt(), context.options.auth.bcrypt_cost);
     let hashed = run(context, caller, move || machine::hash_password(&password, salt, cost));
     hashed.await?.map_err(|too_long| Status::new(Code::Unknown, too_long.to_string()))
 }
@@ -54,8 +63,8 @@ pub(crate) async fn is_known(
     password: String,
     hash: Bytes,
 ) -> Result<bool, Status> {
-    let digest = context.secrets.digest(&hash, &password);
-    let known = &context.known_passwords.0;
+    let digest = context.auth.secrets.digest(&hash, &password);
+    let known = &context.auth.known_passwords.0;
     if known.borrow().contains(&digest) {
         return Ok(true);
     }

@@ -70,7 +70,7 @@ pub(crate) async fn resign(
     Ok(Payload::of(&ResignResponse { header: Some(context.header(revision)) }))
 }
 
-/// Sends the current leader, then every change of it, then the next leader, until the client is gone.
+/// Sends the current leader, then every change of it, then the next leader, until the client is gone or its user loses the right.
 pub(crate) async fn observe(
     context: &Rc<Context>,
     permit: &Permit<'_>,
@@ -78,17 +78,29 @@ pub(crate) async fn observe(
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
     let subscriber = Subscriber::new(context, permit)?;
-    let mut current = current_leader(context, Some(permit), &request.name).await?;
+    let current = current_leader(context, Some(permit), &request.name).await?;
+    let prefix = prefix_of(&request.name);
+    let leaders = send_leaders(context, &subscriber, &request.name, current, out);
+    unless(leaders, subscriber.lost(context, &prefix, &prefix_end(&prefix))).await?
+}
+
+async fn send_leaders(
+    context: &Rc<Context>,
+    subscriber: &Subscriber,
+    name: &Bytes,
+    mut current: (i64, Option<KeyValue>),
+    out: &mut impl ResponseStream,
+) -> Result<(), Status> {
     loop {
         let (revision, leader) = match current {
             (revision, Some(leader)) => (revision, leader),
-            (revision, None) => first_leader(context, &request.name, revision + 1, out).await?,
+            (revision, None) => first_leader(context, name, revision + 1, out).await?,
         };
         let key = leader.key.clone();
         subscriber.check(context, &key, b"")?;
         send_leader(context, revision, leader, out).await?;
-        observe_until_deleted(context, &subscriber, key, revision + 1, out).await?;
-        current = current_leader(context, None, &request.name).await?;
+        observe_until_deleted(context, subscriber, key, revision + 1, out).await?;
+        current = current_leader(context, None, name).await?;
     }
 }
 

@@ -34,6 +34,7 @@ use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
 use crate::records::{prefix_end, record_of};
+use crate::runtime::unless;
 use crate::watch;
 use crate::write::txn::{compare_revision, op, request_of};
 use crate::write::{Entry, log_request, propose};
@@ -224,9 +225,10 @@ async fn wait_until_first(
 ) -> Result<Option<(i64, KeyValue)>, Status> {
     let Session { context, name, .. } = session;
     let prefix = prefix_of(name);
+    let end = prefix_end(&prefix);
     let own = RangeRequest { key: position.key.clone(), ..RangeRequest::default() };
     let older = RangeRequest {
-        range_end: prefix_end(&prefix),
+        range_end: end.clone(),
         key: prefix.clone(),
         sort_order: range_request::SortOrder::Descend.into(),
         sort_target: range_request::SortTarget::Create.into(),
@@ -240,7 +242,7 @@ async fn wait_until_first(
         let reader = context.reader().clone();
         let look = TxnRequest { success: ranges.to_vec(), ..TxnRequest::default() };
         let read = context.read_blocking(move || reader.txn(&look, &mut |_bytes| true)).await;
-        user.check(context, &prefix, &prefix_end(&prefix)).map_err(as_recipe_error)?;
+        user.check(context, &prefix, &end).map_err(as_recipe_error)?;
         let (revision, reply) = read.map_err(as_recipe_error)?;
         let mut found = reply.responses.into_iter();
         let own = first_record(found.next())?;
@@ -251,7 +253,8 @@ async fn wait_until_first(
             return Ok(None);
         };
         let Some(older) = older else { return Ok(Some((revision, own))) };
-        watch::wait_for_delete(context, older.key, revision + 1).await?;
+        let deleted = watch::wait_for_delete(context, older.key, revision + 1);
+        unless(deleted, user.lost(context, &prefix, &end)).await.map_err(as_recipe_error)??;
     }
 }
 

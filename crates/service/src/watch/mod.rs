@@ -106,6 +106,8 @@ async fn read_history(context: Rc<Context>, catch_up: CatchUp) {
     };
     // Fails only while the process is ending.
     let Ok(done) = context.workers.short.run(read).await else { return };
+    // The history may reach beyond a revocation.
+    recheck(&context);
     let finished = context.watches.borrow_mut().hub.finish_catch_up(done, &reader);
     if let Err(fault) = finished {
         context.read_fault(&fault);

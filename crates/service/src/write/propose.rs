@@ -6,7 +6,8 @@ use node::{Failure, Now};
 use prost::Message;
 use proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
 
-use crate::admission::access::{ReadRight, author};
+use crate::admission::access::ReadRight;
+use crate::admission::identity::author;
 use crate::admission::{Permit, reserved};
 use crate::api::errors;
 use crate::api::status::Status;

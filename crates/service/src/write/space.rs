@@ -4,7 +4,7 @@ use proto::etcdserverpb::{AlarmRequest, AlarmType, alarm_request};
 
 use super::{log_request, propose};
 use crate::admission::Permit;
-use crate::admission::access::author;
+use crate::admission::identity::author;
 use crate::api::errors;
 use crate::api::status::Status;
 use crate::context::Context;

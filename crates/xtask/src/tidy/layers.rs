@@ -67,6 +67,7 @@ const LAYERS: [Crate; 4] = [
                 "histogram",
                 "peer_activity",
                 "redact",
+                "signal",
                 "url",
                 "waiting",
             ],

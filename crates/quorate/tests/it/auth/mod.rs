@@ -4,6 +4,7 @@
 
 mod advisories;
 mod certificates;
+mod ending;
 mod hostile;
 mod members;
 mod raw;

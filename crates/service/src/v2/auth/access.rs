@@ -122,13 +122,16 @@ impl Access {
                 return Ok(store.user(name).await?.map_or(Identity::Guest, Identity::User));
             }
         };
-        let Some(user) = store.user(name).await? else { return Ok(Identity::Invalid) };
+        let Some(user) = store.user(name).await? else {
+            password::log_failure(&self.caller, name);
+            return Ok(Identity::Invalid);
+        };
         let hash = Bytes::from(user.password.0.clone());
         let context = &store.tree.context;
         if password::is_known(context, &self.caller, password.clone(), hash).await? {
             return Ok(Identity::User(user));
         }
-        tracing::warn!("user-name" = name, "incorrect password");
+        password::log_failure(&self.caller, name);
         Ok(Identity::Invalid)
     }
 }

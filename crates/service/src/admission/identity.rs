@@ -1,0 +1,168 @@
+//! Who a caller is while authentication is enabled: the user of its token, or else of its certificate.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use bytes::Bytes;
+use machine::{Auth, AuthRefusal, Author, ROOT, is_same_secret};
+use sha2::{Digest as _, Sha256};
+
+use super::Permit;
+use crate::api::errors;
+use crate::api::method::Needs;
+use crate::api::status::Status;
+use crate::context::Context;
+
+/// Tokens that each thread remembers.
+const RECENT_TOKENS: usize = 32;
+/// Time after which a remembered token is looked up again: it may have expired, and its last use is noted.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Returns in whose name a request is made: that of the permit's user, or of `root` if the member makes the request itself. An
+/// empty name while authentication is disabled.
+pub(crate) fn author(context: &Context, permit: Option<&Permit<'_>>) -> Result<Author, Status> {
+    let auth = context.reader().auth();
+    if !auth.is_enabled() {
+        return Ok(Author::default());
+    }
+    match permit {
+        Some(permit) => user(context, auth, permit),
+        None => {
+            Ok(Author { username: Bytes::from_static(ROOT.as_bytes()), revision: auth.revision() })
+        }
+    }
+}
+
+/// Returns whether the caller's token or user may have been created by an entry that is not applied here yet.
+pub(super) fn may_be_new(context: &Context, permit: &Permit<'_>) -> bool {
+    let (auth, caller) = (context.reader().auth(), permit.caller());
+    if !auth.is_enabled() || permit.method.needs() == Needs::Nothing {
+        return false;
+    }
+    match caller.token() {
+        Some(token) => machine::token_index(token)
+            .is_some_and(|index| index > context.status().applied_index()),
+        None => caller.common_name().is_some_and(|name| !auth.has_user(name.as_bytes())),
+    }
+}
+
+/// Returns the caller's user, who exists. Called only while authentication is enabled.
+pub(super) fn user(context: &Context, auth: &Auth, permit: &Permit<'_>) -> Result<Author, Status> {
+    let Some(token) = permit.caller().token() else {
+        let name = permit.caller().common_name().ok_or(errors::USER_EMPTY)?.as_bytes();
+        if !auth.has_user(name) {
+            return Err(unknown_user(permit));
+        }
+        return Ok(Author { username: Bytes::copy_from_slice(name), revision: auth.revision() });
+    };
+    let found = token_user(context, auth, token);
+    if let Some(login) = &permit.login
+        && !found.as_ref().is_ok_and(|author| author.revision >= auth.revision())
+        && let Some(author) = login.author(auth)
+    {
+        return Ok(author);
+    }
+    found.map_err(|refusal| match refusal {
+        TokenRefusal::Ended(AuthRefusal::UserNotFound) => unknown_user(permit),
+        TokenRefusal::Ended(refusal) => refusal.into(),
+        TokenRefusal::Invalid(reason) => {
+            let fingerprint = fingerprint(token);
+            tracing::warn!("token-fingerprint" = fingerprint, reason, "invalid auth token");
+            errors::INVALID_AUTH_TOKEN
+        }
+    })
+}
+
+/// etcd has one error for methods that check whether the user is an administrator, and one for the others.
+fn unknown_user(permit: &Permit<'_>) -> Status {
+    let method = permit.method;
+    if method.needs() == Needs::Administrator || method.is_about_users() {
+        errors::USER_NOT_FOUND
+    } else {
+        errors::PERMISSION_DENIED
+    }
+}
+
+/// Why a token does not count.
+enum TokenRefusal {
+    /// Its signature is valid, but its user is gone or has another password.
+    Ended(AuthRefusal),
+    Invalid(String),
+}
+
+fn token_user(context: &Context, auth: &Auth, token: &str) -> Result<Author, TokenRefusal> {
+    let Some(tokens) = &context.options.auth.signed_tokens else {
+        let author = context.auth.recent_tokens.author_of(context, auth, token);
+        return author.ok_or_else(|| TokenRefusal::Invalid("unknown".to_owned()));
+    };
+    let author = tokens.verify(token).map_err(TokenRefusal::Invalid)?;
+    // Checked before the log: for administrators, the machine ignores the revision, as etcd does.
+    auth.check_signed(&author).map_err(TokenRefusal::Ended)?;
+    Ok(author)
+}
+
+/// The user of a call that may outlast its token. Clients cannot replace the token of an open stream, so the login counts for as
+/// long as the user has the same password.
+#[derive(Debug, Clone)]
+pub(super) struct Login {
+    name: String,
+    password_hash: Bytes,
+}
+
+impl Login {
+    /// Returns the login of a valid token, unless its user has no password.
+    pub(super) fn new(context: &Context, token: &str) -> Option<Box<Self>> {
+        let auth = context.reader().auth();
+        let author = auth.is_enabled().then(|| token_user(context, auth, token))?.ok()?;
+        let name = String::from_utf8_lossy(&author.username).into_owned();
+        let (password_hash, revision) = auth.password_hash(&name).ok()?;
+        (revision == author.revision).then(|| Box::new(Self { name, password_hash }))
+    }
+
+    fn author(&self, auth: &Auth) -> Option<Author> {
+        let (password_hash, revision) = auth.password_hash(&self.name).ok()?;
+        let username = self.name.clone().into();
+        (password_hash == self.password_hash).then_some(Author { username, revision })
+    }
+}
+
+/// Tokens that were used on this thread within the last second, so that not every call has to look among all tokens, which all
+/// threads share.
+#[derive(Debug, Default)]
+pub(crate) struct RecentTokens(RefCell<[Option<RecentToken>; RECENT_TOKENS]>);
+
+#[derive(Debug)]
+struct RecentToken {
+    token: Box<str>,
+    author: Author,
+    checked_at: Duration,
+}
+
+impl RecentTokens {
+    /// Returns the author that a valid token stands for now.
+    fn author_of(&self, context: &Context, auth: &Auth, token: &str) -> Option<Author> {
+        let now = context.now().0;
+        // Tokens end with their numbers.
+        let place = token.bytes().rev().take(2).map(usize::from).sum::<usize>() % RECENT_TOKENS;
+        let recent = &mut self.0.borrow_mut()[place];
+        if let Some(recent) = recent
+            && recent.author.revision == auth.revision()
+            && now < recent.checked_at + RECHECK_INTERVAL
+            && is_same_secret(recent.token.as_bytes(), token.as_bytes())
+        {
+            return Some(recent.author.clone());
+        }
+        let Author { username, revision } = auth.author_of(token, now)?;
+        // A copy, whose references no other thread counts.
+        let author = Author { username: Bytes::copy_from_slice(&username), revision };
+        *recent =
+            Some(RecentToken { token: token.into(), author: author.clone(), checked_at: now });
+        Some(author)
+    }
+}
+
+/// Identifies a token in log lines, as etcd does.
+fn fingerprint(token: &str) -> String {
+    let digest = Sha256::digest(token);
+    format!("{:012x}", digest[..6].iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
+}

@@ -1,0 +1,46 @@
+//! Background tasks that end access: expired tokens, and calls whose users have lost the permission.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::context::Context;
+use crate::watch;
+
+/// Time between two checks.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Ends the watchers and waits of this thread whose users may not read their keys now.
+pub(crate) async fn end_waits(context: &Rc<Context>) {
+    let mut checked = None;
+    loop {
+        context.sleep(INTERVAL).await;
+        let current = Some(context.reader().auth().status());
+        if std::mem::replace(&mut checked, current) != current {
+            watch::recheck(context);
+            context.auth.changed.notify();
+        }
+    }
+}
+
+/// Ends the simple tokens of all threads that were not used for long.
+///
+/// A token's time starts when this member applies the login. So a member that had no leader for longer than tokens last drops
+/// all that it learns while it catches up: they may have expired at the others.
+pub(crate) async fn expire_tokens(context: &Context) {
+    let (auth, ttl) = (context.reader().auth(), context.options.auth.token_ttl);
+    let mut had_leader_at = None;
+    loop {
+        context.sleep(INTERVAL).await;
+        auth.expire_tokens(context.now().0, ttl);
+        if context.status().leader() == 0 {
+            continue;
+        }
+        if auth.is_enabled() && had_leader_at.is_some_and(|at| context.since(at) > ttl + INTERVAL) {
+            if context.read_index().await.is_err() {
+                continue;
+            }
+            auth.forget_tokens();
+        }
+        had_leader_at = Some(context.now());
+    }
+}
