@@ -117,6 +117,7 @@ impl Machine {
             current: Arc::clone(&self.current),
             auth: Arc::clone(&self.applier.auth),
             quota: self.applier.quota,
+            hidden: None,
         }
     }
 

@@ -3,7 +3,7 @@
 //! Every read sees the store at one revision. If a compaction overtakes a read, it is repeated at
 //! the then current revision, unless the caller asked for a certain revision: then it is refused.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
@@ -18,7 +18,7 @@ use crate::mvcc::pager::RangePager;
 use crate::mvcc::range::{self, Keys, Query, Room};
 use crate::mvcc::shared::{CHUNK_KEYS, SharedStore, Values};
 use crate::mvcc::txn::{self, Checks, RangeChecks};
-use crate::mvcc::view::{Chunk, View, index_record, item};
+use crate::mvcc::view::{Chunk, Hidden, View, index_record, item};
 use crate::outcome::{RangeReply, Reply, TxnReply};
 use crate::quota::Quota;
 use crate::snapshot::Snapshot;
@@ -35,6 +35,7 @@ pub struct Reader {
     pub(crate) current: Arc<CurrentStore>,
     pub(crate) auth: Arc<Auth>,
     pub(crate) quota: Quota,
+    pub(crate) hidden: Hidden,
 }
 
 /// The current state. A read stays with the state with which it began.
@@ -67,6 +68,11 @@ impl Reader {
     /// Returns the current state.
     pub(crate) fn shared(&self) -> Guard<Arc<SharedStore>> {
         self.current.0.load()
+    }
+
+    /// Returns a reader whose ranges and transactions leave out `keys`, as if they did not exist.
+    pub fn hiding(&self, keys: &'static Range<&'static [u8]>) -> Self {
+        Self { hidden: Some(keys), ..self.clone() }
     }
 
     /// Returns the current revision.
@@ -110,9 +116,14 @@ impl Reader {
         self.shared().alarms.read().has(kind)
     }
 
+    /// Returns the bytes that count towards the quota.
+    pub fn live_bytes(&self) -> u64 {
+        self.shared().live_bytes()
+    }
+
     /// Returns whether a request of `cost` ([`crate::quota`]) fits into this member's store.
     pub fn has_room(&self, cost: u64) -> bool {
-        self.quota.has_room(self.shared().live_bytes(), cost)
+        self.quota.has_room(self.live_bytes(), cost)
     }
 
     /// Answers a range; the first part of the result is `header.revision`. May read the disk, and
@@ -131,7 +142,8 @@ impl Reader {
         shared.counters.range();
         retried(request.revision, || {
             let current = shared.current();
-            let mut view = View::of_request(&shared, current, request.revision)?;
+            let mut view =
+                View::of_request(&shared, current, request.revision)?.hiding(self.hidden);
             Ok((current, range::range(&mut view, request, room)?))
         })
     }
@@ -145,7 +157,7 @@ impl Reader {
         let shared = self.shared();
         let current = shared.current();
         let view = match View::of_request(&shared, current, request.revision) {
-            Ok(view) => view,
+            Ok(view) => view.hiding(self.hidden),
             Err(refusal) => return Some(Err(refusal)),
         };
         let query = Query::new(request);
@@ -168,7 +180,7 @@ impl Reader {
     pub fn pager(&self, request: &RangeRequest) -> Result<RangePager, Refusal> {
         let shared = self.shared();
         shared.counters.range();
-        RangePager::new(Arc::clone(&shared), request)
+        RangePager::new(Arc::clone(&shared), request, self.hidden)
     }
 
     /// Opens a pager for a range in any order. For an order other than the key index's, the keys
@@ -184,7 +196,9 @@ impl Reader {
         }
         let shared = self.shared();
         shared.counters.range();
-        retried(request.revision, || RangePager::sorted(Arc::clone(&shared), request, room))
+        retried(request.revision, || {
+            RangePager::sorted(Arc::clone(&shared), request, self.hidden, room)
+        })
     }
 
     /// Answers a transaction that consists of ranges only ([`crate::mvcc::txn::is_read_only`]); the
@@ -199,12 +213,12 @@ impl Reader {
         let shared = self.shared();
         retried(0, || {
             let current = shared.current();
-            let mut view = View::new(&shared, Revision::end_of(current));
+            let mut view = View::new(&shared, Revision::end_of(current)).hiding(self.hidden);
             let path = txn::decide(&mut view, request)?;
             let compacted = shared.compacted();
             let checks = Checks { current, compacted, lessor: None, ranges: RangeChecks::All };
             checks.check(&view, request, &path)?;
-            let reply = txn::read(&shared, current, request, &path, room)?;
+            let reply = txn::read(&shared, current, request, &path, self.hidden, room)?;
             let ranges = path.compares() + reply.responses.len() as u64;
             shared.counters.transaction(Operations { ranges, ..Operations::default() });
             Ok((current, reply))
@@ -213,7 +227,7 @@ impl Reader {
 
     /// Prepares to read the records that the reply to an applied entry lacks.
     pub fn unread_reply(&self, entry: &Bytes, reply: Reply) -> UnreadReply {
-        UnreadReply::new(Arc::clone(&self.shared()), entry, reply)
+        UnreadReply::new(Arc::clone(&self.shared()), entry, reply, self.hidden)
     }
 
     /// Returns the record of a revision that an event names as its key's previous one; `None` if it is compacted. May read

@@ -15,7 +15,7 @@ use crate::fault::ReadError;
 use crate::mvcc::range::{self, Room};
 use crate::mvcc::shared::SharedStore;
 use crate::mvcc::txn::branch;
-use crate::mvcc::view::View;
+use crate::mvcc::view::{Hidden, View};
 use crate::outcome::{Reply, TxnReply};
 
 /// A reply that lacks records, with its request.
@@ -24,10 +24,16 @@ pub struct UnreadReply {
     shared: Arc<SharedStore>,
     request: Op,
     reply: Reply,
+    hidden: Hidden,
 }
 
 impl UnreadReply {
-    pub(crate) fn new(shared: Arc<SharedStore>, entry: &Bytes, reply: Reply) -> Self {
+    pub(crate) fn new(
+        shared: Arc<SharedStore>,
+        entry: &Bytes,
+        reply: Reply,
+        hidden: Hidden,
+    ) -> Self {
         let request = match command::decode(entry).map(|request| request.command) {
             Ok(Command::Put(request)) => Op::RequestPut(request),
             Ok(Command::DeleteRange(request)) => Op::RequestDeleteRange(request),
@@ -35,7 +41,7 @@ impl UnreadReply {
             Ok(Command::Txn(request)) => Op::RequestTxn(request),
             other => unreachable!("{other:?} asks for no records"),
         };
-        Self { shared, request, reply }
+        Self { shared, request, reply, hidden }
     }
 
     /// Returns whether [`Self::read`] will read a few records from memory.
@@ -45,7 +51,7 @@ impl UnreadReply {
 
     /// Returns the complete reply; asks `room` before it uses memory for it. May read the disk.
     pub fn read(self, room: &mut Room<'_>) -> Result<Reply, ReadError> {
-        complete(&self.shared, &self.request, self.reply, room)
+        complete(&self.shared, &self.request, self.reply, self.hidden, room)
     }
 }
 
@@ -73,6 +79,7 @@ fn complete(
     shared: &SharedStore,
     request: &Op,
     reply: Reply,
+    hidden: Hidden,
     room: &mut Room<'_>,
 ) -> Result<Reply, ReadError> {
     let (at, deleted) = match reply {
@@ -83,13 +90,13 @@ fn complete(
             };
             for (request, (_, response)) in operations(request, &reply).zip(&mut reply.responses) {
                 let unread = std::mem::replace(response, Reply::Empty);
-                *response = complete(shared, request, unread, room)?;
+                *response = complete(shared, request, unread, hidden, room)?;
             }
             return Ok(Reply::Txn(reply));
         }
         reply => return Ok(reply),
     };
-    let mut view = View::new(shared, at);
+    let mut view = View::new(shared, at).hiding(hidden);
     Ok(match request {
         Op::RequestRange(request) => Reply::Range(range::range(&mut view, request, room)?),
         Op::RequestPut(request) => Reply::Put { prev: range::get(&mut view, &request.key, room)? },

@@ -203,7 +203,7 @@ impl Budget {
 
     /// Opens the account of one read.
     pub fn account(&self) -> Account {
-        Account { reservation: self.empty(), free_left: FREE_BYTES }
+        Account { reservation: Some(self.empty()), free_left: FREE_BYTES }
     }
 }
 
@@ -306,29 +306,34 @@ impl AsRef<[u8]> for Tied {
 /// What one read reserves while it goes on; never waits.
 #[derive(Debug)]
 pub struct Account {
-    reservation: Reservation,
+    reservation: Option<Reservation>,
     /// Bytes that are not counted.
     free_left: usize,
 }
 
 impl Account {
+    /// Opens the account of a read whose caller counts the result.
+    pub(crate) fn unbounded() -> Self {
+        Self { reservation: None, free_left: usize::MAX }
+    }
+
     /// Takes `bytes` more; returns false if they are not available.
     pub fn take(&mut self, bytes: usize) -> bool {
         if let Some(left) = self.free_left.checked_sub(bytes) {
             self.free_left = left;
             return true;
         }
-        self.reservation.grow(bytes)
+        self.reservation.as_mut().is_none_or(|reservation| reservation.grow(bytes))
     }
 
     /// Gives back what is above `bytes`.
     pub fn shrink_to(&mut self, bytes: usize) {
-        self.reservation.shrink_to(bytes);
+        self.reservation.iter_mut().for_each(|reservation| reservation.shrink_to(bytes));
     }
 
     /// Returns what was taken and counted.
     pub fn close(self) -> Option<Reservation> {
-        Some(self.reservation).filter(|reservation| reservation.units > 0)
+        self.reservation.filter(|reservation| reservation.units > 0)
     }
 }
 

@@ -58,6 +58,8 @@ pub struct Options {
     pub quota_bytes: i64,
     /// Whether the v2 API is served (`--enable-v2`). Its keys are protected from other clients then.
     pub v2: bool,
+    /// The quota below which the member keeps the history by itself, for clients of v2.
+    pub v2_history_quota: Option<u64>,
     /// How users are authenticated.
     pub auth: auth::Options,
 }

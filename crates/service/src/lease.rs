@@ -11,7 +11,7 @@ use proto::etcdserverpb::{
 use crate::admission::Permit;
 use crate::admission::access::ReadRight;
 use crate::admission::identity::author;
-use crate::admission::reserved::RESERVED;
+use crate::admission::reserved::{self, RESERVED};
 use crate::api::decode;
 use crate::api::errors;
 use crate::api::payload::Payload;
@@ -44,6 +44,7 @@ pub(crate) async fn revoke(
     permit: &Permit<'_>,
     request: LeaseRevokeRequest,
 ) -> Result<Payload, Status> {
+    // Nodes that were converted, or written by an earlier release, have leases with ordinary IDs.
     if context.options.v2 {
         context.read_index().await?;
         let keys = keys(context, request.id).await?;
@@ -62,11 +63,17 @@ pub(crate) async fn time_to_live(
     permit: &Permit<'_>,
     request: LeaseTimeToLiveRequest,
 ) -> Result<Payload, Status> {
+    if reserved::is_lease(context, request.id) {
+        return Err(errors::RESERVED_LEASE);
+    }
     let request = MemberRequest::TimeToLive { lease: request.id, keys: request.keys };
     let response = ask_leader(context, request).await?;
     let MemberResponse::TimeToLive(times) = response else {
         unreachable!("a time-to-live is answered by one, not {response:?}")
     };
+    if context.options.v2 && times.keys.iter().any(|key| key.starts_with(RESERVED)) {
+        return Err(errors::RESERVED_LEASE);
+    }
     ReadRight::to_access(context, permit, Access::Read, &times.keys)?.confirm(context)?;
     let header = Some(context.header(context.reader().revision()));
     Ok(Payload::of(&LeaseTimeToLiveResponse { header, ..times }))
@@ -90,14 +97,15 @@ pub(crate) async fn leases(context: &Context, permit: &Permit<'_>) -> Result<Pay
     let Answer::Leases(ids) = answer else {
         unreachable!("a list of leases is answered by one, not {answer:?}")
     };
+    let ids = ids.iter().copied().filter(|id| !reserved::is_lease(context, *id));
     if needs_rights(context, permit)? {
-        for &id in &*ids {
+        for id in ids.clone() {
             check_keys(context, permit, id, Access::Read).await?;
         }
     }
     Ok(Payload::of(&LeaseLeasesResponse {
         header: Some(context.header(context.reader().revision())),
-        leases: ids.iter().map(|&id| LeaseStatus { id }).collect(),
+        leases: ids.map(|id| LeaseStatus { id }).collect(),
     }))
 }
 
@@ -157,7 +165,10 @@ async fn keep_alive(
         Box::pin(check_keys(context, permit, id, Access::Write)).await?;
     }
     let mut revision = context.reader().revision();
-    let renewed = if context.status().is_leader() {
+    let renewed = if reserved::is_lease(context, id) {
+        // Like an unknown lease: an error would end the stream for the client's other leases, too.
+        Ok((0, revision))
+    } else if context.status().is_leader() {
         renew(context, id).await
     } else {
         Err(errors::NOT_PRIMARY_LESSOR)

@@ -15,7 +15,7 @@ use node::{Completion, Event, Failure, Now, SharedStatus};
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
 
 use crate::admission::require_leader::{require_leader, watch_leader};
-use crate::admission::{Permit, admit};
+use crate::admission::{Permit, Route, admit};
 use crate::api::call::Caller;
 use crate::api::errors;
 use crate::api::method::Method;
@@ -89,7 +89,7 @@ impl Services {
         message: Bytes,
     ) -> Result<Payload, Status> {
         let context = &self.context;
-        let permit = &admit(context, method, caller).await?;
+        let permit = &admit(context, Route::Rpc(method), caller).await?;
         match method {
             Method::Range => kv::range(context, permit, range_request(context, message)?).await,
             Method::Put => kv::put(context, permit, decode(message)?).await,
@@ -103,7 +103,7 @@ impl Services {
                 Box::pin(kv::delete_range(context, permit, decode(message)?)).await
             }
             _ => {
-                let response = Box::pin(rarer_unary(context, permit, message)).await;
+                let response = Box::pin(rarer_unary(context, permit, method, message)).await;
                 slow_log::log_call(context, permit, Content::unknown);
                 response
             }
@@ -119,12 +119,12 @@ impl Services {
         out: &mut impl ResponseStream,
     ) -> Result<(), Status> {
         let context = &self.context;
-        let permit = &admit(context, method, caller).await?;
+        let permit = &admit(context, Route::Rpc(method), caller).await?;
         match method {
             Method::RangeStream => {
                 range_stream::stream(context, permit, decode(message)?, out).await
             }
-            Method::Snapshot => snapshot::stream(context, caller.responses(), out).await,
+            Method::Snapshot => snapshot::stream(context, permit, out).await,
             Method::Observe => {
                 let observed = Box::pin(election::observe(context, permit, decode(message)?, out));
                 require_leader(context, caller, observed).await
@@ -146,7 +146,7 @@ impl Services {
         out: &mut impl ResponseStream,
     ) -> Result<(), Status> {
         let context = &self.context;
-        let permit = &admit(context, method, caller).await?;
+        let permit = &admit(context, Route::Rpc(method), caller).await?;
         match method {
             Method::Watch => watch::serve(context, permit, requests, out).await,
             Method::LeaseKeepAlive if caller.requires_leader() => {
@@ -170,14 +170,10 @@ impl Services {
         self.context.runtime.unix_time()
     }
 
-    /// Returns the nodes of the v2 API for a request.
-    pub fn v2(&self, access: v2::Access) -> v2::Nodes {
-        v2::Nodes::new(&self.context, access)
-    }
-
-    /// Returns the users of the v2 API for a request.
-    pub fn v2_auth(&self, access: v2::Access) -> v2::Auth {
-        v2::Auth::new(&self.context, access)
+    /// Admits a request of the v2 API.
+    pub async fn v2(&self, caller: &Caller) -> Result<v2::Api, Status> {
+        let permit = admit(&self.context, Route::V2, caller).await?;
+        Ok(v2::Api::new(&self.context, permit.to_owned()))
     }
 
     /// Adds an entry to the log in half a second, so that clients of the v2 API see it grow.
@@ -298,6 +294,11 @@ impl Services {
                 start!(auth::enforce::expire_tokens);
                 if self.context.options.v2 {
                     start!(v2::expiry::run);
+                } else {
+                    start!(auth::enforce::warn_of_unprotected_v2);
+                }
+                if let Some(quota) = self.context.options.v2_history_quota {
+                    start!(v2::history::run, quota);
                 }
             }
         }
@@ -308,9 +309,9 @@ impl Services {
 async fn rarer_unary(
     context: &Rc<Context>,
     permit: &Permit<'_>,
+    method: Method,
     message: Bytes,
 ) -> Result<Payload, Status> {
-    let method = permit.method;
     match method {
         Method::Compact => kv::compact(context, permit, decode(message)?).await,
         Method::LeaseGrant => lease::grant(context, permit, decode(message)?).await,

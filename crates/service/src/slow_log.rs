@@ -130,7 +130,7 @@ fn write_stats(
                 "start time" = %start.strftime("%Y-%m-%dT%H:%M:%S%.6fZ"),
                 "time spent" = %GoDuration::from(took),
                 remote = %permit.caller().remote(),
-                "response type" = permit.method.path(),
+                "response type" = permit.route.path(),
                 "request count" = content.request_count,
                 "request size" = content.request_size,
                 "response count" = content.response_count,

@@ -7,11 +7,11 @@ use machine::{Image, ReadError};
 use proto::etcdserverpb::SnapshotResponse;
 use sha2::{Digest, Sha256};
 
+use crate::admission::{self, Permit};
 use crate::api::errors;
 use crate::api::payload::{Payload, framed};
 use crate::api::status::{Code, Status};
 use crate::api::streams::{Disconnected, ResponseStream};
-use crate::budget::Budget;
 use crate::context::Context;
 use crate::maintenance::storage_version;
 use crate::runtime::unless;
@@ -28,18 +28,20 @@ const AHEAD_BYTES: usize = 256 << 10;
 
 pub(crate) async fn stream(
     context: &Context,
-    budget: &Budget,
+    permit: &Permit<'_>,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
     let version = storage_version(&context.cluster());
     let version = version.map_or_else(String::new, |version| version.to_string());
     let started = context.now();
     wait_until_durable(context).await?;
-    let _held = context.reserve_response(budget, 2 * AHEAD_BYTES).await?;
+    let _held = context.reserve_response(permit.responses(), 2 * AHEAD_BYTES).await?;
     let reader = context.reader().clone();
     let mut making =
         run_step(context, move || Ok(Box::new(Making::new(reader.snapshot()?.image()?, version))))
             .await?;
+    // The image may have data from after the caller lost the right.
+    Box::pin(admission::confirm(context, permit)).await?;
     loop {
         // In steps, so that a slow client occupies no thread.
         let (lent, messages) = run_step(context, move || making.step()).await?;

@@ -7,7 +7,7 @@ use proto::etcdserverpb::RangeRequest;
 
 use super::range::{Item, Query, Room, Sorted, decode, sorted, successor};
 use super::shared::{CHUNK_KEYS, SharedStore};
-use super::view::{Chunk, View, item};
+use super::view::{Chunk, Hidden, View, item};
 use crate::fault::ReadError;
 use crate::{Record, Refusal, Revision};
 
@@ -29,6 +29,7 @@ pub struct RangePager {
     shared: Arc<SharedStore>,
     request: RangeRequest,
     at: Revision,
+    hidden: Hidden,
     header_revision: i64,
     source: Source,
     /// Size of the records answered so far.
@@ -95,21 +96,26 @@ impl Walk {
 
 impl RangePager {
     /// Opens a pager in the order of the index.
-    pub(crate) fn new(shared: Arc<SharedStore>, request: &RangeRequest) -> Result<Self, Refusal> {
+    pub(crate) fn new(
+        shared: Arc<SharedStore>,
+        request: &RangeRequest,
+        hidden: Hidden,
+    ) -> Result<Self, Refusal> {
         let header_revision = shared.current();
         let at = View::of_request(&shared, header_revision, request.revision)?.position();
         let source = Source::Index(Walk::new(request));
-        Ok(Self { shared, request: request.clone(), at, header_revision, source, bytes: 0 })
+        Ok(Self { shared, request: request.clone(), at, hidden, header_revision, source, bytes: 0 })
     }
 
     /// Opens a pager in the request's order, and sorts the keys.
     pub(crate) fn sorted(
         shared: Arc<SharedStore>,
         request: &RangeRequest,
+        hidden: Hidden,
         room: &mut Room<'_>,
     ) -> Result<Self, ReadError> {
         let header_revision = shared.current();
-        let mut view = View::of_request(&shared, header_revision, request.revision)?;
+        let mut view = View::of_request(&shared, header_revision, request.revision)?.hiding(hidden);
         let at = view.position();
         let query = Query::new(request);
         let mut sorted = if query.is_count_only() {
@@ -123,7 +129,7 @@ impl RangePager {
         }
         drop(view);
         let source = Source::Sorted(Listing { sorted, next: 0 });
-        Ok(Self { shared, request: request.clone(), at, header_revision, source, bytes: 0 })
+        Ok(Self { shared, request: request.clone(), at, hidden, header_revision, source, bytes: 0 })
     }
 
     /// Returns to the first piece.
@@ -158,7 +164,7 @@ impl RangePager {
 
     /// Finds up to `keys_max` next keys, and looks at a few hundred at most.
     pub fn collect(&mut self, keys_max: usize) -> Result<Collected, Refusal> {
-        let view = View::new(&self.shared, self.at);
+        let view = View::new(&self.shared, self.at).hiding(self.hidden);
         let keys_max = keys_max.clamp(1, CHUNK_KEYS);
         let mut collected = match &mut self.source {
             Source::Index(walk) => walk.collect(&view, &Query::new(&self.request), keys_max)?,
@@ -176,7 +182,7 @@ impl RangePager {
     /// collected again.
     pub fn read(&mut self, collected: Collected) -> Result<Page, ReadError> {
         let shared = Arc::clone(&self.shared);
-        let mut view = View::new(&shared, self.at);
+        let mut view = View::new(&shared, self.at).hiding(self.hidden);
         let query = Query::new(&self.request);
         let Collected { items, is_cut } = collected;
         let mut items = items.into_iter();

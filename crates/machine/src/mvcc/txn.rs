@@ -14,7 +14,7 @@ use proto::etcdserverpb::request_op::Request as Op;
 use super::range::{self, Item, Keys, Room, decode};
 use super::record::KeyValue;
 use super::shared::SharedStore;
-use super::view::View;
+use super::view::{Hidden, View};
 use crate::Refusal;
 use crate::changed_keys::KeyRanges;
 use crate::fault::ReadError;
@@ -351,6 +351,7 @@ pub(crate) fn read(
     current: i64,
     txn: &pb::TxnRequest,
     path: &Path,
+    hidden: Hidden,
     room: &mut Room<'_>,
 ) -> Result<TxnReply, ReadError> {
     let succeeded = next_branch(&mut path.branches());
@@ -359,7 +360,7 @@ pub(crate) fn read(
         let Some(Op::RequestRange(request)) = &op.request else {
             unreachable!("the caller has seen that the transaction is read-only");
         };
-        let mut view = View::of_request(shared, current, request.revision)?;
+        let mut view = View::of_request(shared, current, request.revision)?.hiding(hidden);
         responses.push((current, Reply::Range(range::range(&mut view, request, room)?)));
     }
     Ok(TxnReply { succeeded, responses })

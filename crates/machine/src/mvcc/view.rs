@@ -4,9 +4,9 @@
 //! lock, whether these exist at the revision or not. Values that are not in the tail are read
 //! afterwards, without a lock.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
-use super::key_index::Found;
+use super::key_index::{End, Found};
 use super::range::{Item, Keys, successor};
 use super::record::KeyValue;
 use super::shared::{CHUNK_KEYS, SharedStore, Values};
@@ -30,17 +30,44 @@ pub(crate) type Visitor<'a> = dyn FnMut(&[u8], Found, Option<&Record>) -> Contro
 /// Like [`Visitor`], for all keys of a piece.
 pub(crate) type Collector<'a> = dyn FnMut(&[u8], Found, Option<&Record>) + 'a;
 
+/// Keys that a read leaves out, as if they did not exist.
+pub(crate) type Hidden = Option<&'static Range<&'static [u8]>>;
+
 /// The store at one position in its history.
 #[derive(Debug)]
 pub(crate) struct View<'a> {
     shared: &'a SharedStore,
     at: Revision,
     values: Values<'a>,
+    hidden: Hidden,
 }
 
 impl<'a> View<'a> {
     pub(crate) fn new(shared: &'a SharedStore, at: Revision) -> Self {
-        Self { shared, at, values: Values::new(shared) }
+        Self { shared, at, values: Values::new(shared), hidden: None }
+    }
+
+    /// Leaves out keys.
+    pub(crate) fn hiding(self, hidden: Hidden) -> Self {
+        Self { hidden, ..self }
+    }
+
+    fn hides(&self, key: &[u8]) -> bool {
+        self.hidden.is_some_and(|hidden| hidden.contains(&key))
+    }
+
+    /// Returns the part of a range up to the next hidden keys, and where it continues after them.
+    fn visible<'k>(&self, from: &'k [u8], end: End<'k>) -> (&'k [u8], End<'k>, Option<Vec<u8>>) {
+        match self.hidden {
+            Some(hidden) if hidden.contains(&from) => (hidden.end, end, None),
+            Some(hidden)
+                if from < hidden.start
+                    && !matches!(end, End::Before(end) if end <= hidden.start) =>
+            {
+                (from, End::Before(hidden.start), Some(hidden.end.to_vec()))
+            }
+            Some(_) | None => (from, end, None),
+        }
     }
 
     /// Opens the view for a range at main revision `revision`; 0 or less means `current`.
@@ -62,7 +89,7 @@ impl<'a> View<'a> {
     pub(crate) fn lookup(&self, key: &[u8]) -> Result<Option<Item>, Refusal> {
         let state = self.shared.state.read();
         self.shared.check_compacted(self.at)?;
-        let found = state.index.get(key, self.at);
+        let found = state.index.get(key, self.at).filter(|_| !self.hides(key));
         Ok(found.map(|found| Item { found, record: state.tail.get(found.modified).cloned() }))
     }
 
@@ -119,9 +146,12 @@ impl<'a> View<'a> {
         let state = self.shared.state.read();
         self.shared.check_compacted(self.at)?;
         let (count, next) = match keys {
+            Keys::One(key) if self.hides(key) => (0, None),
             Keys::One(key) => (usize::from(state.index.get(key, self.at).is_some()), None),
             Keys::From(_) | Keys::Between(..) => {
-                state.index.count(from, keys.end(), self.at, CHUNK_KEYS)
+                let (from, end, rest) = self.visible(from, keys.end());
+                let (count, next) = state.index.count(from, end, self.at, CHUNK_KEYS);
+                (count, next.or(rest))
             }
         };
         Ok((i64::try_from(count).unwrap_or(i64::MAX), next))
@@ -182,13 +212,14 @@ impl<'a> View<'a> {
         };
         let next = match keys {
             Keys::One(key) => {
-                if let Some(found) = state.index.get(key, self.at) {
+                if let Some(found) = state.index.get(key, self.at).filter(|_| !self.hides(key)) {
                     let _is_last = visit_one(key, found);
                 }
                 None
             }
             Keys::From(_) | Keys::Between(..) => {
-                state.index.range(from, keys.end(), self.at, CHUNK_KEYS, visit_one)
+                let (from, end, rest) = self.visible(from, keys.end());
+                state.index.range(from, end, self.at, CHUNK_KEYS, visit_one).or(rest)
             }
         };
         Ok(match next {

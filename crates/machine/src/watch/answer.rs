@@ -8,6 +8,7 @@ use bytes::BufMut;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
 use crate::Record;
+use crate::mvcc::record::KeyValue;
 
 const HEADER: u32 = 1;
 const WATCH_ID: u32 = 2;
@@ -141,6 +142,11 @@ impl Events {
 }
 
 impl Delivered {
+    /// Returns the key, which is empty in a damaged record.
+    pub fn key(&self) -> &[u8] {
+        KeyValue::decode(&self.record).map_or(&[], |record| record.key)
+    }
+
     /// Returns the size in memory.
     pub(super) fn bytes(&self) -> usize {
         size_of::<Self>() + self.record.len() + self.previous.as_ref().map_or(0, Record::len)
@@ -169,6 +175,13 @@ impl Delivered {
 }
 
 impl Answer {
+    /// Leaves out some events; `None` if that leaves nothing.
+    pub fn without(self, is_left_out: impl Fn(&Delivered) -> bool) -> Option<Self> {
+        let kept: Vec<_> =
+            self.events().iter().filter(|event| !is_left_out(event)).cloned().collect();
+        (!kept.is_empty()).then(|| Self { body: Body::Events(Events::Many(kept)), ..self })
+    }
+
     /// Returns the events, if it has any.
     pub fn events(&self) -> &[Delivered] {
         if let Body::Events(events) = &self.body { events.as_slice() } else { &[] }

@@ -1,11 +1,14 @@
 //! The v2 API on a cluster: what one member acknowledges, the others have, and v3 clients cannot harm it.
 
+mod memory;
+mod space;
+mod users;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use proto::etcdserverpb::{
-    AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, DeleteRangeRequest,
-    LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest, MoveLeaderRequest,
+    DeleteRangeRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, MoveLeaderRequest,
 };
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -58,6 +61,13 @@ async fn members_share_nodes_and_events() {
     let (_, read) = send(members[1], "GET", "/a?quorum=true", "").await;
     assert_eq!(read["node"]["nodes"][0], swapped["node"]);
     cluster.check_equal().await;
+}
+
+/// Makes a member the leader.
+async fn lead(cluster: &Cluster, member: usize) {
+    let to = MoveLeaderRequest { target_id: cluster.id(member).await };
+    let leader = cluster.client(cluster.wait_for_leader().await).await;
+    leader.maintenance().move_leader(to).await.expect("it is there");
 }
 
 async fn get(address: SocketAddr, path: &str) -> (u16, Value) {
@@ -214,11 +224,7 @@ async fn a_follower_ends_directories_if_the_leader_does_not_and_deleted_ones_do_
     let mut cluster = Cluster::planned(2);
     cluster.places[1].flags = vec![V2.to_owned()];
     cluster.run_all();
-    if cluster.wait_for_leader().await == 1 {
-        let to = MoveLeaderRequest { target_id: cluster.id(0).await };
-        let moved = cluster.client(1).await.maintenance().move_leader(to).await;
-        moved.expect("the other one is there");
-    }
+    lead(&cluster, 0).await;
     let address = cluster.places[1].server.as_ref().expect("it runs").address();
     for number in 0..40 {
         send(address, "PUT", &format!("/deleted/{number}"), "dir=true&ttl=1000").await;
@@ -244,143 +250,7 @@ async fn clients_of_v3_cannot_change_nodes() {
     let all = DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: true };
     let deleted = client.kv().delete_range(all).await.expect("allowed").into_inner();
     assert_eq!((deleted.deleted, deleted.prev_kvs.len()), (1, 1));
-    send(server.address(), "PUT", "/t", "value=1&ttl=1000").await;
-    let leases = client.lease().lease_leases(LeaseLeasesRequest {}).await.expect("allowed");
-    let id = leases.into_inner().leases.first().expect("that of the node").id;
-    let refused = client.lease().lease_revoke(LeaseRevokeRequest { id }).await;
-    assert!(refused.expect_err("it would delete the node").message().contains("--enable-v2"));
     assert_eq!(send(server.address(), "GET", "/a", "").await.0, 200);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_caller_is_served_while_authentication_is_enabled() {
-    let server = Setup::new().flag(V2).flag("--bcrypt-cost=4").start();
-    let address = server.address();
-    assert_eq!(http1::get(address, "/v2/members").await.status, 200);
-    let client = Client::connect(&server).await;
-    let (name, role) = ("root".to_owned(), "root".to_owned());
-    let add = AuthUserAddRequest { name, password: "p".to_owned(), ..Default::default() };
-    let grant = AuthUserGrantRoleRequest { user: add.name.clone(), role };
-    client.auth().user_add(add).await.expect("it is new");
-    client.auth().user_grant_role(grant).await.expect("it exists");
-    client.auth().auth_enable(AuthEnableRequest {}).await.expect("there is a root");
-    for path in
-        ["/v2/keys/", "/v2/keys/?wait=true", "/v2/members", "/v2/stats/store", "/v2/machines"]
-    {
-        assert_eq!(http1::get(address, path).await.status, 401, "{path}");
-    }
-    assert_eq!(send(address, "PUT", "/a", "value=1").await.0, 401);
-}
-
-/// Sends a request with the name and the password of a user, in base64.
-async fn send_as(
-    address: SocketAddr,
-    user: &str,
-    method: &str,
-    path: &str,
-    body: &str,
-) -> (u16, Value) {
-    let head =
-        format!("{method} /v2{path} HTTP/1.1\r\nHost: {address}\r\nAuthorization: Basic {user}");
-    let response = http1::request(address, &head, body).await;
-    (response.status, serde_json::from_str(&response.body).unwrap_or(Value::Null))
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn users_of_the_v2_api_need_roles() {
-    const ROOT: &str = "cm9vdDpw";
-    const USER: &str = "dTpx";
-    let server = Setup::new().flag(V2).flag("--bcrypt-cost=4").start();
-    let address = server.address();
-    assert_eq!(send(address, "PUT", "/a/b", "value=1").await.0, 201);
-    let waiting_guest = tokio::spawn(send(address, "GET", "/a/b?wait=true", ""));
-    in_time("the wait", async {
-        while get(address, "/v2/stats/store").await.1["watchers"] != 1 {}
-    })
-    .await;
-    for (path, body, status) in [
-        ("/auth/enable", "", 409),
-        ("/auth/users/root", r#"{"user":"root","password":"p"}"#, 201),
-        ("/auth/users/u", r#"{"user":"u","password":"q"}"#, 201),
-        ("/auth/roles/r", r#"{"role":"r","permissions":{"kv":{"read":["/a*"]}}}"#, 201),
-        ("/auth/enable", "", 200),
-        ("/auth/users/u", r#"{"user":"u","grant":["r"]}"#, 200),
-        (
-            "/auth/roles/guest",
-            r#"{"role":"guest","revoke":{"kv":{"read":["/*"],"write":["/*"]}}}"#,
-            200,
-        ),
-    ] {
-        let (given, answer) = send_as(address, ROOT, "PUT", path, body).await;
-        assert_eq!(given, status, "{path} {body}: {answer}");
-    }
-    let (status, refused) = send(address, "GET", "/a/b", "").await;
-    assert_eq!((status, &refused["errorCode"]), (401, &110.into()));
-    for (user, method, path, status) in [
-        (USER, "GET", "/keys/a/b?recursive=true", 200),
-        (USER, "GET", "/keys/", 401),
-        (USER, "GET", "/keys/b?wait=true", 401),
-        (USER, "PUT", "/keys/a/b?value=2", 401),
-        (USER, "GET", "/auth/users", 401),
-        (USER, "DELETE", "/members/1", 401),
-        (ROOT, "DELETE", "/members/1", 404),
-        (ROOT, "PUT", "/keys/a/b?value=2", 200),
-        ("cm9vdDpx", "GET", "/keys/a/b", 401),
-    ] {
-        let (given, answer) = send_as(address, user, method, path, "").await;
-        assert_eq!(given, status, "{method} {path}: {answer}");
-    }
-    assert_eq!(
-        waiting_guest.await.expect("no panic"),
-        (200, Value::Null),
-        "no event without the right"
-    );
-    assert_eq!(send_as(address, ROOT, "DELETE", "/auth/enable", "").await.0, 200);
-    assert_eq!(send(address, "PUT", "/a/b", "value=3").await.0, 200);
-    let client = Client::connect(&server).await;
-    let hash = client.put("\0v2uroot", "{}").await.expect_err("a key of the v2 API");
-    assert!(hash.message().contains("--enable-v2"), "{hash}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn renewed_deleted_and_refused_nodes_leave_no_leases_behind() {
-    let server = Setup::new().flag(V2).start();
-    for _ in 0..10 {
-        send(server.address(), "PUT", "/file", "value=1&ttl=1000").await;
-        send(server.address(), "PUT", "/directory", "dir=true&ttl=1000").await;
-        send(server.address(), "PUT", "/directory", "prevExist=true&ttl=1000").await;
-        send(server.address(), "PUT", "/deleted", "dir=true&ttl=1000").await;
-        send(server.address(), "PUT", "/deleted/_hidden/file", "ttl=1000").await;
-        send(server.address(), "DELETE", "/deleted?recursive=true", "").await;
-    }
-    let too_long = format!("ttl=1000&value={}", "x".repeat(1_600_000));
-    assert_eq!(send(server.address(), "PUT", "/long", &too_long).await.0, 500);
-    let client = Client::connect(&server).await;
-    in_time("the end of all other leases", async {
-        let leases = async || {
-            let listed = client.lease().lease_leases(LeaseLeasesRequest {}).await;
-            listed.expect("it serves").into_inner().leases.len()
-        };
-        while leases().await != 2 {
-            tokio::time::sleep(PAUSE).await;
-        }
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_store_allows_deletions() {
-    let server = Setup::new().flag(V2).flag("--quota-backend-bytes=1000000").start();
-    let form = format!("value={}", "x".repeat(100_000));
-    let mut last = (0, Value::Null);
-    for number in 0..20 {
-        last = send(server.address(), "PUT", &format!("/full/{number}"), &form).await;
-    }
-    assert_eq!((last.0, &last.1["errorCode"]), (500, &300.into()), "{}", last.1);
-    let (status, deleted) = send(server.address(), "DELETE", "/full/0", "").await;
-    assert_eq!((status, &deleted["action"]), (200, &"delete".into()), "{deleted}");
-    assert_eq!(send(server.address(), "DELETE", "/full?recursive=true", "").await.0, 200);
-    assert_eq!(send(server.address(), "GET", "/full", "").await.0, 404);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -408,16 +278,18 @@ async fn long_lists_are_whole_and_deep_paths_are_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_expire_at_their_time_although_an_election_renews_their_leases() {
-    let data = tempfile::tempdir().expect("a directory");
-    let setup = Setup::new().flag(V2).data_dir(data.path());
-    let mut server = setup.start();
+    // The second member lets clients of v3 use these leases.
+    let mut cluster = Cluster::planned(2);
+    cluster.places[0].flags = vec![V2.to_owned()];
+    cluster.run_all();
+    lead(&cluster, 1).await;
+    let address = cluster.places[0].server.as_ref().expect("it runs").address();
     for (path, form) in [("/file", "ttl=11"), ("/d", "ttl=11&dir=true"), ("/later", "ttl=1000")] {
-        assert_eq!(send(server.address(), "PUT", path, form).await.0, 201);
+        assert_eq!(send(address, "PUT", path, form).await.0, 201);
     }
-    server.kill();
-    let server = setup.start();
-    let status = async |path| send(server.address(), "GET", path, "").await.0;
-    let mut lease = Client::connect(&server).await.lease();
+    lead(&cluster, 0).await;
+    let status = async |path| send(address, "GET", path, "").await.0;
+    let mut lease = cluster.client(1).await.lease();
     in_time("the end of the nodes", async {
         while (status("/file?quorum=true").await, status("/d").await) != (404, 404) {
             // Keeps the leases from ending by themselves, like a much longer TTL.
@@ -448,9 +320,7 @@ async fn clients_of_the_leader_do_not_starve_those_of_a_distant_follower() {
         }
     });
     cluster.run_all();
-    let to = MoveLeaderRequest { target_id: cluster.id(0).await };
-    let leader = cluster.client(cluster.wait_for_leader().await).await;
-    leader.maintenance().move_leader(to).await.expect("it is there");
+    lead(&cluster, 0).await;
     let [leader, follower] =
         [0, 2].map(|number| cluster.places[number].server.as_ref().expect("it runs").address());
     let mut busy = JoinSet::new();

@@ -120,7 +120,12 @@ impl RequestBody {
                 None => return Ok(all.freeze()),
             }
         }
-        let text = format!("grpc: received message larger than max ({bytes_max} bytes of JSON)");
-        Err(Status::new(Code::ResourceExhausted, text))
+        Err(too_long(bytes_max))
     }
+}
+
+/// Returns the error of a body that is longer than `bytes_max`.
+pub fn too_long(bytes_max: usize) -> Status {
+    let text = format!("grpc: received message larger than max ({bytes_max} bytes of JSON)");
+    Status::new(Code::ResourceExhausted, text)
 }

@@ -3,15 +3,18 @@
 //! [`Method::needs`] says it for each method. Rights to keys are checked where the keys are known: before a read by [`ReadRight`], and
 //! while an entry is applied by the machine, which gets the request's author in the entry's header.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
-use machine::{Access, Auth, Author};
+use machine::{Access, Auth, Author, Reader};
 use proto::etcdserverpb::TxnRequest;
 
-use super::Permit;
 use super::identity::{author, user};
+use super::{Permit, reserved};
 use crate::api::errors;
 use crate::api::method::Needs;
 use crate::api::status::Status;
+use crate::auth::v2::store::changed_at;
 use crate::context::Context;
 
 /// Refuses a caller without what the method needs, as far as that does not depend on the request.
@@ -19,7 +22,7 @@ pub(super) fn authorize(context: &Context, permit: &Permit<'_>) -> Result<(), St
     if !context.reader().auth().is_enabled() {
         return Ok(());
     }
-    match permit.method.needs() {
+    match permit.route.needs() {
         Needs::Nothing | Needs::Rights => Ok(()),
         Needs::User => author(context, Some(permit)).map(drop),
         Needs::Administrator => administrator(context, permit),
@@ -80,6 +83,8 @@ impl Subscriber {
 pub(crate) struct ReadRight {
     /// 0 if authentication was disabled; `None` if the member reads for itself.
     revision: Option<u64>,
+    /// The last change of the users of v2, if the read includes their keys.
+    v2_changed_at: Option<i64>,
 }
 
 impl ReadRight {
@@ -122,13 +127,32 @@ impl ReadRight {
         check: impl FnOnce(&Auth, &Author) -> Result<(), Status>,
     ) -> Result<Self, Status> {
         let auth = context.reader().auth();
-        let Some(permit) = permit else { return Ok(Self { revision: None }) };
+        let Some(permit) = permit else { return Ok(Self { revision: None, v2_changed_at: None }) };
         if !auth.is_enabled() {
-            return Ok(Self { revision: Some(0) });
+            return Ok(Self { revision: Some(0), v2_changed_at: None });
         }
         let author = user(context, auth, permit)?;
         check(auth, &author)?;
-        Ok(Self { revision: Some(author.revision) })
+        Ok(Self { revision: Some(author.revision), v2_changed_at: None })
+    }
+
+    /// Returns the reader for a request that includes keys of the v2 API.
+    pub(crate) async fn reader_of_v2<'a>(
+        &mut self,
+        context: &'a Context,
+        permit: &Permit<'_>,
+    ) -> Result<Cow<'a, Reader>, Status> {
+        loop {
+            let before = changed_at(context);
+            let reader = Box::pin(reserved::reader(context, permit)).await?;
+            if matches!(reader, Cow::Owned(_)) {
+                return Ok(reader);
+            }
+            if changed_at(context) == before {
+                self.v2_changed_at = Some(before);
+                return Ok(reader);
+            }
+        }
     }
 
     /// Refuses the response if permissions have changed since the check.
@@ -139,6 +163,7 @@ impl ReadRight {
             Some(0) => !auth.is_enabled(),
             Some(revision) => revision == auth.revision(),
         };
+        let is_valid = is_valid && self.v2_changed_at.is_none_or(|at| at == changed_at(context));
         if is_valid { Ok(()) } else { Err(errors::AUTH_REVISION_OLD) }
     }
 }

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use machine::{Auth, AuthRefusal, Author, ROOT, is_same_secret};
 use sha2::{Digest as _, Sha256};
 
-use super::Permit;
+use super::{Permit, Route};
 use crate::api::errors;
 use crate::api::method::Needs;
 use crate::api::status::Status;
+use crate::auth::v2::login::credentials;
 use crate::context::Context;
 
 /// Tokens that each thread remembers.
@@ -18,14 +19,14 @@ const RECENT_TOKENS: usize = 32;
 /// Time after which a remembered token is looked up again: it may have expired, and its last use is noted.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns in whose name a request is made: that of the permit's user, or of `root` if the member makes the request itself. An
-/// empty name while authentication is disabled.
+/// Returns in whose name a request is made: that of the permit's user, or of `root` if the member makes the request itself or for
+/// a user of v2. An empty name while authentication is disabled.
 pub(crate) fn author(context: &Context, permit: Option<&Permit<'_>>) -> Result<Author, Status> {
     let auth = context.reader().auth();
     if !auth.is_enabled() {
         return Ok(Author::default());
     }
-    match permit {
+    match permit.filter(|permit| permit.route != Route::V2) {
         Some(permit) => user(context, auth, permit),
         None => {
             Ok(Author { username: Bytes::from_static(ROOT.as_bytes()), revision: auth.revision() })
@@ -36,7 +37,7 @@ pub(crate) fn author(context: &Context, permit: Option<&Permit<'_>>) -> Result<A
 /// Returns whether the caller's token or user may have been created by an entry that is not applied here yet.
 pub(super) fn may_be_new(context: &Context, permit: &Permit<'_>) -> bool {
     let (auth, caller) = (context.reader().auth(), permit.caller());
-    if !auth.is_enabled() || permit.method.needs() == Needs::Nothing {
+    if !auth.is_enabled() || permit.route.needs() == Needs::Nothing {
         return false;
     }
     match caller.token() {
@@ -75,8 +76,8 @@ pub(super) fn user(context: &Context, auth: &Auth, permit: &Permit<'_>) -> Resul
 
 /// etcd has one error for methods that check whether the user is an administrator, and one for the others.
 fn unknown_user(permit: &Permit<'_>) -> Status {
-    let method = permit.method;
-    if method.needs() == Needs::Administrator || method.is_about_users() {
+    let is_about_users = matches!(permit.route, Route::Rpc(method) if method.is_about_users());
+    if is_about_users || permit.route.needs() == Needs::Administrator {
         errors::USER_NOT_FOUND
     } else {
         errors::PERMISSION_DENIED
@@ -163,6 +164,8 @@ impl RecentTokens {
 
 /// Identifies a token in log lines, as etcd does.
 fn fingerprint(token: &str) -> String {
+    // The hash of a token of v2 would help to guess its password.
+    let token = if credentials(token).is_some() { "" } else { token };
     let digest = Sha256::digest(token);
     format!("{:012x}", digest[..6].iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
 }

@@ -6,8 +6,9 @@ use node::Now;
 
 use crate::api::call::Caller;
 use crate::api::errors;
-use crate::api::method::Method;
+use crate::api::method::{Method, Needs};
 use crate::api::status::Status;
+use crate::auth::v2::store::Store;
 use crate::budget::Budget;
 use crate::context::Context;
 use access::authorize;
@@ -20,11 +21,38 @@ pub(crate) mod require_leader;
 pub(crate) mod reserved;
 pub(crate) mod validate;
 
+/// What a call is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Route {
+    /// A method of v3, by gRPC or through the gateway.
+    Rpc(Method),
+    /// A request of the v2 API, which checks the rights of its own users.
+    V2,
+}
+
+impl Route {
+    /// Names it in the log.
+    pub(crate) const fn path(self) -> &'static str {
+        match self {
+            Self::Rpc(method) => method.path(),
+            Self::V2 => "/v2",
+        }
+    }
+
+    /// What it needs of the users of v3.
+    const fn needs(self) -> Needs {
+        match self {
+            Self::Rpc(method) => method.needs(),
+            Self::V2 => Needs::Nothing,
+        }
+    }
+}
+
 /// A call that has passed [`admit`]. The call holds it until it ends, and needs it to read or write for its caller.
 #[derive(Debug, Clone)]
 pub(crate) struct Permit<'a> {
     caller: Cow<'a, Caller>,
-    pub(crate) method: Method,
+    pub(crate) route: Route,
     /// When the call was admitted.
     pub(crate) started: Now,
     login: Option<Box<Login>>,
@@ -46,27 +74,47 @@ impl Permit<'_> {
     }
 }
 
-/// Refuses what is not served now, not by a learner, or not to this caller, and counts the call for its client's version.
+/// The entrance of all clients' requests. Refuses what is not served now, not by a learner, or not to this caller, and counts
+/// the call for its client's version.
 pub(crate) async fn admit<'a>(
     context: &Context,
-    method: Method,
+    route: Route,
     caller: &'a Caller,
 ) -> Result<Permit<'a>, Status> {
-    if context.status().is_learner() && !is_served_by_learners(method) {
-        return Err(errors::NOT_SUPPORTED_FOR_LEARNER);
+    if let Route::Rpc(method) = route {
+        if context.status().is_learner() && !is_served_by_learners(method) {
+            return Err(errors::NOT_SUPPORTED_FOR_LEARNER);
+        }
+        context.known_clients.count(&context.stats.clients, method.kind(), caller.api_version());
     }
-    context.known_clients.count(&context.stats.clients, method.kind(), caller.api_version());
     let mut permit =
-        Permit { caller: Cow::Borrowed(caller), method, started: context.now(), login: None };
+        Permit { caller: Cow::Borrowed(caller), route, started: context.now(), login: None };
     if lacks_leader(context, caller) || needs_current_users(context, &permit) {
         Box::pin(wait(context, &permit)).await?;
         permit.started = context.now();
     }
     authorize(context, &permit)?;
-    if outlasts_tokens(method) {
-        permit.login = caller.token().and_then(|token| Login::new(context, token));
+    match route {
+        Route::V2 if context.reader().auth().is_enabled() => {
+            if Box::pin(Store::current(context)).await?.is_closed() {
+                return Err(errors::PERMISSION_DENIED);
+            }
+        }
+        Route::Rpc(method) if context.options.v2 && reserved::gets_around_users(method) => {
+            Box::pin(reserved::authorize(context, &permit)).await?;
+        }
+        Route::Rpc(method) if outlasts_tokens(method) => {
+            permit.login = caller.token().and_then(|token| Login::new(context, token));
+        }
+        Route::Rpc(_) | Route::V2 => {}
     }
     Ok(permit)
+}
+
+/// Checks a call that has waited once more.
+pub(crate) async fn confirm(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {
+    authorize(context, permit)?;
+    if context.options.v2 { reserved::authorize(context, permit).await } else { Ok(()) }
 }
 
 /// Waits for a leader if the caller wants one, and until this member knows the current users if that matters.
@@ -85,8 +133,9 @@ async fn wait(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {
 /// Returns whether a call must not be judged by the users of a member that lags behind. Changes of keys are judged again while
 /// they are applied, but changes of the cluster are not, and changes of users only by their author's name.
 fn needs_current_users(context: &Context, permit: &Permit<'_>) -> bool {
+    let has_users = context.reader().auth().is_enabled() || context.options.v2;
     identity::may_be_new(context, permit)
-        || (permit.method.changes_cluster() && context.reader().auth().is_enabled())
+        || matches!(permit.route, Route::Rpc(method) if has_users && method.changes_cluster())
 }
 
 /// Returns whether calls of a method may take longer than a token is valid.

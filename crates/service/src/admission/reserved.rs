@@ -1,34 +1,88 @@
-//! Keeps other clients from the keys of the v2 API. etcd members of the same cluster do not.
+//! Keeps clients of v3 from the keys, leases and users of the v2 API. Members of the same cluster without `--enable-v2` do not.
+//!
+//! No client of v3 changes these keys or uses these leases. While authentication of v2 is enabled, only an administrator sees the
+//! keys, or calls what would get around it: one of v3 if that has authentication, otherwise one of v2.
 
-use proto::etcdserverpb::{DeleteRangeRequest, InternalRaftRequest, TxnRequest, request_op};
+use std::borrow::Cow;
+use std::ops::Range;
 
+use machine::Reader;
+use proto::etcdserverpb::{
+    DeleteRangeRequest, InternalRaftRequest, PutRequest, TxnRequest, request_op,
+};
+
+use super::Permit;
+use super::identity::author;
 use crate::api::errors;
+use crate::api::method::Method;
 use crate::api::status::Status;
+use crate::auth::v2::login::is_root;
+use crate::auth::v2::store::Store;
+use crate::context::Context;
 
 /// All keys of the v2 API begin with this.
 pub(crate) const RESERVED: &[u8] = b"\0v2";
 /// The first key after them.
 const AFTER: &[u8] = b"\0v3";
+static KEYS: Range<&[u8]> = RESERVED..AFTER;
 
-/// Refuses a client's request that could change the nodes of the v2 API.
-pub(crate) fn check(request: &InternalRaftRequest) -> Result<(), Status> {
-    let is_allowed = request.put.as_ref().is_none_or(|put| !put.key.starts_with(RESERVED))
-        && request.delete_range.as_ref().is_none_or(|delete| !overlaps(delete))
-        && request.txn.as_ref().is_none_or(allows_txn);
-    if is_allowed { Ok(()) } else { Err(errors::RESERVED_KEY) }
+/// The bits in which the leases of the v2 API differ. One in 16 million random IDs of clients has the others.
+const LEASE_BITS: u32 = 40;
+/// The others. IDs that members generate for clients are positive.
+const LEASE_PREFIX: i64 = -0x76_3200;
+
+/// Returns a lease ID for the v2 API. It may be in use, though rarely.
+pub(crate) fn lease_id(request_id: u64) -> i64 {
+    // Fibonacci hashing: consecutive IDs of one member get different results.
+    let hash = request_id.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - LEASE_BITS);
+    LEASE_PREFIX << LEASE_BITS | hash.cast_signed()
 }
 
-fn allows_txn(txn: &TxnRequest) -> bool {
-    txn.success.iter().chain(&txn.failure).all(|op| match &op.request {
-        Some(request_op::Request::RequestPut(put)) => !put.key.starts_with(RESERVED),
-        Some(request_op::Request::RequestDeleteRange(delete)) => !overlaps(delete),
-        Some(request_op::Request::RequestTxn(txn)) => allows_txn(txn),
-        Some(request_op::Request::RequestRange(_)) | None => true,
+/// Returns whether a lease belongs to the v2 API.
+pub(crate) fn is_lease(context: &Context, id: i64) -> bool {
+    context.options.v2 && has_lease_prefix(id)
+}
+
+fn has_lease_prefix(id: i64) -> bool {
+    id >> LEASE_BITS == LEASE_PREFIX
+}
+
+/// Refuses a client's request that could change the nodes of the v2 API, or use their leases.
+pub(crate) fn check(request: &InternalRaftRequest) -> Result<(), Status> {
+    request.lease_grant.iter().try_for_each(|grant| check_lease(grant.id))?;
+    request.lease_revoke.iter().try_for_each(|revoke| check_lease(revoke.id))?;
+    request.put.iter().try_for_each(check_put)?;
+    request.delete_range.iter().try_for_each(check_delete)?;
+    request.txn.iter().try_for_each(check_txn)
+}
+
+fn check_txn(txn: &TxnRequest) -> Result<(), Status> {
+    operations(txn).try_for_each(|op| match op {
+        request_op::Request::RequestPut(put) => check_put(put),
+        request_op::Request::RequestDeleteRange(delete) => check_delete(delete),
+        request_op::Request::RequestTxn(txn) => check_txn(txn),
+        request_op::Request::RequestRange(_) => Ok(()),
     })
 }
 
-fn overlaps(delete: &DeleteRangeRequest) -> bool {
-    let (key, range_end) = (&delete.key[..], &delete.range_end[..]);
+fn check_put(put: &PutRequest) -> Result<(), Status> {
+    if put.key.starts_with(RESERVED) { Err(errors::RESERVED_KEY) } else { check_lease(put.lease) }
+}
+
+fn check_delete(delete: &DeleteRangeRequest) -> Result<(), Status> {
+    if overlaps(&delete.key, &delete.range_end) { Err(errors::RESERVED_KEY) } else { Ok(()) }
+}
+
+fn check_lease(id: i64) -> Result<(), Status> {
+    if has_lease_prefix(id) { Err(errors::RESERVED_LEASE) } else { Ok(()) }
+}
+
+fn operations(txn: &TxnRequest) -> impl Iterator<Item = &request_op::Request> {
+    txn.success.iter().chain(&txn.failure).filter_map(|op| op.request.as_ref())
+}
+
+/// Returns whether a range includes keys of the v2 API.
+pub(crate) fn overlaps(key: &[u8], range_end: &[u8]) -> bool {
     match range_end {
         b"" => key.starts_with(RESERVED),
         b"\0" => key < AFTER,
@@ -36,9 +90,71 @@ fn overlaps(delete: &DeleteRangeRequest) -> bool {
     }
 }
 
+/// Returns whether a transaction compares such keys, on any level.
+pub(crate) fn is_compared_by(txn: &TxnRequest) -> bool {
+    txn.compare.iter().any(|compare| overlaps(&compare.key, &compare.range_end))
+        || operations(txn)
+            .any(|op| matches!(op, request_op::Request::RequestTxn(txn) if is_compared_by(txn)))
+}
+
+/// Returns whether a transaction has ranges with such keys, on any level.
+pub(crate) fn is_read_by(txn: &TxnRequest) -> bool {
+    operations(txn).any(|op| match op {
+        request_op::Request::RequestRange(range) => overlaps(&range.key, &range.range_end),
+        request_op::Request::RequestTxn(txn) => is_read_by(txn),
+        request_op::Request::RequestPut(_) | request_op::Request::RequestDeleteRange(_) => false,
+    })
+}
+
+/// Returns whether the keys of the v2 API are hidden from a client of v3 now.
+pub(crate) async fn is_hidden(context: &Context, permit: &Permit<'_>) -> Result<bool, Status> {
+    let store = Store::current(context).await?;
+    if !store.is_enabled {
+        return Ok(false);
+    }
+    let auth = context.reader().auth();
+    if auth.is_enabled() {
+        return Ok(!author(context, Some(permit)).is_ok_and(|it| auth.check_admin(&it).is_ok()));
+    }
+    Ok(!is_root(&store, permit.caller()).await?)
+}
+
+/// Returns the reader for a client of v3 whose request includes keys of the v2 API.
+pub(crate) async fn reader<'a>(
+    context: &'a Context,
+    permit: &Permit<'_>,
+) -> Result<Cow<'a, Reader>, Status> {
+    let (all, is_hidden) = (context.reader(), is_hidden(context, permit).await?);
+    Ok(if is_hidden { Cow::Owned(all.hiding(&KEYS)) } else { Cow::Borrowed(all) })
+}
+
+/// Returns whether a method could reveal nodes, or take the cluster from the administrators of v2. Checksums reveal short values.
+pub(super) fn gets_around_users(method: Method) -> bool {
+    method.is_about_users()
+        || matches!(
+            method,
+            Method::Snapshot
+                | Method::Hash
+                | Method::HashKv
+                | Method::MemberAdd
+                | Method::MemberRemove
+                | Method::MemberUpdate
+                | Method::MemberPromote
+                | Method::Downgrade
+        )
+}
+
+/// Refuses such a method to all but the administrators of v2, while only v2 has authentication.
+pub(super) async fn authorize(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {
+    if !context.reader().auth().is_enabled() && is_hidden(context, permit).await? {
+        return Err(errors::NEEDS_ROOT_OF_V2);
+    }
+    Ok(())
+}
+
 /// Splits a deletion of a larger range into one before the reserved keys and one after them.
 pub(crate) fn spare(delete: &DeleteRangeRequest) -> Option<[DeleteRangeRequest; 2]> {
-    let is_larger = overlaps(delete) && delete.key < RESERVED;
+    let is_larger = overlaps(&delete.key, &delete.range_end) && delete.key < RESERVED;
     is_larger.then(|| {
         let before = DeleteRangeRequest { range_end: RESERVED.into(), ..delete.clone() };
         let after = DeleteRangeRequest { key: AFTER.into(), ..delete.clone() };
@@ -66,6 +182,14 @@ mod tests {
         {
             assert_eq!(spare(&delete(key, range_end)), None, "{key:?}");
         }
+    }
+
+    #[test]
+    fn leases_of_nodes_are_in_their_range_and_differ() {
+        let ids: std::collections::BTreeSet<i64> = (0..10_000).map(lease_id).collect();
+        assert_eq!(ids.len(), 10_000);
+        assert!(ids.into_iter().all(has_lease_prefix));
+        assert!(![0, 1, -1, i64::MAX, i64::MIN].into_iter().any(has_lease_prefix));
     }
 
     #[test]

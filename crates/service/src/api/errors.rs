@@ -80,6 +80,10 @@ table! {
     APPLIED_THEN_COMPACTED = OutOfRange, "the request was applied, but a compaction has removed the revision of its response";
     /// A change of keys that belong to the v2 API. etcd has none.
     RESERVED_KEY = PermissionDenied, "keys that begin with \"\\0v2\" belong to the v2 API (--enable-v2)";
+    /// A lease whose ID belongs to the v2 API. etcd has none.
+    RESERVED_LEASE = PermissionDenied, "the lease belongs to the v2 API (--enable-v2)";
+    /// A call that would get around the users of the v2 API. etcd 3.7 has none.
+    NEEDS_ROOT_OF_V2 = PermissionDenied, "authentication of the v2 API is enabled: log in as one of its users with the role root";
     /// A request of a page, for which the browser has shown its certificate. etcd's gateway takes no certificate for a user.
     CERTIFICATE_OF_BROWSER = PermissionDenied, "a client certificate does not count as the user of a request with an Origin header: send a token";
     /// A snapshot stream of which the client takes nothing. etcd waits without end.
@@ -194,6 +198,12 @@ pub fn answer_too_large(len: usize, max: usize) -> Status {
 pub fn message_too_large(len: usize, max: usize) -> Status {
     let text = format!("grpc: received message larger than max ({len} vs. {max})");
     Status::new(Code::ResourceExhausted, text)
+}
+
+/// Returns the error of a key of the v2 API that something else has written, which only members that do not protect them allow.
+pub fn not_of_v2(key: &[u8]) -> Status {
+    let key = key.escape_ascii();
+    Status::new(Code::DataLoss, format!("the key {key} was not written by the v2 API"))
 }
 
 impl From<Refusal> for Status {

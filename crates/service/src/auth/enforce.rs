@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::v2::store::{Store, changed_at};
 use crate::context::Context;
 use crate::watch;
 
@@ -14,10 +15,27 @@ pub(crate) async fn end_waits(context: &Rc<Context>) {
     let mut checked = None;
     loop {
         context.sleep(INTERVAL).await;
-        let current = Some(context.reader().auth().status());
+        let current = Some((context.reader().auth().status(), changed_at(context)));
         if std::mem::replace(&mut checked, current) != current {
             watch::recheck(context);
             context.auth.changed.notify();
+        }
+    }
+}
+
+/// Warns while a member without `--enable-v2` serves data that the users of v2 are meant to protect.
+pub(crate) async fn warn_of_unprotected_v2(context: &Context) {
+    let mut checked = 0;
+    loop {
+        context.sleep(INTERVAL).await;
+        let current = changed_at(context);
+        if std::mem::replace(&mut checked, current) != current
+            && Store::current(context).await.is_ok_and(|store| store.is_enabled)
+        {
+            tracing::warn!(
+                "authentication of the v2 API is enabled, but clients of v3 can read and change its nodes and users \
+                 through this member: start it with --enable-v2"
+            );
         }
     }
 }

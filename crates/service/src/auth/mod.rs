@@ -33,6 +33,7 @@ pub(crate) mod enforce;
 pub(crate) mod password;
 mod secrets;
 mod signed;
+pub(crate) mod v2;
 
 use password::KnownPasswords;
 use secrets::Secrets;
@@ -107,6 +108,14 @@ pub(crate) async fn authenticate(
     let AuthenticateRequest { name, password } = request;
     let password = password::shorten(password);
     context.read_index().await?;
+    if context.options.v2
+        && !context.reader().auth().is_enabled()
+        && let Some(token) =
+            v2::login::token_of_root(context, permit.caller(), &name, password.clone()).await?
+    {
+        let header = Some(context.header(context.reader().revision()));
+        return Ok(Payload::of(&AuthenticateResponse { header, token }));
+    }
     loop {
         let auth = context.reader().auth();
         let (hash, checked_at) = auth.password_hash(&name).inspect_err(|refusal| {

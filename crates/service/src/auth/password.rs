@@ -22,7 +22,7 @@ pub(crate) struct KnownPasswords(RefCell<VecDeque<[u8; 32]>>);
 
 /// Drops the part of a password that cannot change its hash, so that it takes little memory while
 /// it waits. One that is too long for a new password remains so.
-pub(super) fn shorten(mut password: String) -> String {
+pub(crate) fn shorten(mut password: String) -> String {
     password.truncate(password.ceil_char_boundary(machine::PASSWORD_BYTES_MAX + 1));
     password.shrink_to_fit();
     password

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
-use machine::{Page, RangePager, RangeReply, Record};
+use machine::{Page, RangePager, RangeReply, Reader, Record};
 use proto::etcdserverpb::{RangeRequest, ResponseHeader};
 
 use crate::api::errors;
@@ -43,12 +43,13 @@ struct Measure {
 /// current then.
 pub(crate) async fn read(
     context: &Rc<Context>,
+    reader: &Reader,
     request: &RangeRequest,
     budget: &Budget,
 ) -> Result<Ranged, Status> {
     let mut attempts = 1;
     loop {
-        match read_once(context, request, budget).await {
+        match read_once(context, reader, request, budget).await {
             Err(refused)
                 if refused == errors::COMPACTED
                     && request.revision <= 0
@@ -64,10 +65,11 @@ pub(crate) async fn read(
 /// Reads the list. If it is too large to be held, drops the records and only measures the rest.
 async fn read_once(
     context: &Rc<Context>,
+    reader: &Reader,
     request: &RangeRequest,
     budget: &Budget,
 ) -> Result<Ranged, Status> {
-    let (pager, mut account) = open_pager(context, request, budget).await?;
+    let (pager, mut account) = open_pager(context, reader, request, budget).await?;
     let pager_bytes = pager.bytes_held();
     account.shrink_to(pager_bytes);
     let header_revision = pager.header_revision();
@@ -105,11 +107,11 @@ async fn read_once(
 /// Opens the list at its revision, and sorts it if it has another order than the key index.
 pub(crate) async fn open_pager(
     context: &Rc<Context>,
+    reader: &Reader,
     request: &RangeRequest,
     budget: &Budget,
 ) -> Result<(RangePager, Account), Status> {
     let mut account = budget.account();
-    let reader = context.reader();
     if RangePager::can_page(request) {
         return Ok((reader.pager(request)?, account));
     }

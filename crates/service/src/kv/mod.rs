@@ -1,5 +1,6 @@
 //! The KV service (`docs/reference/grpc-api.md` §4).
 
+use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use proto::etcdserverpb::{
 use crate::admission::Permit;
 use crate::admission::access::ReadRight;
 use crate::admission::{reserved, validate};
+use crate::api::errors;
 use crate::api::payload::Payload;
 use crate::api::status::Status;
 use crate::budget::{Budget, FREE_BYTES, Reservation};
@@ -72,11 +74,18 @@ async fn timed_range(
         reading = context.now();
     }
     let answer = match ReadRight::to_read(context, permit, &request.key, &request.range_end) {
-        Ok(right) => {
-            let budget = permit.map_or(&context.options.responses, Permit::responses);
-            let answer = read_range(context, request, budget).await;
-            right.confirm(context).and(answer)
-        }
+        Ok(right) => match permit {
+            Some(permit)
+                if context.options.v2 && reserved::overlaps(&request.key, &request.range_end) =>
+            {
+                Box::pin(read_with_v2(context, permit, right, request)).await
+            }
+            _ => {
+                let budget = permit.map_or(&context.options.responses, Permit::responses);
+                let answer = read_range(context, request, budget).await;
+                right.confirm(context).and(answer)
+            }
+        },
         Err(refused) => Err(refused),
     };
     let ended = context.now().0;
@@ -146,7 +155,19 @@ async fn read_range(
             return Ok(ranged);
         }
     }
-    Box::pin(large_range::read(context, request, budget)).await
+    Box::pin(large_range::read(context, context.reader(), request, budget)).await
+}
+
+/// Reads a range that includes keys of the v2 API, as far as the client may see them.
+async fn read_with_v2(
+    context: &Rc<Context>,
+    permit: &Permit<'_>,
+    mut right: ReadRight,
+    request: &RangeRequest,
+) -> Result<Ranged, Status> {
+    let reader = right.reader_of_v2(context, permit).await?;
+    let answer = large_range::read(context, &reader, request, permit.responses()).await;
+    right.confirm(context).and(answer)
 }
 
 /// Encodes a response from memory, or returns `None` if it is large and there is no memory to hold it.
@@ -256,6 +277,9 @@ pub(crate) async fn txn(
             // The permission may have been granted through another member, and not have been applied here yet.
             context.read_index().await?;
         }
+        if context.options.v2 && reserved::is_compared_by(&request) {
+            Box::pin(check_compares_of_v2(context, permit)).await?;
+        }
         let request = request_of(request);
         return propose_call(context, permit, request).await;
     }
@@ -283,6 +307,13 @@ pub(crate) async fn txn(
     answer
 }
 
+/// Refuses a transaction that writes and compares hidden keys. All members evaluate its compares alike, so its effect would
+/// reveal them.
+async fn check_compares_of_v2(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {
+    context.read_index().await?;
+    if reserved::is_hidden(context, permit).await? { Err(errors::RESERVED_KEY) } else { Ok(()) }
+}
+
 async fn read_only_txn(
     context: &Context,
     permit: &Permit<'_>,
@@ -291,8 +322,14 @@ async fn read_only_txn(
     if !is_serializable(request) {
         context.read_index().await?;
     }
-    let right = ReadRight::to_execute(context, permit, request)?;
-    let reader = context.reader().clone();
+    let mut right = ReadRight::to_execute(context, permit, request)?;
+    let reader = if context.options.v2
+        && (reserved::is_read_by(request) || reserved::is_compared_by(request))
+    {
+        Box::pin(right.reader_of_v2(context, permit)).await.map(Cow::into_owned)?
+    } else {
+        context.reader().clone()
+    };
     let mut account = permit.responses().account();
     let request = Arc::clone(request);
     let answer = context

@@ -2,15 +2,16 @@
 //!
 //! Chunks in key order are separate ranges, each starting after the last one; a range in another order is sorted once and read in pages.
 
+use std::borrow::Cow;
 use std::rc::Rc;
 
-use machine::{Page, RangePager, RangeReply};
+use machine::{Page, RangePager, RangeReply, Reader};
 use prost::Message;
 use proto::etcdserverpb::RangeRequest;
 
 use crate::admission::Permit;
 use crate::admission::access::ReadRight;
-use crate::admission::validate;
+use crate::admission::{reserved, validate};
 use crate::api::errors;
 use crate::api::payload::{Payload, field_len, put_field};
 use crate::api::status::Status;
@@ -35,14 +36,19 @@ pub(crate) async fn stream(
     if !request.serializable {
         context.read_index().await?;
     }
-    let right = ReadRight::to_read(context, Some(permit), &request.key, &request.range_end)?;
+    let mut right = ReadRight::to_read(context, Some(permit), &request.key, &request.range_end)?;
+    let reader = if context.options.v2 && reserved::overlaps(&request.key, &request.range_end) {
+        right.reader_of_v2(context, permit).await?
+    } else {
+        Cow::Borrowed(context.reader())
+    };
     let budget = permit.responses();
     if !request.count_only && !RangePager::can_page(&request) {
-        return stream_sorted(context, &request, (budget, right), out).await;
+        return stream_sorted(context, &reader, &request, budget, right, out).await;
     }
     let mut chunks = Chunks::new(request, context.options.request_bytes_max);
     loop {
-        let (revision, reply, held) = read_chunk(context, &chunks, budget).await?;
+        let (revision, reply, held) = read_chunk(context, &reader, &chunks, budget).await?;
         right.confirm(context)?;
         let header_revision = chunks.pin(revision);
         match chunks.take(reply) {
@@ -61,11 +67,13 @@ pub(crate) async fn stream(
 /// chunk on. That is not copied.
 async fn stream_sorted(
     context: &Rc<Context>,
+    reader: &Reader,
     request: &RangeRequest,
-    (budget, right): (&Budget, ReadRight),
+    budget: &Budget,
+    right: ReadRight,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
-    let (pager, mut account) = open_pager(context, request, budget).await?;
+    let (pager, mut account) = open_pager(context, reader, request, budget).await?;
     account.shrink_to(pager.bytes_held());
     let _pager_held = account.close();
     let header_revision = pager.header_revision();
@@ -88,16 +96,17 @@ async fn stream_sorted(
 /// Reads the next chunk; also returns the memory reserved for it.
 async fn read_chunk(
     context: &Rc<Context>,
+    reader: &Reader,
     chunks: &Chunks,
     budget: &Budget,
 ) -> Result<(i64, RangeReply, Option<Reservation>), Status> {
     let request = chunks.next_request();
-    if let Some(resident) = context.reader().range_resident(&request) {
+    if let Some(resident) = reader.range_resident(&request) {
         let (revision, reply) = resident?;
         let bytes = COPIES * reply.kvs.iter().map(|record| record.len()).sum::<usize>();
         return Ok((revision, reply, hold_chunk(context, budget, bytes).await?));
     }
-    let reader = context.reader().clone();
+    let reader = reader.clone();
     let mut account = budget.account();
     context
         .read_blocking(move || {

@@ -184,7 +184,9 @@ async fn enter(
     let former = match outcome.result.map_err(|refusal| as_recipe_error(refusal.into()))? {
         Reply::Txn(txn) if txn.succeeded => None,
         reply => {
-            let read = entry.read_records(&context, reply, permit.responses().account()).await;
+            let read = entry
+                .read_records(&context, Some(&permit), reply, permit.responses().account())
+                .await;
             match read.map_err(as_recipe_error)?.0 {
                 Reply::Txn(txn) => first_record(txn.responses.into_iter().next())?,
                 other => unreachable!("a transaction is answered by one, not {other:?}"),

@@ -1,6 +1,7 @@
 //! Errors of the v2 API: a number, its text, and what it is about.
 
 use crate::api::status::Status;
+use crate::auth::v2::Refusal;
 
 /// Why a request fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,10 +21,16 @@ impl Error {
     }
 }
 
-/// The member could not carry out a request. The client may try again.
+/// Clients repeat a request that gets error 300, so their own mistakes get another one.
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
-        Self::of_request(ErrorCode::RaftInternal, status.message)
+        let Refusal { http_status, message } = status.into();
+        let code = match http_status {
+            400 => ErrorCode::InvalidForm,
+            401 => ErrorCode::Unauthorized,
+            _ => ErrorCode::RaftInternal,
+        };
+        Self::of_request(code, message)
     }
 }
 

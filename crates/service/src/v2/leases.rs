@@ -12,6 +12,7 @@ use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use super::node::Node;
 use super::path::{Area, Path};
 use super::tree::Tree;
+use crate::admission::{Permit, reserved};
 use crate::api::errors;
 use crate::api::status::Status;
 use crate::context::Context;
@@ -33,13 +34,28 @@ pub(super) struct Expiration {
 }
 
 /// Grants the lease of a node that is about to be written.
-pub(super) async fn grant(context: &Context, ttl: u64) -> Result<Expiration, Status> {
-    let id = (context.node.request_id() & !(1 << 63)).cast_signed();
+pub(super) async fn grant(
+    context: &Rc<Context>,
+    permit: &Permit<'_>,
+    ttl: u64,
+) -> Result<Expiration, Status> {
     let nanos = context.runtime.unix_time() + Duration::from_secs(ttl);
-    let grant = LeaseGrantRequest { id, ttl: ttl.max(1).cast_signed() };
-    let request = log_request!(lease_grant, grant);
-    propose(context, None, request).await?;
-    Ok(Expiration { ttl, lease: id, nanos: u64::try_from(nanos.as_nanos()).unwrap_or(u64::MAX) })
+    let nanos = u64::try_from(nanos.as_nanos()).unwrap_or(u64::MAX);
+    loop {
+        let id = reserved::lease_id(context.node.request_id());
+        let grant = LeaseGrantRequest { id, ttl: ttl.max(1).cast_signed() };
+        match propose(context, Some(permit), log_request!(lease_grant, grant)).await {
+            Ok(_granted) => return Ok(Expiration { ttl, nanos, lease: id }),
+            Err(status) if status == errors::LEASE_EXISTS => {}
+            Err(status) => {
+                // It may be granted all the same.
+                if status != errors::TOO_MANY_REQUESTS {
+                    revoke_after(context, id, Duration::ZERO);
+                }
+                return Err(status);
+            }
+        }
+    }
 }
 
 /// Revokes a lease in the background.

@@ -4,26 +4,33 @@
 //! transaction, so all that holds for transactions holds for it: it is replicated, durable, in snapshots and in `HashKV`, also in
 //! clusters with etcd. TTLs are leases, and a client that waits is a watcher of the store.
 
+mod access;
+mod account_lists;
 mod auth;
 mod change;
 mod error;
 pub(crate) mod expiry;
+pub(crate) mod history;
 mod import;
 mod leases;
+mod memory;
 mod node;
 mod operation;
 mod path;
 mod plan;
 mod progress;
+mod transact;
 mod tree;
 mod watcher;
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-pub use auth::{Access, Auth, Credentials, Refusal};
+pub use access::Scope;
+pub use auth::Auth;
 pub use error::{Error, ErrorCode};
 pub use import::{account_record, node_records};
+pub use memory::Counted;
 pub use node::{Action, Event, Node};
 pub use operation::{Change, Content, Expected, Operation};
 pub use path::Path;
@@ -31,76 +38,97 @@ pub(crate) use progress::Progress;
 pub use tree::List;
 pub use watcher::Watcher;
 
+use crate::admission::Permit;
 use crate::api::errors;
+pub use crate::auth::v2::Refusal;
 use crate::context::Context;
+use access::Access;
+use memory::counted;
 use tree::Tree;
 
-/// The nodes of the v2 API, for one request.
+/// The v2 API for one admitted request.
 #[derive(Debug, Clone)]
+pub struct Api {
+    context: Rc<Context>,
+    permit: Rc<Permit<'static>>,
+}
+
+impl Api {
+    pub(crate) fn new(context: &Rc<Context>, permit: Permit<'static>) -> Self {
+        Self { context: Rc::clone(context), permit: Rc::new(permit) }
+    }
+
+    /// Returns the files and directories.
+    pub fn nodes(self, scope: Scope) -> Nodes {
+        Nodes { context: self.context, access: Access { permit: self.permit, scope } }
+    }
+
+    /// Returns what administrators manage.
+    pub fn auth(self) -> Auth {
+        Auth::new(self.context, self.permit)
+    }
+}
+
+/// The nodes of the v2 API, for one request.
+#[derive(Debug)]
 pub struct Nodes {
     context: Rc<Context>,
     access: Access,
 }
 
-impl Nodes {
-    pub(crate) fn new(context: &Rc<Context>, access: Access) -> Self {
-        Self { context: Rc::clone(context), access }
-    }
+/// A node that was read.
+#[derive(Debug)]
+pub struct Found {
+    /// The node.
+    pub node: Node,
+    /// What it contains, if it is a directory.
+    pub list: Option<List>,
+    /// The store's index.
+    pub index: i64,
+}
 
-    /// Returns a node, what a directory contains, and the store's index. The answer may be old unless `is_linearizable` is set.
-    pub async fn get(
-        &self,
-        path: &Path,
-        is_recursive: bool,
-        is_linearizable: bool,
-    ) -> Result<(Node, Option<List>, i64), Error> {
-        let found = self.read(path, is_recursive, is_linearizable).await;
+impl Nodes {
+    /// Reads a node. The answer may be old unless `is_linearizable` is set.
+    pub async fn get(&self, path: &Path, is_linearizable: bool) -> Result<Counted<Found>, Error> {
+        let found = self.read(path, is_linearizable).await;
         self.count(Action::Get, found.is_ok());
         found
     }
 
-    async fn read(
-        &self,
-        path: &Path,
-        is_recursive: bool,
-        is_linearizable: bool,
-    ) -> Result<(Node, Option<List>, i64), Error> {
+    async fn read(&self, path: &Path, is_linearizable: bool) -> Result<Counted<Found>, Error> {
         if is_linearizable {
             self.context.read_index().await?;
         }
-        loop {
+        let Access { permit, scope } = &self.access;
+        let read = async || {
             let tree = Tree::current(&self.context);
-            match self.read_at(&tree, path, is_recursive).await {
+            self.access.check(&tree, path, false).await?;
+            let node = tree.get(path).await?;
+            let list = node.is_directory.then(|| tree.list(permit, path, scope.is_recursive));
+            let bytes = node.room();
+            Ok((Found { node, list, index: tree.revision }, bytes))
+        };
+        loop {
+            match counted(&self.context, permit, &read).await {
                 // A compaction has overtaken the revision, so there is a newer one.
                 Err(error) if error == errors::COMPACTED.into() => {}
-                found => return found.map(|(node, list)| (node, list, tree.revision)),
+                found => return found,
             }
         }
     }
 
-    async fn read_at(
-        &self,
-        tree: &Tree,
-        path: &Path,
-        is_recursive: bool,
-    ) -> Result<(Node, Option<List>), Error> {
-        self.access.check(tree, path, false).await?;
-        let node = tree.get(path).await?;
-        let list = node.is_directory.then(|| tree.list(path, is_recursive)).transpose()?;
-        Ok((node, list))
-    }
-
-    /// Carries out a change.
-    pub async fn change(&self, change: &Change) -> Result<Event, Error> {
-        let changed = change::change(&self.context, &self.access, change).await;
-        self.count(change.operation.action(), changed.is_ok());
+    /// Carries out a change. The nodes of the event are counted only if the response `has_nodes`.
+    pub async fn change(&self, change: Change, has_nodes: bool) -> Result<Counted<Event>, Error> {
+        let action = change.operation.action();
+        let changed = change::change(&self.context, self.access.clone(), change, has_nodes).await;
+        self.count(action, changed.is_ok());
         changed
     }
 
-    /// Watches a node, or with `is_recursive` also all nodes below it, from an index on; 0 stands for the next one.
-    pub async fn watch(&self, path: Path, is_recursive: bool, from: i64) -> Result<Watcher, Error> {
+    /// Watches a node, or all nodes below it, too, from an index on; 0 stands for the next one.
+    pub async fn watch(self, path: Path, from: i64) -> Result<Watcher, Error> {
         self.access.check_watch(&self.context, &path).await?;
-        Watcher::new(&self.context, self.access.clone(), path, is_recursive, from)
+        Watcher::new(&self.context, self.access, path, from)
     }
 
     fn count(&self, action: Action, is_ok: bool) {

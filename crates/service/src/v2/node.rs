@@ -6,8 +6,13 @@ use bytes::Bytes;
 use prost::Message;
 use proto::mvccpb::KeyValue;
 
+use super::memory::room_of;
 use super::path::{Area, Path};
+use crate::api::errors::not_of_v2;
 use crate::api::status::{Code, Status};
+
+/// What a node takes beside its path and value: its fields, and those in JSON.
+const NODE_BYTES: usize = 256;
 
 /// A file or directory as a client sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +45,11 @@ pub struct Event {
 }
 
 impl Event {
+    /// Returns the most that it takes in memory, with its text.
+    pub(super) fn room(&self) -> usize {
+        self.node.room() + self.previous.as_ref().map_or(0, Node::room)
+    }
+
     /// Whether a node was created that did not exist before.
     pub fn is_creation(&self) -> bool {
         self.action == Action::Create || (self.action == Action::Set && self.previous.is_none())
@@ -109,7 +119,7 @@ pub(super) struct Stored {
 
 impl Stored {
     pub(super) fn decode_from(record: &KeyValue) -> Result<Self, Status> {
-        Self::decode(record.value.clone()).map_err(|_error| damaged(&record.key))
+        Self::decode(record.value.clone()).map_err(|_error| not_of_v2(&record.key))
     }
 
     /// When it was written, if it has a TTL.
@@ -145,10 +155,17 @@ impl Node {
         }
     }
 
+    /// Returns the most that it takes in memory, with its text.
+    pub(super) fn room(&self) -> usize {
+        NODE_BYTES
+            + room_of(self.path.as_str().as_bytes())
+            + room_of(self.value.as_deref().unwrap_or_default())
+    }
+
     /// Decodes the record of a node's key.
     pub(super) fn decode(record: &KeyValue) -> Result<Self, Status> {
         let (path, is_directory) =
-            Area::Nodes.path_of(&record.key).ok_or_else(|| damaged(&record.key))?;
+            Area::Nodes.path_of(&record.key).ok_or_else(|| not_of_v2(&record.key))?;
         Ok(Stored::decode_from(record)?.node(path, is_directory, record.mod_revision))
     }
 
@@ -158,13 +175,7 @@ impl Node {
     }
 }
 
-/// Something else than the v2 API has written a key of it, which only members that do not protect them allow.
-pub(super) fn damaged(key: &Bytes) -> Status {
-    let key = key.escape_ascii();
-    Status::new(Code::DataLoss, format!("the key {key} was not written by the v2 API"))
-}
-
-/// Likewise, the key of a directory was deleted, and not those of the nodes in it.
+/// A client of v3 has deleted the key of a directory, and not those of the nodes in it.
 pub(super) fn missing_directory(path: &Path) -> Status {
     Status::new(
         Code::DataLoss,

@@ -50,6 +50,23 @@ pub enum Operation {
 }
 
 impl Operation {
+    /// Returns the lengths of the value to write and of the one to compare with.
+    pub(super) fn value_lengths(&self) -> [usize; 2] {
+        let (written, expected) = match self {
+            Self::Set(content) | Self::Create(content) | Self::Append(content) => match content {
+                Content::File(value) => (Some(value), None),
+                Content::Directory => (None, None),
+            },
+            Self::Update(value) => (Some(value), None),
+            Self::CompareAndSwap(expected, value) => (Some(value), expected.value.as_ref()),
+            Self::Refresh { expected, .. } | Self::CompareAndDelete(expected) => {
+                (None, expected.value.as_ref())
+            }
+            Self::Delete { .. } => (None, None),
+        };
+        [written, expected].map(|value| value.map_or(0, Bytes::len))
+    }
+
     /// What a client asks for.
     pub(super) const fn action(&self) -> Action {
         match self {

@@ -6,10 +6,11 @@ use proto::etcdserverpb::{Compare, RequestOp, compare};
 use proto::mvccpb::KeyValue;
 
 use super::error::{Error, ErrorCode};
-use super::node::{Action, Node, Stored, damaged, missing_directory};
+use super::node::{Action, Node, Stored, missing_directory};
 use super::operation::{Change, Content, Expected, Operation};
 use super::path::{Area, DELETION, LAST_NAME, Path};
 use super::tree::{Tree, below};
+use crate::api::errors::not_of_v2;
 use crate::api::status::Status;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
@@ -173,7 +174,7 @@ async fn append(
 fn number_of(last_name: &KeyValue) -> Result<i64, Status> {
     let stored = Stored::decode_from(last_name)?;
     let name = std::str::from_utf8(&stored.value).ok();
-    name.and_then(|name| name.parse().ok()).ok_or_else(|| damaged(&last_name.key))
+    name.and_then(|name| name.parse().ok()).ok_or_else(|| not_of_v2(&last_name.key))
 }
 
 /// Writes a node again with its value. What it counts as depends on the parameters, as without a refresh.
@@ -259,6 +260,12 @@ pub(super) fn expire(path: &Path) -> Plan {
 }
 
 impl Plan {
+    /// Returns about how long its transaction is.
+    pub(super) fn bytes(&self) -> usize {
+        let written = self.written.iter().map(|it| it.path.as_str().len() + it.stored.value.len());
+        self.ops.iter().map(RequestOp::encoded_len).chain(written).sum()
+    }
+
     fn new(action: Action, written: Written) -> Self {
         Self { action, compare: Vec::new(), ops: Vec::new(), written: Some(written) }
     }

@@ -7,8 +7,10 @@ use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
 
 use super::error::{Error, ErrorCode};
+use super::memory::{Counted, counted};
 use super::node::{Node, missing_directory};
 use super::path::{Area, Path};
+use crate::admission::Permit;
 use crate::api::status::Status;
 use crate::context::Context;
 use crate::kv::large_range::PageReader;
@@ -80,11 +82,16 @@ impl Tree {
     }
 
     /// Lists what a directory contains, without what it hides.
-    pub(super) fn list(&self, directory: &Path, is_recursive: bool) -> Result<List, Status> {
+    pub(super) fn list(
+        &self,
+        permit: &Rc<Permit<'static>>,
+        directory: &Path,
+        is_recursive: bool,
+    ) -> List {
         let (next, end) = below(directory);
-        let pages = Some(self.pages(next.clone(), end.clone())?);
-        let (tree, directory) = (self.clone(), directory.clone());
-        Ok(List { tree, innermost: directory.clone(), directory, is_recursive, next, end, pages })
+        let position = Position { innermost: directory.clone(), next, is_complete: false };
+        let (tree, permit, directory) = (self.clone(), Rc::clone(permit), directory.clone());
+        List { tree, permit, directory, is_recursive, end, position, pages: None }
     }
 
     pub(super) fn pages(&self, key: Bytes, range_end: Bytes) -> Result<PageReader, Status> {
@@ -126,55 +133,87 @@ pub(super) fn below(directory: &Path) -> (Bytes, Bytes) {
 #[derive(Debug)]
 pub struct List {
     tree: Tree,
+    permit: Rc<Permit<'static>>,
     directory: Path,
-    /// The directory that was listed last. The next node is in it, or in one above it.
-    innermost: Path,
     is_recursive: bool,
-    /// The first key that is of interest.
-    next: Bytes,
     end: Bytes,
-    /// `None` when all is read.
+    position: Position,
+    /// `None` if they have to be opened at the position.
     pages: Option<PageReader>,
 }
 
+/// How far a list is read.
+#[derive(Debug, Clone)]
+struct Position {
+    /// The directory that was listed last. The next node is in it, or in one above it.
+    innermost: Path,
+    /// The first key that is of interest.
+    next: Bytes,
+    is_complete: bool,
+}
+
 impl List {
-    /// Reads the next nodes; none are left if it returns nothing.
-    pub async fn next(&mut self) -> Result<Vec<Node>, Error> {
-        let mut nodes = Vec::new();
-        while let Some(pages) = &mut self.pages
-            && nodes.is_empty()
-        {
-            let page = pages.next().await?;
-            let mut is_within = true;
-            for record in &page.kvs {
-                let record = record_of(record)?;
-                is_within = record.key >= self.next;
-                if !is_within {
-                    continue;
-                }
-                let node = Node::decode(&record)?;
-                let parent = node.path.parent().unwrap_or_default();
-                if parent != self.innermost && !parent.contains(&self.innermost) {
-                    return Err(missing_directory(&parent).into());
-                }
-                if node.is_directory {
-                    self.innermost.clone_from(&node.path);
-                }
-                let is_hidden = self.directory.hides(&node.path);
-                if is_hidden || !self.is_recursive {
-                    self.next = Area::Nodes.subtree(&node.path).1;
-                }
-                if !is_hidden {
-                    nodes.push(node);
-                }
+    /// Returns whether all nodes are read.
+    pub fn is_complete(&self) -> bool {
+        self.position.is_complete
+    }
+
+    /// Reads the next nodes, about a mebibyte at most. There are none only at the end.
+    pub async fn next(&mut self) -> Result<Counted<Vec<Node>>, Error> {
+        let (context, permit) = (Rc::clone(&self.tree.context), Rc::clone(&self.permit));
+        let (start, mut is_again) = (self.position.clone(), false);
+        counted(&context, &permit, async || {
+            if std::mem::replace(&mut is_again, true) {
+                (self.position, self.pages) = (start.clone(), None);
             }
-            if page.end.is_some() {
-                self.pages = None;
-            } else if !is_within {
-                // The page has ended in a directory of which nothing is listed.
-                self.pages = Some(self.tree.pages(self.next.clone(), self.end.clone())?);
+            let mut nodes = Vec::new();
+            while nodes.is_empty() && !self.is_complete() {
+                nodes = self.read_page().await?;
+            }
+            let bytes = nodes.iter().map(Node::room).sum();
+            Ok((nodes, bytes))
+        })
+        .await
+    }
+
+    async fn read_page(&mut self) -> Result<Vec<Node>, Status> {
+        let Position { innermost, next, is_complete } = &mut self.position;
+        let mut pages = match self.pages.take() {
+            Some(pages) => pages,
+            None => self.tree.pages(next.clone(), self.end.clone())?,
+        };
+        let page = pages.next().await?;
+        let (mut nodes, mut last) = (Vec::new(), None);
+        for record in &page.kvs {
+            let record = record_of(record)?;
+            last = Some(record.key.clone());
+            if record.key < *next {
+                continue;
+            }
+            let node = Node::decode(&record)?;
+            let parent = node.path.parent().unwrap_or_default();
+            if parent != *innermost && !parent.contains(innermost) {
+                return Err(missing_directory(&parent));
+            }
+            if node.is_directory {
+                innermost.clone_from(&node.path);
+            }
+            let is_hidden = self.directory.hides(&node.path);
+            if is_hidden || !self.is_recursive {
+                *next = Area::Nodes.subtree(&node.path).1;
+            }
+            if !is_hidden {
+                nodes.push(node);
             }
         }
+        *is_complete = page.end.is_some();
+        match last {
+            // The page has ended in a directory of which nothing is listed.
+            Some(last) if last < *next => return Ok(nodes),
+            Some(last) => *next = [&last[..], b"\0"].concat().into(),
+            None => {}
+        }
+        self.pages = Some(pages);
         Ok(nodes)
     }
 }

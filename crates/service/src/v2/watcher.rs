@@ -4,20 +4,24 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 
-use super::auth::Access;
+use super::access::Access;
 use super::error::{Error, ErrorCode};
+use super::memory::{Counted, counted};
 use super::node::{Action, Event, Node, Stored};
 use super::path::{Area, DELETION, Path};
 use super::tree::Tree;
 use crate::api::errors;
+use crate::api::status::Status;
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
+use crate::runtime::unless;
 use crate::watch::{Subscription, subscribe};
 
 /// The changes of a node, or of all nodes in a directory.
@@ -31,16 +35,25 @@ pub struct Watcher {
     pub index: i64,
     /// What has changed, and is not looked at yet. Events have values, so they are made for one revision at a time.
     changes: VecDeque<(EventType, KeyValue)>,
-    ready: VecDeque<Event>,
+    ready: VecDeque<Pending>,
+}
+
+/// An event whose previous node is not read yet.
+#[derive(Debug)]
+struct Pending {
+    action: Action,
+    index: i64,
+    path: Path,
+    /// The node afterwards, and when it was written; `None` if it was deleted.
+    written: Option<(Node, Option<Duration>)>,
 }
 
 impl Watcher {
-    /// Watches a node, or with `is_recursive` also all nodes below it, from an index on; 0 stands for the next one.
+    /// Watches a node, or all nodes below it, too, from an index on; 0 stands for the next one.
     pub(super) fn new(
         context: &Rc<Context>,
         access: Access,
         path: Path,
-        is_recursive: bool,
         from: i64,
     ) -> Result<Self, Error> {
         let index = context.reader().revision();
@@ -51,33 +64,73 @@ impl Watcher {
                 format!("the requested history has been cleared [{}/{from}]", compacted + 1);
             return Err(Error { code: ErrorCode::EventIndexCleared, cause, index });
         }
-        let (start, end) =
-            if is_recursive { Area::Nodes.subtree(&path) } else { Area::Nodes.node_range(&path) };
+        let (start, end) = if access.scope.is_recursive {
+            Area::Nodes.subtree(&path)
+        } else {
+            Area::Nodes.node_range(&path)
+        };
         let subscription = subscribe(context, start, end, from);
         context.thread_stats().v2.watchers.fetch_add(1, Ordering::Relaxed);
         let (changes, ready) = (VecDeque::new(), VecDeque::new());
         Ok(Self { context: Rc::clone(context), access, path, subscription, index, changes, ready })
     }
 
-    /// Waits for the next event; `None` if the history that it needs is gone. Fails if the user has lost the right to it.
-    pub async fn next(&mut self) -> Result<Option<Event>, Error> {
+    /// Waits for the next event; `None` if the history that it needs is gone. Fails when the user loses the right to it.
+    pub async fn next(&mut self) -> Result<Option<Counted<Event>>, Error> {
         loop {
-            if let Some(event) = self.ready.pop_front() {
-                self.access.check_watch(&self.context, &self.path).await?;
+            // Boxed: thousands of clients wait at the same time.
+            if let Some(event) = Box::pin(self.take()).await? {
                 return Ok(Some(event));
             }
-            let Some((_, first)) = self.changes.front() else {
-                let Some(changes) = self.subscription.next().await else { return Ok(None) };
-                self.changes = changes.into();
-                continue;
-            };
+            match unless(self.subscription.next(), self.context.auth.changed.next()).await {
+                Ok(Some(changes)) => self.changes = changes.into(),
+                Ok(None) => return Ok(None),
+                Err(()) => Box::pin(self.access.check_watch(&self.context, &self.path)).await?,
+            }
+        }
+    }
+
+    /// Returns the next event among the changes that have arrived.
+    async fn take(&mut self) -> Result<Option<Counted<Event>>, Error> {
+        loop {
+            while let Some(pending) = self.ready.pop_front() {
+                self.access.check_watch(&self.context, &self.path).await?;
+                let read = counted(&self.context, &self.access.permit, async || {
+                    let event = pending.event(&self.context).await?;
+                    let bytes = event.as_ref().map_or(0, Event::room);
+                    Ok::<_, Status>((event, bytes))
+                });
+                if let Counted { value: Some(event), held } = read.await? {
+                    return Ok(Some(Counted { value: event, held }));
+                }
+            }
+            let Some((_, first)) = self.changes.front() else { return Ok(None) };
             let index = first.mod_revision;
             let count = self.changes.partition_point(|(_, record)| record.mod_revision == index);
             let changes: Vec<_> = self.changes.drain(..count).collect();
-            let events = events(&self.context, &changes).await?;
-            self.ready
-                .extend(events.into_iter().filter(|event| !self.path.hides(&event.node.path)));
+            let pending = events(&self.context, &changes).await?;
+            self.ready.extend(pending.into_iter().filter(|event| !self.path.hides(&event.path)));
         }
+    }
+}
+
+impl Pending {
+    /// Reads the previous node. Returns `None` for a deletion of what was no node.
+    async fn event(&self, context: &Rc<Context>) -> Result<Option<Event>, Status> {
+        let action = self.action;
+        let previous = Tree::at(context, self.index - 1).find(&self.path).await;
+        let Some((node, time)) = self.written.clone() else {
+            return Ok(previous?.map(|previous| {
+                let node = previous.deleted_at(self.index);
+                Event { action, node, previous: Some(previous), time: None }
+            }));
+        };
+        let previous = match previous {
+            // A compaction has overtaken the event, which is sent without it.
+            Err(status) if status == errors::COMPACTED => None,
+            found => found?,
+        };
+        Ok(Some(Event { action, node, previous, time }))
     }
 }
 
@@ -91,10 +144,9 @@ impl Drop for Watcher {
 async fn events(
     context: &Rc<Context>,
     changes: &[(EventType, KeyValue)],
-) -> Result<Vec<Event>, Error> {
+) -> Result<Vec<Pending>, Error> {
     let Some((_, first)) = changes.first() else { return Ok(Vec::new()) };
     let index = first.mod_revision;
-    let before = Tree::at(context, index - 1);
     let mut has_deleted = false;
     for (kind, record) in changes {
         if *kind == EventType::Delete {
@@ -110,12 +162,8 @@ async fn events(
         if action != Action::Get {
             let mut node = Node::decode(record)?;
             node.modified_index = index;
-            let previous = match before.find(&node.path).await {
-                // A compaction has overtaken the event, which is sent without it.
-                Err(status) if status == errors::COMPACTED => None,
-                found => found?,
-            };
-            return Ok(vec![Event { action, node, previous, time: stored.time() }]);
+            let path = node.path.clone();
+            return Ok(vec![Pending { action, index, path, written: Some((node, stored.time())) }]);
         }
     }
     if !has_deleted {
@@ -136,12 +184,5 @@ async fn events(
         let paths = changes.iter().filter_map(|(_, record)| Area::Nodes.path_of(&record.key));
         (Action::Expire, paths.map(|(path, _)| path).collect())
     };
-    let mut events = Vec::new();
-    for path in paths {
-        if let Some(previous) = before.find(&path).await? {
-            let node = previous.deleted_at(index);
-            events.push(Event { action, node, previous: Some(previous), time: None });
-        }
-    }
-    Ok(events)
+    Ok(paths.into_iter().map(|path| Pending { action, index, path, written: None }).collect())
 }

@@ -19,8 +19,8 @@ use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request};
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 
-use crate::admission::Permit;
 use crate::admission::require_leader::leader_lost;
+use crate::admission::{Permit, reserved};
 use crate::api::decode;
 use crate::api::errors;
 use crate::api::payload::Payload;
@@ -172,7 +172,7 @@ pub(crate) async fn serve(
         has_sent = matches!(turn, Turn::Send);
         match turn {
             Turn::Send => {
-                stream.send_answers(out).await.map_err(|Disconnected| errors::WATCH_CANCELED)?;
+                stream.send_answers(permit, out).await?;
             }
             Turn::Request(Ok(Some(message))) => stream.request(permit, message, &mut progress)?,
             Turn::Request(Ok(None)) => has_requests = false,
@@ -282,7 +282,11 @@ impl OpenStream {
     }
 
     /// Sends what the hub has, as fast as the client takes it.
-    async fn send_answers(&self, out: &mut impl ResponseStream) -> Result<(), Disconnected> {
+    async fn send_answers(
+        &self,
+        permit: &Permit<'_>,
+        out: &mut impl ResponseStream,
+    ) -> Result<(), Status> {
         let header = header(&self.context);
         let bytes_max = self.context.options.request_bytes_max + FRAGMENT_MARGIN_BYTES;
         let mut turn = Vec::new();
@@ -292,6 +296,12 @@ impl OpenStream {
             while bytes < TURN_BYTES
                 && let Some(answer) = self.next_answer()
             {
+                let answer = if self.context.options.v2 && answer.events().iter().any(is_of_v2) {
+                    Box::pin(visible(&self.context, permit, answer)).await?
+                } else {
+                    Some(answer)
+                };
+                let Some(answer) = answer else { continue };
                 events += answer.events().len();
                 for part in answer.parts(&header, bytes_max) {
                     let payload = Payload::build(part.encoded_len(), |buffer| part.encode(buffer));
@@ -304,7 +314,7 @@ impl OpenStream {
                 pump(&self.context);
                 return Ok(());
             }
-            out.send_all(&mut turn).await?;
+            out.send_all(&mut turn).await.map_err(|Disconnected| errors::WATCH_CANCELED)?;
             // etcd observes each response, we those that are sent together.
             self.context.thread_stats().watch.sent(events, self.context.since(started));
         }
@@ -326,6 +336,20 @@ impl Drop for OpenStream {
         }
         note_stats(&self.context, &watches);
     }
+}
+
+fn is_of_v2(event: &watch::Delivered) -> bool {
+    event.key().starts_with(reserved::RESERVED)
+}
+
+/// Leaves out the events of the v2 API if the client may not see them now.
+async fn visible(
+    context: &Context,
+    permit: &Permit<'_>,
+    answer: Answer,
+) -> Result<Option<Answer>, Status> {
+    let is_hidden = reserved::is_hidden(context, permit).await?;
+    Ok(if is_hidden { answer.without(is_of_v2) } else { Some(answer) })
 }
 
 fn header(context: &Context) -> Header {

@@ -6,4 +6,4 @@ mod space;
 pub(crate) mod txn;
 
 pub(crate) use propose::{Entry, has_members_before_3_7, log_request, propose};
-pub(crate) use space::{check_space, raise_alarm};
+pub(crate) use space::{check_space, clear_alarm, is_full, raise_alarm};

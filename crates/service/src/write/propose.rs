@@ -8,7 +8,7 @@ use proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
 
 use crate::admission::access::ReadRight;
 use crate::admission::identity::author;
-use crate::admission::{Permit, reserved};
+use crate::admission::{Permit, Route, reserved};
 use crate::api::errors;
 use crate::api::status::Status;
 use crate::budget::{Account, Reservation};
@@ -48,6 +48,8 @@ pub(crate) struct Entry {
     pub(crate) id: u64,
     /// The encoded `InternalRaftRequest`.
     pub(crate) data: Bytes,
+    /// Whether a client of v3 reads keys of the v2 API with it.
+    reads_v2: bool,
 }
 
 impl Entry {
@@ -67,9 +69,13 @@ impl Entry {
         id: u64,
         mut request: InternalRaftRequest,
     ) -> Result<Self, Status> {
-        if context.options.v2 && permit.is_some() {
+        // The v2 API has checked its own users.
+        let permit = permit.filter(|permit| permit.route != Route::V2);
+        let guards_v2 = context.options.v2 && permit.is_some();
+        if guards_v2 {
             reserved::check(&request)?;
         }
+        let reads_v2 = guards_v2 && request.txn.as_ref().is_some_and(reserved::is_read_by);
         let (Author { username, revision }, refusal) = match author(context, permit) {
             Ok(author) => (author, None),
             // As in etcd, a request that is too long is refused for that, and only then for its missing user.
@@ -91,7 +97,7 @@ impl Entry {
             // a forbidden range would be executed there, and refused elsewhere.
             ReadRight::to_execute(context, permit, txn)?.confirm(context)?;
         }
-        Ok(Self { kind: kind(&request), id, data: request.encode_to_vec().into() })
+        Ok(Self { kind: kind(&request), id, data: request.encode_to_vec().into(), reads_v2 })
     }
 
     /// Waits until the entry is applied here. Returns the revision, the reply, and the memory that is reserved for it.
@@ -106,7 +112,8 @@ impl Entry {
             return Ok((revision, reply, None));
         }
         let budget = permit.map_or(&context.options.responses, Permit::responses);
-        let (reply, held) = Box::pin(self.read_records(context, reply, budget.account())).await?;
+        let (reply, held) =
+            Box::pin(self.read_records(context, permit, reply, budget.account())).await?;
         Ok((revision, reply, held))
     }
 
@@ -122,10 +129,16 @@ impl Entry {
     pub(crate) async fn read_records(
         &self,
         context: &Context,
+        permit: Option<&Permit<'_>>,
         reply: Reply,
         mut account: Account,
     ) -> Result<(Reply, Option<Reservation>), Status> {
-        let unread = context.reader().unread_reply(&self.data, reply);
+        let unread = match permit.filter(|_| self.reads_v2) {
+            Some(permit) => {
+                Box::pin(reserved::reader(context, permit)).await?.unread_reply(&self.data, reply)
+            }
+            None => context.reader().unread_reply(&self.data, reply),
+        };
         let is_resident = unread.is_resident();
         let read = move || {
             // Twice: as records, and as the message.

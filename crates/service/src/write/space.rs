@@ -1,6 +1,7 @@
 //! The quota, and the alarms that stop all writers.
 
-use proto::etcdserverpb::{AlarmRequest, AlarmType, alarm_request};
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmRequest, AlarmType};
 
 use super::{log_request, propose};
 use crate::admission::Permit;
@@ -24,15 +25,35 @@ pub(crate) async fn check_space(
     Err(errors::NO_SPACE)
 }
 
+/// Returns whether the store has no space for a request. To be asked before, because one that is answered with "no space" may
+/// have taken effect.
+pub(crate) fn is_full(context: &Context, cost: u64) -> bool {
+    let reader = context.reader();
+    reader.has_alarm(AlarmType::Nospace) || !reader.has_room(cost)
+}
+
 /// Raises an alarm about a member in the whole cluster.
 pub(crate) async fn raise_alarm(context: &Context, alarm: AlarmType, member_id: u64) {
-    let activate = AlarmRequest {
-        action: alarm_request::AlarmAction::Activate.into(),
-        member_id,
-        alarm: alarm.into(),
-    };
-    let request = log_request!(alarm, activate);
-    if let Err(status) = propose(context, None, request).await {
+    if let Err(status) = change_alarm(context, AlarmAction::Activate, alarm, member_id).await {
         tracing::warn!(%status, "failed to activate alarm");
     }
+}
+
+/// Clears such an alarm.
+pub(crate) async fn clear_alarm(
+    context: &Context,
+    alarm: AlarmType,
+    member_id: u64,
+) -> Result<(), Status> {
+    change_alarm(context, AlarmAction::Deactivate, alarm, member_id).await
+}
+
+async fn change_alarm(
+    context: &Context,
+    action: AlarmAction,
+    alarm: AlarmType,
+    member_id: u64,
+) -> Result<(), Status> {
+    let request = AlarmRequest { action: action.into(), member_id, alarm: alarm.into() };
+    propose(context, None, log_request!(alarm, request)).await.map(drop)
 }

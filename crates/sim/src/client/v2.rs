@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use node::Now;
-use service::Services;
 use service::runtime::Runtime;
-use service::v2::{Access, Change, Content, Error, Event, Expected, Node, Operation, Path};
+use service::v2::{Change, Content, Error, Event, Expected, Found, Node, Operation, Path, Scope};
+use service::{Caller, Services};
 
 use crate::check::Wait;
 use crate::model::v2::Tree;
@@ -79,24 +79,26 @@ impl Request {
         runtime: &dyn Runtime,
         answer: &dyn Fn(Answer),
     ) -> Result<(), Error> {
-        let nodes = services.v2(Access::default());
+        let api = services.v2(&Caller::default()).await?;
+        let nodes = |is_recursive| api.nodes(Scope { has_slash: false, is_recursive });
         match self {
             Self::Get { path, is_recursive, is_linearizable } => {
-                let (node, list, index) = nodes.get(path, *is_recursive, *is_linearizable).await?;
+                let Found { node, mut list, index } =
+                    nodes(*is_recursive).get(path, *is_linearizable).await?.value;
                 let mut found = vec![node];
-                if let Some(mut list) = list {
-                    while let more @ [_, ..] = &list.next().await?[..] {
-                        found.extend_from_slice(more);
-                    }
+                while let Some(list) = list.as_mut().filter(|list| !list.is_complete()) {
+                    found.extend(list.next().await?.value);
                 }
                 answer(Answer::Got(found, index));
             }
-            Self::Change(change) => answer(Answer::Changed(nodes.change(change).await?)),
+            Self::Change(change) => {
+                answer(Answer::Changed(nodes(false).change(change.clone(), true).await?.value))
+            }
             Self::Wait { path, is_recursive, from, stream } => {
-                let mut watcher = nodes.watch(path.clone(), *is_recursive, *from).await?;
+                let mut watcher = nodes(*is_recursive).watch(path.clone(), *from).await?;
                 answer(Answer::Waiting(watcher.index));
                 while let Some(event) = watcher.next().await? {
-                    answer(Answer::Event(event));
+                    answer(Answer::Event(event.value));
                     let Some(pause) = stream else { return Ok(()) };
                     runtime.sleep_until(Now(runtime.now().0 + *pause)).await;
                 }

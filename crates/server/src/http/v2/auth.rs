@@ -1,18 +1,11 @@
 //! `/v2/auth`: users, roles, and whether they matter.
 
-use std::rc::Rc;
-
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use http::header::AUTHORIZATION;
-use http::{HeaderMap, Method, Response, StatusCode};
-use service::Caller;
-use service::v2::{Access, Auth, Credentials};
+use http::{Method, Response, StatusCode};
+use service::v2::{Auth, Counted};
 
 use super::form::unescape;
-use super::{Refusal, answer, collect};
+use super::{Refusal, answer, answer_holding, collect};
 use crate::http::body::{RequestBody, ResponseBody};
-use crate::http::connection::Connection;
 use crate::http::method_not_allowed;
 use crate::http::serving::Serving;
 
@@ -55,7 +48,8 @@ impl Resource {
 
 /// Answers a request; `path` is the rest after `/v2/auth`. Returns the body if there is no such path.
 pub(super) async fn respond(
-    serving: &Rc<Serving>,
+    serving: &Serving,
+    auth: &Auth,
     path: &str,
     head: &http::request::Parts,
     body: RequestBody,
@@ -69,43 +63,52 @@ pub(super) async fn respond(
     if !methods.split(',').any(|method| method == head.method.as_str()) {
         return Ok(method_not_allowed(methods));
     }
-    let auth = serving.services.v2_auth(access(head));
     let answered = if head.method == Method::PUT {
-        put(&auth, &resource, head, body).await
+        put(auth, &resource, head, body).await
     } else if head.method == Method::DELETE {
-        delete(&auth, &resource).await.map(|()| (StatusCode::OK, String::new()))
+        delete(auth, &resource).await.map(|()| (false, short(String::new())))
     } else {
-        get(&auth, &resource).await.map(|text| (StatusCode::OK, text))
+        get(auth, &resource).await.map(|text| (false, text))
     };
-    Ok(answer(serving, answered))
+    Ok(match answered {
+        Ok((is_new, Counted { value, held })) => {
+            let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
+            answer_holding(serving, Ok((status, value)), held)
+        }
+        Err(refusal) => answer(serving, Err(refusal)),
+    })
 }
 
-async fn get(auth: &Auth, resource: &Resource) -> Result<String, Refusal> {
+fn short(value: String) -> Counted<String> {
+    Counted { value, held: None }
+}
+
+async fn get(auth: &Auth, resource: &Resource) -> Result<Counted<String>, Refusal> {
     Ok(match resource {
-        Resource::Enable => format!(r#"{{"enabled":{}}}"#, auth.is_enabled().await?),
+        Resource::Enable => short(format!(r#"{{"enabled":{}}}"#, auth.is_enabled().await?)),
         Resource::Users => auth.users().await?,
         Resource::User(name) => auth.user(name).await?,
         Resource::Roles => auth.roles().await?,
         Resource::Role(name) => auth.role(name).await?,
-        Resource::Invalid => String::new(),
+        Resource::Invalid => short(String::new()),
     })
 }
 
+/// Returns whether the document is new, and its text.
 async fn put(
     auth: &Auth,
     resource: &Resource,
     head: &http::request::Parts,
     body: RequestBody,
-) -> Result<(StatusCode, String), Refusal> {
-    let (status, text) = match resource {
+) -> Result<(bool, Counted<String>), Refusal> {
+    Ok(match resource {
         Resource::User(name) => auth.put_user(name, &collect(head, body).await?).await?,
         Resource::Role(name) => auth.put_role(name, &collect(head, body).await?).await?,
         Resource::Enable | Resource::Users | Resource::Roles | Resource::Invalid => {
             auth.enable().await?;
-            (200, String::new())
+            (false, short(String::new()))
         }
-    };
-    Ok((StatusCode::from_u16(status).unwrap_or_default(), text))
+    })
 }
 
 async fn delete(auth: &Auth, resource: &Resource) -> Result<(), Refusal> {
@@ -119,33 +122,8 @@ async fn delete(auth: &Auth, resource: &Resource) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Returns who sends a request.
-pub(super) fn access(head: &http::request::Parts) -> Access {
-    let connection = head.extensions.get::<Connection>().cloned().unwrap_or_default();
-    let caller = Caller::new(connection.client().clone(), false, None);
-    Access { caller, credentials: credentials(&head.headers), ..Access::default() }
-}
-
-/// Reads the name and the password of HTTP Basic.
-fn credentials(headers: &HeaderMap) -> Credentials {
-    let Some(value) = headers.get(AUTHORIZATION).filter(|value| !value.is_empty()) else {
-        return Credentials::None;
-    };
-    let decode = || {
-        let (scheme, encoded) = value.to_str().ok()?.split_once(' ')?;
-        let text =
-            STANDARD.decode(encoded).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
-        let text = String::from_utf8(text).ok()?;
-        let (name, password) = text.split_once(':')?;
-        Some(Credentials::Password(name.to_owned(), password.to_owned()))
-    };
-    decode().unwrap_or(Credentials::Invalid)
-}
-
 #[cfg(test)]
 mod tests {
-    use http::HeaderValue;
-
     use super::*;
 
     #[test]
@@ -161,21 +139,6 @@ mod tests {
             ("/", None),
         ] {
             assert_eq!(Resource::new(path), resource, "{path}");
-        }
-    }
-
-    #[test]
-    fn credentials_are_a_name_and_a_password() {
-        let read = |value| {
-            credentials(&HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::from_static(value))]))
-        };
-        let Credentials::Password(name, password) = read("basic cm9vdDphOmI=") else {
-            panic!("a name and a password")
-        };
-        assert_eq!((&*name, &*password), ("root", "a:b"));
-        assert!(matches!(read(""), Credentials::None));
-        for invalid in ["Bearer cm9vdDphOmI=", "Basic cm9vdA==", "Basic ?", "x"] {
-            assert!(matches!(read(invalid), Credentials::Invalid), "{invalid}");
         }
     }
 }

@@ -14,37 +14,53 @@ const USUAL_EVENT_BYTES: usize = 256;
 #[derive(Debug)]
 pub(super) struct NestedNodes {
     now: Duration,
-    /// The directories that are not complete, from the top, and whether they have nodes.
-    open: Vec<(Node, bool)>,
+    /// The nodes that are not complete, from the top.
+    open: Vec<Open>,
+}
+
+/// What the end of a node needs. It has no path, since those of deep directories would take much memory together.
+#[derive(Debug)]
+struct Open {
+    path_len: usize,
+    indexes: [i64; 2],
+    has_nodes: bool,
+}
+
+impl Open {
+    fn of(node: &Node) -> Self {
+        Self { path_len: node.path.as_str().len(), indexes: indexes(node), has_nodes: false }
+    }
 }
 
 impl NestedNodes {
     /// Begins with the node that contains all others.
-    pub(super) fn new(first: Node, now: Duration, out: &mut String) -> Self {
-        begin(&first, now, out);
-        Self { now, open: vec![(first, false)] }
+    pub(super) fn new(first: &Node, now: Duration, out: &mut String) -> Self {
+        begin(first, now, out);
+        Self { now, open: vec![Open::of(first)] }
     }
 
     /// Writes the next nodes.
     pub(super) fn extend(&mut self, nodes: Vec<Node>, out: &mut String) {
         for node in nodes {
-            self.push(node, out);
+            self.push(&node, out);
         }
     }
 
-    fn push(&mut self, node: Node, out: &mut String) {
-        while self.open.last().is_some_and(|(directory, _)| !directory.path.contains(&node.path)) {
+    fn push(&mut self, node: &Node, out: &mut String) {
+        // A node comes after its own directory, so that is the open one of this length.
+        let parent_len = node.path.as_str().rfind('/').unwrap_or(0);
+        while self.open.last().is_some_and(|directory| directory.path_len > parent_len) {
             self.close(out);
         }
-        if let Some((_, has_nodes)) = self.open.last_mut() {
+        if let Some(Open { has_nodes, .. }) = self.open.last_mut() {
             out.push_str(if *has_nodes { "," } else { r#","nodes":["# });
             *has_nodes = true;
         }
-        begin(&node, self.now, out);
+        begin(node, self.now, out);
         if node.is_directory {
-            self.open.push((node, false));
+            self.open.push(Open::of(node));
         } else {
-            end(&node, out);
+            end(indexes(node), out);
         }
     }
 
@@ -56,11 +72,11 @@ impl NestedNodes {
     }
 
     fn close(&mut self, out: &mut String) {
-        if let Some((directory, has_nodes)) = self.open.pop() {
+        if let Some(Open { indexes, has_nodes, .. }) = self.open.pop() {
             if has_nodes {
                 out.push(']');
             }
-            end(&directory, out);
+            end(indexes, out);
         }
     }
 }
@@ -74,7 +90,7 @@ pub(super) fn event(event: &Event, now: Duration, has_nodes: bool) -> String {
     let mut put = |name: &str, node: &Node| {
         out.extend([",\"", name, "\":"]);
         begin(node, now, &mut out);
-        end(node, &mut out);
+        end(indexes(node), &mut out);
     };
     if has_nodes {
         put("node", &event.node);
@@ -126,11 +142,13 @@ fn begin(node: &Node, now: Duration, out: &mut String) {
     }
 }
 
+fn indexes(node: &Node) -> [i64; 2] {
+    [node.modified_index, node.created_index]
+}
+
 /// Writes the rest of a node.
-fn end(node: &Node, out: &mut String) {
-    for (name, index) in
-        [("modifiedIndex", node.modified_index), ("createdIndex", node.created_index)]
-    {
+fn end(indexes: [i64; 2], out: &mut String) {
+    for (name, index) in ["modifiedIndex", "createdIndex"].into_iter().zip(indexes) {
         if index != 0 {
             let _infallible = write!(out, r#","{name}":{index}"#);
         }
@@ -159,7 +177,7 @@ mod tests {
     #[test]
     fn nodes_are_in_their_directories() {
         let mut out = String::new();
-        let mut nodes = NestedNodes::new(node("/", None, 0), Duration::ZERO, &mut out);
+        let mut nodes = NestedNodes::new(&node("/", None, 0), Duration::ZERO, &mut out);
         let all = vec![
             node("/a", None, 4),
             node("/a/b", Some("<1>"), 4),

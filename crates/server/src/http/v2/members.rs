@@ -1,8 +1,5 @@
 //! `/v2/members` and `/v2/machines`: the members and their URLs.
 
-use std::rc::Rc;
-
-use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method as HttpMethod, Response, StatusCode};
 use machine::membership::Membership;
@@ -12,12 +9,11 @@ use proto::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, MemberRemoveRequest, MemberUpdateRequest,
 };
 use serde::{Deserialize, Serialize};
-use service::Caller;
 use service::api::errors;
 use service::api::method::Method;
 use service::api::status::Status;
+use service::v2::Auth;
 
-use super::auth::access;
 use super::{Refusal, answer, collect};
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::http::serving::Serving;
@@ -36,26 +32,27 @@ struct Member<'a> {
 
 #[derive(Deserialize)]
 struct Urls {
-    #[serde(rename = "peerURLs")]
+    /// Go's decoder ignores the case of the name.
+    #[serde(rename = "peerURLs", alias = "PeerURLs", alias = "peerUrls", alias = "peerurls")]
     peer_urls: Vec<String>,
 }
 
 /// Answers a request; `path` is the rest after `/v2/members`.
 pub(super) async fn respond(
-    serving: &Rc<Serving>,
+    serving: &Serving,
+    auth: &Auth,
     path: &str,
     head: &http::request::Parts,
     body: RequestBody,
 ) -> Response<ResponseBody> {
     let path = path.trim_start_matches('/');
     let answered = match head.method {
-        _ if serving.services.reader().auth().is_enabled() => Err(Refusal::unauthorized()),
         HttpMethod::GET => read(serving, path),
         HttpMethod::PUT | HttpMethod::DELETE if path.is_empty() => {
             return method_not_allowed("GET,POST");
         }
         HttpMethod::POST | HttpMethod::PUT | HttpMethod::DELETE => {
-            change(serving, path, head, body).await
+            change(serving, auth, path, head, body).await
         }
         _ => return method_not_allowed("GET,POST,DELETE,PUT"),
     };
@@ -66,10 +63,6 @@ pub(super) async fn respond(
 pub(super) fn machines(serving: &Serving, method: &HttpMethod) -> Response<ResponseBody> {
     if !matches!(*method, HttpMethod::GET | HttpMethod::HEAD) {
         return method_not_allowed("GET,HEAD");
-    }
-    if serving.services.reader().auth().is_enabled() {
-        let Refusal(status, why) = Refusal::unauthorized();
-        return text(status, why);
     }
     let cluster = serving.services.cluster();
     let mut urls: Vec<&str> =
@@ -102,18 +95,18 @@ fn member(member: &machine::membership::Member) -> Member<'_> {
 }
 
 async fn change(
-    serving: &Rc<Serving>,
+    serving: &Serving,
+    auth: &Auth,
     path: &str,
     head: &http::request::Parts,
     body: RequestBody,
 ) -> Result<(StatusCode, String), Refusal> {
-    let access = access(head);
-    let caller = access.caller.clone();
-    serving.services.v2_auth(access).authorize().await?;
+    // Before the request is read, as in etcd.
+    auth.authorize().await?;
     if head.method == HttpMethod::POST {
         let peer_urls = urls(head, body).await?;
         let add = MemberAddRequest { peer_urls, is_learner: false };
-        let added = call(serving, Method::MemberAdd, &caller, &add).await;
+        let added = auth.change_member(Method::MemberAdd, add.encode_to_vec().into()).await?;
         let added = added.map_err(|status| refusal(&status, None, &serving.services.cluster()))?;
         let added = MemberAddResponse::decode(added).ok().and_then(|added| added.member);
         let added = added.unwrap_or_default();
@@ -130,22 +123,13 @@ async fn change(
     let changed = if head.method == HttpMethod::PUT {
         let peer_urls = urls(head, body).await?;
         let update = MemberUpdateRequest { id, peer_urls };
-        call(serving, Method::MemberUpdate, &caller, &update).await
+        auth.change_member(Method::MemberUpdate, update.encode_to_vec().into()).await?
     } else {
-        call(serving, Method::MemberRemove, &caller, &MemberRemoveRequest { id }).await
+        auth.change_member(Method::MemberRemove, MemberRemoveRequest { id }.encode_to_vec().into())
+            .await?
     };
     changed.map_err(|status| refusal(&status, Some(id), &serving.services.cluster()))?;
     Ok((StatusCode::NO_CONTENT, String::new()))
-}
-
-async fn call(
-    serving: &Serving,
-    method: Method,
-    caller: &Caller,
-    request: &impl Message,
-) -> Result<Bytes, Status> {
-    let message = request.encode_to_vec().into();
-    serving.services.unary(method, caller, message).await?.into_message().await
 }
 
 /// Reads the URLs in a request.

@@ -11,15 +11,17 @@ mod stats;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HeaderName};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
 use http::{Response, StatusCode};
 use machine::schema::go_json;
+use service::Caller;
+use service::budget::{FREE_BYTES, Reservation};
 
-use super::body::{RequestBody, ResponseBody};
+use super::body::{RequestBody, ResponseBody, too_long};
 use super::connection::Connection;
 use super::partial_request::PartialRequest;
 use super::serving::Serving;
-use super::{JSON, header_value};
+use super::{JSON, access, header_value};
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
@@ -36,32 +38,55 @@ pub(super) async fn respond(
     let below = |name: &str| {
         path.strip_prefix(name).filter(|rest| rest.is_empty() || rest.starts_with('/'))
     };
+    let is_known =
+        ["/keys", "/members", "/auth", "/stats"].into_iter().any(|name| below(name).is_some());
+    if !is_known && path != "/machines" {
+        return Err(body);
+    }
+    let api = match serving.services.v2(&caller(head)).await {
+        Ok(api) => api,
+        Err(status) if below("/keys").is_some() => {
+            return Ok(keys::refuse(serving, head, status.into()));
+        }
+        Err(status) => return Ok(answer(serving, Err(service::v2::Refusal::from(status).into()))),
+    };
     if let Some(path) = below("/keys") {
-        return Ok(keys::respond(serving, path, head, body).await);
+        return Ok(keys::respond(serving, api, path, head, body).await);
     }
     if let Some(path) = below("/members") {
-        return Ok(members::respond(serving, path, head, body).await);
+        return Ok(members::respond(serving, &api.auth(), path, head, body).await);
     }
     if let Some(path) = below("/auth") {
-        return auth::respond(serving, path, head, body).await;
+        return auth::respond(serving, &api.auth(), path, head, body).await;
     }
-    if let Some(name) = path.strip_prefix("/stats/") {
+    if let Some(name) = below("/stats") {
         return stats::respond(serving, name, &head.method).ok_or(body);
     }
-    if path == "/machines" {
-        return Ok(members::machines(serving, &head.method));
-    }
-    Err(body)
+    Ok(members::machines(serving, &head.method))
+}
+
+fn connection(head: &http::request::Parts) -> Connection {
+    head.extensions.get::<Connection>().cloned().unwrap_or_default()
+}
+
+/// Returns who sends a request.
+fn caller(head: &http::request::Parts) -> Caller {
+    let token = head.headers.get(AUTHORIZATION).filter(|value| !value.is_empty());
+    let token = token.map(|value| String::from_utf8_lossy(value.as_bytes()).into());
+    let caller = Caller::new(connection(head).client().clone(), false, None).with_token(token);
+    if access::is_from_page(&head.headers) { caller.forwarded() } else { caller }
+}
+
+/// Makes a body that keeps what it takes of a reservation until it is sent.
+fn counted(mut text: String, held: Option<Reservation>) -> Bytes {
+    let Some(mut held) = held.filter(|_| text.len() > FREE_BYTES) else { return text.into() };
+    text.shrink_to_fit();
+    held.shrink_to(text.len());
+    held.tie(text.into())
 }
 
 /// An error outside of `/v2/keys`: its HTTP status and text.
 struct Refusal(StatusCode, String);
-
-impl Refusal {
-    fn unauthorized() -> Self {
-        Self(StatusCode::UNAUTHORIZED, "Insufficient credentials".to_owned())
-    }
-}
 
 impl From<service::v2::Refusal> for Refusal {
     fn from(refusal: service::v2::Refusal) -> Self {
@@ -72,9 +97,12 @@ impl From<service::v2::Refusal> for Refusal {
 
 /// Collects the body of a request outside of `/v2/keys`, which is short.
 async fn collect(head: &http::request::Parts, body: RequestBody) -> Result<Bytes, Refusal> {
-    let connection = head.extensions.get::<Connection>().cloned().unwrap_or_default();
-    let body = body.collect(REQUEST_BYTES_MAX, &mut PartialRequest::new(connection)).await;
-    body.map_err(|status| Refusal(StatusCode::BAD_REQUEST, status.message.into()))
+    let body = body.collect(REQUEST_BYTES_MAX, &mut PartialRequest::new(connection(head))).await;
+    body.map_err(|status| {
+        let is_long = status == too_long(REQUEST_BYTES_MAX);
+        let text = if is_long { "the body is longer than 64 KiB".into() } else { status.message };
+        Refusal(StatusCode::BAD_REQUEST, text.into())
+    })
 }
 
 /// Makes the response from a JSON document, or from an error.
@@ -82,11 +110,20 @@ fn answer(
     serving: &Serving,
     answered: Result<(StatusCode, String), Refusal>,
 ) -> Response<ResponseBody> {
+    answer_holding(serving, answered, None)
+}
+
+/// Like [`answer`], with the memory that is reserved for the document.
+fn answer_holding(
+    serving: &Serving,
+    answered: Result<(StatusCode, String), Refusal>,
+    held: Option<Reservation>,
+) -> Response<ResponseBody> {
     let (status, text) = answered.unwrap_or_else(|Refusal(status, message)| {
         (status, format!("{{\"message\":{}}}", go_json(&message)))
     });
     let body = if text.is_empty() { text } else { text + "\n" };
-    let mut response = super::answer(status, JSON, body);
+    let mut response = super::answer(status, JSON, counted(body, held));
     if status == StatusCode::NO_CONTENT {
         response.headers_mut().remove(CONTENT_TYPE);
     }

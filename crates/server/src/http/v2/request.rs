@@ -12,8 +12,8 @@ const TTL_MAX: u64 = 9_000_000_000;
 /// A request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Request {
-    Get { path: Path, is_recursive: bool, is_linearizable: bool },
-    Watch { path: Path, is_recursive: bool, is_stream: bool, from: i64 },
+    Get { path: Path, is_linearizable: bool },
+    Watch { path: Path, is_stream: bool, from: i64 },
     Change { change: Change, has_nodes: bool },
 }
 
@@ -70,8 +70,8 @@ impl Request {
             (&Method::POST, _) => Operation::Append(content),
             (&Method::DELETE, _) if compares => Operation::CompareAndDelete(expected),
             (&Method::DELETE, _) => Operation::Delete { is_directory, is_recursive },
-            _ if waits => return Ok(Self::Watch { path, is_recursive, is_stream, from }),
-            _ => return Ok(Self::Get { path, is_recursive, is_linearizable }),
+            _ if waits => return Ok(Self::Watch { path, is_stream, from }),
+            _ => return Ok(Self::Get { path, is_linearizable }),
         };
         // A deletion has no TTL.
         let ttl = ttl.filter(|_| *method != Method::DELETE);

@@ -25,27 +25,22 @@ const COUNTERS: [(Action, &str); 7] = [
     (Action::CompareAndDelete, "compareAndDelete"),
 ];
 
-/// Answers a request; `path` is the rest after `/v2/stats/`. Returns `None` if there is no such path.
+/// Answers a request; `path` is the rest after `/v2/stats`. Returns `None` if there is no such path.
 pub(super) fn respond(
     serving: &Serving,
     path: &str,
     method: &Method,
 ) -> Option<Response<ResponseBody>> {
     let read = match path {
-        "self" => |serving: &Serving| Ok(own(serving)),
-        "leader" => leader,
-        "store" => |serving: &Serving| Ok(store(serving)),
+        "/self" => |serving: &Serving| Ok(own(serving)),
+        "/leader" => leader,
+        "/store" => |serving: &Serving| Ok(store(serving)),
         _ => return None,
     };
     if method != Method::GET {
         return Some(method_not_allowed("GET"));
     }
-    let text = if serving.services.reader().auth().is_enabled() {
-        Err(Refusal::unauthorized())
-    } else {
-        read(serving)
-    };
-    Some(answer(serving, text.map(|text| (StatusCode::OK, text))))
+    Some(answer(serving, read(serving).map(|text| (StatusCode::OK, text))))
 }
 
 fn own(serving: &Serving) -> String {

@@ -8,58 +8,58 @@ use serde::{Deserialize, Serialize};
 use super::Refusal;
 
 /// The user and the role that may do everything.
-pub(super) const ROOT: &str = "root";
+pub(crate) const ROOT: &str = "root";
 /// The role of clients without a user.
-pub(super) const GUEST: &str = "guest";
+pub(crate) const GUEST: &str = "guest";
 
 /// Names or patterns. A list that was never given is `null`, as in etcd.
-pub(super) type Names = Option<Vec<String>>;
+pub(crate) type Names = Option<Vec<String>>;
 
 /// A user. In the store, the password is its hash.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct User {
+pub(crate) struct User {
     #[serde(rename = "user")]
-    pub(super) name: String,
+    pub(crate) name: String,
     #[serde(skip_serializing_if = "Password::is_empty")]
-    pub(super) password: Password,
-    pub(super) roles: Names,
+    pub(crate) password: Password,
+    pub(crate) roles: Names,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) grant: Names,
+    pub(crate) grant: Names,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) revoke: Names,
+    pub(crate) revoke: Names,
 }
 
 /// A secret. Has no text form but JSON.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct Password(pub(super) String);
+pub(crate) struct Password(pub(crate) String);
 
 /// A role, and which keys it gives access to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Role {
+pub(crate) struct Role {
     #[serde(rename = "role")]
-    pub(super) name: String,
-    pub(super) permissions: Permissions,
+    pub(crate) name: String,
+    pub(crate) permissions: Permissions,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) grant: Option<Permissions>,
+    pub(crate) grant: Option<Permissions>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) revoke: Option<Permissions>,
+    pub(crate) revoke: Option<Permissions>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Permissions {
-    pub(super) kv: Patterns,
+pub(crate) struct Permissions {
+    pub(crate) kv: Patterns,
 }
 
 /// Keys, or with an asterisk at the end all keys that begin with the rest.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Patterns {
-    pub(super) read: Names,
-    pub(super) write: Names,
+pub(crate) struct Patterns {
+    pub(crate) read: Names,
+    pub(crate) write: Names,
 }
 
 impl fmt::Debug for Password {
@@ -69,18 +69,20 @@ impl fmt::Debug for Password {
 }
 
 impl Password {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
 impl User {
-    pub(super) fn has_role(&self, role: &str) -> bool {
+    pub(crate) fn has_role(&self, role: &str) -> bool {
         self.roles.iter().flatten().any(|own| own == role)
     }
 
-    /// Gives the user `root` the role `root`, which it cannot lose.
-    pub(super) fn with_root_role(mut self) -> Self {
+    /// Leaves each role once, and gives the user `root` the role `root`, which it cannot lose.
+    pub(crate) fn normalized(mut self) -> Self {
+        let mut seen = BTreeSet::new();
+        self.roles.iter_mut().for_each(|roles| roles.retain(|role| seen.insert(role.clone())));
         if self.name == ROOT && !self.has_role(ROOT) {
             self.roles.get_or_insert_default().push(ROOT.to_owned());
         }
@@ -88,7 +90,7 @@ impl User {
     }
 
     /// Returns the user with the password and the roles that `change` gives and takes.
-    pub(super) fn changed(&self, change: &Self) -> Result<Self, Refusal> {
+    pub(crate) fn changed(&self, change: &Self) -> Result<Self, Refusal> {
         let name = &self.name;
         let mut roles: BTreeSet<&String> = self.roles.iter().flatten().collect();
         for role in change.grant.iter().flatten() {
@@ -112,14 +114,14 @@ impl User {
 
 impl Role {
     /// The role with access to everything.
-    pub(super) fn of_everything(name: &str) -> Self {
+    pub(crate) fn of_everything(name: &str) -> Self {
         let all = Some(vec!["/*".to_owned()]);
         let permissions = Permissions { kv: Patterns { read: all.clone(), write: all } };
         Self { name: name.to_owned(), permissions, ..Self::default() }
     }
 
     /// Returns whether the role gives access to a key, or to all keys that begin with it.
-    pub(super) fn covers(&self, key: &str, is_write: bool, is_recursive: bool) -> bool {
+    pub(crate) fn covers(&self, key: &str, is_write: bool, is_recursive: bool) -> bool {
         let Patterns { read, write } = &self.permissions.kv;
         let patterns = if is_write { write } else { read };
         self.name == ROOT
@@ -130,7 +132,7 @@ impl Role {
     }
 
     /// Returns the role with the patterns that `change` gives and takes.
-    pub(super) fn changed(&self, change: &Self) -> Result<Self, Refusal> {
+    pub(crate) fn changed(&self, change: &Self) -> Result<Self, Refusal> {
         let mut kv = self.permissions.kv.clone();
         if let Some(Permissions { kv: more }) = &change.grant {
             kv = Patterns {
@@ -150,12 +152,12 @@ impl Role {
 }
 
 impl Permissions {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         is_empty(&self.kv.read) && is_empty(&self.kv.write)
     }
 }
 
-pub(super) fn is_empty(names: &Names) -> bool {
+pub(crate) fn is_empty(names: &Names) -> bool {
     names.as_ref().is_none_or(Vec::is_empty)
 }
 

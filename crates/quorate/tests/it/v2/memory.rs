@@ -1,0 +1,113 @@
+//! The largest requests and responses of the v2 API, and clients that do not read them.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::task::JoinSet;
+
+use super::users::send_as;
+use super::{V2, send};
+use crate::harness::{Server, Setup};
+use crate::slow::MIB;
+
+/// The memory for responses in these tests.
+const BUDGET_BYTES: u64 = 64 << 20;
+
+fn start() -> Server {
+    let budget = format!("--answer-memory-bytes={BUDGET_BYTES}");
+    Setup::new().flag(V2).flag("--bcrypt-cost=4").flag(budget).start()
+}
+
+/// Sends a request, and reads nothing.
+async fn unread(address: SocketAddr, line: &str) -> TcpStream {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.set_recv_buffer_size(4096).expect("a small buffer");
+    let mut stream = socket.connect(address).await.expect("it listens");
+    let request = format!("{line} HTTP/1.1\r\nHost: x\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.expect("room to send");
+    stream
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn responses_that_are_not_read_stay_within_the_budget() {
+    let server = start();
+    let address = server.address();
+    // Six times as long in JSON.
+    let form = format!("noValueOnSuccess=true&value={}", "<".repeat(1_000_000));
+    for number in 0..16 {
+        assert!(send(address, "PUT", &format!("/d/{}", number % 8), &form).await.0 < 300);
+    }
+    let before = server.memory().highest;
+    let mut held = Vec::new();
+    for _ in 0..40 {
+        for line in [
+            "GET /v2/keys/d",
+            "GET /v2/keys/d/0",
+            "GET /v2/keys/d?wait=true&stream=true&recursive=true&waitIndex=10",
+        ] {
+            held.push(unread(address, line).await);
+        }
+    }
+    // Longer than a response waits for memory.
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    assert_eq!(send(address, "PUT", "/small", "value=1").await.0, 201);
+    assert_eq!(send(address, "GET", "/small", "").await.0, 200);
+    // Beside the budget, each stream has its unread events.
+    let grown = server.memory().highest - before;
+    assert!(grown < BUDGET_BYTES + 120 * MIB, "{} MiB", grown / MIB);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn readers_take_turns_when_their_responses_exceed_the_budget() {
+    let server = start();
+    let (address, value) = (server.address(), "x".repeat(1_000_000));
+    for number in 0..4 {
+        send(address, "PUT", &format!("/d/{number}"), &format!("value={value}")).await;
+    }
+    let lists = (0..30).map(|_| async move { send(address, "GET", "/d", "").await.1 });
+    for list in lists.collect::<JoinSet<_>>().join_all().await {
+        let nodes = list["node"]["nodes"].as_array().expect("a list");
+        let keys: Vec<_> = nodes.iter().map(|node| &node["key"]).collect();
+        assert_eq!(keys, ["/d/0", "/d/1", "/d/2", "/d/3"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn short_documents_cannot_make_long_lists_of_users() {
+    let server = start();
+    let address = server.address();
+    let put = async |path: &str, document: serde_json::Value| {
+        send_as(address, "", "PUT", &format!("/auth/{path}"), &document.to_string()).await
+    };
+    let role = json!({"role": "r", "permissions": {"kv": {"read": ["a".repeat(60_000)]}}});
+    assert_eq!(put("roles/r", role).await.0, 201);
+    let before = server.memory().highest;
+    for number in 0..20 {
+        let user =
+            json!({"user": format!("u{number}"), "password": "p", "roles": vec!["r"; 12_000]});
+        assert_eq!(put(&format!("users/u{number}"), user).await.1["roles"], json!(["r"]));
+    }
+    assert_eq!(send_as(address, "", "GET", "/auth/users/u0", "").await.1["roles"][0]["role"], "r");
+    let (status, refused) = send_as(address, "", "GET", "/auth/users", "").await;
+    assert!(status == 500 && refused.to_string().contains("1 MiB"), "{refused}");
+    assert!(server.memory().highest - before < 32 * MIB);
+    let roles: Vec<_> = (0..257).map(|number| number.to_string()).collect();
+    assert_eq!(put("users/v", json!({"user": "v", "password": "p", "roles": roles})).await.0, 400);
+    assert_eq!(put("users/v", json!({"user": "v", "password": "p".repeat(73)})).await.0, 400);
+    let (status, refused) = put("users/v", json!({"user": "v".repeat(70_000)})).await;
+    assert!(status == 400 && refused.to_string().contains("64 KiB"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_value_that_is_too_long_is_the_mistake_of_the_client() {
+    let server = start();
+    for len in [1_572_850, 1_600_000, 6_300_000] {
+        let (status, error) =
+            send(server.address(), "PUT", "/a", &format!("value={}", "x".repeat(len))).await;
+        assert_eq!((status, &error["errorCode"]), (400, &210.into()), "{len}");
+        assert!(error["cause"].to_string().contains("--max-request-bytes"), "{error}");
+    }
+}

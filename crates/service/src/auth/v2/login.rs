@@ -1,0 +1,98 @@
+//! Which user of the v2 API a caller is. A caller's token is the value of an `Authorization` header of HTTP Basic.
+
+use bytes::Bytes;
+
+use super::accounts::{ROOT, User};
+use super::store::Store;
+use crate::api::call::Caller;
+use crate::api::status::Status;
+use crate::auth::password;
+use crate::context::Context;
+
+const SCHEME: &str = "Basic";
+
+/// Who a caller is.
+pub(crate) enum Identity {
+    User(User),
+    Guest,
+    /// Unknown, or with a wrong password.
+    Invalid,
+}
+
+/// Finds the user of the caller's password, or else of its certificate.
+pub(crate) async fn identify(store: &Store<'_>, caller: &Caller) -> Result<Identity, Status> {
+    let Some(token) = caller.token() else {
+        let Some(name) = caller.common_name() else { return Ok(Identity::Guest) };
+        return Ok(store.user(name).await?.map_or(Identity::Guest, Identity::User));
+    };
+    let Some((name, password)) = credentials(token) else { return Ok(Identity::Invalid) };
+    match store.user(&name).await? {
+        Some(user) if has_password(store.context, caller, &user, password).await? => {
+            Ok(Identity::User(user))
+        }
+        Some(_) | None => {
+            password::log_failure(caller, &name);
+            Ok(Identity::Invalid)
+        }
+    }
+}
+
+/// Returns whether the caller's user has the role `root`.
+pub(crate) async fn is_root(store: &Store<'_>, caller: &Caller) -> Result<bool, Status> {
+    Ok(matches!(identify(store, caller).await?, Identity::User(user) if user.has_role(ROOT)))
+}
+
+/// Returns a token for the v3 API if this is the password of an administrator of v2, so that tools can take snapshots with
+/// `--user`. The token holds the password, like each request of v2: no member has to remember it, and it ends with the password.
+pub(crate) async fn token_of_root(
+    context: &Context,
+    caller: &Caller,
+    name: &str,
+    password: String,
+) -> Result<Option<String>, Status> {
+    let store = Store::current(context).await?;
+    if !store.is_enabled {
+        return Ok(None);
+    }
+    let token = format!("{SCHEME} {}", machine::encode_hash(&format!("{name}:{password}")));
+    // Others may be users of v3 who have their credentials before they need them.
+    let Some(user) = store.user(name).await?.filter(|user| user.has_role(ROOT)) else {
+        return Ok(None);
+    };
+    if has_password(context, caller, &user, password).await? {
+        return Ok(Some(token));
+    }
+    password::log_failure(caller, name);
+    Ok(None)
+}
+
+/// Reads the name and the password in a token.
+pub(crate) fn credentials(token: &str) -> Option<(String, String)> {
+    let (scheme, encoded) = token.split_once(' ')?;
+    let text = machine::decode_base64(encoded).filter(|_| scheme.eq_ignore_ascii_case(SCHEME))?;
+    let text = String::from_utf8(text).ok()?;
+    let (name, password) = text.split_once(':')?;
+    Some((name.to_owned(), password::shorten(password.to_owned())))
+}
+
+async fn has_password(
+    context: &Context,
+    caller: &Caller,
+    user: &User,
+    password: String,
+) -> Result<bool, Status> {
+    password::is_known(context, caller, password, Bytes::from(user.password.0.clone())).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_a_name_and_a_password() {
+        assert_eq!(credentials("basic cm9vdDphOmI="), Some(("root".to_owned(), "a:b".to_owned())));
+        for invalid in ["Bearer cm9vdDphOmI=", "Basic cm9vdA==", "Basic ?", "x"] {
+            assert_eq!(credentials(invalid), None, "{invalid}");
+        }
+    }
+}

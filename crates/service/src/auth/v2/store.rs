@@ -1,0 +1,149 @@
+//! Where users and roles are stored, as JSON documents.
+//!
+//! Every change writes [`STATE`], too, except for a deletion from a full store. So who compares that key and the documents
+//! that it has read has seen all changes that matter.
+
+use std::cell::RefCell;
+
+use bytes::Bytes;
+use prost::Message;
+use proto::etcdserverpb::{Compare, RangeRequest, RequestOp, compare};
+use proto::mvccpb::KeyValue;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::accounts::{ROOT, Role, User};
+use crate::api::errors;
+use crate::api::status::Status;
+use crate::context::Context;
+use crate::records::{self, record_of};
+use crate::write::txn::{compare_revision, delete, put};
+
+/// Whether authentication is enabled.
+const STATE: Bytes = Bytes::from_static(b"\0v2a");
+const ENABLED: &[u8] = b"true";
+
+/// Users or roles.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Users,
+    Roles,
+}
+
+impl Kind {
+    /// The key of a document; without a name, what all keys begin with.
+    pub(crate) fn key(self, name: &str) -> Bytes {
+        let prefix = match self {
+            Self::Users => b"\0v2u",
+            Self::Roles => b"\0v2r",
+        };
+        [prefix, name.as_bytes()].concat().into()
+    }
+}
+
+/// The value of a key. It is encoded like that of a file.
+#[derive(Message)]
+struct Document {
+    #[prost(bytes = "bytes", tag = "1")]
+    text: Bytes,
+}
+
+/// Reads users and roles.
+#[derive(Debug)]
+pub(crate) struct Store<'a> {
+    pub(super) context: &'a Context,
+    revision: i64,
+    pub(crate) is_enabled: bool,
+    /// For each key that was read, the condition that it is unchanged.
+    read: RefCell<Vec<Compare>>,
+}
+
+impl<'a> Store<'a> {
+    /// Reads what is current at each step.
+    pub(crate) async fn current(context: &'a Context) -> Result<Self, Status> {
+        Self::at(context, 0).await
+    }
+
+    /// Reads as of one revision.
+    pub(crate) async fn at(context: &'a Context, revision: i64) -> Result<Self, Status> {
+        let mut store = Self { context, revision, is_enabled: false, read: RefCell::default() };
+        if let Some(record) = store.record(STATE).await? {
+            store.is_enabled = text_of(&record)? == ENABLED;
+        } else {
+            store.read.get_mut().push(is_at(&STATE, 0));
+        }
+        Ok(store)
+    }
+
+    /// Returns whether the v2 API refuses everybody: without users of its own, it would be a way around those of v3.
+    pub(crate) fn is_closed(&self) -> bool {
+        !self.is_enabled && self.context.reader().auth().is_enabled()
+    }
+
+    /// The conditions that nothing has changed on which the answers so far depend.
+    pub(crate) fn into_unchanged(self) -> Vec<Compare> {
+        self.read.into_inner()
+    }
+
+    pub(crate) async fn user(&self, name: &str) -> Result<Option<User>, Status> {
+        Ok(self.find(Kind::Users.key(name)).await?.map(User::normalized))
+    }
+
+    pub(crate) async fn role(&self, name: &str) -> Result<Option<Role>, Status> {
+        if name == ROOT {
+            return Ok(Some(Role::of_everything(ROOT)));
+        }
+        self.find(Kind::Roles.key(name)).await
+    }
+
+    async fn find<T: DeserializeOwned>(&self, key: Bytes) -> Result<Option<T>, Status> {
+        self.record(key).await?.as_ref().map(decode).transpose()
+    }
+
+    async fn record(&self, key: Bytes) -> Result<Option<KeyValue>, Status> {
+        let request =
+            RangeRequest { key: key.clone(), revision: self.revision, ..RangeRequest::default() };
+        let record = records::read(self.context, request).await?.pop();
+        let unchanged = record.as_ref().map(|record| is_at(&key, record.mod_revision));
+        self.read.borrow_mut().extend(unchanged);
+        Ok(record)
+    }
+}
+
+/// Returns the revision at which [`STATE`] was written, without reading the disk.
+pub(crate) fn changed_at(context: &Context) -> i64 {
+    let request = RangeRequest { key: STATE, keys_only: true, ..RangeRequest::default() };
+    let found = context.reader().range_resident(&request).and_then(Result::ok);
+    let record = found.and_then(|(_, reply)| record_of(reply.kvs.first()?).ok());
+    record.map_or(0, |record| record.mod_revision)
+}
+
+/// Writes whether authentication is enabled.
+pub(crate) fn write_state(is_enabled: bool) -> RequestOp {
+    let text = Bytes::from_static(if is_enabled { ENABLED } else { b"false" });
+    put(STATE, &Document { text }, 0, false)
+}
+
+pub(crate) fn write(kind: Kind, name: &str, document: &impl Serialize) -> RequestOp {
+    // This cannot fail for lists of strings.
+    let text = serde_json::to_vec(document).unwrap_or_default().into();
+    put(kind.key(name), &Document { text }, 0, false)
+}
+
+pub(crate) fn remove(kind: Kind, name: &str) -> RequestOp {
+    delete(kind.key(name), Bytes::new(), false)
+}
+
+/// Decodes a user or a role.
+pub(crate) fn decode<T: DeserializeOwned>(record: &KeyValue) -> Result<T, Status> {
+    serde_json::from_slice(&text_of(record)?).map_err(|_invalid| errors::not_of_v2(&record.key))
+}
+
+fn text_of(record: &KeyValue) -> Result<Bytes, Status> {
+    let document = Document::decode(record.value.clone());
+    Ok(document.map_err(|_invalid| errors::not_of_v2(&record.key))?.text)
+}
+
+fn is_at(key: &Bytes, revision: i64) -> Compare {
+    compare_revision(key, compare::TargetUnion::ModRevision(revision))
+}

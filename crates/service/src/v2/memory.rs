@@ -1,0 +1,77 @@
+//! Counts what requests of the v2 API hold in the budgets of their connections.
+
+use crate::admission::Permit;
+use crate::api::errors;
+use crate::api::status::Status;
+use crate::budget::{FREE_BYTES, Reservation};
+use crate::context::Context;
+
+/// Something for a response, with memory for it and for its text.
+#[derive(Debug)]
+pub struct Counted<T> {
+    /// What was read.
+    pub value: T,
+    /// `None` if it is too short to be counted.
+    pub held: Option<Reservation>,
+}
+
+/// Reads something, and reserves the bytes that `read` returns with it. If they are not available, drops it, waits for them, and
+/// reads again: a request that waits holds nothing.
+pub(super) async fn counted<T, E: From<Status>>(
+    context: &Context,
+    permit: &Permit<'_>,
+    mut read: impl AsyncFnMut() -> Result<(T, usize), E>,
+) -> Result<Counted<T>, E> {
+    let mut reserved = None;
+    loop {
+        let (value, bytes) = read().await?;
+        if bytes <= FREE_BYTES {
+            return Ok(Counted { value, held: None });
+        }
+        let mut held = reserved.unwrap_or_else(|| permit.responses().empty());
+        if held.resize(bytes) {
+            return Ok(Counted { value, held: Some(held) });
+        }
+        drop((value, held));
+        reserved = Some(context.reserve_response(permit.responses(), bytes).await?);
+    }
+}
+
+/// Reserves memory for a request until it is applied. Does not wait, because the request is in memory already.
+pub(super) fn hold_request(
+    permit: &Permit<'_>,
+    bytes: usize,
+) -> Result<Option<Reservation>, Status> {
+    if bytes <= FREE_BYTES {
+        return Ok(None);
+    }
+    let held = permit.caller().client().requests().try_reserve(bytes);
+    held.map(Some).ok_or(errors::TOO_MANY_INCOMPLETE)
+}
+
+/// Returns the most that `text` takes as it is and in JSON, with Go's escapes.
+pub(super) fn room_of(text: &[u8]) -> usize {
+    let escaped = |byte: &u8| match byte {
+        ..0x20 | b'<' | b'>' | b'&' => 6,
+        0x80.. => 3,
+        b'"' | b'\\' => 2,
+        _ => 1,
+    };
+    text.len() + text.iter().map(escaped).sum::<usize>()
+}
+
+#[cfg(test)]
+mod tests {
+    use machine::schema::go_json;
+
+    use super::*;
+
+    #[test]
+    fn no_text_is_longer_than_its_room() {
+        let singles = (0..=u8::MAX).map(|byte| vec![byte]);
+        for text in singles.chain(["\u{2028}".into(), "\u{1f600}".into()]) {
+            let json = go_json(&String::from_utf8_lossy(&text));
+            assert!(text.len() + json.len() - 2 <= room_of(&text), "{json}");
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Proposes the transactions of the v2 API.
+
+use machine::{Outcome, Reply, quota};
+use proto::etcdserverpb::TxnRequest;
+
+use crate::admission::Permit;
+use crate::api::errors;
+use crate::api::status::Status;
+use crate::context::Context;
+use crate::write::txn::request_of;
+use crate::write::{Entry, check_space};
+
+/// A transaction whose comparisons held.
+#[derive(Debug)]
+pub(super) struct Applied {
+    pub(super) entry: Entry,
+    pub(super) revision: i64,
+    /// It may lack records.
+    pub(super) reply: Reply,
+}
+
+/// Proposes a transaction. Returns `None` if it had no effect, and has to be composed again.
+pub(super) async fn transact(
+    context: &Context,
+    permit: Option<&Permit<'_>>,
+    txn: TxnRequest,
+) -> Result<Option<Applied>, Status> {
+    check_space(context, permit, quota::txn_cost(&txn)).await?;
+    let entry = Entry::new(context, permit, request_of(txn))?;
+    let Outcome { revision, result } = entry.outcome(context).await?;
+    match result.map_err(Status::from) {
+        Ok(Reply::Txn(txn)) if !txn.succeeded => Ok(None),
+        Ok(reply) => Ok(Some(Applied { entry, revision, reply })),
+        // The users of v3 have changed since the member named its `root` in the entry.
+        Err(status)
+            if permit.is_some()
+                && [errors::AUTH_REVISION_OLD, errors::USER_EMPTY].contains(&status) =>
+        {
+            Ok(None)
+        }
+        Err(status) => Err(status),
+    }
+}
