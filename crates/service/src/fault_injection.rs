@@ -22,6 +22,14 @@ pub enum Planted {
     OldRefusal,
     /// Clients of the v2 API that wait do not learn of the end of a TTL.
     SilentExpiry,
+    /// A signed token outlives the password of its user.
+    OldSignedToken,
+    /// Events are delivered before the rights of their watchers are checked again.
+    LateRevocation,
+    /// A member that lags behind judges changes of the cluster by the users that it knows.
+    StaleUsers,
+    /// Clients of v3 see the keys of the v2 API, whatever its users may do.
+    VisibleNodes,
 }
 
 thread_local! {

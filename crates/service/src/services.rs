@@ -260,10 +260,7 @@ impl Services {
         let Delivery { completions, events, has_gap, is_last } = delivery;
         // Events first: a client that learns that its write is applied may ask a watch for it at once.
         if !events.is_empty() || has_gap {
-            // These events may be from after a revocation.
-            watch::recheck(&self.context);
-            self.context.watches.borrow_mut().publish(&events, has_gap);
-            watch::pump(&self.context);
+            watch::publish(&self.context, &events, has_gap);
         }
         for completion in completions {
             self.context.node.complete(completion);

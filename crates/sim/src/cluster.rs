@@ -120,10 +120,14 @@ impl RecordingObserver {
 
 impl ApplyObserver for RecordingObserver {
     fn apply_started(&mut self, index: u64, term: u64, content: &Bytes) {
-        self.0.lock().push(ObservedEntry { index, term, content: content.clone() });
+        self.0.lock().push(ObservedEntry { index, term, content: content.clone(), outcome: None });
     }
 
-    fn applied(&mut self, _kind: RequestKind, _data: &Bytes, _outcome: &Outcome) {}
+    fn applied(&mut self, _kind: RequestKind, _data: &Bytes, outcome: &Outcome) {
+        if let Some(entry) = self.0.lock().last_mut() {
+            entry.outcome = Some(outcome.clone());
+        }
+    }
 
     fn internal_proposed(&mut self, _id: u64) {}
 

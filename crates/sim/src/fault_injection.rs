@@ -24,7 +24,11 @@ pub enum Fault {
 }
 
 /// All of them.
-pub const ALL: [Fault; 31] = [
+pub const ALL: [Fault; 35] = [
+    Fault::Service(in_service::Planted::OldSignedToken),
+    Fault::Service(in_service::Planted::LateRevocation),
+    Fault::Service(in_service::Planted::StaleUsers),
+    Fault::Service(in_service::Planted::VisibleNodes),
     Fault::Node(in_node::Planted::UncheckedHistory),
     Fault::Service(in_service::Planted::TurnWithoutKey),
     Fault::Service(in_service::Planted::TurnWithLaterKey),

@@ -6,6 +6,7 @@
 //! with everything below them. The world replaces sockets, threads and operating system, and injects
 //! faults at moments that are hard to reach otherwise.
 
+pub mod auth;
 pub mod check;
 pub mod client;
 pub mod cluster;
@@ -17,6 +18,7 @@ pub mod history;
 pub mod model;
 pub mod recovery;
 pub mod rng;
+mod rounds;
 pub mod runner;
 pub mod runtime;
 pub mod scenario;

@@ -155,6 +155,8 @@ struct Total {
     read_back: u64,
     damaged: u64,
     damage_found: u64,
+    /// In the clusters with authentication.
+    auth: sim::auth::Counts,
     /// Simulated time.
     hours: f64,
 }
@@ -173,6 +175,7 @@ impl Total {
                 self.read_back += summary.read_back;
                 self.damaged += u64::from(summary.damage_found.is_some());
                 self.damage_found += u64::from(summary.damage_found == Some(true));
+                self.auth.add(summary.auth);
                 self.hours += summary.time.as_secs_f64() / 3600.0;
                 Ok(())
             }

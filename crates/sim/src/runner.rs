@@ -8,6 +8,7 @@ use std::thread;
 
 use parking_lot::Mutex;
 
+use crate::auth;
 use crate::check::Violation;
 use crate::recovery::Drill;
 use crate::world::{Summary, World};
@@ -31,8 +32,9 @@ pub struct Run {
 pub fn run_seed(seed: u64, keeps_trace: bool) -> Run {
     let mut world = World::new(seed, keeps_trace);
     let run = || {
-        let summary = world.run()?;
+        let mut summary = world.run()?;
         Drill::of(seed).map_or(Ok(()), |drill| drill.run(seed, &mut world.trace))?;
+        summary.auth = auth::run(seed, &mut world.trace)?;
         Ok(summary)
     };
     let result = catch_unwind(AssertUnwindSafe(run))

@@ -171,6 +171,15 @@ impl ServingThread {
         self.runtime.start(Some(call), Box::pin(serving))
     }
 
+    /// Begins a call whose task keeps the answer.
+    pub fn start<F: Future<Output = ()> + 'static>(
+        &self,
+        call: u64,
+        serve: impl FnOnce(Services) -> F,
+    ) {
+        self.runtime.start(Some(call), Box::pin(serve(self.services.clone())));
+    }
+
     /// Ends a call whose client has gone away.
     pub fn cancel(&self, task: TaskId) {
         self.runtime.cancel(task);

@@ -14,8 +14,6 @@ use crate::model::{Model, selects};
 use crate::rng::Rng;
 
 const PREFIXES: [&str; 3] = ["a/", "b/", "c/"];
-/// Leases with larger ids were granted by members themselves, also for nodes of the v2 API.
-const OWN_LEASES_MAX: i64 = 1 << 32;
 const KEYS_PER_PREFIX: u64 = 5;
 
 /// Generates requests.
@@ -158,7 +156,8 @@ impl Workload {
 
     fn lease(&mut self, model: &Model) -> i64 {
         let leases = model.leases().keys().copied();
-        let leases: Vec<i64> = leases.filter(|id| !self.has_v2 || *id < OWN_LEASES_MAX).collect();
+        // Those with negative ids belong to nodes of the v2 API.
+        let leases: Vec<i64> = leases.filter(|id| *id > 0).collect();
         if leases.is_empty() || self.rng.chance(10) {
             return 1_000_000;
         }

@@ -13,6 +13,8 @@ use crate::api::method::Needs;
 use crate::api::status::Status;
 use crate::auth::v2::login::credentials;
 use crate::context::Context;
+#[cfg(feature = "planted-faults")]
+use crate::fault_injection::{Planted, is_planted};
 
 /// Tokens that each thread remembers.
 const RECENT_TOKENS: usize = 32;
@@ -97,6 +99,10 @@ fn token_user(context: &Context, auth: &Auth, token: &str) -> Result<Author, Tok
         return author.ok_or_else(|| TokenRefusal::Invalid("unknown".to_owned()));
     };
     let author = tokens.verify(token).map_err(TokenRefusal::Invalid)?;
+    #[cfg(feature = "planted-faults")]
+    if is_planted(Planted::OldSignedToken) {
+        return Ok(author);
+    }
     // Checked before the log: for administrators, the machine ignores the revision, as etcd does.
     auth.check_signed(&author).map_err(TokenRefusal::Ended)?;
     Ok(author)

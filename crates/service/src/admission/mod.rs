@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use machine::ROOT;
 use node::Now;
 
 use crate::api::call::Caller;
@@ -11,6 +12,8 @@ use crate::api::status::Status;
 use crate::auth::v2::store::Store;
 use crate::budget::Budget;
 use crate::context::Context;
+#[cfg(feature = "planted-faults")]
+use crate::fault_injection::{Planted, is_planted};
 use access::authorize;
 use identity::Login;
 use require_leader::{lacks_leader, wait_for_leader};
@@ -133,9 +136,14 @@ async fn wait(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {
 /// Returns whether a call must not be judged by the users of a member that lags behind. Changes of keys are judged again while
 /// they are applied, but changes of the cluster are not, and changes of users only by their author's name.
 fn needs_current_users(context: &Context, permit: &Permit<'_>) -> bool {
-    let has_users = context.reader().auth().is_enabled() || context.options.v2;
+    #[cfg(feature = "planted-faults")]
+    if is_planted(Planted::StaleUsers) {
+        return identity::may_be_new(context, permit);
+    }
+    // With a `root`, authentication may be enabled by now.
+    let has_users = || context.options.v2 || context.reader().auth().has_user(ROOT.as_bytes());
     identity::may_be_new(context, permit)
-        || matches!(permit.route, Route::Rpc(method) if has_users && method.changes_cluster())
+        || matches!(permit.route, Route::Rpc(method) if method.changes_cluster() && has_users())
 }
 
 /// Returns whether calls of a method may take longer than a token is valid.

@@ -19,6 +19,8 @@ use crate::api::status::Status;
 use crate::auth::v2::login::is_root;
 use crate::auth::v2::store::Store;
 use crate::context::Context;
+#[cfg(feature = "planted-faults")]
+use crate::fault_injection::{Planted, is_planted};
 
 /// All keys of the v2 API begin with this.
 pub(crate) const RESERVED: &[u8] = b"\0v2";
@@ -124,6 +126,10 @@ pub(crate) async fn reader<'a>(
     context: &'a Context,
     permit: &Permit<'_>,
 ) -> Result<Cow<'a, Reader>, Status> {
+    #[cfg(feature = "planted-faults")]
+    if is_planted(Planted::VisibleNodes) {
+        return Ok(Cow::Borrowed(context.reader()));
+    }
     let (all, is_hidden) = (context.reader(), is_hidden(context, permit).await?);
     Ok(if is_hidden { Cow::Owned(all.hiding(&KEYS)) } else { Cow::Borrowed(all) })
 }

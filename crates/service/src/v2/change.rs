@@ -162,8 +162,10 @@ impl Writer {
         let txn = transaction(context, &mut plan, self.expiration.unwrap_or_default());
         let applied = transact(context, Some(permit), txn).await;
         // After other failures, the node may be written all the same.
-        let is_refused =
-            |status| [errors::REQUEST_TOO_LARGE, errors::TOO_MANY_REQUESTS].contains(status);
+        let is_refused = |status| {
+            [errors::REQUEST_TOO_LARGE, errors::TOO_MANY_REQUESTS, errors::PERMISSION_DENIED]
+                .contains(status)
+        };
         self.is_lease_used =
             applied.as_ref().map_or_else(|status| !is_refused(status), Option::is_some);
         drop(held);

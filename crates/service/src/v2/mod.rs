@@ -41,6 +41,7 @@ pub use watcher::Watcher;
 use crate::admission::Permit;
 use crate::api::errors;
 pub use crate::auth::v2::Refusal;
+pub use crate::auth::v2::login::basic_token;
 use crate::context::Context;
 use access::Access;
 use memory::counted;

@@ -6,6 +6,7 @@ use proto::etcdserverpb::TxnRequest;
 use crate::admission::Permit;
 use crate::api::errors;
 use crate::api::status::Status;
+use crate::auth::v2::store::Store;
 use crate::context::Context;
 use crate::write::txn::request_of;
 use crate::write::{Entry, check_space};
@@ -26,6 +27,13 @@ pub(super) async fn transact(
     txn: TxnRequest,
 ) -> Result<Option<Applied>, Status> {
     check_space(context, permit, quota::txn_cost(&txn)).await?;
+    // The entry names the `root` of v3, so its users would not refuse it. They may be enabled since it was composed.
+    if permit.is_some()
+        && context.reader().auth().is_enabled()
+        && Store::current(context).await?.is_closed()
+    {
+        return Err(errors::PERMISSION_DENIED);
+    }
     let entry = Entry::new(context, permit, request_of(txn))?;
     let Outcome { revision, result } = entry.outcome(context).await?;
     match result.map_err(Status::from) {

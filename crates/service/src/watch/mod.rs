@@ -59,16 +59,6 @@ impl Watches {
         Self { hub, reader, streams: BTreeMap::new(), ready: Vec::new(), rights: Rights::default() }
     }
 
-    /// Adds event batches. With `has_gap`, more were dropped after them.
-    pub(crate) fn publish(&mut self, batches: &[Arc<EventBatch>], has_gap: bool) {
-        for batch in batches {
-            self.hub.publish(batch, &self.reader);
-        }
-        if has_gap {
-            self.hub.restored(self.reader.revision());
-        }
-    }
-
     /// Wakes the streams that have something to send.
     fn wake_ready(&mut self) {
         self.hub.take_ready(&mut self.ready);
@@ -78,6 +68,29 @@ impl Watches {
             }
         }
     }
+}
+
+/// Adds event batches. With `has_gap`, more were dropped after them.
+pub(crate) fn publish(context: &Rc<Context>, batches: &[Arc<EventBatch>], has_gap: bool) {
+    // These events may be from after a revocation.
+    #[cfg(feature = "planted-faults")]
+    let is_due =
+        !crate::fault_injection::is_planted(crate::fault_injection::Planted::LateRevocation);
+    #[cfg(not(feature = "planted-faults"))]
+    let is_due = true;
+    if is_due {
+        recheck(context);
+    }
+    {
+        let Watches { hub, reader, .. } = &mut *context.watches.borrow_mut();
+        for batch in batches {
+            hub.publish(batch, reader);
+        }
+        if has_gap {
+            hub.restored(reader.revision());
+        }
+    }
+    pump(context);
 }
 
 /// Updates the stats of the thread's hub.

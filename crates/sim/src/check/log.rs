@@ -28,6 +28,8 @@ pub struct ObservedEntry {
     pub term: u64,
     /// Its content.
     pub content: Bytes,
+    /// What came of it, unless it is a membership change.
+    pub outcome: Option<Outcome>,
 }
 
 /// An entry that a member has written to its disk.
@@ -212,7 +214,7 @@ impl Checker {
     }
 
     fn take(&mut self, member: u64, entry: &ObservedEntry) -> Result<(), Violation> {
-        let ObservedEntry { index, term, content } = entry;
+        let ObservedEntry { index, term, content, .. } = entry;
         let place = usize::try_from(*index).unwrap_or(usize::MAX).wrapping_sub(1);
         if let Some(known) = self.log.get(place) {
             return check((known.0, &known.1) == (*term, content), || {
@@ -229,7 +231,7 @@ impl Checker {
 
     /// Adds an entry that is applied for the first time.
     fn commit(&mut self, entry: &ObservedEntry) -> Result<(), Violation> {
-        let ObservedEntry { index, term, content } = entry;
+        let ObservedEntry { index, term, content, .. } = entry;
         let (index, term) = (*index, *term);
         self.log.push((term, content.clone()));
         if index <= self.first_entries {

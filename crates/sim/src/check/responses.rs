@@ -119,11 +119,7 @@ impl Checker {
         let is_full = *status == errors::NO_SPACE && request.takes_space();
         let is_learner = *status == errors::NOT_SUPPORTED_FOR_LEARNER;
         let is_reserved = *status == errors::RESERVED_KEY
-            && match request {
-                Request::Put(put) => put.key.starts_with(super::v2::KEYS),
-                // Of the lease of a node.
-                request => matches!(request, Request::Revoke(_)),
-            };
+            && matches!(request, Request::Put(put) if put.key.starts_with(super::v2::KEYS));
         check(is_expected || is_full || is_learner || is_reserved, || {
             format!("{request:?} is refused: {status}, expected {expected:?}")
         })?;

@@ -15,7 +15,7 @@ use storage::backend::Options;
 use storage::mem::MemDisk;
 use storage::{Disk, OpenMode};
 
-use self::cluster::{Cluster, Keys};
+use self::cluster::{Cluster, Keys, Ledger};
 use crate::check::{Violation, check};
 use crate::disk::SimDisk;
 use crate::history::Trace;
@@ -54,7 +54,7 @@ impl Drill {
     pub fn run(self, seed: u64, trace: &mut Trace) -> Result<(), Violation> {
         let mut rng = Rng::new(seed).fork(6);
         let size = rng.pick(&[3, 3, 5]);
-        let mut cluster = Cluster::new(seed, size, trace);
+        let mut cluster = Cluster::new(seed, size, Ledger::new(size), trace);
         cluster.note(|| format!("{self:?} of {size} members"));
         let mut all: Vec<usize> = (0..size).collect();
         all.rotate_left(rng.index(size));

@@ -167,6 +167,8 @@ pub struct Summary {
     pub time: Duration,
     /// Set if bits were flipped: whether a fault reported it.
     pub damage_found: Option<bool>,
+    /// What came of the calls in the cluster with authentication.
+    pub auth: crate::auth::Counts,
 }
 
 /// Clients that send requests.

@@ -57,6 +57,7 @@ async fn responses_that_are_not_read_stay_within_the_budget() {
     assert_eq!(send(address, "GET", "/small", "").await.0, 200);
     // Beside the budget, each stream has its unread events.
     let grown = server.memory().highest - before;
+    drop(held);
     assert!(grown < BUDGET_BYTES + 120 * MIB, "{} MiB", grown / MIB);
 }
 

@@ -54,7 +54,7 @@ pub(crate) async fn token_of_root(
     if !store.is_enabled {
         return Ok(None);
     }
-    let token = format!("{SCHEME} {}", machine::encode_hash(&format!("{name}:{password}")));
+    let token = basic_token(name, &password);
     // Others may be users of v3 who have their credentials before they need them.
     let Some(user) = store.user(name).await?.filter(|user| user.has_role(ROOT)) else {
         return Ok(None);
@@ -64,6 +64,11 @@ pub(crate) async fn token_of_root(
     }
     password::log_failure(caller, name);
     Ok(None)
+}
+
+/// Returns the token that stands for a name and a password.
+pub fn basic_token(name: &str, password: &str) -> String {
+    format!("{SCHEME} {}", machine::encode_hash(&format!("{name}:{password}")))
 }
 
 /// Reads the name and the password in a token.
