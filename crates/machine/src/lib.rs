@@ -47,7 +47,7 @@ mod tests;
 
 pub use apply::{AppliedEntry, Progress};
 pub use auth::password::{
-    PASSWORD_BYTES_MAX, TooLong, decode_base64, encode_hash, hash_password, verify_password,
+    PASSWORD_BYTES_MAX, TooLong, encode_hash, hash_password, verify_password,
 };
 pub use auth::{Access, Auth, ROOT, Status as AuthStatus, is_same_secret, token_index};
 pub use backend_job::{BackendDone, BackendJob, Commit, CompactStep, Defragmentation, JobKind};

@@ -45,10 +45,7 @@ pub fn services(config: &Config, responses: Budget) -> Result<service::Options, 
         slow_call: config.monitoring.warning_unary_request_duration,
         strict_reconfig_check: config.cluster.strict_reconfig_check,
         v2: config.http.v2,
-        v2_history_quota: config.store.quota_bytes.filter(|_| {
-            config.http.v2
-                && config.store.auto_compaction == config::AutoCompaction::Revisions(1_000_000)
-        }),
+        v2_history_quota: config.store.quota_bytes.filter(|_| config.store.has_v2_retention),
         quota_bytes: quota(config),
         auth: AuthOptions {
             bcrypt_cost: config.auth.bcrypt_cost,

@@ -37,11 +37,6 @@ pub fn hash_password(password: &str, salt: [u8; 16], cost: u32) -> Result<String
     Ok(format!("$2a${cost:02}${salt}{hash}"))
 }
 
-/// Decodes base64 as Go does.
-pub fn decode_base64(text: &str) -> Option<Vec<u8>> {
-    BASE_64.decode(text).ok()
-}
-
 /// Encodes a hash for the `hashedPassword` of a request.
 pub fn encode_hash(hash: &str) -> String {
     BASE_64.encode(hash)

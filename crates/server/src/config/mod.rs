@@ -211,6 +211,8 @@ pub struct Store {
     pub bootstrap_defrag_threshold_bytes: Option<u64>,
     /// Automatic compaction.
     pub auto_compaction: AutoCompaction,
+    /// Whether that is the default of the v2 API, which also compacts by size.
+    pub has_v2_retention: bool,
     /// Maximum number of revisions that one step of a compaction deletes.
     pub compaction_batch_limit: usize,
     /// Pause between two steps.

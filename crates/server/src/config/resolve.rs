@@ -278,6 +278,8 @@ fn store(values: &Values) -> Result<Store, String> {
     let megabytes = values.unsigned("bootstrap-defrag-threshold-megabytes");
     let compaction_batch_limit =
         positive("compaction-batch-limit").unwrap_or(COMPACTION_BATCH_DEFAULT);
+    let has_v2_retention =
+        values.bool("enable-v2") && !values.is_given("auto-compaction-retention");
     Ok(Store {
         quota_bytes: match values.signed("quota-backend-bytes") {
             0 => Some(QUOTA_BYTES_DEFAULT),
@@ -288,16 +290,15 @@ fn store(values: &Values) -> Result<Store, String> {
         memory_mlock: values.bool("memory-mlock"),
         bootstrap_defrag_threshold_bytes: (megabytes > 0)
             .then(|| megabytes.saturating_mul(1 << 20)),
-        auto_compaction: if values.is_given("auto-compaction-retention")
-            || !values.bool("enable-v2")
-        {
+        auto_compaction: if has_v2_retention {
+            AutoCompaction::Revisions(V2_REVISIONS_KEPT)
+        } else {
             auto_compaction(
                 &values.text("auto-compaction-mode"),
                 &values.text("auto-compaction-retention"),
             )?
-        } else {
-            AutoCompaction::Revisions(V2_REVISIONS_KEPT)
         },
+        has_v2_retention,
         compaction_batch_limit,
         compaction_sleep_interval: values
             .duration("compaction-sleep-interval")

@@ -1,5 +1,7 @@
 //! Which user of the v2 API a caller is. A caller's token is the value of an `Authorization` header of HTTP Basic.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::accounts::{ROOT, User};
@@ -68,13 +70,13 @@ pub(crate) async fn token_of_root(
 
 /// Returns the token that stands for a name and a password.
 pub fn basic_token(name: &str, password: &str) -> String {
-    format!("{SCHEME} {}", machine::encode_hash(&format!("{name}:{password}")))
+    format!("{SCHEME} {}", STANDARD.encode(format!("{name}:{password}")))
 }
 
 /// Reads the name and the password in a token.
 pub(crate) fn credentials(token: &str) -> Option<(String, String)> {
     let (scheme, encoded) = token.split_once(' ')?;
-    let text = machine::decode_base64(encoded).filter(|_| scheme.eq_ignore_ascii_case(SCHEME))?;
+    let text = STANDARD.decode(encoded).ok().filter(|_| scheme.eq_ignore_ascii_case(SCHEME))?;
     let text = String::from_utf8(text).ok()?;
     let (name, password) = text.split_once(':')?;
     Some((name.to_owned(), password::shorten(password.to_owned())))
