@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::tls::{Rules, Verifier, private_key, public_key};
+use client::tls::{RuleVerifier, Rules, private_key, public_key};
 use client::x509::{Revoked, Roots};
 use rustls_pki_types::UnixTime;
 
@@ -39,7 +39,8 @@ impl<'a> Case<'a> {
     pub fn verify(&self) -> Result<i64, String> {
         let mut roots = Roots::default();
         let skipped: Vec<_> = self.trusted.iter().filter_map(|der| roots.add(der).err()).collect();
-        let verifier = Verifier::new(Rules { roots: Some(Arc::new(roots)), ..Rules::default() });
+        let verifier =
+            RuleVerifier::new(Rules { roots: Some(Arc::new(roots)), ..Rules::default() });
         let others: Vec<_> = self.shown[1..].iter().map(|der| (*der).into()).collect();
         let host = Some(self.host.as_str()).filter(|host| !host.is_empty());
         let now = UnixTime::since_unix_epoch(Duration::from_secs(NOW.unsigned_abs()));

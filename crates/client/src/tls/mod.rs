@@ -1,5 +1,6 @@
 //! TLS of a client, and the parts that the server shares: the verifier, files, and the texts of errors.
 
+mod deprecated;
 mod files;
 mod verifier;
 
@@ -12,11 +13,13 @@ use rustls::{AlertDescription, CertificateError, ClientConfig, InvalidMessage, O
 use crate::x509::Reason;
 use crate::{Error, Tls};
 
+#[expect(deprecated, reason = "programs keep compiling")]
+pub use deprecated::{AcceptAny, Verifier, is_trusted};
 pub use files::{
     FileError, private_key, public_key, read_certificates, read_pair, read_revoked, read_roots,
     system_roots,
 };
-pub use verifier::{Rules, Verifier};
+pub use verifier::{RuleVerifier, Rules};
 
 /// Reads the files of `tls` and creates the configuration of all connections.
 pub(crate) fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, Error> {
@@ -26,7 +29,7 @@ pub(crate) fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, Error> {
         Some(path) => Some(read_roots(path)?),
         None => Some(system_roots()),
     };
-    let verifier = Verifier::new(Rules { roots: roots.map(Arc::new), ..Rules::default() });
+    let verifier = RuleVerifier::new(Rules { roots: roots.map(Arc::new), ..Rules::default() });
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()?
         .dangerous()

@@ -32,13 +32,13 @@ pub struct Rules {
 
 /// Applies [`Rules`] in the handshakes of both sides.
 #[derive(Debug)]
-pub struct Verifier {
+pub struct RuleVerifier {
     rules: Rules,
     /// The CAs that a listener names to its clients.
     hints: Vec<DistinguishedName>,
 }
 
-impl Verifier {
+impl RuleVerifier {
     /// Creates the verifier of these rules.
     pub fn new(rules: Rules) -> Self {
         let subjects = rules.roots.iter().flat_map(|roots| roots.subjects());
@@ -157,7 +157,7 @@ macro_rules! handshake_signatures {
     };
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for RuleVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -173,7 +173,7 @@ impl ServerCertVerifier for Verifier {
     handshake_signatures!();
 }
 
-impl ClientCertVerifier for Verifier {
+impl ClientCertVerifier for RuleVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &self.hints
     }

@@ -11,7 +11,7 @@ use rcgen::{
 use rustls_pki_types::{CertificateDer, UnixTime};
 
 use super::*;
-use crate::tls::{Rules, Verifier};
+use crate::tls::{RuleVerifier, Rules};
 
 /// 2027-01-15T08:00:00Z
 const NOW: u64 = 1_800_000_000;
@@ -47,7 +47,7 @@ fn verify(trusted: &[&Made], shown: &[&Made], host: Option<&str>) -> Result<i64,
     for made in trusted {
         roots.add(&made.der).unwrap();
     }
-    let verifier = Verifier::new(Rules { roots: Some(Arc::new(roots)), ..Rules::default() });
+    let verifier = RuleVerifier::new(Rules { roots: Some(Arc::new(roots)), ..Rules::default() });
     let others: Vec<_> = shown[1..].iter().map(|made| made.der.clone()).collect();
     verifier.verify(
         &shown[0].der,

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use ::client::tls::{Rules, Verifier, explain};
+use ::client::tls::{RuleVerifier, Rules, explain};
 use ::client::x509::Refusal;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
@@ -40,7 +40,7 @@ impl ClientTls {
         let configure = {
             let (info, provider) = (info.clone(), Arc::clone(&provider));
             move |credentials: &Credentials| {
-                let verifier = Arc::new(Verifier::new(if info.has_generated_certificate() {
+                let verifier = Arc::new(RuleVerifier::new(if info.has_generated_certificate() {
                     Rules::default()
                 } else {
                     Rules { domain: domain.clone(), ..credentials.rules(&info) }
@@ -48,7 +48,7 @@ impl ClientTls {
                 let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
                     .with_protocol_versions(&versions)?
                     .dangerous()
-                    .with_custom_certificate_verifier(Arc::<Verifier>::clone(&verifier));
+                    .with_custom_certificate_verifier(Arc::<RuleVerifier>::clone(&verifier));
                 let mut config = match &credentials.pair {
                     Some(pair) => {
                         builder.with_client_cert_resolver(Arc::<SingleCertAndKey>::clone(pair))

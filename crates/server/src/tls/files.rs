@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::client::tls::{
-    FileError, Rules, Verifier, read_pair, read_revoked, read_roots, system_roots,
+    FileError, RuleVerifier, Rules, read_pair, read_revoked, read_roots, system_roots,
 };
 use ::client::x509::{Revoked, Roots};
 use parking_lot::Mutex;
@@ -143,7 +143,8 @@ impl Credentials {
 }
 
 /// Makes a configuration of rustls, and returns it with its verifier.
-type Configure<T> = Box<dyn Fn(&Credentials) -> Result<(T, Arc<Verifier>), Error> + Send + Sync>;
+type Configure<T> =
+    Box<dyn Fn(&Credentials) -> Result<(T, Arc<RuleVerifier>), Error> + Send + Sync>;
 
 /// A TLS configuration that follows its files.
 pub(super) struct Configured<T> {
@@ -160,7 +161,7 @@ pub(super) struct Configured<T> {
 pub(super) struct Made<T> {
     pub(super) credentials: Credentials,
     pub(super) config: Arc<T>,
-    verifier: Arc<Verifier>,
+    verifier: Arc<RuleVerifier>,
     /// Grows with each change of the files.
     pub(super) version: u64,
 }
@@ -177,7 +178,10 @@ impl<T: Send + Sync + 'static> Configured<T> {
         pair: Option<Pair<'_>>,
         info: &TlsInfo,
         provider: &Arc<CryptoProvider>,
-        configure: impl Fn(&Credentials) -> Result<(T, Arc<Verifier>), Error> + Send + Sync + 'static,
+        configure: impl Fn(&Credentials) -> Result<(T, Arc<RuleVerifier>), Error>
+        + Send
+        + Sync
+        + 'static,
     ) -> Result<Arc<Self>, Error> {
         let pair = pair.map(|(cert, key)| {
             let (cert, key, provider) = (cert.to_owned(), key.to_owned(), Arc::clone(provider));

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-use ::client::tls::Verifier;
+use ::client::tls::RuleVerifier;
 use ::client::x509::Refusal;
 use aws_lc_rs::digest::{Context, SHA256};
 use parking_lot::Mutex;
@@ -52,7 +52,7 @@ impl OpenConnections {
     }
 
     /// Verifies the chains that are new, have reached their end, or were accepted by another `version` of the files.
-    pub(super) fn check(&self, verifier: &Verifier, version: u64) {
+    pub(super) fn check(&self, verifier: &RuleVerifier, version: u64) {
         let mut open = Vec::new();
         self.0.lock().retain(|_, shown| shown.upgrade().map(|shown| open.push(shown)).is_some());
         for shown in open {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ::client::tls::{Rules, Verifier, read_certificates};
+use ::client::tls::{RuleVerifier, Rules, read_certificates};
 use ::client::x509::{Certificate, Purpose};
 use rustls::pki_types::UnixTime;
 use tracing::warn;
@@ -35,6 +35,6 @@ pub(super) fn verify(path: &Path, purpose: Purpose, rules: Option<Rules>) -> Res
     let names = leaf.host_names().iter().map(ToString::to_string);
     let host = leaf.addresses().map(|address| address.to_string()).chain(names).next();
     let host = (purpose == Purpose::Server).then(|| host.as_deref().unwrap_or("any"));
-    let verified = Verifier::new(rules).verify(&chain[0], &chain[1..], host, now);
+    let verified = RuleVerifier::new(rules).verify(&chain[0], &chain[1..], host, now);
     verified.map(drop).map_err(|refusal| refusal.to_string())
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::client::tls::{Rules, Verifier, explain, read_pair};
+use ::client::tls::{RuleVerifier, Rules, explain, read_pair};
 use ::client::x509::{Certificate, Purpose, Refusal};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::SingleCertAndKey;
@@ -57,11 +57,11 @@ impl ServerTls {
                 if rules.roots.as_ref().is_some_and(|roots| roots.is_empty()) {
                     return Err(Error::NoAuthority);
                 }
-                let verifier = Arc::new(Verifier::new(rules));
+                let verifier = Arc::new(RuleVerifier::new(rules));
                 let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
                     .with_protocol_versions(&versions)?;
                 let builder = if verifies {
-                    builder.with_client_cert_verifier(Arc::<Verifier>::clone(&verifier))
+                    builder.with_client_cert_verifier(Arc::<RuleVerifier>::clone(&verifier))
                 } else {
                     builder.with_no_client_auth()
                 };

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
-use ::client::tls::{Rules, Verifier, read_pair};
+use ::client::tls::{RuleVerifier, Rules, read_pair};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer,
@@ -119,7 +119,7 @@ fn client_config(client: Option<&(PathBuf, PathBuf)>) -> Arc<ClientConfig> {
         .with_safe_default_protocol_versions()
         .unwrap()
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier::new(Rules::default())));
+        .with_custom_certificate_verifier(Arc::new(RuleVerifier::new(Rules::default())));
     let mut config = match client {
         Some((cert, key)) => {
             let pair = SingleCertAndKey::from(read_pair(cert, key, &provider).unwrap());
