@@ -31,14 +31,13 @@ fn without_port(host: &str) -> &str {
     host.split_once(':').map_or(host, |(name, _)| name)
 }
 
-/// Refuses a request that a page of another origin has made a browser send. CORS headers only keep the response from the page.
-pub fn check_origin(headers: &HeaderMap, allowed: &AllowList) -> Result<(), &'static str> {
-    match headers.get(ORIGIN) {
-        Some(origin) if !allowed.allows(origin.to_str().unwrap_or_default()) => {
-            Err("the Origin of the request is not listed in --cors\n")
-        }
-        Some(_) | None => Ok(()),
-    }
+/// Returns false for the request of a page whose origin is not listed. CORS headers only keep the response from the page.
+pub fn has_allowed_origin(headers: &HeaderMap, allowed: &AllowList) -> bool {
+    let Some(origin) = headers.get(ORIGIN) else { return true };
+    let origin = origin.to_str().unwrap_or_default();
+    // `--cors` needs a port, and browsers leave out the default one.
+    let default_port = if origin.starts_with("https:") { 443 } else { 80 };
+    allowed.allows(origin) || allowed.allows(&format!("{origin}:{default_port}"))
 }
 
 /// Returns whether a page in a browser has made the request. The browser adds its client certificate to the requests of any
@@ -84,6 +83,15 @@ mod tests {
         assert!(check_host(&headers(HOST, "evil.example"), &allowed).is_err());
         assert!(check_host(&HeaderMap::new(), &allowed).is_err());
         assert_eq!(check_host(&HeaderMap::new(), &AllowList::Any), Ok(()));
+    }
+
+    #[test]
+    fn an_origin_may_leave_out_its_default_port() {
+        let allowed = AllowList::Only(["https://a:443".into(), "http://b:8080".into()].into());
+        let passes = |origin| has_allowed_origin(&headers(ORIGIN, origin), &allowed);
+        assert!(passes("https://a") && passes("http://b:8080"));
+        assert!(!passes("http://a") && !passes("http://b") && !passes("null"));
+        assert!(has_allowed_origin(&HeaderMap::new(), &allowed));
     }
 
     #[test]

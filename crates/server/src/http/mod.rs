@@ -128,13 +128,20 @@ pub async fn respond(
     }
     let mut response = if head.method == Method::OPTIONS {
         Response::new(ResponseBody::from(Bytes::new()))
-    } else if let Err(reason) = access::check_origin(&head.headers, &options.origins) {
-        text(StatusCode::FORBIDDEN, reason)
+    } else if is_api(head.uri.path())
+        && !access::has_allowed_origin(&head.headers, &options.origins)
+    {
+        text(StatusCode::FORBIDDEN, "the Origin of the request is not listed in --cors\n")
     } else {
         routed(serving, options, &head, body).await
     };
     access::add_cors(&head.headers, &options.origins, response.headers_mut());
     response
+}
+
+/// Returns whether requests for a path may change something.
+fn is_api(path: &str) -> bool {
+    path.starts_with("/v2") || path.starts_with("/v3")
 }
 
 async fn routed(
