@@ -26,7 +26,7 @@ pub enum Planted {
     OldSignedToken,
     /// Events are delivered before the rights of their watchers are checked again.
     LateRevocation,
-    /// A member that lags behind judges changes of the cluster by the users that it knows.
+    /// A member that lags behind checks changes of the cluster against the users that it knows.
     StaleUsers,
     /// Clients of v3 see the keys of the v2 API, whatever its users may do.
     VisibleNodes,

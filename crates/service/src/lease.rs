@@ -44,7 +44,7 @@ pub(crate) async fn revoke(
     permit: &Permit<'_>,
     request: LeaseRevokeRequest,
 ) -> Result<Payload, Status> {
-    // Nodes that were converted, or written by an earlier release, have leases with ordinary IDs.
+    // Nodes that an earlier release has written have leases with ordinary IDs.
     if context.options.v2 {
         context.read_index().await?;
         let keys = keys(context, request.id).await?;

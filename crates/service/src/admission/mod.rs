@@ -133,7 +133,7 @@ async fn wait(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {
     Ok(())
 }
 
-/// Returns whether a call must not be judged by the users of a member that lags behind. Changes of keys are judged again while
+/// Returns whether a call must not be checked against the users of a member that lags behind. Changes of keys are checked again while
 /// they are applied, but changes of the cluster are not, and changes of users only by their author's name.
 fn needs_current_users(context: &Context, permit: &Permit<'_>) -> bool {
     #[cfg(feature = "planted-faults")]

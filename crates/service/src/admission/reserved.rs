@@ -34,7 +34,7 @@ const LEASE_BITS: u32 = 40;
 const LEASE_PREFIX: i64 = -0x76_3200;
 
 /// Returns a lease ID for the v2 API. It may be in use, though rarely.
-pub(crate) fn lease_id(request_id: u64) -> i64 {
+pub fn lease_id(request_id: u64) -> i64 {
     // Fibonacci hashing: consecutive IDs of one member get different results.
     let hash = request_id.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - LEASE_BITS);
     LEASE_PREFIX << LEASE_BITS | hash.cast_signed()

@@ -39,6 +39,7 @@ pub use tree::List;
 pub use watcher::Watcher;
 
 use crate::admission::Permit;
+pub use crate::admission::reserved::lease_id;
 use crate::api::errors;
 pub use crate::auth::v2::Refusal;
 pub use crate::auth::v2::login::basic_token;

@@ -94,8 +94,7 @@ impl Keys<'_> {
         };
         let left = Duration::from_nanos(end).saturating_sub(now);
         let ttl = left.as_secs() + u64::from(left.subsec_nanos() > 0);
-        // Those of etcd 3 are random.
-        let id = i64::try_from(now.as_nanos()).unwrap_or_default().wrapping_add(number);
+        let id = v2::lease_id(number.cast_unsigned());
         let lease = Lease { id, ttl: ttl.max(1).cast_signed(), ..Lease::default() };
         self.ops
             .push((schema::LEASE, Op::Put(schema::lease_key(id), lease.encode_to_vec().into())));
