@@ -110,7 +110,7 @@ impl Checker {
     }
 
     /// Checks that a call which has succeeded had the right at some time since it began. What a member answers from its own
-    /// state, it may judge by its own users.
+    /// state, it may check against its own users.
     fn check_success(&self, number: usize) -> Result<(), Violation> {
         let call @ Call { credentials, op, .. } = &self.calls[number];
         let is_local =

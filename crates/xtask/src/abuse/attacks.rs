@@ -19,6 +19,7 @@ use super::frames::{
     UNKNOWN, WINDOW_UPDATE, call, frame, message, opening,
 };
 use super::hostile::{Call, Connection, PAUSE, Raw, flood, hold_calls};
+use super::v2;
 use crate::grpc;
 
 /// One way to misbehave.
@@ -28,8 +29,15 @@ pub(super) struct Attack {
     way: Way,
     /// Members of the cluster that is attacked.
     pub(super) members: usize,
-    /// File descriptors that its members may have; the system's own limit if none.
-    pub(super) descriptors_max: Option<u32>,
+    /// The arguments of `ulimit` for its members.
+    pub(super) limit: Option<&'static str>,
+}
+
+impl Attack {
+    /// Returns whether it needs the v2 API.
+    pub(super) fn is_on_v2(&self) -> bool {
+        matches!(self.way, Way::V2(_))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,16 +55,22 @@ enum Way {
     /// Frames of this kind.
     Flood(u8),
     RapidResets,
+    V2(v2::Way),
 }
 
 const fn attack(name: &'static str, way: Way) -> Attack {
-    Attack { name, way, members: 1, descriptors_max: None }
+    Attack { name, way, members: 1, limit: None }
+}
+
+/// The member has 1 GiB of memory.
+const fn on_v2(name: &'static str, way: v2::Way) -> Attack {
+    Attack { limit: Some("-d 1048576"), ..attack(name, Way::V2(way)) }
 }
 
 pub(super) const ATTACKS: &[Attack] = &[
     Attack { members: 3, ..attack("forged term at the peer port", Way::ForgedTerm) },
     Attack {
-        descriptors_max: Some(400),
+        limit: Some("-n 400"),
         ..attack("idle connections up to the descriptor limit", Way::IdleConnections)
     },
     attack("messages that are never finished", Way::UnfinishedMessages),
@@ -75,6 +89,13 @@ pub(super) const ATTACKS: &[Attack] = &[
     attack("PRIORITY flood", Way::Flood(PRIORITY)),
     attack("flood of unknown frames", Way::Flood(UNKNOWN)),
     attack("rapid resets", Way::RapidResets),
+    on_v2("v2: lists that are never read", v2::Way::ListsUnread),
+    on_v2("v2: values that are never read", v2::Way::ValuesUnread),
+    on_v2("v2: events that are never read", v2::Way::EventsUnread),
+    on_v2("v2: lists of users that are never read", v2::Way::UserLists),
+    on_v2("v2: bodies that are too long", v2::Way::LargeBodies),
+    on_v2("v2: rewrites of one node", v2::Way::Rewrites),
+    on_v2("v2: abandoned writes with a TTL", v2::Way::AbandonedWrites),
 ];
 
 /// Bytes of an answer that an attacker takes who reads in order.
@@ -101,6 +122,7 @@ struct Target {
 pub(super) async fn prepare(attack: &Attack, port: u16) -> Result<()> {
     let connection = grpc::Connection::open(port).await?;
     match attack.way {
+        Way::V2(way) => v2::prepare(way, ([127, 0, 0, 1], port).into()).await,
         Way::Hashes => fill(&connection, "hashed/", HASHED_KEYS, 5000).await,
         Way::LargeAnswersUnread | Way::SmallAnswersUnread => {
             for (key, bytes) in [LARGE, MIDDLE, SMALL] {
@@ -131,6 +153,7 @@ pub(super) async fn carry_out(arguments: &[&str]) -> Result<()> {
 async fn misbehave(way: Way, target: &Target) -> Result<()> {
     let client = target.client;
     match way {
+        Way::V2(way) => v2::misbehave(way, client).await,
         Way::ForgedTerm => forge_terms(target).await,
         Way::IdleConnections => idle(client).await,
         Way::UnfinishedMessages => {

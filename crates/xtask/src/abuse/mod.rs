@@ -9,6 +9,7 @@ mod attacks;
 mod clients;
 mod frames;
 mod hostile;
+mod v2;
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -77,7 +78,8 @@ async fn compare(binaries: &[PathBuf], duration: Duration, only: &str) -> Result
     let software = software.collect::<Result<Vec<_>>>()?;
     let mut rows = Vec::new();
     for attack in ATTACKS.iter().filter(|attack| attack.name.contains(only)) {
-        for software in &software {
+        // etcd has no v2 API any more.
+        for software in software.iter().filter(|it| it.is_subject() || !attack.is_on_v2()) {
             let row = measure(attack, software, duration).await.with_context(|| attack.name)?;
             workspace::say(&row.line());
             rows.push(row);
@@ -104,12 +106,12 @@ async fn measure(
     duration: Duration,
 ) -> Result<Row> {
     let directory = Directory::new("abuse")?;
-    let limited = match attack.descriptors_max {
-        Some(most) => limit_descriptors(software, most, directory.path())?,
+    let limited = match attack.limit {
+        Some(limit) => with_limit(software, limit, directory.path())?,
         None => Rc::clone(software),
     };
-    let mut own = start(&limited, attack.members, &directory.path().join("own")).await?;
-    let other = start(&limited, attack.members, &directory.path().join("other")).await?;
+    let mut own = start(&limited, attack, &directory.path().join("own")).await?;
+    let other = start(&limited, attack, &directory.path().join("other")).await?;
     for cluster in [&own, &other] {
         attacks::prepare(attack, cluster.network.place(0).client.port()).await?;
     }
@@ -123,21 +125,25 @@ async fn measure(
     Ok(Row { attack, software: Rc::clone(software), spared, attacked, failure })
 }
 
-async fn start(software: &Rc<Software>, members: usize, directory: &Path) -> Result<Cluster> {
+async fn start(software: &Rc<Software>, attack: &Attack, directory: &Path) -> Result<Cluster> {
     std::fs::create_dir(directory)?;
-    let mut cluster = Cluster::new(Network::loopback(members), directory, Some(ENTRIES_KEPT));
-    for _ in 0..members {
+    let mut cluster =
+        Cluster::new(Network::loopback(attack.members), directory, Some(ENTRIES_KEPT));
+    if attack.is_on_v2() {
+        cluster.flags.extend(v2::FLAGS.map(str::to_owned));
+    }
+    for _ in 0..attack.members {
         cluster.add(software)?;
     }
     cluster.start().await?;
     Ok(cluster)
 }
 
-/// Makes a program that runs `software` with at most so many file descriptors.
-fn limit_descriptors(software: &Software, most: u32, directory: &Path) -> Result<Rc<Software>> {
+/// Makes a program that runs `software` with a limit of `ulimit`.
+fn with_limit(software: &Software, limit: &str, directory: &Path) -> Result<Rc<Software>> {
     let script = directory.join("limited");
     let binary = std::fs::canonicalize(software.binary())?;
-    let text = format!("#!/bin/sh\nulimit -n {most}\nexec '{}' \"$@\"\n", binary.display());
+    let text = format!("#!/bin/sh\nulimit {limit}\nexec '{}' \"$@\"\n", binary.display());
     std::fs::write(&script, text)?;
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755))?;
     Software::of(&script)
