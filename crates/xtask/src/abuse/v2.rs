@@ -61,7 +61,7 @@ pub(super) async fn prepare(way: Way, address: SocketAddr) -> Result<()> {
                 r#"{{"role":"r","permissions":{{"kv":{{"read":["{}"]}}}}}}"#,
                 "a".repeat(60_000)
             );
-            let roles = [r#""r""#; 12_000].join(",");
+            let roles = vec![r#""r""#; 12_000].join(",");
             let users = (0..16).map(|number| {
                 let user = format!(r#"{{"user":"u{number}","password":"p","roles":[{roles}]}}"#);
                 request(&format!("PUT /v2/auth/users/u{number}"), &user)
