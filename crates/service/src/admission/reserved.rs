@@ -11,8 +11,9 @@ use proto::etcdserverpb::{
     DeleteRangeRequest, InternalRaftRequest, PutRequest, TxnRequest, request_op,
 };
 
-use super::Permit;
+use super::access::administrator;
 use super::identity::author;
+use super::{Permit, Route};
 use crate::api::errors;
 use crate::api::method::Method;
 use crate::api::status::Status;
@@ -150,12 +151,17 @@ pub(super) fn gets_around_users(method: Method) -> bool {
         )
 }
 
-/// Refuses such a method to all but the administrators of v2, while only v2 has authentication.
+/// Refuses such a method to all but administrators.
 pub(super) async fn authorize(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {
-    if !context.reader().auth().is_enabled() && is_hidden(context, permit).await? {
-        return Err(errors::NEEDS_ROOT_OF_V2);
+    if !context.reader().auth().is_enabled() {
+        let is_refused = is_hidden(context, permit).await?;
+        return if is_refused { Err(errors::NEEDS_ROOT_OF_V2) } else { Ok(()) };
     }
-    Ok(())
+    match permit.route {
+        // The machine would let the change pass if authentication of v3 is disabled before it is applied.
+        Route::Rpc(method) if method.changes_cluster() => administrator(context, permit),
+        Route::Rpc(_) | Route::V2 => Ok(()),
+    }
 }
 
 /// Splits a deletion of a larger range into one before the reserved keys and one after them.
