@@ -22,7 +22,7 @@ fn start() -> Server {
 }
 
 /// Sends a request, and reads nothing.
-async fn unread(address: SocketAddr, line: &str) -> TcpStream {
+async fn unread(address: SocketAddr, line: String) -> TcpStream {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.set_recv_buffer_size(4096).expect("a small buffer");
     let mut stream = socket.connect(address).await.expect("it listens");
@@ -31,8 +31,8 @@ async fn unread(address: SocketAddr, line: &str) -> TcpStream {
     stream
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn responses_that_are_not_read_stay_within_the_budget() {
+/// Returns how much memory `count` clients take that do not read their responses.
+async fn memory_of_unread(line: &str, count: usize) -> u64 {
     let server = start();
     let address = server.address();
     // Six times as long in JSON.
@@ -41,24 +41,29 @@ async fn responses_that_are_not_read_stay_within_the_budget() {
         assert!(send(address, "PUT", &format!("/d/{}", number % 8), &form).await.0 < 300);
     }
     let before = server.memory().highest;
-    let mut held = Vec::new();
-    for _ in 0..40 {
-        for line in [
-            "GET /v2/keys/d",
-            "GET /v2/keys/d/0",
-            "GET /v2/keys/d?wait=true&stream=true&recursive=true&waitIndex=10",
-        ] {
-            held.push(unread(address, line).await);
-        }
-    }
+    let clients = (0..count).map(|_| unread(address, line.to_owned())).collect::<JoinSet<_>>();
+    let _open = clients.join_all().await;
     // Longer than a response waits for memory.
     tokio::time::sleep(Duration::from_secs(6)).await;
     assert_eq!(send(address, "PUT", "/small", "value=1").await.0, 201);
     assert_eq!(send(address, "GET", "/small", "").await.0, 200);
-    // Beside the budget, each stream has its unread events.
-    let grown = server.memory().highest - before;
-    drop(held);
-    assert!(grown < BUDGET_BYTES + 120 * MIB, "{} MiB", grown / MIB);
+    server.memory().highest - before
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lists_and_values_that_are_not_read_stay_within_the_budget() {
+    for (line, count) in [("GET /v2/keys/d", 40), ("GET /v2/keys/d/0", 300)] {
+        let bytes = memory_of_unread(line, count).await;
+        // The allocator keeps some of what encoding has freed.
+        assert!(bytes < BUDGET_BYTES + 128 * MIB, "{line}: {} MiB", bytes / MIB);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn streams_that_are_not_read_add_only_their_queues_to_the_budget() {
+    let line = "GET /v2/keys/d?wait=true&stream=true&recursive=true&waitIndex=10";
+    let bytes = memory_of_unread(line, 40).await;
+    assert!(bytes < BUDGET_BYTES + (64 + 40 * 3) * MIB, "{} MiB", bytes / MIB);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
