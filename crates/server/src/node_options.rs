@@ -7,7 +7,7 @@ use machine::lease;
 use node::{AutoCompaction, Bootstrap, Identity, InitialMember, RaftConfig, SnapshotConfig};
 use rustix::rand::{GetRandomFlags, getrandom};
 use service::budget::Budget;
-use service::{AuthOptions, Seed, SignedTokens, corruption};
+use service::{AuthOptions, HistoryBound, Seed, SignedTokens, corruption};
 
 use crate::config::{self, BootstrapError, Config, Feature, TokenKind, texts};
 use crate::http::partial_request::{PARTIAL_REQUEST_BYTES_MAX, PartialRequests};
@@ -45,7 +45,11 @@ pub fn services(config: &Config, responses: Budget) -> Result<service::Options, 
         slow_call: config.monitoring.warning_unary_request_duration,
         strict_reconfig_check: config.cluster.strict_reconfig_check,
         v2: config.http.v2,
-        v2_history_quota: config.store.quota_bytes.filter(|_| config.store.has_v2_retention),
+        v2_history: config
+            .store
+            .quota_bytes
+            .filter(|_| config.store.has_v2_retention)
+            .map(HistoryBound::new),
         quota_bytes: quota(config),
         auth: AuthOptions {
             bcrypt_cost: config.auth.bcrypt_cost,

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use machine::membership::Membership;
@@ -58,10 +59,27 @@ pub struct Options {
     pub quota_bytes: i64,
     /// Whether the v2 API is served (`--enable-v2`). Its keys are protected from other clients then.
     pub v2: bool,
-    /// The quota below which the member keeps the history by itself, for clients of v2.
-    pub v2_history_quota: Option<u64>,
+    /// Set if the member keeps the history below the quota by itself, for clients of v2.
+    pub v2_history: Option<Arc<HistoryBound>>,
     /// How users are authenticated.
     pub auth: auth::Options,
+}
+
+/// What all threads share to keep the history below the quota.
+#[derive(Debug)]
+pub struct HistoryBound {
+    pub(crate) quota: u64,
+    /// The size of the store when no more history could be removed, or the smallest size since.
+    pub(crate) floor: AtomicU64,
+    /// The cost of the v2 writes that this member has let pass, and not applied yet.
+    pub(crate) in_flight: AtomicU64,
+}
+
+impl HistoryBound {
+    /// Creates the bound for a quota of so many bytes.
+    pub fn new(quota: u64) -> Arc<Self> {
+        Arc::new(Self { quota, floor: AtomicU64::new(0), in_flight: AtomicU64::new(0) })
+    }
 }
 
 /// Access to the member, shared by all threads.

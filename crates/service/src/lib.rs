@@ -43,7 +43,7 @@ pub mod url;
 
 pub use api::call::{Caller, Client, Remote};
 pub use auth::{Options as AuthOptions, Seed, SignedTokens};
-pub use context::{MemberHandles, Options};
+pub use context::{HistoryBound, MemberHandles, Options};
 pub use machine::ETCD_VERSION;
 pub use maintenance::storage_version;
 pub use services::{Duty, Services};

@@ -291,11 +291,9 @@ impl Services {
                 start!(auth::enforce::expire_tokens);
                 if self.context.options.v2 {
                     start!(v2::expiry::run);
+                    start!(v2::history::run);
                 } else {
                     start!(auth::enforce::warn_of_unprotected_v2);
-                }
-                if let Some(quota) = self.context.options.v2_history_quota {
-                    start!(v2::history::run, quota);
                 }
             }
         }

@@ -353,7 +353,7 @@ fn serving(rng: &mut Rng, v2: bool) -> Settings {
             slow_call: Duration::MAX,
             strict_reconfig_check: rng.chance(50),
             v2,
-            v2_history_quota: None,
+            v2_history: None,
             quota_bytes: 0,
             auth: service::AuthOptions::default(),
         },

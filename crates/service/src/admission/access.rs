@@ -14,7 +14,7 @@ use super::{Permit, reserved};
 use crate::api::errors;
 use crate::api::method::Needs;
 use crate::api::status::Status;
-use crate::auth::v2::store::changed_at;
+use crate::auth::v2::store::Version;
 use crate::context::Context;
 
 /// Refuses a caller without what the method needs, as far as that does not depend on the request.
@@ -83,8 +83,8 @@ impl Subscriber {
 pub(crate) struct ReadRight {
     /// 0 if authentication was disabled; `None` if the member reads for itself.
     revision: Option<u64>,
-    /// The last change of the users of v2, if the read includes their keys.
-    v2_changed_at: Option<i64>,
+    /// The users of v2, if the read includes their keys.
+    v2_users: Option<Version>,
 }
 
 impl ReadRight {
@@ -127,13 +127,13 @@ impl ReadRight {
         check: impl FnOnce(&Auth, &Author) -> Result<(), Status>,
     ) -> Result<Self, Status> {
         let auth = context.reader().auth();
-        let Some(permit) = permit else { return Ok(Self { revision: None, v2_changed_at: None }) };
+        let Some(permit) = permit else { return Ok(Self { revision: None, v2_users: None }) };
         if !auth.is_enabled() {
-            return Ok(Self { revision: Some(0), v2_changed_at: None });
+            return Ok(Self { revision: Some(0), v2_users: None });
         }
         let author = user(context, auth, permit)?;
         check(auth, &author)?;
-        Ok(Self { revision: Some(author.revision), v2_changed_at: None })
+        Ok(Self { revision: Some(author.revision), v2_users: None })
     }
 
     /// Returns the reader for a request that includes keys of the v2 API.
@@ -143,13 +143,13 @@ impl ReadRight {
         permit: &Permit<'_>,
     ) -> Result<Cow<'a, Reader>, Status> {
         loop {
-            let before = changed_at(context);
+            let before = Version::current(context);
             let reader = Box::pin(reserved::reader(context, permit)).await?;
             if matches!(reader, Cow::Owned(_)) {
                 return Ok(reader);
             }
-            if changed_at(context) == before {
-                self.v2_changed_at = Some(before);
+            if Version::current(context) == before {
+                self.v2_users = Some(before);
                 return Ok(reader);
             }
         }
@@ -163,7 +163,7 @@ impl ReadRight {
             Some(0) => !auth.is_enabled(),
             Some(revision) => revision == auth.revision(),
         };
-        let is_valid = is_valid && self.v2_changed_at.is_none_or(|at| at == changed_at(context));
+        let is_valid = is_valid && self.v2_users.is_none_or(|at| at == Version::current(context));
         if is_valid { Ok(()) } else { Err(errors::AUTH_REVISION_OLD) }
     }
 }

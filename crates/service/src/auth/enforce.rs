@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::v2::store::{Store, changed_at};
+use super::v2::store::{Store, Version};
 use crate::context::Context;
 use crate::watch;
 
@@ -15,7 +15,7 @@ pub(crate) async fn end_waits(context: &Rc<Context>) {
     let mut checked = None;
     loop {
         context.sleep(INTERVAL).await;
-        let current = Some((context.reader().auth().status(), changed_at(context)));
+        let current = Some((context.reader().auth().status(), Version::current(context)));
         if std::mem::replace(&mut checked, current) != current {
             watch::recheck(context);
             context.auth.changed.notify();
@@ -25,10 +25,10 @@ pub(crate) async fn end_waits(context: &Rc<Context>) {
 
 /// Warns while a member without `--enable-v2` serves data that the users of v2 are meant to protect.
 pub(crate) async fn warn_of_unprotected_v2(context: &Context) {
-    let mut checked = 0;
+    let mut checked = Version::default();
     loop {
         context.sleep(INTERVAL).await;
-        let current = changed_at(context);
+        let current = Version::current(context);
         if std::mem::replace(&mut checked, current) != current
             && Store::current(context).await.is_ok_and(|store| store.is_enabled)
         {

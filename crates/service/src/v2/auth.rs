@@ -270,9 +270,8 @@ impl Auth {
             });
             let Counted { value: (mut txn, is_removal, is_new, text), held } = composed.await?;
             let cost = quota::txn_cost(&txn);
-            if !is_removal {
-                history::make_room(context, cost).await?;
-            } else if is_full(context, cost) {
+            let _room = if is_removal { None } else { history::make_room(context, cost).await? };
+            if is_removal && is_full(context, cost) {
                 // Deleting a user or role has to be possible then.
                 txn.success.pop();
             }

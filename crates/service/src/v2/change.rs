@@ -43,7 +43,7 @@ struct Writer {
     change: Change,
     /// Whether the response has the nodes.
     has_nodes: bool,
-    client: oneshot::Sender<Changed>,
+    client: oneshot::Sender<Counted<Changed>>,
     /// The lease of the node, once it is granted.
     expiration: Option<Expiration>,
     /// Whether a transaction has attached that lease, or may still do so.
@@ -72,7 +72,7 @@ pub(super) async fn change(
         writer.run().await;
         drop(held);
     }));
-    changed.await.unwrap_or_else(|_dropped| Err(errors::STOPPED.into()))
+    changed.await.map_err(|_dropped| errors::STOPPED)?.value
 }
 
 /// Deletes a directory whose timer has ended.
@@ -86,15 +86,18 @@ pub(super) async fn expire(context: &Rc<Context>, path: &Path) -> Result<(), Err
 
 impl Writer {
     async fn run(mut self) {
-        let changed = self.repeat().await;
+        let mut changed = self.repeat().await;
         if let Some(Expiration { lease, ttl, .. }) = self.expiration {
             let ttl = Duration::from_secs(if self.is_lease_used { ttl } else { 0 });
             if ttl <= SHORT_TTL {
                 revoke_after(&self.context, lease, ttl);
             }
         }
+        // Many tasks may run before the client's own does.
+        let held =
+            changed.as_mut().err().and_then(|error| error.hold(self.access.permit.responses()));
         // Fails if the client is gone.
-        drop(self.client.send(changed));
+        drop(self.client.send(Counted { value: changed, held }));
     }
 
     /// Composes the transaction until one meets the nodes as it expects them.
@@ -152,10 +155,9 @@ impl Writer {
     async fn execute(&mut self, plan: Counted<Plan>) -> Result<Option<Counted<Event>>, Error> {
         let Counted { value: mut plan, held } = plan;
         let (context, permit) = (&self.context, &*self.access.permit);
-        if plan.written.is_some() {
-            let cost = (plan.bytes() + COST_MARGIN * (1 + plan.ops.len())) as u64;
-            history::make_room(context, cost).await?;
-        }
+        let cost = (plan.bytes() + COST_MARGIN * (1 + plan.ops.len())) as u64;
+        let room =
+            if plan.written.is_some() { history::make_room(context, cost).await? } else { None };
         if let (Some(ttl), None) = (self.change.ttl, self.expiration) {
             self.expiration = Some(leases::grant(context, permit, ttl).await?);
         }
@@ -168,7 +170,7 @@ impl Writer {
         };
         self.is_lease_used =
             applied.as_ref().map_or_else(|status| !is_refused(status), Option::is_some);
-        drop(held);
+        drop((held, room));
         let Some(applied) = applied? else { return Ok(None) };
         let event = counted(context, permit, async || {
             let former = former_records(context, &applied).await?;

@@ -2,6 +2,10 @@
 
 use crate::api::status::Status;
 use crate::auth::v2::Refusal;
+use crate::budget::{Budget, FREE_BYTES, Reservation};
+
+/// What one byte can take in JSON.
+const ESCAPED_BYTES_MAX: usize = 6;
 
 /// Why a request fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,6 +22,21 @@ impl Error {
     /// An error of the request itself.
     pub fn of_request(code: ErrorCode, cause: impl Into<String>) -> Self {
         Self { code, cause: cause.into(), index: 0 }
+    }
+
+    /// Reserves memory for a long cause and its JSON: that of a failed comparison quotes a value. Cuts it off if there is none.
+    pub fn hold(&mut self, budget: &Budget) -> Option<Reservation> {
+        let len = self.cause.len();
+        let room = |len| (1 + ESCAPED_BYTES_MAX) * len;
+        if room(len) <= FREE_BYTES {
+            return None;
+        }
+        let held = budget.try_reserve(room(len) + FREE_BYTES);
+        if held.is_none() {
+            self.cause =
+                self.cause[..self.cause.floor_char_boundary(FREE_BYTES / room(1))].to_owned();
+        }
+        held
     }
 }
 

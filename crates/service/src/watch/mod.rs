@@ -19,8 +19,8 @@ use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request};
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 
+use crate::admission::Permit;
 use crate::admission::require_leader::leader_lost;
-use crate::admission::{Permit, reserved};
 use crate::api::decode;
 use crate::api::errors;
 use crate::api::payload::Payload;
@@ -31,8 +31,8 @@ use crate::runtime::LocalFuture;
 
 mod rights;
 
-use rights::Rights;
 pub(crate) use rights::recheck;
+use rights::{Rights, V2Sight, is_of_v2};
 
 /// Added to `--max-request-bytes` before a response is split, if the watcher allows it.
 const FRAGMENT_MARGIN_BYTES: usize = 512 << 10;
@@ -153,6 +153,7 @@ pub(crate) async fn serve(
     let mut progress = ProgressTimer { context, next: None };
     let mut leader_lost = pin!(leader_lost(context, permit.caller()));
     let mut has_sent = false;
+    let mut v2_sight = V2Sight::default();
     loop {
         let takes_requests = has_requests && stream.has_room();
         let turn = {
@@ -185,7 +186,7 @@ pub(crate) async fn serve(
         has_sent = matches!(turn, Turn::Send);
         match turn {
             Turn::Send => {
-                stream.send_answers(permit, out).await?;
+                stream.send_answers(permit, &mut v2_sight, out).await?;
             }
             Turn::Request(Ok(Some(message))) => stream.request(permit, message, &mut progress)?,
             Turn::Request(Ok(None)) => has_requests = false,
@@ -298,6 +299,7 @@ impl OpenStream {
     async fn send_answers(
         &self,
         permit: &Permit<'_>,
+        v2_sight: &mut V2Sight,
         out: &mut impl ResponseStream,
     ) -> Result<(), Status> {
         let header = header(&self.context);
@@ -310,7 +312,7 @@ impl OpenStream {
                 && let Some(answer) = self.next_answer()
             {
                 let answer = if self.context.options.v2 && answer.events().iter().any(is_of_v2) {
-                    Box::pin(visible(&self.context, permit, answer)).await?
+                    Box::pin(v2_sight.filter(&self.context, permit, answer)).await?
                 } else {
                     Some(answer)
                 };
@@ -349,20 +351,6 @@ impl Drop for OpenStream {
         }
         note_stats(&self.context, &watches);
     }
-}
-
-fn is_of_v2(event: &watch::Delivered) -> bool {
-    event.key().starts_with(reserved::RESERVED)
-}
-
-/// Leaves out the events of the v2 API if the client may not see them now.
-async fn visible(
-    context: &Context,
-    permit: &Permit<'_>,
-    answer: Answer,
-) -> Result<Option<Answer>, Status> {
-    let is_hidden = reserved::is_hidden(context, permit).await?;
-    Ok(if is_hidden { answer.without(is_of_v2) } else { Some(answer) })
 }
 
 fn header(context: &Context) -> Header {

@@ -5,14 +5,15 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use machine::AuthStatus;
-use machine::watch::{Refused, StreamId};
+use machine::watch::{Answer, Delivered, Refused, StreamId};
 use proto::etcdserverpb::WatchCreateRequest;
 
 use super::{Watches, pump};
-use crate::admission::Permit;
 use crate::admission::access::Subscriber;
+use crate::admission::{Permit, reserved};
 use crate::api::errors;
 use crate::api::status::Status;
+use crate::auth::v2::store::Version;
 use crate::context::Context;
 
 /// What the watchers of clients read, and for whom.
@@ -113,4 +114,30 @@ pub(crate) fn recheck(context: &Rc<Context>) {
 fn still_permitted(context: &Context, reader: Option<&Reader>) -> Result<(), Status> {
     let Reader { subscriber, key, range_end } = reader.ok_or(errors::USER_EMPTY)?;
     subscriber.check(context, key, range_end)
+}
+
+/// Whether the keys of the v2 API are hidden from the client of a stream, and for which users of both APIs that was checked.
+/// Checking each event would hash and log an outdated password each time.
+#[derive(Debug, Default)]
+pub(super) struct V2Sight(Option<Box<((AuthStatus, Version), bool)>>);
+
+impl V2Sight {
+    /// Leaves out the events of the v2 API if the client may not see them now.
+    pub(super) async fn filter(
+        &mut self,
+        context: &Context,
+        permit: &Permit<'_>,
+        answer: Answer,
+    ) -> Result<Option<Answer>, Status> {
+        let users = (context.reader().auth().status(), Version::current(context));
+        let is_hidden = match self.0.as_deref() {
+            Some((checked, is_hidden)) if *checked == users => *is_hidden,
+            _ => self.0.insert(Box::new((users, reserved::is_hidden(context, permit).await?))).1,
+        };
+        Ok(if is_hidden { answer.without(is_of_v2) } else { Some(answer) })
+    }
+}
+
+pub(super) fn is_of_v2(event: &Delivered) -> bool {
+    event.key().starts_with(reserved::RESERVED)
 }

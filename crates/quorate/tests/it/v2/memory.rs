@@ -51,8 +51,12 @@ async fn memory_of_unread(line: &str, count: usize) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lists_and_values_that_are_not_read_stay_within_the_budget() {
-    for (line, count) in [("GET /v2/keys/d", 40), ("GET /v2/keys/d/0", 300)] {
+async fn lists_values_and_errors_that_are_not_read_stay_within_the_budget() {
+    for (line, count) in [
+        ("GET /v2/keys/d", 40),
+        ("GET /v2/keys/d/0", 300),
+        ("DELETE /v2/keys/d/0?prevValue=a", 600),
+    ] {
         let bytes = memory_of_unread(line, count).await;
         // The allocator keeps some of what encoding has freed.
         assert!(bytes < BUDGET_BYTES + 128 * MIB, "{line}: {} MiB", bytes / MIB);

@@ -9,9 +9,10 @@ use proto::etcdserverpb::{
 use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 
 use super::users::{ROOT, USER, send_as, with_users};
-use super::{V2, send};
+use super::{V2, get, send};
 use crate::client::{Client, in_time};
 use crate::cluster::PAUSE;
 use crate::harness::Setup;
@@ -104,25 +105,39 @@ async fn clients_of_v3_cannot_use_the_leases_of_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rewriting_a_node_never_fills_the_store() {
-    let server = Setup::new().flag(V2).flag("--quota-backend-bytes=2000000").start();
-    let form = format!("noValueOnSuccess=true&value={}", "x".repeat(100_000));
-    for number in 0..100 {
-        let (status, answer) = send(server.address(), "PUT", "/a", &form).await;
-        assert!(status < 300, "write {number}: {answer}");
+async fn rewriting_nodes_never_fills_the_store() {
+    // The second store is full to nine tenths before.
+    for filled in [0, 36] {
+        let server = Setup::new().flag(V2).flag("--quota-backend-bytes=4000000").start();
+        let address = server.address();
+        let put = async move |path: String, len| {
+            let form = format!("noValueOnSuccess=true&value={}", "x".repeat(len));
+            let (status, answer) = send(address, "PUT", &path, &form).await;
+            assert!(status < 300, "{filled}: {answer}");
+        };
+        for number in 0..filled {
+            put(format!("/filled/{number}"), 100_000).await;
+        }
+        let len = if filled == 0 { 100_000 } else { 10_000 };
+        let writers = (0..8).map(|writer| async move {
+            for _ in 0..15 {
+                put(format!("/{writer}"), len).await;
+            }
+        });
+        writers.collect::<JoinSet<_>>().join_all().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_thousand_revisions_stay_while_there_is_room() {
-    let server = Setup::new().flag(V2).flag("--quota-backend-bytes=1500000").start();
+    let server = Setup::new().flag(V2).flag("--quota-backend-bytes=2000000").start();
     let (address, form) = (server.address(), format!("value={}", "x".repeat(1000)));
-    for _ in 0..1300 {
+    for _ in 0..1700 {
         assert!(send(address, "PUT", "/a", &form).await.0 < 300);
     }
     server.wait_for_line("compacted the history");
     assert_eq!(send(address, "GET", "/a?wait=true&waitIndex=2", "").await.1["errorCode"], 401);
-    assert_eq!(send(address, "GET", "/a?wait=true&waitIndex=302", "").await.1["action"], "set");
+    assert_eq!(send(address, "GET", "/a?wait=true&waitIndex=702", "").await.1["action"], "set");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -154,7 +169,13 @@ async fn users_and_roles_can_be_deleted_from_a_full_store() {
             last = put(number).await;
         }
         assert_eq!(last, 500);
+        let waiting = tokio::spawn(send_as(address, USER, "GET", "/keys/quiet?wait=true", ""));
+        in_time("the wait", async {
+            while get(address, "/v2/stats/store").await.1["watchers"] != 1 {}
+        })
+        .await;
         assert_eq!(send_as(address, ROOT, "DELETE", path, "").await.0, 200);
+        waiting.await.expect("it ends");
         assert_eq!(send_as(address, USER, "DELETE", "/keys/0", "").await.0, 401);
         for number in 0..5 {
             assert_eq!(

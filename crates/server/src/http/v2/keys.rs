@@ -7,7 +7,6 @@ use futures_util::stream::{self, StreamExt as _};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{Method, Response, StatusCode};
 use service::api::errors;
-use service::budget::FREE_BYTES;
 use service::v2::{Api, Counted, Error, ErrorCode, Found, List, Path, Scope, Watcher};
 
 use super::form::{Form, is_form, unescape};
@@ -25,8 +24,6 @@ const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
 const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 /// How many headers a response has once the cluster's ID and CORS are added.
 const HEADER_COUNT: usize = 8;
-/// What one byte can take in JSON.
-const ESCAPED_BYTES_MAX: usize = 6;
 
 /// Answers a request; `path` is the rest after `/v2/keys`.
 pub(super) async fn respond(
@@ -178,19 +175,13 @@ fn success(
     response
 }
 
-/// The cause of a failed comparison quotes the node's value. Without memory for it, it is cut off.
+/// Makes the response of an error.
 pub(super) fn refuse(
     serving: &Serving,
     head: &http::request::Parts,
     mut error: Error,
 ) -> Response<ResponseBody> {
-    let connection = connection(head);
-    let budget = connection.client().responses();
-    let room = ESCAPED_BYTES_MAX * error.cause.len();
-    let held = (room > FREE_BYTES).then(|| budget.try_reserve(room + FREE_BYTES)).flatten();
-    if held.is_none() {
-        error.cause.truncate(error.cause.floor_char_boundary(FREE_BYTES / ESCAPED_BYTES_MAX));
-    }
+    let held = error.hold(connection(head).client().responses());
     let status = StatusCode::from_u16(error.code.http_status());
     let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut response = crate::http::answer(status, JSON, counted(json::error(&error), held));

@@ -16,7 +16,7 @@ use super::accounts::{ROOT, Role, User};
 use crate::api::errors;
 use crate::api::status::Status;
 use crate::context::Context;
-use crate::records::{self, record_of};
+use crate::records::{self, prefix_end, record_of};
 use crate::write::txn::{compare_revision, delete, put};
 
 /// Whether authentication is enabled.
@@ -110,12 +110,31 @@ impl<'a> Store<'a> {
     }
 }
 
-/// Returns the revision at which [`STATE`] was written, without reading the disk.
-pub(crate) fn changed_at(context: &Context) -> i64 {
-    let request = RangeRequest { key: STATE, keys_only: true, ..RangeRequest::default() };
-    let found = context.reader().range_resident(&request).and_then(Result::ok);
-    let record = found.and_then(|(_, reply)| record_of(reply.kvs.first()?).ok());
-    record.map_or(0, |record| record.mod_revision)
+/// Differs after every change of users or roles.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Version {
+    /// When [`STATE`] was written.
+    revision: i64,
+    /// The numbers of users and of roles.
+    counts: [i64; 2],
+}
+
+impl Version {
+    /// Returns the current one, from the key index alone.
+    pub(crate) fn current(context: &Context) -> Self {
+        let read = |request| Some(context.reader().range_resident(&request)?.ok()?.1);
+        let state = read(RangeRequest { key: STATE, keys_only: true, ..RangeRequest::default() });
+        let Some(state) = state.and_then(|state| record_of(state.kvs.first()?).ok()) else {
+            return Self::default();
+        };
+        let counts = [Kind::Users, Kind::Roles].map(|kind| {
+            let key = kind.key("");
+            let range_end = prefix_end(&key);
+            read(RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() })
+                .map_or(0, |all| all.count)
+        });
+        Self { revision: state.mod_revision, counts }
+    }
 }
 
 /// Writes whether authentication is enabled.
