@@ -154,7 +154,7 @@ impl Client {
         if is_never_sent(status) {
             self.shared.links.broken(link);
         }
-        match (Error::from(status.clone()), self.shared.links.refusal()) {
+        match (Error::from(status.clone()), self.shared.links.refusal_of(link)) {
             (Error::Refused { code, .. }, Some(text)) if is_transport(status) => {
                 Error::Refused { code, text }
             }

@@ -26,8 +26,19 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 pub(crate) struct Connector {
     pub(crate) address: Address,
     pub(crate) tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
-    /// Why the server has refused the last connection after its handshake.
-    pub(crate) refusal: watch::Sender<Option<String>>,
+    /// What the server has said first on the last TLS connection.
+    pub(crate) greeting: watch::Sender<Greeting>,
+}
+
+/// What a server says first after the handshake.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum Greeting {
+    #[default]
+    Awaited,
+    /// Data, so it has accepted the client's certificate.
+    Received,
+    /// It has ended the connection for this reason.
+    Refused(String),
 }
 
 impl Connector {
@@ -42,7 +53,8 @@ impl Connector {
         };
         let Some((config, name)) = self.tls else { return Ok(TokioIo::new(stream)) };
         let stream = TlsConnector::from(config).connect(name, stream).await.map_err(explain)?;
-        Ok(TokioIo::new(Box::new(Secured { stream, refusal: Some(self.refusal) })))
+        self.greeting.send_replace(Greeting::Awaited);
+        Ok(TokioIo::new(Box::new(Secured { stream, greeting: Some(self.greeting) })))
     }
 }
 
@@ -51,20 +63,20 @@ impl Connector {
 struct Secured<T> {
     stream: T,
     /// `None` once it is known whether the server refuses.
-    refusal: Option<watch::Sender<Option<String>>>,
+    greeting: Option<watch::Sender<Greeting>>,
 }
 
 impl<T: Duplex> Secured<T> {
-    /// Replaces the error of a write with the alert that may be waiting to be read.
+    /// Replaces the error of a write with the alert that the server may have sent. The connection is broken, so the read ends soon.
     fn written<R>(
         &mut self,
         cx: &mut Context<'_>,
         result: Poll<io::Result<R>>,
     ) -> Poll<io::Result<R>> {
         if matches!(result, Poll::Ready(Err(_)))
-            && self.refusal.is_some()
-            && let Poll::Ready(Err(alert)) =
-                Pin::new(self).poll_read(cx, &mut ReadBuf::new(&mut [0]))
+            && self.greeting.is_some()
+            && let Err(alert) =
+                std::task::ready!(Pin::new(self).poll_read(cx, &mut ReadBuf::new(&mut [0])))
         {
             return Poll::Ready(Err(alert));
         }
@@ -80,10 +92,11 @@ impl<T: Duplex> AsyncRead for Secured<T> {
     ) -> Poll<io::Result<()>> {
         let result =
             std::task::ready!(Pin::new(&mut self.stream).poll_read(cx, buf)).map_err(explain);
-        if let Some(refusal) = self.refusal.take() {
-            let alert =
-                result.as_ref().err().filter(|error| error.kind() == io::ErrorKind::InvalidData);
-            refusal.send_replace(alert.map(ToString::to_string));
+        if let Some(greeting) = self.greeting.take() {
+            greeting.send_replace(match &result {
+                Ok(()) => Greeting::Received,
+                Err(error) => Greeting::Refused(error.to_string()),
+            });
         }
         Poll::Ready(result)
     }

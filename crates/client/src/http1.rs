@@ -76,7 +76,7 @@ impl HttpClient {
             None
         };
         let connector =
-            Connector { address: endpoint.address, tls, refusal: watch::Sender::default() };
+            Connector { address: endpoint.address, tls, greeting: watch::Sender::default() };
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, connector.connect()).await??;
         let (sender, connection) = handshake(connected).await.map_err(io::Error::other)?;
         // It ends with the sender, and the request reports what is wrong with it.

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
-use crate::connector::Connector;
+use crate::connector::{Connector, Greeting};
 use crate::endpoint::{Endpoint, Security};
 use crate::{Config, Error, tls};
 
@@ -49,8 +49,8 @@ pub(crate) struct Link {
 pub(crate) struct Links {
     slots: Arc<watch::Sender<Vec<Slot>>>,
     turn: AtomicUsize,
-    /// Why the last TLS connection was refused after its handshake.
-    refusal: watch::Sender<Option<String>>,
+    /// Those of each endpoint.
+    greetings: Vec<watch::Receiver<Greeting>>,
     /// Aborts the tasks when dropped.
     _tasks: JoinSet<()>,
 }
@@ -63,7 +63,7 @@ impl Links {
         }
         let tls = config.tls.as_ref().map(tls::client_config).transpose()?;
         let slots = Arc::new(watch::Sender::new(vec![Slot::default(); config.endpoints.len()]));
-        let (mut tasks, refusal) = (JoinSet::new(), watch::Sender::default());
+        let (mut tasks, mut greetings) = (JoinSet::new(), Vec::new());
         for (index, text) in config.endpoints.iter().enumerate() {
             let endpoint = Endpoint::parse(text)?;
             let tls = match (endpoint.security, &tls) {
@@ -82,11 +82,15 @@ impl Links {
                 }
             };
             let transport = transport(config, &endpoint, secured.is_some())?;
-            let connector =
-                Connector { address: endpoint.address, tls: secured, refusal: refusal.clone() };
+            let connector = Connector {
+                address: endpoint.address,
+                tls: secured,
+                greeting: watch::Sender::default(),
+            };
+            greetings.push(connector.greeting.subscribe());
             tasks.spawn(keep_connected(index, transport, connector, Arc::clone(&slots)));
         }
-        Ok(Self { slots, turn: AtomicUsize::new(0), refusal, _tasks: tasks })
+        Ok(Self { slots, turn: AtomicUsize::new(0), greetings, _tasks: tasks })
     }
 
     /// Returns an open connection. Waits for the first one.
@@ -122,12 +126,25 @@ impl Links {
 
     /// Why no connection stands, as far as it is known.
     pub(crate) fn failure(&self) -> Option<String> {
-        self.slots.borrow().iter().find_map(|slot| slot.failure.clone()).or_else(|| self.refusal())
+        self.slots.borrow().iter().find_map(|slot| slot.failure.clone())
     }
 
-    /// Returns why a server has refused the last TLS connection, if it has.
+    /// Returns why a server has refused this client, if no other one is connected.
     pub(crate) fn refusal(&self) -> Option<String> {
-        self.refusal.borrow().clone()
+        let is_connected = self.slots.borrow().iter().any(|slot| slot.channel.is_some());
+        (0..self.greetings.len()).filter(|_| !is_connected).find_map(|index| self.refusal_at(index))
+    }
+
+    /// Returns why the server of `link` has refused its last connection, if it has.
+    pub(crate) fn refusal_of(&self, link: &Link) -> Option<String> {
+        self.refusal_at(link.index)
+    }
+
+    fn refusal_at(&self, index: usize) -> Option<String> {
+        match &*self.greetings[index].borrow() {
+            Greeting::Refused(text) => Some(text.clone()),
+            Greeting::Awaited | Greeting::Received => None,
+        }
     }
 }
 
@@ -159,9 +176,7 @@ async fn keep_connected(
     let mut changes = slots.subscribe();
     let mut pause = PAUSE_MIN;
     loop {
-        let connector = connector.clone();
-        let service = tower::service_fn(move |_: http::Uri| connector.clone().connect());
-        match transport.connect_with_connector(service).await {
+        match connect(&transport, &connector).await {
             Ok(channel) => {
                 pause = PAUSE_MIN;
                 slots.send_modify(|slots| {
@@ -173,13 +188,33 @@ async fn keep_connected(
                     return;
                 }
             }
-            Err(error) => {
-                let failure = innermost(&error);
+            Err(failure) => {
                 slots.send_modify(|slots| slots[index].failure = Some(failure));
                 tokio::time::sleep(pause).await;
                 pause = pause.mul_f64(PAUSE_GROWTH).min(PAUSE_MAX);
             }
         }
+    }
+}
+
+/// Opens a connection. With TLS it also waits until the server has accepted this client, so that no call is lost on an endpoint
+/// that refuses its certificate.
+async fn connect(
+    transport: &tonic::transport::Endpoint,
+    connector: &Connector,
+) -> Result<Channel, String> {
+    let (own, mut greeting) = (connector.clone(), connector.greeting.subscribe());
+    let service = tower::service_fn(move |_: http::Uri| own.clone().connect());
+    let channel =
+        transport.connect_with_connector(service).await.map_err(|error| innermost(&error))?;
+    if connector.tls.is_none() {
+        return Ok(channel);
+    }
+    let first = greeting.wait_for(|greeting| *greeting != Greeting::Awaited);
+    match tokio::time::timeout(CONNECT_TIMEOUT, first).await.ok().and_then(Result::ok).as_deref() {
+        Some(Greeting::Received) => Ok(channel),
+        Some(Greeting::Refused(text)) => Err(text.clone()),
+        Some(Greeting::Awaited) | None => Err("no answer after the TLS handshake".to_owned()),
     }
 }
 

@@ -133,3 +133,33 @@ async fn both_sides_name_the_cause_of_a_failed_handshake() {
     let mistaken = authority.setup(true).flag(flag("trusted-ca-file", &other, "ca.pem")).start();
     mistaken.wait_for_line("this member's own certificate will be refused");
 }
+
+/// As halfway through a change of the CA.
+#[test]
+fn ctl_avoids_an_endpoint_that_refuses_its_certificate() {
+    let (authority, other) = (Authority::new(), Authority::new());
+    let path = |of: &Authority, file: &str| of.path(file).display().to_string();
+    let refusing =
+        authority.setup(true).flag(format!("--trusted-ca-file={}", path(&other, "ca.pem"))).start();
+    let accepting = authority.setup(true).start();
+    authority.sign_member("own", HOSTS, 7);
+    let endpoints = format!("{},{}", refusing.url(), accepting.url());
+    let [ca, cert, key] = ["ca.pem", "own.pem", "own.key"].map(|file| path(&authority, file));
+    for _ in 0..10 {
+        let (code, text) = run_to_end(&[
+            "ctl",
+            "--endpoints",
+            &endpoints,
+            "--cacert",
+            &ca,
+            "--cert",
+            &cert,
+            "--key",
+            &key,
+            "put",
+            "k",
+            "v",
+        ]);
+        assert_eq!(code, Some(0), "{text}");
+    }
+}
