@@ -51,8 +51,10 @@ impl Node {
     pub(super) fn visit<'a>(&'a self, path: &[&'a str], visit: &mut impl FnMut(&[&str], Json)) {
         match self {
             Self::Mapping(entries) => {
-                for (key, node) in entries.iter().filter(|(key, _)| key != MERGE) {
-                    node.visit(&[path, &[key]].concat(), visit);
+                for (key, node) in entries {
+                    // Merged entries are in this mapping. People write a dot between a group and its key.
+                    let keys = key.split('.').filter(|_| key != MERGE);
+                    node.visit(&path.iter().copied().chain(keys).collect::<Vec<_>>(), visit);
                 }
             }
             Self::List(items) if items.iter().any(|item| matches!(item, Self::Mapping(_))) => {

@@ -14,7 +14,10 @@ use crate::logging::{Level, Notice};
 /// The flags about the certificates of clients and of peers, and the other names that people give them in files.
 const CERTIFICATES: [([&str; 2], &[&str]); 5] = [
     (["client-cert-auth", "peer-client-cert-auth"], &["cert-auth"]),
-    (["trusted-ca-file", "peer-trusted-ca-file"], &["ca-file", "peer-ca-file"]),
+    (
+        ["trusted-ca-file", "peer-trusted-ca-file"],
+        &["ca-file", "peer-ca-file", "client-ca-file", "client-trusted-ca-file", "trusted-ca"],
+    ),
     (["client-crl-file", "peer-crl-file"], &["crl-file"]),
     (["client-cert-allowed-cn", "peer-cert-allowed-cn"], &["allowed-cn", "cert-allowed-cn"]),
     (
@@ -54,6 +57,7 @@ fn resembles(word: &str, name: &str) -> bool {
 /// Returns the flags of which the entry at `path` may be meant to set one.
 fn meant_by(path: &[&str]) -> Vec<&'static str> {
     let Some((key, groups)) = path.split_last() else { return Vec::new() };
+    let key = key.strip_prefix("ETCD_").unwrap_or(key);
     let is_key = |name: &&str| resembles(key, name);
     let Some((flags, _)) = CERTIFICATES.iter().find(|(a, b)| a.iter().chain(*b).any(is_key)) else {
         return OTHERS.into_iter().filter(is_key).collect();
@@ -81,7 +85,10 @@ pub(super) fn check_file(document: &Node, values: &Values) -> Result<(), String>
             && !meant.iter().any(|flag| is_in_force(values, flag))
         {
             let remedy = match super::file::key_of(flag) {
-                Some(key) => format!("it has to be {key}, and each key may occur only once"),
+                Some(key) => {
+                    let key = key.replace('.', ":, and indented below it ");
+                    format!("it has to be {key}, and each key may occur only once")
+                }
                 None => format!("a file has no such key, so use --{flag} and no file"),
             };
             let key = path.join(".");
@@ -110,7 +117,7 @@ pub(super) fn check_replaced(
              of the two"
         ));
     }
-    Ok(())
+    check_variables(environment, file)
 }
 
 /// Refuses a misspelled variable whose restriction is missing in `values`.
@@ -122,7 +129,12 @@ pub(super) fn check_variables(environment: &Environment, values: &Values) -> Res
             && !is_known(key)
             && !is_in_force(values, flag)
         {
-            return Err(format!("{key} would have no effect: did you mean {}?", variable(flag)));
+            let remedy = if is_known(&variable(flag)) {
+                format!("did you mean {}?", variable(flag))
+            } else {
+                "only a configuration file has this setting".to_owned()
+            };
+            return Err(format!("{key} would have no effect: {remedy}"));
         }
     }
     Ok(())
@@ -169,8 +181,8 @@ fn given(info: &TlsInfo, is_peer: bool) -> impl Iterator<Item = &'static str> {
         info.client_cert_auth,
         info.trusted_ca_file.is_some(),
         info.crl_file.is_some(),
-        !info.allowed_cns.is_empty(),
-        !info.allowed_hostnames.is_empty(),
+        info.allowed_cns.iter().any(|name| !name.is_empty()),
+        info.allowed_hostnames.iter().any(|name| !name.is_empty()),
     ];
     let flags = CERTIFICATES.iter().map(move |(flags, _)| flags[usize::from(is_peer)]);
     flags.zip(set).filter_map(|(flag, is_set)| is_set.then_some(flag))
@@ -281,19 +293,20 @@ mod tests {
     #[test]
     fn restrictions_that_a_file_would_drop_are_refused() {
         let group = "client-transport-security";
-        let right = "client-transport-security.client-cert-auth";
+        let right = "client-transport-security:, and indented below it client-cert-auth";
+        let dotted = "client-transport-security.client-cert-auth";
         for (text, key, remedy) in [
             (format!("{group}: {{{PAIR}, client-cert-auht: true}}"), "client-cert-auht", right),
             (format!("{group}: {{{PAIR}, client_cert_auth: yes}}"), "client_cert_auth", right),
             (format!("{group}: {{{PAIR}}}\nclient-cert-auth: true"), "client-cert-auth in", right),
             (
                 format!("{group}: {{client-cert-auth: true}}\n{group}: {{{PAIR}}}"),
-                right,
+                dotted,
                 "only once",
             ),
             (
                 format!("{group}: {{{PAIR}, client-cert-auth: true, client-cert-auth: false}}"),
-                right,
+                dotted,
                 "only once",
             ),
             (format!("{group}: {{{PAIR}, ca-file: a}}"), "ca-file", "trusted-ca-file"),
@@ -305,8 +318,11 @@ mod tests {
             (
                 "peer-transport-securty: {allowed-cn: [a]}".to_owned(),
                 "securty",
-                "peer-transport-security.allowed-cn",
+                "indented below it allowed-cn",
             ),
+            (format!("{dotted}: true"), dotted, right),
+            (format!("{group}: {{<<: {{client-cert-auht: true}}}}"), "client-cert-auht", right),
+            ("ETCD_CLIENT_CERT_AUTH: true".to_owned(), "ETCD_CLIENT", right),
             ("host-whitelst: a".to_owned(), "host-whitelst", "host-whitelist"),
         ] {
             assert_refused("", &format!("{URLS}{text}"), key, remedy);
@@ -318,6 +334,14 @@ mod tests {
             "ETCD_PEER_CLIENT",
             "replaces all flags",
         );
+        assert_refused(
+            "ETCD_CLIENT_CERTS_AUTH=true",
+            "name: a",
+            "ETCD_CLIENT_CERTS",
+            "did you mean",
+        );
+        loaded("--host-whitelist= --peer-cert-allowed-cn=", "name: a").unwrap();
+        loaded("--client-cert-allowed-hostname=", "").unwrap();
         let in_force = format!(
             "{URLS}{group}: {{{PAIR}, trusted-ca-file: a, ca-file: a}}\nclient-cert-auth: true"
         );

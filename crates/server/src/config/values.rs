@@ -58,7 +58,9 @@ impl Values {
     pub(super) fn is_default(&self, name: &str) -> bool {
         let value = self.value(name);
         // Files write an empty text where they mean the default.
-        value == Self::default().value(name) || value == Value::Text(String::new())
+        value == Self::default().value(name)
+            || value == Value::Text(String::new())
+            || matches!(&value, Value::Words(words) if words.iter().all(String::is_empty))
     }
 
     fn value(&self, name: &str) -> Value {
