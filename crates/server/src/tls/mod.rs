@@ -10,6 +10,7 @@ mod files;
 mod generate;
 mod open;
 mod own;
+mod pace;
 mod server;
 mod suites;
 

@@ -16,6 +16,7 @@ use tokio_rustls::server::TlsStream;
 use tracing::{debug, info, warn};
 
 use super::files::{Configured, Credentials};
+use super::pace::paced;
 use super::{Endpoint, Error, addresses, own, shown, suites, versions};
 use crate::config::{Tls, TlsInfo};
 use crate::logging::io_text;
@@ -118,7 +119,7 @@ impl ServerTls {
             let made = self.configured.current().map_err(std::io::Error::other)?;
             hello.into_stream(Arc::clone(&made.config)).await
         };
-        let failure = match tokio::time::timeout(HANDSHAKE_MAX, handshake).await {
+        let failure = match tokio::time::timeout(HANDSHAKE_MAX, paced(handshake)).await {
             Ok(Ok(stream)) => return Some(stream),
             Ok(Err(error)) => error,
             Err(_elapsed) => std::io::ErrorKind::TimedOut.into(),
