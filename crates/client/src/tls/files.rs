@@ -18,6 +18,15 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 
 const BEGIN: &str = "-----BEGIN ";
 
+/// Labels that etcd takes and the PEM library does not know, with one that it knows. The content decides about the format.
+const LABELS: [(&str, &str); 5] = [
+    ("ECDSA PRIVATE KEY", "PRIVATE KEY"),
+    ("ED25519 PRIVATE KEY", "PRIVATE KEY"),
+    ("RSA PUBLIC KEY", "PUBLIC KEY"),
+    ("TRUSTED CERTIFICATE", "CERTIFICATE"),
+    ("X509 CERTIFICATE", "CERTIFICATE"),
+];
+
 /// A file that cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("open {}: {reason}", path.display())]
@@ -45,7 +54,11 @@ fn read(path: &Path) -> Result<Vec<u8>, FileError> {
 
 /// Returns the PEM blocks of known kinds. Each is read on its own, so a damaged one does not hide the next.
 fn blocks(bytes: &[u8]) -> Vec<Result<(SectionKind, Vec<u8>), pem::Error>> {
-    let text = format!("\n{}", String::from_utf8_lossy(bytes));
+    // Editors add a byte order mark, which `cat` may move to the middle of a bundle.
+    let mut text = format!("\n{}", String::from_utf8_lossy(bytes)).replace('\u{feff}', "");
+    for (label, known) in LABELS {
+        text = text.replace(&format!(" {label}-----"), &format!(" {known}-----"));
+    }
     let block =
         |rest| <(SectionKind, Vec<u8>)>::from_pem_slice(format!("{BEGIN}{rest}").as_bytes());
     // Only at the start of a line: a block that is commented out must stay so.
@@ -105,6 +118,12 @@ pub fn read_revoked(path: &Path) -> Result<Revoked, FileError> {
     let Err(reason) = revoked.add(&bytes) else { return Ok(revoked) };
     let blocks = blocks(&bytes).into_iter().collect::<Result<Vec<_>, _>>();
     let mut lists = blocks.map_err(|error| unusable(path, pem_text(&error)))?;
+    let begun = bytes.windows(BEGIN.len()).filter(|window| *window == BEGIN.as_bytes()).count();
+    let is_text = !bytes.iter().any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace());
+    if !lists.is_empty() && (begun != lists.len() || !is_text) {
+        let reason = "a part of it cannot be read: use only PEM blocks labelled X509 CRL, each from the start of a line";
+        return Err(unusable(path, reason));
+    }
     lists.retain(|(kind, _)| *kind == SectionKind::Crl);
     if lists.is_empty() {
         return Err(unusable(path, format!("{reason}: it has to be PEM or DER")));
@@ -137,9 +156,7 @@ pub fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
 
 /// Returns the first public key in PEM, which may be in a certificate, as DER.
 pub fn public_key(pem: &[u8]) -> Result<Vec<u8>, String> {
-    // The PEM library does not know the label of PKCS #1.
-    let text = String::from_utf8_lossy(pem).replace(" RSA PUBLIC KEY-", " PUBLIC KEY-");
-    for block in blocks(text.as_bytes()) {
+    for block in blocks(pem) {
         match block.map_err(|error| pem_text(&error))? {
             (SectionKind::PublicKey, der) => return Ok(der),
             (SectionKind::Certificate, der) => {

@@ -15,6 +15,9 @@ use crate::x509::{
     Certificate, HANDSHAKE_SCHEMES, Key, Purpose, Reason, Refusal, Revoked, Roots, public_key_info,
 };
 
+/// What the names of CAs may take in a handshake message, whose length has 16 bits.
+const HINTS_BYTES_MAX: usize = 60_000;
+
 /// What the certificates of the other side have to meet.
 #[derive(Debug, Default)]
 pub struct Rules {
@@ -42,7 +45,13 @@ impl RuleVerifier {
     /// Creates the verifier of these rules.
     pub fn new(rules: Rules) -> Self {
         let subjects = rules.roots.iter().flat_map(|roots| roots.subjects());
-        Self { hints: subjects.map(|subject| subject.to_vec().into()).collect(), rules }
+        let mut hints: Vec<DistinguishedName> =
+            subjects.map(|subject| subject.to_vec().into()).collect();
+        // Without hints, clients show whatever certificate they have.
+        if hints.iter().map(|hint| 2 + hint.as_ref().len()).sum::<usize>() > HINTS_BYTES_MAX {
+            hints.clear();
+        }
+        Self { rules, hints }
     }
 
     /// Verifies the certificates that the server `host` shows, or a client if there is no host. Returns the last second

@@ -440,7 +440,9 @@ fn files_may_have_the_forms_that_etcd_takes() {
     let rewrite = |path: &Path, change: &dyn Fn(String) -> String| {
         fs::write(path, change(fs::read_to_string(path).unwrap())).unwrap();
     };
-    rewrite(info.key_file.as_ref().unwrap(), &|key| key.replace(" PRIVATE", " RSA PRIVATE"));
+    rewrite(info.key_file.as_ref().unwrap(), &|key| {
+        format!("\u{feff}{key}").replace(" PRIVATE", " ECDSA PRIVATE")
+    });
     let retired = Authority::new();
     let comment = format!("#{}", fs::read_to_string(retired.path("ca.pem")).unwrap());
     rewrite(&ca, &|ca| format!("{}\n{comment}{ca}{}", &ca[..100], &ca[..100]));
@@ -453,6 +455,27 @@ fn files_may_have_the_forms_that_etcd_takes() {
     let is_met = |serial| meet(&server, Some(&authority.sign("client", "a", serial))).is_some();
     assert_eq!([7, 8, 9].map(is_met), [false, false, true]);
     assert!(meet(&server, Some(&retired.sign("client", "a", 9))).is_none());
+}
+
+#[test]
+fn no_revocation_list_of_a_file_is_skipped() {
+    let authority = Authority::new();
+    let path = authority.revoke(7);
+    let der = fs::read(&path).unwrap();
+    let list = pem("X509 CRL", &der);
+    let read = |bytes: &[u8]| {
+        fs::write(&path, bytes).unwrap();
+        ::client::tls::read_revoked(&path).map(drop).map_err(|error| error.reason)
+    };
+    assert_eq!(read(format!("\u{feff}{list}\u{feff}{list}").as_bytes()), Ok(()));
+    for bytes in [
+        format!("{list}  {list}").into_bytes(),
+        format!("{}{list}", list.trim_end()).into_bytes(),
+        format!("{list}{}", pem("CRL", &der)).into_bytes(),
+        [list.as_bytes(), &der].concat(),
+    ] {
+        assert!(read(&bytes).is_err(), "{}", bytes.escape_ascii());
+    }
 }
 
 #[test]
