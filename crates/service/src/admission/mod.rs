@@ -114,7 +114,7 @@ pub(crate) async fn admit<'a>(
     Ok(permit)
 }
 
-/// Checks a call that has waited once more.
+/// Checks the caller of a snapshot again, once its content is fixed.
 pub(crate) async fn confirm(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {
     authorize(context, permit)?;
     if context.options.v2 { reserved::authorize(context, permit).await } else { Ok(()) }

@@ -107,23 +107,13 @@ pub(crate) async fn authenticate(
 ) -> Result<Payload, Status> {
     let AuthenticateRequest { name, password } = request;
     let password = password::shorten(password);
-    // A `root` of v2 needs no quorum, so that it can take a snapshot of a cluster that has lost it.
-    let tries_v2 = context.options.v2 && !context.reader().auth().is_enabled();
-    let is_current = !tries_v2 || context.status().leader() != 0;
-    if is_current {
-        context.read_index().await?;
-    }
-    if tries_v2
-        && !context.reader().auth().is_enabled()
-        && let Some(token) =
-            v2::login::token_of_root(context, permit.caller(), &name, password.clone()).await?
+    if let Some(token) =
+        v2::login::token_of_root(context, permit.caller(), &name, &password).await?
     {
         let header = Some(context.header(context.reader().revision()));
         return Ok(Payload::of(&AuthenticateResponse { header, token }));
     }
-    if !is_current {
-        context.read_index().await?;
-    }
+    context.read_index().await?;
     loop {
         let auth = context.reader().auth();
         let (hash, checked_at) = auth.password_hash(&name).inspect_err(|refusal| {

@@ -27,6 +27,8 @@ use crate::api::payload::Payload;
 use crate::api::status::Status;
 use crate::api::streams::{Disconnected, RequestStream, ResponseStream};
 use crate::context::{Context, Options};
+#[cfg(feature = "planted-faults")]
+use crate::fault_injection::{Planted, is_planted};
 use crate::runtime::LocalFuture;
 
 mod rights;
@@ -72,15 +74,7 @@ impl Watches {
 
 /// Adds event batches. With `has_gap`, more were dropped after them.
 pub(crate) fn publish(context: &Rc<Context>, batches: &[Arc<EventBatch>], has_gap: bool) {
-    // These events may be from after a revocation.
-    #[cfg(feature = "planted-faults")]
-    let is_due =
-        !crate::fault_injection::is_planted(crate::fault_injection::Planted::LateRevocation);
-    #[cfg(not(feature = "planted-faults"))]
-    let is_due = true;
-    if is_due {
-        recheck(context);
-    }
+    recheck_before_events(context);
     {
         let Watches { hub, reader, .. } = &mut *context.watches.borrow_mut();
         for batch in batches {
@@ -91,6 +85,15 @@ pub(crate) fn publish(context: &Rc<Context>, batches: &[Arc<EventBatch>], has_ga
         }
     }
     pump(context);
+}
+
+/// Events that are about to be queued may be from after a revocation.
+fn recheck_before_events(context: &Rc<Context>) {
+    #[cfg(feature = "planted-faults")]
+    if is_planted(Planted::LateRevocation) {
+        return;
+    }
+    recheck(context);
 }
 
 /// Updates the stats of the thread's hub.
@@ -119,8 +122,7 @@ async fn read_history(context: Rc<Context>, catch_up: CatchUp) {
     };
     // Fails only while the process is ending.
     let Ok(done) = context.workers.short.run(read).await else { return };
-    // The history may reach beyond a revocation.
-    recheck(&context);
+    recheck_before_events(&context);
     let finished = context.watches.borrow_mut().hub.finish_catch_up(done, &reader);
     if let Err(fault) = finished {
         context.read_fault(&fault);

@@ -44,25 +44,31 @@ pub(crate) async fn is_root(store: &Store<'_>, caller: &Caller) -> Result<bool, 
     Ok(matches!(identify(store, caller).await?, Identity::User(user) if user.has_role(ROOT)))
 }
 
-/// Returns a token for the v3 API if this is the password of an administrator of v2, so that tools can take snapshots with
+/// Returns a token for the v3 API if only v2 has authentication and this is the password of its administrator, so that tools can take snapshots with
 /// `--user`. The token holds the password, like each request of v2: no member has to remember it, and it ends with the password.
 pub(crate) async fn token_of_root(
     context: &Context,
     caller: &Caller,
     name: &str,
-    password: String,
+    password: &str,
 ) -> Result<Option<String>, Status> {
-    let store = Store::current(context).await?;
-    if !store.is_enabled {
+    if !context.options.v2 {
         return Ok(None);
     }
-    let token = basic_token(name, &password);
+    // A snapshot is needed most when the cluster has lost its quorum.
+    if context.status().leader() != 0 {
+        context.read_index().await?;
+    }
+    let store = Store::current(context).await?;
+    if !store.is_enabled || context.reader().auth().is_enabled() {
+        return Ok(None);
+    }
     // Others may be users of v3 who have their credentials before they need them.
     let Some(user) = store.user(name).await?.filter(|user| user.has_role(ROOT)) else {
         return Ok(None);
     };
-    if has_password(context, caller, &user, password).await? {
-        return Ok(Some(token));
+    if has_password(context, caller, &user, password.to_owned()).await? {
+        return Ok(Some(basic_token(name, password)));
     }
     password::log_failure(caller, name);
     Ok(None)
