@@ -56,6 +56,8 @@ fn user_document(random: &mut Random, name: &str) -> Value {
             user[field] = some(random, &ROLES);
         }
     }
+    // etcd stores a repeated role twice, and Quorate once (`docs/compatibility.md`).
+    user.get_mut("roles").and_then(Value::as_array_mut).into_iter().for_each(Vec::dedup);
     user
 }
 
