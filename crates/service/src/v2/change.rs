@@ -173,15 +173,7 @@ impl Writer {
         drop((held, room));
         let Some(applied) = applied? else { return Ok(None) };
         let event = counted(context, permit, async || {
-            let former = match former_records(context, &applied).await {
-                // After an error, the client would write again.
-                Err(status)
-                    if status == errors::APPLIED_THEN_COMPACTED && plan.written.is_some() =>
-                {
-                    Vec::new()
-                }
-                former => former?,
-            };
+            let former = former_records(context, &applied).await?;
             let event = event(plan.action, plan.written.as_ref(), &former, applied.revision)?;
             let bytes = event.as_ref().filter(|_| self.has_nodes).map_or(0, Event::room);
             Ok(((event, former), bytes))
