@@ -1,5 +1,7 @@
 //! Requests for users and roles of the v2 API, which only later releases have.
 
+use std::collections::BTreeSet;
+
 use http::Method;
 use serde_json::{Value, json};
 
@@ -57,7 +59,10 @@ fn user_document(random: &mut Random, name: &str) -> Value {
         }
     }
     // etcd stores a repeated role twice, and Quorate once (`docs/compatibility.md`).
-    user.get_mut("roles").and_then(Value::as_array_mut).into_iter().for_each(Vec::dedup);
+    if let Some(roles) = user.get_mut("roles").and_then(Value::as_array_mut) {
+        let mut seen = BTreeSet::new();
+        roles.retain(|role| seen.insert(role.to_string()));
+    }
     user
 }
 
