@@ -84,28 +84,37 @@ impl<T> Content<T> {
 
     fn current(&self, occasion: Occasion) -> Arc<T> {
         let stamps = stamps(&self.paths);
-        let mut loaded = self.loaded.lock();
-        // A repair, such as `chmod`, need not change the stamps.
-        if loaded.stamps != stamps || (loaded.failure.is_some() && occasion == Occasion::Timer) {
-            let files = self.paths.iter().map(|path| path.display().to_string());
-            let files = files.collect::<Vec<_>>().join(", ");
-            match (self.read)().map_err(|error| error.to_string()) {
-                Ok(value) => {
-                    info!(files, "using changed TLS files");
-                    (loaded.value, loaded.failure) = (Arc::new(value), None);
-                }
-                Err(error) if loaded.failure.as_ref() == Some(&error) => {}
-                Err(error) => {
-                    warn!(
-                        files,
-                        error,
-                        "cannot use changed TLS files; what they contained before stays in force"
-                    );
-                    loaded.failure = Some(error);
-                }
+        {
+            let loaded = self.loaded.lock();
+            // A repair, such as `chmod`, need not change the stamps.
+            let is_retry = loaded.failure.is_some() && occasion == Occasion::Timer;
+            if loaded.stamps == stamps && !is_retry {
+                return Arc::clone(&loaded.value);
             }
-            loaded.stamps = stamps;
         }
+        // Without the lock, so that a slow file does not stall other threads' handshakes. If a slower thread then stores older
+        // content, its stamps are older too, and the next use reads again.
+        let read = (self.read)().map_err(|error| error.to_string());
+        let files = self.paths.iter().map(|path| path.display().to_string());
+        let files = files.collect::<Vec<_>>().join(", ");
+        let mut loaded = self.loaded.lock();
+        match read {
+            Ok(_) if loaded.stamps == stamps && loaded.failure.is_none() => {}
+            Ok(value) => {
+                info!(files, "using changed TLS files");
+                (loaded.value, loaded.failure) = (Arc::new(value), None);
+            }
+            Err(error) if loaded.failure.as_ref() == Some(&error) => {}
+            Err(error) => {
+                warn!(
+                    files,
+                    error,
+                    "cannot use changed TLS files; what they contained before stays in force"
+                );
+                loaded.failure = Some(error);
+            }
+        }
+        loaded.stamps = stamps;
         Arc::clone(&loaded.value)
     }
 }
@@ -236,13 +245,17 @@ impl<T: Send + Sync + 'static> Configured<T> {
             roots: self.roots.as_ref().map(|content| content.current(occasion)),
             revoked: self.revoked.as_ref().map(|content| content.current(occasion)),
         };
+        let unchanged = |made: &&Arc<Made<T>>| made.credentials.is_same(&credentials);
+        if let Some(made) = self.made.lock().as_ref().filter(unchanged) {
+            return Ok(Arc::clone(made));
+        }
+        // Without the lock, because this may read the system's CAs. What can fail here does not depend on the files.
+        let (config, verifier) = (self.configure)(&credentials)?;
         let mut made = self.made.lock();
-        if let Some(made) = made.as_ref().filter(|made| made.credentials.is_same(&credentials)) {
+        if let Some(made) = made.as_ref().filter(unchanged) {
             return Ok(Arc::clone(made));
         }
         let version = made.as_ref().map_or(0, |made| made.version) + 1;
-        // What can fail here does not depend on the files.
-        let (config, verifier) = (self.configure)(&credentials)?;
         let new = Made { credentials, config: Arc::new(config), verifier, version };
         Ok(Arc::clone(made.insert(Arc::new(new))))
     }
