@@ -8,7 +8,7 @@ use super::document::Node;
 use super::flag::variable;
 use super::load::Environment;
 use super::values::Values;
-use super::{Config, TlsInfo, Url, suggest};
+use super::{Config, TlsInfo, Url, suggest, table};
 use crate::logging::{Level, Notice};
 
 /// The flags about the certificates of clients and of peers, and the other names that people give them in files.
@@ -98,16 +98,29 @@ pub(super) fn check_file(document: &Node, values: &Values) -> Result<(), String>
     result
 }
 
-/// Refuses restrictions in flags and variables that a file, which replaces those, does not have.
+/// Refuses restrictions in flags and variables unless the file, which replaces those, has the same.
 pub(super) fn check_replaced(
     line: &Values,
     environment: &Environment,
     file: &Values,
 ) -> Result<(), String> {
-    for flag in flags().filter(|flag| !is_in_force(file, flag)) {
-        let name = if !line.is_default(flag) {
+    for flag in flags() {
+        let is_dropped = |source: &Values| {
+            let differs = !file.is_default(flag) && source.value(flag) != file.value(flag);
+            !source.is_default(flag) && (differs || !is_in_force(file, flag))
+        };
+        let is_variable_dropped = |text: &String| {
+            let mut parsed = Values::default();
+            match table::find(flag).map(|known| parsed.set(known, text)) {
+                Some(Ok(())) => is_dropped(&parsed),
+                // Nothing to compare: the text is invalid, or only files have this setting.
+                Some(Err(_)) | None => !is_in_force(file, flag),
+            }
+        };
+        let text = environment.get(&variable(flag)).filter(|text| !is_lenient(text));
+        let name = if is_dropped(line) {
             format!("--{flag}")
-        } else if environment.get(&variable(flag)).is_some_and(|text| !is_lenient(text)) {
+        } else if text.is_some_and(is_variable_dropped) {
             variable(flag)
         } else {
             continue;
@@ -122,7 +135,7 @@ pub(super) fn check_replaced(
 
 /// Refuses a misspelled variable whose restriction is missing in `values`.
 pub(super) fn check_variables(environment: &Environment, values: &Values) -> Result<(), String> {
-    let is_known = |key: &str| super::table::all().any(|flag| variable(flag.name) == key);
+    let is_known = |key: &str| table::all().any(|flag| variable(flag.name) == key);
     for (key, text) in environment {
         let Some(word) = key.strip_prefix("ETCD_").filter(|_| !is_lenient(text)) else { continue };
         if let Some(flag) = flags().find(|flag| resembles(word, flag))
@@ -346,6 +359,13 @@ mod tests {
             "{URLS}{group}: {{{PAIR}, trusted-ca-file: a, ca-file: a}}\nclient-cert-auth: true"
         );
         loaded("--client-cert-auth ETCD_TRUSTED_CA_FILE=a", &in_force).unwrap();
+        for name in ["--trusted-ca-file", "ETCD_TRUSTED_CA_FILE"] {
+            assert_refused(&format!("{name}=b"), &in_force, name, "replaces all flags");
+        }
+        let lists = "host-whitelist: a,b\ncors: http://a:1\ntls-min-version: TLS1.3";
+        loaded("--host-whitelist=a,b ETCD_CORS=http://a:1 --tls-min-version=TLS1.3", lists)
+            .unwrap();
+        assert_refused("--host-whitelist=a", lists, "--host-whitelist", "replaces all flags");
         loaded("ETCD_CLIENT_CERT_AUTH=false", "client-cert-auth: false\ncrl-file:\ncores: 2\n1: 2")
             .unwrap();
     }

@@ -63,7 +63,7 @@ impl Values {
             || matches!(&value, Value::Words(words) if words.iter().all(String::is_empty))
     }
 
-    fn value(&self, name: &str) -> Value {
+    pub(super) fn value(&self, name: &str) -> Value {
         if let Some(value) = self.values.get(name) {
             return value.clone();
         }
