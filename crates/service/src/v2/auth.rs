@@ -120,9 +120,8 @@ impl Auth {
         name: &str,
         document: &[u8],
     ) -> Result<(bool, Counted<String>), Refusal> {
-        let _held = hold_request(&self.permit, DECODED_BYTES * document.len())?;
-        self.authorize().await?;
-        let mut given: User = parse(document)?;
+        let Counted { value: mut given, held: _held } =
+            self.parse_authorized::<User>(document).await?;
         if given.name != name {
             return Err(Refusal::new(400, "User JSON name does not match the name in the URL"));
         }
@@ -186,9 +185,7 @@ impl Auth {
         name: &str,
         document: &[u8],
     ) -> Result<(bool, Counted<String>), Refusal> {
-        let _held = hold_request(&self.permit, DECODED_BYTES * document.len())?;
-        self.authorize().await?;
-        let given: Role = parse(document)?;
+        let Counted { value: given, held: _held } = self.parse_authorized::<Role>(document).await?;
         if given.name != name {
             return Err(Refusal::new(400, "Role JSON name does not match the name in the URL"));
         }
@@ -233,6 +230,16 @@ impl Auth {
             payload?.into_message().await
         };
         Ok(changed.await)
+    }
+
+    /// Parses an administrator's document, and reserves the memory that it takes.
+    async fn parse_authorized<T: DeserializeOwned>(
+        &self,
+        document: &[u8],
+    ) -> Result<Counted<T>, Refusal> {
+        let held = hold_request(&self.permit, DECODED_BYTES * document.len())?;
+        self.authorize().await?;
+        Ok(Counted { value: parse(document)?, held })
     }
 
     /// Makes a response of several documents for an administrator.
