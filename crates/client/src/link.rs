@@ -49,7 +49,7 @@ pub(crate) struct Link {
 pub(crate) struct Links {
     slots: Arc<watch::Sender<Vec<Slot>>>,
     turn: AtomicUsize,
-    /// Those of each endpoint.
+    /// Whether each endpoint has accepted the client's certificate.
     greetings: Vec<watch::Receiver<Greeting>>,
     /// Aborts the tasks when dropped.
     _tasks: JoinSet<()>,

@@ -46,4 +46,4 @@ pub use auth::{Options as AuthOptions, Seed, SignedTokens};
 pub use context::{HistoryBound, MemberHandles, Options};
 pub use machine::ETCD_VERSION;
 pub use maintenance::storage_version;
-pub use services::{Duty, Services};
+pub use services::{Services, ThreadRole};

@@ -48,7 +48,7 @@ pub struct Services {
 
 /// Whom a thread serves, which decides about its background tasks.
 #[derive(Debug, Clone, Copy)]
-pub enum Duty {
+pub enum ThreadRole {
     /// Clients.
     Clients,
     /// Other members, whose data a leader compares with its own.
@@ -271,7 +271,7 @@ impl Services {
     }
 
     /// Starts the tasks that run beside calls for as long as the thread does.
-    pub fn start_tasks(&self, duty: Duty) {
+    pub fn start_tasks(&self, role: ThreadRole) {
         macro_rules! start {
             ($task:path $(, $argument:expr)?) => {{
                 let context = Rc::clone(&self.context);
@@ -279,9 +279,9 @@ impl Services {
                 self.context.runtime.spawn(Box::pin(task));
             }};
         }
-        match duty {
-            Duty::Peers(settings) => start!(corruption::run, settings),
-            Duty::Clients => {
+        match role {
+            ThreadRole::Peers(settings) => start!(corruption::run, settings),
+            ThreadRole::Clients => {
                 start!(watch_leader);
                 start!(auth::enforce::end_waits);
                 // One thread does the rest for all of them.

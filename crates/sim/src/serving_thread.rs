@@ -18,7 +18,7 @@ use service::runtime::{MemberError, MemberRequest};
 use service::services::Delivery;
 use service::stats::Stats;
 use service::worker_pool::LongWork;
-use service::{Caller, Duty, MemberHandles, Options, Services, corruption};
+use service::{Caller, MemberHandles, Options, Services, ThreadRole, corruption};
 
 use crate::client::connection::Connection;
 use crate::client::v2;
@@ -116,9 +116,9 @@ impl ServingThread {
         let runtime = SimRuntime::new(rng, unix_start);
         let stats = Arc::new(Stats::new(1));
         let services = Services::new(0, member, options, stats, Rc::new(runtime.clone()));
-        services.start_tasks(Duty::Clients);
+        services.start_tasks(ThreadRole::Clients);
         if let Some(corruption) = settings.corruption {
-            services.start_tasks(Duty::Peers(corruption));
+            services.start_tasks(ThreadRole::Peers(corruption));
         }
         Self {
             runtime,

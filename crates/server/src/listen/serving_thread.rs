@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use service::Duty;
+use service::ThreadRole;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, LocalSet};
 
@@ -63,7 +63,7 @@ pub fn spawn(
 async fn run(number: u8, shared: Shared, mut sockets: mpsc::Receiver<AcceptedSocket>) {
     let services = shared.member.services(number);
     let [_sending, delivering] = shared.member.connect(number, &services);
-    services.start_tasks(Duty::Clients);
+    services.start_tasks(ThreadRole::Clients);
     let Shared { limits, metrics, draining, .. } = shared;
     let serving = Rc::new(Serving { services, metrics, limits });
     let mut connections = JoinSet::new();

@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use node::{COMMIT_DELAY_MAX, Event};
-use service::{Duty, corruption};
+use service::{ThreadRole, corruption};
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
@@ -127,7 +127,7 @@ impl PeerThread {
             services.clone(),
             self.downgrade_interval,
         );
-        services.start_tasks(Duty::Peers(self.corruption));
+        services.start_tasks(ThreadRole::Peers(self.corruption));
         let status = Arc::clone(&member.handles.status);
         let server = PeerHttp::new(Rc::clone(&transport), services, self.snapshots, network);
         let server = Rc::new(server);

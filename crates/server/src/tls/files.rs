@@ -49,9 +49,9 @@ struct Stamp {
     modified: (i64, i64),
 }
 
-/// The occasion of a check.
+/// What starts a check of the files.
 #[derive(PartialEq, Eq, Clone, Copy)]
-enum Occasion {
+enum Trigger {
     Use,
     Timer,
 }
@@ -82,12 +82,12 @@ impl<T> Content<T> {
         Ok(Self { paths, read: Box::new(read), loaded: Mutex::new(loaded) })
     }
 
-    fn current(&self, occasion: Occasion) -> Arc<T> {
+    fn current(&self, trigger: Trigger) -> Arc<T> {
         let stamps = stamps(&self.paths);
         {
             let loaded = self.loaded.lock();
             // A repair, such as `chmod`, need not change the stamps.
-            let is_retry = loaded.failure.is_some() && occasion == Occasion::Timer;
+            let is_retry = loaded.failure.is_some() && trigger == Trigger::Timer;
             if loaded.stamps == stamps && !is_retry {
                 return Arc::clone(&loaded.value);
             }
@@ -161,13 +161,13 @@ pub(super) struct Configured<T> {
     roots: Option<Content<Roots>>,
     revoked: Option<Content<Revoked>>,
     configure: Configure<T>,
-    made: Mutex<Option<Arc<Made<T>>>>,
+    generation: Mutex<Option<Arc<Generation<T>>>>,
     /// The connections that were made with it.
     pub(super) open: OpenConnections,
 }
 
 /// The configuration for one content of the files.
-pub(super) struct Made<T> {
+pub(super) struct Generation<T> {
     pub(super) credentials: Credentials,
     pub(super) config: Arc<T>,
     verifier: Arc<RuleVerifier>,
@@ -210,7 +210,7 @@ impl<T: Send + Sync + 'static> Configured<T> {
             roots: roots.transpose()?,
             revoked: revoked.transpose()?,
             configure: Box::new(configure),
-            made: Mutex::default(),
+            generation: Mutex::default(),
             open: OpenConnections::default(),
         });
         if has_files {
@@ -226,37 +226,38 @@ impl<T: Send + Sync + 'static> Configured<T> {
             loop {
                 std::thread::sleep(CHECK_INTERVAL);
                 let Some(configured) = weak.upgrade() else { return };
-                if let Ok(made) = configured.checked(Occasion::Timer) {
-                    configured.open.check(&made.verifier, made.version);
+                if let Ok(generation) = configured.checked(Trigger::Timer) {
+                    configured.open.check(&generation.verifier, generation.version);
                 }
             }
         };
         std::thread::Builder::new().name("tls-files".into()).spawn(run).map(drop)
     }
 
-    /// Returns the configuration for the present content of the files. Fails only as long as there has been none.
-    pub(super) fn current(&self) -> Result<Arc<Made<T>>, Error> {
-        self.checked(Occasion::Use)
+    /// Returns the configuration for the present content of the files. Once it has succeeded, it does not fail.
+    pub(super) fn current(&self) -> Result<Arc<Generation<T>>, Error> {
+        self.checked(Trigger::Use)
     }
 
-    fn checked(&self, occasion: Occasion) -> Result<Arc<Made<T>>, Error> {
+    fn checked(&self, trigger: Trigger) -> Result<Arc<Generation<T>>, Error> {
         let credentials = Credentials {
-            pair: self.pair.as_ref().map(|content| content.current(occasion)),
-            roots: self.roots.as_ref().map(|content| content.current(occasion)),
-            revoked: self.revoked.as_ref().map(|content| content.current(occasion)),
+            pair: self.pair.as_ref().map(|content| content.current(trigger)),
+            roots: self.roots.as_ref().map(|content| content.current(trigger)),
+            revoked: self.revoked.as_ref().map(|content| content.current(trigger)),
         };
-        let unchanged = |made: &&Arc<Made<T>>| made.credentials.is_same(&credentials);
-        if let Some(made) = self.made.lock().as_ref().filter(unchanged) {
-            return Ok(Arc::clone(made));
+        let unchanged =
+            |generation: &&Arc<Generation<T>>| generation.credentials.is_same(&credentials);
+        if let Some(generation) = self.generation.lock().as_ref().filter(unchanged) {
+            return Ok(Arc::clone(generation));
         }
         // Without the lock, because this may read the system's CAs. What can fail here does not depend on the files.
         let (config, verifier) = (self.configure)(&credentials)?;
-        let mut made = self.made.lock();
-        if let Some(made) = made.as_ref().filter(unchanged) {
-            return Ok(Arc::clone(made));
+        let mut generation = self.generation.lock();
+        if let Some(generation) = generation.as_ref().filter(unchanged) {
+            return Ok(Arc::clone(generation));
         }
-        let version = made.as_ref().map_or(0, |made| made.version) + 1;
-        let new = Made { credentials, config: Arc::new(config), verifier, version };
-        Ok(Arc::clone(made.insert(Arc::new(new))))
+        let version = generation.as_ref().map_or(0, |generation| generation.version) + 1;
+        let new = Generation { credentials, config: Arc::new(config), verifier, version };
+        Ok(Arc::clone(generation.insert(Arc::new(new))))
     }
 }

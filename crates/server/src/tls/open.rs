@@ -14,9 +14,9 @@ use tokio::sync::SetOnce;
 
 /// The certificates that the other sides of open connections have shown, by their digest.
 #[derive(Default)]
-pub(super) struct OpenConnections(Mutex<HashMap<Vec<u8>, Weak<Shown>>>);
+pub(super) struct OpenConnections(Mutex<HashMap<Vec<u8>, Weak<RemoteChain>>>);
 
-struct Shown {
+struct RemoteChain {
     /// Invariant: not empty.
     chain: Vec<CertificateDer<'static>>,
     /// The host that was dialed, if the other side is the server.
@@ -42,29 +42,37 @@ impl OpenConnections {
         let mut all = self.0.lock();
         let entry = all.entry(digest.finish().as_ref().to_vec()).or_default();
         // A chain that was refused has just passed a handshake, so it is good again.
-        let shown = entry.upgrade().filter(|shown| !shown.refusal.initialized());
-        let shown = shown.unwrap_or_else(|| {
+        let remote = entry.upgrade().filter(|remote| !remote.refusal.initialized());
+        let remote = remote.unwrap_or_else(|| {
             let (chain, host) = (chain.to_vec(), host.map(str::to_owned));
-            Arc::new(Shown { chain, host, accepted: Mutex::default(), refusal: SetOnce::new() })
+            Arc::new(RemoteChain {
+                chain,
+                host,
+                accepted: Mutex::default(),
+                refusal: SetOnce::new(),
+            })
         });
-        *entry = Arc::downgrade(&shown);
-        Some(async move { shown.refusal.wait().await.clone() })
+        *entry = Arc::downgrade(&remote);
+        Some(async move { remote.refusal.wait().await.clone() })
     }
 
     /// Verifies the chains that are new, have reached their end, or were accepted by another `version` of the files.
     pub(super) fn check(&self, verifier: &RuleVerifier, version: u64) {
         let mut open = Vec::new();
-        self.0.lock().retain(|_, shown| shown.upgrade().map(|shown| open.push(shown)).is_some());
-        for shown in open {
-            let (now, mut accepted) = (UnixTime::now(), shown.accepted.lock());
+        self.0
+            .lock()
+            .retain(|_, remote| remote.upgrade().map(|remote| open.push(remote)).is_some());
+        for remote in open {
+            let (now, mut accepted) = (UnixTime::now(), remote.accepted.lock());
             if accepted.is_some_and(|(by, end)| by == version && now.as_secs().cast_signed() <= end)
             {
                 continue;
             }
-            match verifier.verify(&shown.chain[0], &shown.chain[1..], shown.host.as_deref(), now) {
+            match verifier.verify(&remote.chain[0], &remote.chain[1..], remote.host.as_deref(), now)
+            {
                 Ok(end) => *accepted = Some((version, end)),
                 // Fails if connections have not noticed the last refusal yet.
-                Err(refusal) => drop(shown.refusal.set(refusal)),
+                Err(refusal) => drop(remote.refusal.set(refusal)),
             }
         }
     }

@@ -116,8 +116,8 @@ impl ServerTls {
                 LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
             let named = hello.client_hello().server_name().map(str::to_owned);
             server_name = named.unwrap_or_default();
-            let made = self.configured.current().map_err(std::io::Error::other)?;
-            hello.into_stream(Arc::clone(&made.config)).await
+            let generation = self.configured.current().map_err(std::io::Error::other)?;
+            hello.into_stream(Arc::clone(&generation.config)).await
         };
         let failure = match tokio::time::timeout(HANDSHAKE_MAX, paced(handshake)).await {
             Ok(Ok(stream)) => return Some(stream),

@@ -103,7 +103,7 @@ pub(crate) async fn admit<'a>(
                 return Err(errors::PERMISSION_DENIED);
             }
         }
-        Route::Rpc(method) if context.options.v2 && reserved::gets_around_users(method) => {
+        Route::Rpc(method) if context.options.v2 && reserved::bypasses_v2_auth(method) => {
             Box::pin(reserved::authorize(context, &permit)).await?;
         }
         Route::Rpc(method) if outlasts_tokens(method) => {

@@ -31,7 +31,7 @@ static KEYS: Range<&[u8]> = RESERVED..AFTER;
 
 /// The bits in which the leases of the v2 API differ. One in 16 million random IDs of clients has the others.
 const LEASE_BITS: u32 = 40;
-/// The others. IDs that members generate for clients are positive.
+/// The upper bits of their IDs. IDs that members generate for clients are positive.
 const LEASE_PREFIX: i64 = -0x76_3200;
 
 /// Returns a lease ID for the v2 API. It may be in use, though rarely.
@@ -136,7 +136,7 @@ pub(crate) async fn reader<'a>(
 }
 
 /// Returns whether a method could reveal nodes, or take the cluster from the administrators of v2. Checksums reveal short values.
-pub(super) fn gets_around_users(method: Method) -> bool {
+pub(super) fn bypasses_v2_auth(method: Method) -> bool {
     method.is_about_users()
         || matches!(
             method,
@@ -165,7 +165,7 @@ pub(super) async fn authorize(context: &Context, permit: &Permit<'_>) -> Result<
 }
 
 /// Splits a deletion of a larger range into one before the reserved keys and one after them.
-pub(crate) fn spare(delete: &DeleteRangeRequest) -> Option<[DeleteRangeRequest; 2]> {
+pub(crate) fn split_delete(delete: &DeleteRangeRequest) -> Option<[DeleteRangeRequest; 2]> {
     let is_larger = overlaps(&delete.key, &delete.range_end) && delete.key < RESERVED;
     is_larger.then(|| {
         let before = DeleteRangeRequest { range_end: RESERVED.into(), ..delete.clone() };
@@ -185,14 +185,14 @@ mod tests {
     #[test]
     fn a_deletion_of_everything_goes_around_the_reserved_keys() {
         for range_end in [&b"\0"[..], b"\0v2n\0a", b"b"] {
-            let [before, after] = spare(&delete(b"\0", range_end)).expect("a larger range");
+            let [before, after] = split_delete(&delete(b"\0", range_end)).expect("a larger range");
             assert_eq!((&before.key[..], &before.range_end[..]), (&b"\0"[..], &b"\0v2"[..]));
             assert_eq!((&after.key[..], &after.range_end[..]), (&b"\0v3"[..], range_end));
         }
         for (key, range_end) in
             [(&b"a"[..], &b"\0"[..]), (b"\0", b""), (b"\0", b"\0v2"), (b"\0v2x", b"\0")]
         {
-            assert_eq!(spare(&delete(key, range_end)), None, "{key:?}");
+            assert_eq!(split_delete(&delete(key, range_end)), None, "{key:?}");
         }
     }
 

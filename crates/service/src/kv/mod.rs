@@ -235,7 +235,7 @@ pub(crate) async fn delete_range(
 ) -> Result<Payload, Status> {
     validate::delete_range(&request)?;
     if context.options.v2
-        && let Some(parts) = reserved::spare(&request)
+        && let Some(parts) = reserved::split_delete(&request)
     {
         return delete_parts(context, permit, parts).await;
     }

@@ -28,7 +28,7 @@ use crate::fault_injection::{Planted, is_planted};
 use crate::records::record_of;
 use crate::write::is_full;
 
-/// How often a value is in memory until it is applied: in the request, in the transaction, and in the log entry.
+/// Copies of a value in memory until it is applied: in the request, in the transaction, and in the log entry.
 const COPIES: usize = 3;
 
 /// More than what the quota counts for an operation beside its key and value.

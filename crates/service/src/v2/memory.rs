@@ -50,7 +50,7 @@ pub(super) fn hold_request(
 }
 
 /// Returns the most that `text` takes as it is and in JSON, with Go's escapes.
-pub(super) fn room_of(text: &[u8]) -> usize {
+pub(super) fn size_with_json(text: &[u8]) -> usize {
     let escaped = |byte: &u8| match byte {
         ..0x20 | b'<' | b'>' | b'&' => 6,
         0x80.. => 3,
@@ -71,7 +71,7 @@ mod tests {
         let singles = (0..=u8::MAX).map(|byte| vec![byte]);
         for text in singles.chain(["\u{2028}".into(), "\u{1f600}".into()]) {
             let json = go_json(&String::from_utf8_lossy(&text));
-            assert!(text.len() + json.len() - 2 <= room_of(&text), "{json}");
+            assert!(text.len() + json.len() - 2 <= size_with_json(&text), "{json}");
         }
     }
 }

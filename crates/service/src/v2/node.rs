@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::mvccpb::KeyValue;
 
-use super::memory::room_of;
+use super::memory::size_with_json;
 use super::path::{Area, Path};
 use crate::api::errors::not_of_v2;
 use crate::api::status::{Code, Status};
@@ -158,8 +158,8 @@ impl Node {
     /// Returns the most that it takes in memory, with its text.
     pub(super) fn room(&self) -> usize {
         NODE_BYTES
-            + room_of(self.path.as_str().as_bytes())
-            + room_of(self.value.as_deref().unwrap_or_default())
+            + size_with_json(self.path.as_str().as_bytes())
+            + size_with_json(self.value.as_deref().unwrap_or_default())
     }
 
     /// Decodes the record of a node's key.

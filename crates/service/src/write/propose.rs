@@ -14,7 +14,7 @@ use crate::api::status::Status;
 use crate::budget::{Account, Reservation};
 use crate::context::Context;
 
-/// Makes a request one of the log: `log_request!(put, request)`.
+/// Wraps a request in an `InternalRaftRequest`: `log_request!(put, request)`.
 macro_rules! log_request {
     ($field:ident, $request:expr) => {
         proto::etcdserverpb::InternalRaftRequest {

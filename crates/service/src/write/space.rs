@@ -25,8 +25,8 @@ pub(crate) async fn check_space(
     Err(errors::NO_SPACE)
 }
 
-/// Returns whether the store has no space for a request. To be asked before, because one that is answered with "no space" may
-/// have taken effect.
+/// Returns whether the store has no space for a request. Call it before proposing: a request that is answered with "no space"
+/// may have taken effect.
 pub(crate) fn is_full(context: &Context, cost: u64) -> bool {
     let reader = context.reader();
     reader.has_alarm(AlarmType::Nospace) || !reader.has_room(cost)

@@ -1,7 +1,7 @@
 //! Where users and roles are stored, as JSON documents.
 //!
-//! Every change writes [`STATE`], too, except for a deletion from a full store. So who compares that key and the documents
-//! that it has read has seen all changes that matter.
+//! Every change writes [`STATE`], too, except for a deletion from a full store. So a transaction that compares that key and the
+//! documents that were read fails after any change that concerns it.
 
 use std::cell::RefCell;
 
