@@ -18,6 +18,7 @@ mod cluster;
 mod command_line;
 mod corruption;
 mod crash_writer;
+mod ctl;
 mod damage;
 mod descriptors;
 mod discovery;

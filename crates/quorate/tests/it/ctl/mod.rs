@@ -1,0 +1,1 @@
+//! `quorate ctl` against real members, also sick ones.
