@@ -48,7 +48,8 @@ if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now quor
 %postun
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
-  [ "$1" = 0 ] || systemctl try-restart quorate
+  # A member is ready only with a majority: waiting could hold the package lock forever.
+  [ "$1" = 0 ] || systemctl --no-block try-restart quorate
 fi
 # Data stays, and with it the account that owns it.
 if [ "$1" = 0 ]; then
