@@ -5,9 +5,10 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Members. An odd number: 3 survive the loss of one, 5 of two. Every member of a running cluster has been added by
-# `member add` before this is raised, with initialClusterState=existing (README.md).
+# Members. An odd number: 3 survive the loss of one, 5 of two. In a running cluster, `member add` comes first (README.md).
 replicas: 3
+# What a pod with an empty volume does: `new` forms a cluster, `existing` joins one. Set `existing` once all pods are ready, and
+# keep it (README.md). A change restarts no pod.
 initialClusterState: new
 
 storage:
@@ -26,8 +27,10 @@ tls:
   secretName: ""
   clientCertAuth: false
 
-# TLS between members: a secret with tls.crt, tls.key and ca.crt. The certificate names *.RELEASE-peers.NAMESPACE.svc, and may be
-# used by servers and clients. Without it, only the network policy keeps others away.
+# TLS between members: a secret with tls.crt, tls.key and ca.crt. Without it, only the network policy keeps others away.
+# The certificate names *.RELEASE-peers.NAMESPACE.svc and *.RELEASE-peers.NAMESPACE.svc.cluster.local, and may be used by servers
+# and clients. The second name ends with your cluster's domain: members compare it with the reverse lookup of a peer's address.
+# Set it at the installation: the scheme is part of each member's URL.
 peerTls:
   secretName: ""
 

@@ -4,7 +4,7 @@
 {{- $members := list }}
 {{- range $number := until (int .Values.replicas) }}
   {{- $member := printf "%s-%d" $.Release.Name $number }}
-  {{- $members = append $members (printf "%s=http://%s.%s:2380" $member $member $peers) }}
+  {{- $members = append $members (printf "%s=%s://%s.%s:2380" $member $peerScheme $member $peers) }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -71,6 +71,7 @@ spec:
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: ["/usr/local/bin/etcd"]
+          # 0.0.0.0 includes IPv6 where the pod has it.
           args:
             - --name=$(POD_NAME)
             - --data-dir=/var/lib/etcd/data
@@ -80,7 +81,7 @@ spec:
             - --initial-advertise-peer-urls={{ $peerScheme }}://$(POD_NAME).{{ $peers }}:2380
             - --initial-cluster={{ join "," $members }}
             - --initial-cluster-token={{ .Release.Namespace }}-{{ .Release.Name }}
-            - --initial-cluster-state={{ .Values.initialClusterState }}
+            - "--initial-cluster-state=$(CLUSTER_STATE)"
             - --listen-metrics-urls=http://0.0.0.0:2381
             {{- if .Values.tls.secretName }}
             - --cert-file=/etc/quorate/tls/tls.crt
@@ -104,6 +105,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            - name: CLUSTER_STATE
+              valueFrom:
+                configMapKeyRef:
+                  name: {{ .Release.Name }}-bootstrap
+                  key: initialClusterState
           ports:
             - name: client
               containerPort: 2379

@@ -1,0 +1,9 @@
+# Not in the StatefulSet: there a change would restart the healthy members, also while another one is down.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name }}-bootstrap
+  labels:
+    {{- include "quorate.labels" . | nindent 4 }}
+data:
+  initialClusterState: {{ .Values.initialClusterState | quote }}
