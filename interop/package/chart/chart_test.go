@@ -1,21 +1,11 @@
-// The Helm chart, rendered by Helm's own engine: every object decodes strictly as the type that Kubernetes has for it, and the
-// containers' commands form a cluster whose probes succeed.
-package chart
+// The Helm chart, rendered by Helm's own engine: every object decodes strictly as the type that Kubernetes has for it.
+// interop/networks starts its pods.
+package main
 
 import (
-	"fmt"
-	"net"
-	"net/http"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
-	"helm.sh/helm/v3/pkg/chart/loader"
-	"helm.sh/helm/v3/pkg/chartutil"
-	"helm.sh/helm/v3/pkg/engine"
 	"helm.sh/helm/v3/pkg/lint"
 	"helm.sh/helm/v3/pkg/lint/support"
 	apps "k8s.io/api/apps/v1"
@@ -34,29 +24,13 @@ type objects map[string]any
 
 func render(t *testing.T, set values) objects {
 	t.Helper()
-	chart, err := loader.Load(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	release := chartutil.ReleaseOptions{Name: "kv", Namespace: "data", Revision: 1, IsInstall: true}
-	all, err := chartutil.ToRenderValues(chart, set, release, chartutil.DefaultCapabilities)
-	if err != nil {
-		t.Fatal(err)
-	}
-	files, err := (engine.Engine{Strict: true}).Render(chart, all)
+	documents, err := manifests(path, set)
 	if err != nil {
 		t.Fatal(err)
 	}
 	found := objects{}
-	for name, text := range files {
-		if !strings.HasSuffix(name, ".yaml") {
-			continue
-		}
-		for _, document := range strings.Split(text, "\n---\n") {
-			if strings.TrimSpace(document) != "" {
-				found.add(t, document)
-			}
-		}
+	for _, document := range documents {
+		found.add(t, document)
 	}
 	return found
 }
@@ -71,6 +45,7 @@ func (found objects) add(t *testing.T, document string) {
 		t.Fatalf("%v in:\n%s", err, document)
 	}
 	object, known := map[string]any{
+		"v1 ConfigMap":                       &core.ConfigMap{},
 		"v1 Service":                         &core.Service{},
 		"apps/v1 StatefulSet":                &apps.StatefulSet{},
 		"policy/v1 PodDisruptionBudget":      &policy.PodDisruptionBudget{},
@@ -96,7 +71,7 @@ func TestTheChartHasNoLint(t *testing.T) {
 
 func TestAllSettingsRenderValidObjects(t *testing.T) {
 	plain := render(t, nil)
-	if len(plain) != 5 {
+	if len(plain) != 6 {
 		t.Errorf("%v", plain)
 	}
 	all := render(t, values{
@@ -107,7 +82,7 @@ func TestAllSettingsRenderValidObjects(t *testing.T) {
 		"tolerations": []any{values{"key": "database", "operator": "Exists"}}, "priorityClassName": "high",
 		"affinity": values{"nodeAffinity": values{}}, "resources": values{"limits": values{"memory": "1Gi"}},
 	})
-	if len(all) != 4 {
+	if len(all) != 5 {
 		t.Errorf("%v", all)
 	}
 	set := all["StatefulSet kv"].(*apps.StatefulSet)
@@ -142,81 +117,4 @@ func TestSelectorsFindThePods(t *testing.T) {
 			}
 		}
 	}
-}
-
-// Starts what the containers would start, with this machine's ports in the place of the pods' names.
-func TestTheMembersFormACluster(t *testing.T) {
-	server := os.Getenv("SERVER")
-	if server == "" {
-		t.Fatal("SERVER is the binary to start")
-	}
-	set := render(t, nil)["StatefulSet kv"].(*apps.StatefulSet)
-	container := set.Spec.Template.Spec.Containers[0]
-	members := int(*set.Spec.Replicas)
-	ports := freePorts(t, 3*members)
-	var everywhere []string
-	for member := range members {
-		for number, port := range []string{"2379", "2380", "2381"} {
-			everywhere = append(everywhere, fmt.Sprintf("kv-%d.kv-peers.data.svc:%s", member, port), ports[3*member+number])
-		}
-	}
-	for member := range members {
-		// $(POD_NAME) has to be replaced before the names that contain it.
-		name := strings.NewReplacer("$(POD_NAME)", fmt.Sprintf("kv-%d", member))
-		addresses := strings.NewReplacer(append([]string{
-			"0.0.0.0:2379", ports[3*member], "0.0.0.0:2380", ports[3*member+1], "0.0.0.0:2381", ports[3*member+2],
-			"/var/lib/etcd", filepath.Join(t.TempDir(), "etcd"),
-		}, everywhere...)...)
-		command := exec.Command(server)
-		command.Args[0] = container.Command[0]
-		for _, arg := range container.Args {
-			command.Args = append(command.Args, addresses.Replace(name.Replace(arg)))
-		}
-		command.Stderr = os.Stderr
-		if err := command.Start(); err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			if err := command.Process.Kill(); err != nil {
-				t.Error(err)
-			}
-			_ = command.Wait()
-		})
-	}
-	for member := range members {
-		for _, probe := range []*core.Probe{container.StartupProbe, container.LivenessProbe, container.ReadinessProbe} {
-			await(t, "http://"+ports[3*member+2]+probe.HTTPGet.Path)
-		}
-	}
-}
-
-func freePorts(t *testing.T, count int) []string {
-	t.Helper()
-	var addresses []string
-	for range count {
-		listener, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer listener.Close()
-		addresses = append(addresses, listener.Addr().String())
-	}
-	return addresses
-}
-
-func await(t *testing.T, url string) {
-	t.Helper()
-	last := ""
-	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
-		response, err := http.Get(url)
-		if err != nil {
-			last = err.Error()
-			continue
-		}
-		response.Body.Close()
-		if last = response.Status; response.StatusCode == http.StatusOK {
-			return
-		}
-	}
-	t.Fatalf("%s: %s", url, last)
 }

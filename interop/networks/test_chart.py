@@ -1,0 +1,126 @@
+"""Members that are started from the rendered Helm chart, with the certificates and steps that the chart describes."""
+
+import json
+import re
+
+from clusters import WORK, eventually, run
+from hosts import IPV4, IPV6
+from members import TIMEOUT, ours_only
+from release import CHART, Release
+
+README = (CHART / "README.md").read_text().replace("NAMESPACE", "data")
+TLS_FLAGS = re.search(r"^--endpoints=.*", README, re.MULTILINE)[0].split()
+
+
+def secret(value):
+    """Creates a secret with an authority of its own, for the names in the comment on `value`. Returns the value."""
+    comment = re.search(rf"(?:#.*\n)+{value}:", (CHART / "values.yaml").read_text())[0]
+    names = re.findall(r"\S*RELEASE\S*\w", comment)
+    names = ",".join(f"DNS:{name}" for name in names).replace("RELEASE", "kv").replace("NAMESPACE", "data")
+    path = WORK / value
+    path.mkdir()
+    new = ["openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
+    run(*new, "-subj", "/CN=ca", "-keyout", WORK / "ca.key", "-out", path / "ca.crt")
+    run(*new, "-subj", "/CN=kv", "-keyout", path / "tls.key", "-out", path / "tls.crt", "-CA", path / "ca.crt", "-CAkey", WORK / "ca.key",
+        "-addext", f"subjectAltName={names}", "-addext", "basicConstraints=CA:FALSE", "-addext", "extendedKeyUsage=serverAuth,clientAuth")
+    return {"secretName": value}
+
+
+def all_tls():
+    return {"tls": secret("tls") | {"clientCertAuth": True}, "peerTls": secret("peerTls")}
+
+
+def ctl(pod, *arguments):
+    """Repeats a change of the members that comes too early, as the README says."""
+    def attempt():
+        done = pod.etcdctl("--dial-timeout=20s", "--command-timeout=20s", *arguments)
+        assert done.returncode == 0 or "unhealthy cluster" in done.stderr, done.stderr
+        return done.stdout
+
+    return eventually(f"etcdctl {arguments} succeeds", attempt, TIMEOUT)
+
+
+def ids(pod, *flags):
+    return {member["name"]: member["ID"] for member in json.loads(ctl(pod, *flags, "member", "list", "-w", "json"))["members"]}
+
+
+def installed(family=IPV4, flags=(), **values):
+    release = Release(family, **values)
+    release.wait()
+    assert ctl(release.pods["kv-0"], *flags, "put", "key", "value") == "OK\n"
+    return release
+
+
+def test_ipv6():
+    release = installed(IPV6)
+    assert ctl(release.pods["kv-1"], "--endpoints=http://kv.data.svc:2379", "get", "key") == "key\nvalue\n"
+
+
+def test_client_tls():
+    pod = installed(flags=TLS_FLAGS[:2], tls=secret("tls")).pods["kv-1"]
+    assert ctl(pod, "--endpoints=https://kv.data.svc:2379", TLS_FLAGS[1], "get", "key") == "key\nvalue\n"
+    assert pod.etcdctl("--command-timeout=2s", "get", "key").returncode != 0
+
+
+def test_peer_tls():
+    release = installed(peerTls=secret("peerTls"))
+    assert ctl(release.pods["kv-1"], "member", "list").count("https://") == 3
+
+
+def test_all_tls_on_ipv6():
+    release = installed(IPV6, TLS_FLAGS, **all_tls())
+    assert release.pods["kv-1"].etcdctl(*TLS_FLAGS[:2], "--command-timeout=2s", "get", "key").returncode != 0
+
+
+def refuses_to_start(pod, reason):
+    pod.start()
+    assert pod.process.wait(TIMEOUT) != 0
+    assert reason in pod.log.read_text()
+
+
+def replace_member(release, scheme, *flags):
+    """The steps of the README, for kv-2."""
+    healthy, template = release.pods["kv-0"], release.set["template"]
+    release.upgrade(initialClusterState="existing")
+    assert release.set["template"] == template, "the healthy members would be restarted"
+    old = ids(healthy, *flags)["kv-2"]
+    ctl(healthy, *flags, "member", "remove", f"{old:x}")
+    pod = release.lose_volume("kv-2")
+    refuses_to_start(pod, "member count is unequal")
+    ctl(healthy, *flags, "member", "add", "kv-2", "--peer-urls", f"{scheme}://kv-2.kv-peers.data.svc:2380")
+    pod.start()
+    release.wait()
+    assert ids(healthy, *flags)["kv-2"] != old
+    own = [flag.replace("kv-0", "kv-2") for flag in flags]
+    assert ctl(pod, *own, "get", "key", "--consistency=s") == "key\nvalue\n"
+
+
+def test_lost_volume_with_state_new():
+    release = installed()
+    refuses_to_start(release.lose_volume("kv-2"), "has already been bootstrapped")
+    replace_member(release, "http")
+
+
+@ours_only
+def test_lost_volume_with_state_existing():
+    release = installed(flags=TLS_FLAGS, **all_tls())
+    release.upgrade(initialClusterState="existing")
+    pod = release.lose_volume("kv-2")
+    refuses_to_start(pod, "has run before, but has no log")
+    replace_member(release, "https", *TLS_FLAGS)
+
+
+def test_lost_volume_while_cut_off():
+    release = installed()
+    release.upgrade(initialClusterState="existing")
+    pod = release.lose_volume("kv-2")
+    run(*pod.host.enter, "ip", "link", "set", "lan", "down")
+    refuses_to_start(pod, "cannot fetch cluster info")
+
+
+def test_one_more_member():
+    release = installed()
+    ctl(release.pods["kv-0"], "member", "add", "kv-3", "--peer-urls", "http://kv-3.kv-peers.data.svc:2380")
+    release.upgrade(replicas=4, initialClusterState="existing")
+    release.wait()
+    assert ctl(release.pods["kv-3"], "get", "key", "--consistency=s") == "key\nvalue\n"
