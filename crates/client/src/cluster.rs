@@ -9,7 +9,7 @@ use proto::etcdserverpb::{
 };
 
 use crate::call::Retry;
-use crate::{Client, Error, peer_url};
+use crate::{Client, Error, check_peer_urls};
 
 impl Client {
     /// Lists the members. Unless `linearizable`, the list may be outdated.
@@ -24,7 +24,7 @@ impl Client {
         peer_urls: Vec<String>,
         is_learner: bool,
     ) -> Result<MemberAddResponse, Error> {
-        peer_url::check(&peer_urls)?;
+        check_peer_urls(&peer_urls)?;
         let request = MemberAddRequest { peer_urls, is_learner };
         self.call(Retry::NeverSent, "/etcdserverpb.Cluster/MemberAdd", request).await
     }
@@ -41,7 +41,7 @@ impl Client {
         id: u64,
         peer_urls: Vec<String>,
     ) -> Result<MemberUpdateResponse, Error> {
-        peer_url::check(&peer_urls)?;
+        check_peer_urls(&peer_urls)?;
         let request = MemberUpdateRequest { id, peer_urls };
         self.call(Retry::NeverSent, "/etcdserverpb.Cluster/MemberUpdate", request).await
     }

@@ -9,17 +9,12 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 
 use crate::endpoint::Address;
+use crate::net::{Duplex, Route, Traffic};
 use crate::tls::explain;
-
-/// The transport of a connection.
-pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 /// The parameters of a connection to one endpoint.
 #[derive(Debug, Clone)]
@@ -43,14 +38,19 @@ pub(crate) enum Greeting {
 
 impl Connector {
     pub(crate) async fn connect(self) -> io::Result<TokioIo<Box<dyn Duplex>>> {
-        let stream: Box<dyn Duplex> = match &self.address {
-            Address::Tcp(address) => {
-                let stream = TcpStream::connect(address.as_str()).await?;
-                stream.set_nodelay(true)?;
-                Box::new(stream)
-            }
-            Address::Unix(path) => Box::new(UnixStream::connect(path).await?),
-        };
+        let route = self.route(Traffic::Opaque).await?;
+        self.connect_by(&route).await
+    }
+
+    pub(crate) async fn route(&self, traffic: Traffic) -> io::Result<Route> {
+        match &self.address {
+            Address::Tcp(host, port) => Route::find(host, *port, traffic).await,
+            Address::Unix(path) => Ok(Route::unix(path.clone())),
+        }
+    }
+
+    pub(crate) async fn connect_by(self, route: &Route) -> io::Result<TokioIo<Box<dyn Duplex>>> {
+        let stream = route.connect(None).await?;
         let Some((config, name)) = self.tls else { return Ok(TokioIo::new(stream)) };
         let stream = TlsConnector::from(config).connect(name, stream).await.map_err(explain)?;
         self.greeting.send_replace(Greeting::Awaited);

@@ -1,6 +1,7 @@
 //! Parses endpoints: `host:port`, `http(s)://host:port`, `unix(s):path`.
 
 use http::Uri;
+use proto::url::Url;
 
 use crate::Error;
 
@@ -18,8 +19,8 @@ pub(crate) enum Security {
 /// The address of an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Address {
-    /// `host:port`, which is resolved when connecting.
-    Tcp(String),
+    /// A host without brackets, which is resolved when connecting, and a port.
+    Tcp(String, u16),
     /// A path in the file system.
     Unix(String),
 }
@@ -38,6 +39,7 @@ pub(crate) struct Endpoint {
 
 impl Endpoint {
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
+        let text = text.trim();
         if let Some(path) = text.strip_prefix("unix:") {
             return Ok(Self::unix(text, path, Security::Optional));
         }
@@ -48,25 +50,35 @@ impl Endpoint {
             Some((scheme, rest)) => (scheme, rest),
             None => ("", text),
         };
-        let security = match scheme {
+        let security = match scheme.to_ascii_lowercase().as_str() {
             "http" => Security::Never,
             "https" => Security::Always,
             _ => Security::Optional,
         };
         let authority = rest.split('/').next().unwrap_or_default();
-        let parsed: http::uri::Authority = authority
+        // As for Go, a port alone is on this machine.
+        let local = if authority.starts_with(':') { "localhost" } else { "" };
+        let parsed: http::uri::Authority = format!("{local}{authority}")
             .parse()
             .map_err(|error: http::uri::InvalidUri| Error::endpoint(text, &error))?;
-        let default_port = if security == Security::Always { 443 } else { 80 };
-        let port = parsed.port_u16().unwrap_or(default_port);
-        // A literal IPv6 address has brackets in an address, but not in a certificate's name.
-        let host = parsed.host();
+        let port = match parsed.as_str().split_once(parsed.host()) {
+            Some((_, "" | ":")) | None if security == Security::Always => 443,
+            Some((_, "" | ":")) | None => 80,
+            Some((_, port)) => port[1..].parse().map_err(|error| Error::endpoint(text, &error))?,
+        };
+        let host = parsed.host().trim_matches(['[', ']']);
+        // Neither certificates nor requests have the zone of an address. Only IPv6 addresses keep their brackets.
+        let name = host.split('%').next().unwrap_or_default();
+        let bracketed = if name.contains(':') { format!("[{name}]") } else { name.to_owned() };
         Ok(Self {
             text: text.to_owned(),
-            address: Address::Tcp(format!("{host}:{port}")),
+            address: Address::Tcp(host.to_owned(), port),
             security,
-            server_name: host.trim_matches(['[', ']']).to_owned(),
-            authority: authority.to_owned(),
+            server_name: name.to_owned(),
+            authority: match parsed.port() {
+                Some(port) => format!("{bracketed}:{port}"),
+                None => bracketed,
+            },
         })
     }
 
@@ -97,6 +109,15 @@ impl Endpoint {
     }
 }
 
+/// Refuses `urls` if one of them cannot be the URL of a member, with the texts of etcd's client.
+pub fn check_peer_urls(urls: &[String]) -> Result<(), Error> {
+    if urls.is_empty() {
+        return Err(Error::PeerUrl("no valid URLs given".to_owned()));
+    }
+    let checked = urls.iter().try_for_each(|url| Url::parse(url).map(drop));
+    checked.map_err(|error| Error::PeerUrl(error.to_string()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -113,12 +134,15 @@ mod tests {
 
     #[test]
     fn forms_of_an_endpoint() {
-        let tcp = |text: &str| Address::Tcp(text.to_owned());
+        let tcp = |host: &str, port| Address::Tcp(host.to_owned(), port);
         let unix = |text: &str| Address::Unix(text.to_owned());
-        check("127.0.0.1:2379", tcp("127.0.0.1:2379"), Security::Optional, "127.0.0.1");
-        check("http://a:1/", tcp("a:1"), Security::Never, "a");
-        check("https://a.example", tcp("a.example:443"), Security::Always, "a.example");
-        check("https://[::1]:2379", tcp("[::1]:2379"), Security::Always, "::1");
+        check("127.0.0.1:2379", tcp("127.0.0.1", 2379), Security::Optional, "127.0.0.1");
+        check("http://a:1/", tcp("a", 1), Security::Never, "a");
+        check("https://a.example", tcp("a.example", 443), Security::Always, "a.example");
+        check("https://[::1]:2379", tcp("::1", 2379), Security::Always, "::1");
+        check(":2379", tcp("localhost", 2379), Security::Optional, "localhost");
+        check(" HTTP://[10.0.0.1]:1", tcp("10.0.0.1", 1), Security::Never, "10.0.0.1");
+        check("[fe80::1%eth0]:1", tcp("fe80::1%eth0", 1), Security::Optional, "fe80::1");
         check("unix:///run/etcd.sock", unix("/run/etcd.sock"), Security::Optional, "etcd.sock");
         check("unixs://local:0", unix("local:0"), Security::Always, "local");
         check("unix:local:0", unix("local:0"), Security::Optional, "local");
@@ -128,5 +152,6 @@ mod tests {
     fn nonsense_is_refused() {
         assert!(Endpoint::parse("http://a b").is_err());
         assert!(Endpoint::parse("").is_err());
+        assert!(Endpoint::parse("a:70000").is_err());
     }
 }

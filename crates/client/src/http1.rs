@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use crate::connector::Connector;
 use crate::endpoint::{Endpoint, Security};
+use crate::net::{Route, Traffic};
 use crate::{Error, Tls, tls};
 
 /// Timeout of an attempt to connect.
@@ -35,6 +36,7 @@ pub struct HttpClient {
 pub struct HttpConnection {
     sender: SendRequest<Full<Bytes>>,
     authority: String,
+    route: Route,
 }
 
 /// A response whose body may not have arrived yet.
@@ -75,13 +77,16 @@ impl HttpClient {
         } else {
             None
         };
+        let traffic = if tls.is_some() { Traffic::Opaque } else { Traffic::PlainHttp };
         let connector =
             Connector { address: endpoint.address, tls, greeting: watch::Sender::default() };
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, connector.connect()).await??;
+        let route = connector.route(traffic).await?;
+        let connected =
+            tokio::time::timeout(CONNECT_TIMEOUT, connector.connect_by(&route)).await??;
         let (sender, connection) = handshake(connected).await.map_err(io::Error::other)?;
         // It ends with the sender, and the request reports what is wrong with it.
         tokio::spawn(connection);
-        Ok(HttpConnection { sender, authority: endpoint.authority })
+        Ok(HttpConnection { sender, authority: endpoint.authority, route })
     }
 }
 
@@ -90,6 +95,7 @@ impl HttpConnection {
     pub async fn send(mut self, mut request: Request<Bytes>) -> io::Result<HttpResponse> {
         let host = HeaderValue::try_from(self.authority).map_err(io::Error::other)?;
         request.headers_mut().insert(HOST, host);
+        self.route.address(&mut request);
         let response = self.sender.send_request(request.map(Full::new)).await;
         let (head, body) = response.map_err(io::Error::other)?.into_parts();
         Ok(HttpResponse { head, body })

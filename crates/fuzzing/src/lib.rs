@@ -9,7 +9,6 @@ pub mod apply;
 pub mod backend;
 pub mod bolt;
 pub mod certificates;
-pub mod dns;
 pub mod flags;
 pub mod gateway;
 pub mod grpc;
@@ -45,7 +44,6 @@ pub const TARGETS: &[Target] = &[
     Target { name: "peer_port", run: peer_port::run },
     Target { name: "peer_snapshot", run: snapshot::run },
     Target { name: "peer_answer", run: answer::run },
-    Target { name: "dns_answer", run: dns::run },
     Target { name: "certificates", run: certificates::run },
     Target { name: "grpc_payload", run: grpc::run },
     Target { name: "http2_frames", run: http2::run },

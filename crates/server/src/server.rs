@@ -5,6 +5,7 @@
 //! node ends, then the threads that write to the disk.
 
 use std::io::IsTerminal as _;
+use std::net::IpAddr;
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -57,7 +58,7 @@ use crate::runtime::wal_thread::WalThread;
 use crate::system::connections::Connections;
 use crate::system::descriptors;
 use crate::system::drain::{self, Drain, Draining};
-use crate::system::shutdown::{self, Signal};
+use crate::system::shutdown::{self, Signal, StopSignals};
 use crate::tls::{self, ClientTls, Endpoint};
 
 /// Time between two checks whether the member is ready.
@@ -107,6 +108,8 @@ fn start_and_serve(
     environment: &Environment,
     logger: &Logger,
 ) -> Result<Option<Signal>, Exit> {
+    let signals = StopSignals::install()
+        .map_err(|error| Exit::start_failed(format!("cannot handle signals: {error}")))?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -124,7 +127,7 @@ fn start_and_serve(
     }
     let member = Member::start(config, &connector)?;
     let notify = environment.get("NOTIFY_SOCKET").map(String::as_str);
-    runtime.block_on(member.serve(config, listeners, notify))
+    runtime.block_on(member.serve(config, listeners, signals.first(), notify))
 }
 
 /// Returns the certificates of this member towards others, which may be generated.
@@ -141,7 +144,12 @@ fn connector(config: &Config, peer_tls: &TlsInfo) -> Result<Connector, Exit> {
     let domain = config.cluster.discovery_srv.as_ref().map(|records| records.domain.as_str());
     let domain = domain.filter(|_domain| peer_tls.trusted_ca_file.is_none());
     let tls = ClientTls::new(peer_tls, &config.tls, domain).map_err(start_failed)?;
-    Ok(Connector::new(Arc::new(tls), CONNECT_TIMEOUT + config.raft.election_timeout))
+    let advertised = config.urls.advertise_peer.iter().filter_map(|url| url.host().parse().ok());
+    let mut reachable = advertised.filter(|ip: &IpAddr| !ip.is_loopback() && !ip.is_unspecified());
+    let local =
+        reachable.next().filter(|_| config.features.is_enabled(Feature::SetMemberLocalAddr));
+    let connector = Connector::new(Arc::new(tls), CONNECT_TIMEOUT + config.raft.election_timeout);
+    Ok(connector.with_local_address(local))
 }
 
 /// Logs how to connect, for a user who has started the server in a terminal.
@@ -298,14 +306,9 @@ impl Member {
         mut self,
         config: &Config,
         listeners: Listeners,
+        mut signal: oneshot::Receiver<Signal>,
         notify: Option<&str>,
     ) -> Result<Option<Signal>, Exit> {
-        let (signals, mut signal) = oneshot::channel();
-        shutdown::on_signal(move |first| {
-            // The receiver is dropped only when the member is stopping already.
-            let _ended = signals.send(first);
-        })
-        .map_err(|error| Exit::start_failed(format!("cannot handle signals: {error}")))?;
         let mut acceptors = tokio::task::JoinSet::new();
         for bound in listeners.metrics {
             accept(&mut acceptors, &self.acceptor, &self.shared.draining, bound);

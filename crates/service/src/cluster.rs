@@ -12,6 +12,7 @@ use proto::etcdserverpb::{
     MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
 };
 use proto::raftpb::{self, ConfChangeType};
+use proto::url::Url;
 
 use crate::api::errors;
 use crate::api::payload::Payload;
@@ -19,7 +20,6 @@ use crate::api::status::Status;
 use crate::context::Context;
 use crate::leader_request::ask_leader;
 use crate::runtime::MemberRequest;
-use crate::url::Url;
 
 pub(crate) async fn list(context: &Context, request: MemberListRequest) -> Result<Payload, Status> {
     if request.linearizable {

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use node::Now;
+use proto::url::Url;
 
 use crate::api::errors;
 use crate::api::status::Status;
 use crate::context::Context;
 use crate::runtime::{MemberError, MemberRequest, MemberResponse};
-use crate::url::Url;
 use crate::{cluster, lease, maintenance};
 
 /// Time between two attempts, as etcd has it.

@@ -39,7 +39,6 @@ pub mod fault_injection;
 pub mod go_duration;
 pub mod redact;
 pub mod slow_log;
-pub mod url;
 
 pub use api::call::{Caller, Client, Remote};
 pub use auth::{Options as AuthOptions, Seed, SignedTokens};

@@ -1,204 +1,162 @@
-//! Encoding of queries and responses, and servers that are silent, send noise, or truncate responses.
+use std::time::Duration;
 
-use tokio::net::TcpListener;
+use hickory_resolver::proto::op::{Message, OpCode, Query, ResponseCode};
+use hickory_resolver::proto::rr::rdata::SRV;
+use hickory_resolver::proto::rr::{self, Name, RData, RecordType};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, UdpSocket};
 
 use super::*;
 
-const NAME: &str = "_etcd-server._tcp.example.com";
+/// The response code and records for a name and type, or `None` for silence.
+type Zone = fn(&str, RecordType) -> Option<(ResponseCode, Vec<RData>)>;
 
-fn question() -> Question {
-    Question::with_id(NAME, TYPE_SRV, 0x1234).expect("a name")
+fn srv_data(port: u16, target: &str) -> RData {
+    let labels = target.split('.').map(str::as_bytes);
+    RData::SRV(SRV::new(0, 0, port, Name::from_labels(labels).unwrap()))
 }
 
-fn srv(priority: u16, port: u16, target: &str) -> Srv {
-    Srv { priority, port, target: target.to_owned() }
+fn srv(port: u16, target: &str) -> Srv {
+    Srv { priority: 0, port, target: target.to_owned() }
 }
 
-/// A response with `records`, whose targets are not compressed, and a pointer as their owner.
-fn answer(question: &Question, flags: u16, records: &[Srv]) -> Vec<u8> {
-    let mut out = question.bytes[..HEADER_BYTES + question.name.len() + 4].to_vec();
-    out[2..4].copy_from_slice(&(FLAG_RESPONSE | flags).to_be_bytes());
-    out[6..8].copy_from_slice(&u16::try_from(records.len()).expect("few").to_be_bytes());
-    out[10..12].copy_from_slice(&[0, 0]);
-    for record in records {
-        let target = encode_name(&record.target).expect("a name");
-        out.put_slice(&[POINTER, 12]);
-        out.put_u16(TYPE_SRV);
-        out.put_u16(CLASS_IN);
-        out.put_u32(60);
-        out.put_u16(u16::try_from(target.len() + 6).expect("short"));
-        out.put_u16(record.priority);
-        out.put_u16(0);
-        out.put_u16(record.port);
-        out.put_slice(&target);
-    }
-    out
+fn response(id: u16, query: &Query, zone: Zone) -> Option<Message> {
+    let (code, records) = zone(&query.name.to_ascii(), query.query_type)?;
+    let mut response = Message::error_msg(id, OpCode::Query, code);
+    response.add_query(query.clone());
+    let records = records.into_iter();
+    response.add_answers(records.map(|data| rr::Record::from_rdata(query.name.clone(), 5, data)));
+    Some(response)
 }
 
-#[test]
-fn a_question_is_what_servers_expect() {
-    let bytes = question().bytes;
-    assert_eq!(&bytes[..HEADER_BYTES], [0x12, 0x34, 1, 0, 0, 1, 0, 0, 0, 0, 0, 1]);
-    let name = b"\x0c_etcd-server\x04_tcp\x07example\x03com\0\0\x21\0\x01";
-    assert_eq!(&bytes[HEADER_BYTES..HEADER_BYTES + name.len()], name);
-    assert_eq!(&bytes[HEADER_BYTES + name.len()..], b"\0\0\x29\x04\xd0\0\0\0\0\0\0");
-    for bad in ["", "a..b", &"x".repeat(64), &"x.".repeat(200)] {
-        assert!(Question::new(bad, TYPE_SRV).is_none(), "{bad}");
-    }
-}
-
-#[test]
-fn answers_are_read_by_priority() {
-    let question = question();
-    let (first, second) = (srv(1, 2380, "a.example.com"), srv(2, 2381, "b.example.com"));
-    let both = answer(&question, 0, &[second.clone(), first.clone()]);
-    assert_eq!(question.read(&both), Some(Answer::Records(vec![first, second])));
-    let none = answer(&question, 0, &[]);
-    assert_eq!(question.read::<Srv>(&none), Some(Answer::Refused(Failure::NoSuchHost)));
-    for (flags, expected) in [
-        (CODE_NO_SUCH_NAME, Answer::Refused(Failure::NoSuchHost)),
-        (2, Answer::Refused(Failure::Misbehaving)),
-        (FLAG_TRUNCATED, Answer::Truncated),
-    ] {
-        assert_eq!(question.read::<Srv>(&answer(&question, flags, &[])), Some(expected));
-    }
-}
-
-#[test]
-fn what_answers_another_question_is_none() {
-    let asked = question();
-    let good = answer(&asked, 0, &[srv(1, 1, "a")]);
-    assert!(
-        Question::with_id(NAME, TYPE_SRV, 7).expect("a name").read::<Srv>(&good).is_none(),
-        "another number"
-    );
-    assert!(asked.read::<Srv>(&asked.bytes).is_none(), "a question");
-    let other =
-        Question::with_id("_etcd-server._tcp.example.org", TYPE_SRV, 0x1234).expect("a name");
-    assert!(asked.read::<Srv>(&answer(&other, 0, &[])).is_none(), "another name");
-    let shouted = Question::with_id(&NAME.to_uppercase(), TYPE_SRV, 0x1234).expect("a name");
-    assert!(asked.read::<Srv>(&answer(&shouted, 0, &[])).is_some(), "case does not matter");
-    for length in 0..good.len() {
-        let cut = asked.read::<Srv>(&good[..length]);
-        let is_refused = matches!(cut, None | Some(Answer::Refused(Failure::Misbehaving)));
-        assert!(is_refused, "{length}: {cut:?}");
-    }
-}
-
-#[test]
-fn names_with_pointers_end() {
-    let bytes = b"\x01a\0\xc0\0\x01b\xc0\x03\xc0\x0a\xc0\x0c";
-    assert_eq!(read_name(bytes, 3), Some((b"\x01a\0".to_vec(), 5)));
-    assert_eq!(read_name(bytes, 5), Some((b"\x01b\x01a\0".to_vec(), 9)));
-    for loops in [9, 11, 13] {
-        assert_eq!(read_name(bytes, loops), None);
-    }
-    assert_eq!(host(b"\x01a\x03b_c\0").as_deref(), Some("a.b_c"));
-    for bad in [&b"\0"[..], b"\x01/\0", b"\x03a.b\0", b"\x05ab"] {
-        assert_eq!(host(bad), None);
-    }
-}
-
-#[test]
-fn the_systems_file_says_whom_to_ask() {
-    let text = "# comment\nnameserver 10.0.0.1\nnameserver ::1 ; another\nnameserver what\n\
-                search example.com sub.example.com\noptions timeout:1 attempts:3 edns0\n";
-    let found = Resolver::parse(text);
-    let servers = ["10.0.0.1:53", "[::1]:53"].map(|text| text.parse().expect("an address"));
-    assert_eq!(found.servers, servers);
-    assert_eq!(found.search, ["example.com", "sub.example.com"]);
-    assert_eq!((found.timeout, found.attempts), (Duration::from_secs(1), 3));
-    let empty = Resolver::parse("");
-    assert_eq!(empty.servers, ["127.0.0.1:53".parse().expect("an address")]);
-}
-
-/// Answers queries over UDP, first with invalid responses, and over TCP.
-async fn responder(records: Vec<Srv>) -> SocketAddr {
-    let tcp = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let address = tcp.local_addr().expect("it is bound");
-    let udp = UdpSocket::bind(address).await.expect("a free port");
-    let whole = records.clone();
-    let read = |asked: &[u8]| {
-        let name = read_name(asked, HEADER_BYTES).expect("a name").0;
-        let id = u16::from_be_bytes([asked[0], asked[1]]);
-        Question { id, kind: TYPE_SRV, name, bytes: asked.to_vec() }
+/// Serves `zone` over UDP, with noise before each response, and over TCP.
+async fn server(zone: Zone) -> SocketAddr {
+    let (tcp, udp) = loop {
+        let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        if let Ok(udp) = UdpSocket::bind(tcp.local_addr().unwrap()).await {
+            break (tcp, udp);
+        }
+    };
+    let address = tcp.local_addr().unwrap();
+    let respond = move |bytes: &[u8]| {
+        let asked = Message::from_vec(bytes).unwrap();
+        response(asked.id, &asked.queries[0], zone)
     };
     tokio::spawn(async move {
         let mut bytes = [0; 512];
-        loop {
-            let (length, from) = udp.recv_from(&mut bytes).await.expect("a question");
-            let asked = read(&bytes[..length]);
-            let is_here = host(&asked.name).expect("a name").ends_with("example.com");
-            let flags = if is_here { 0 } else { CODE_NO_SUCH_NAME };
-            let mut reply = answer(&asked, flags, if is_here { &records } else { &[] });
-            if reply.len() > usize::from(UDP_BYTES_MAX) {
-                reply = answer(&asked, FLAG_TRUNCATED, &[]);
+        while let Ok((length, from)) = udp.recv_from(&mut bytes).await {
+            let Some(mut reply) = respond(&bytes[..length]) else { continue };
+            if reply.answers.len() > 20 {
+                reply = reply.truncate();
             }
-            udp.send_to(b"noise", from).await.expect("sent");
-            udp.send_to(&reply, from).await.expect("sent");
+            udp.send_to(b"noise", from).await.unwrap();
+            udp.send_to(&reply.to_vec().unwrap(), from).await.unwrap();
         }
     });
     tokio::spawn(async move {
-        loop {
-            let (mut stream, _) = tcp.accept().await.expect("a connection");
-            let length = stream.read_u16().await.expect("a length");
-            let mut bytes = vec![0; usize::from(length)];
-            stream.read_exact(&mut bytes).await.expect("a question");
-            let reply = answer(&read(&bytes), 0, &whole);
-            let length = u16::try_from(reply.len()).expect("short").to_be_bytes();
-            stream.write_all(&[&length[..], &reply].concat()).await.expect("sent");
+        while let Ok((mut stream, _)) = tcp.accept().await {
+            let mut bytes = vec![0; stream.read_u16().await.unwrap().into()];
+            stream.read_exact(&mut bytes).await.unwrap();
+            let Some(reply) = respond(&bytes) else { continue };
+            let reply = reply.to_vec().unwrap();
+            stream.write_u16(reply.len().try_into().unwrap()).await.unwrap();
+            stream.write_all(&reply).await.unwrap();
         }
     });
     address
 }
 
-#[tokio::test]
-async fn servers_are_asked_until_one_answers() {
-    let few = vec![srv(0, 1, "a.example.com"), srv(0, 2, "b.example.com")];
-    let many: Vec<Srv> = (0..100).map(|port| srv(0, port, "a.example.com")).collect();
-    let silent = UdpSocket::bind("127.0.0.1:0").await.expect("a free port");
-    let silent = silent.local_addr().expect("it is bound");
-    for records in [few, many] {
-        let server = responder(records.clone()).await;
-        let mut resolver = Resolver::new(vec![silent, server]);
-        resolver.timeout = Duration::from_millis(200);
-        assert_eq!(resolver.srv("etcd-server", "example.com").await, Ok(records.clone()));
-        let absent = resolver.srv("etcd-server", "example.org").await.expect_err("not there");
-        let text = format!("lookup _etcd-server._tcp.example.org on {server}: no such host");
-        assert_eq!((absent.to_string(), absent.is_absent()), (text, true));
-        resolver.search = vec!["example.com".to_owned()];
-        assert_eq!(resolver.srv("etcd-server", "sub").await, Ok(records));
-        resolver.srv("etcd-server", "sub.").await.expect_err("it is whole");
-    }
-    let mut alone = Resolver::new(vec![silent]);
-    alone.timeout = Duration::from_millis(50);
-    let failed = alone.srv("etcd-server", "example.com").await.expect_err("no server responds");
-    assert!(failed.to_string().starts_with("lookup _etcd-server._tcp.example.com on "), "{failed}");
-    assert!(!failed.is_absent());
+#[expect(clippy::unnecessary_wraps, reason = "it is a `Zone`")]
+fn example(name: &str, _kind: RecordType) -> Option<(ResponseCode, Vec<RData>)> {
+    let records = match name.strip_prefix("_e._tcp.") {
+        Some("few.example.") => vec![srv_data(2, "b"), srv_data(1, "a"), srv_data(3, "a/b")],
+        Some("many.example.") => (0..100).map(|port| srv_data(port, "a")).collect(),
+        Some("few.") => vec![srv_data(9, "outside")],
+        Some("many.") => return Some((ResponseCode::ServFail, Vec::new())),
+        _ => return Some((ResponseCode::NXDomain, Vec::new())),
+    };
+    Some((ResponseCode::NoError, records))
 }
 
 #[test]
-fn addresses_have_names_in_the_systems_file_and_in_dns() {
-    let hosts = "127.0.0.1 localhost # this machine\n10.0.0.1\tm1.example.com m1\n::1 localhost\nno 10.0.0.1\n";
-    let names = |address: &str| {
-        let names = names_in(hosts, address.parse().expect("an address"));
-        names.into_iter().map(|HostName(name)| name).collect::<Vec<_>>()
+fn the_systems_file_says_whom_to_ask() {
+    let text = "# comment\nnameserver 10.0.0.1\nnameserver ::1 ; another\nnameserver what\n\
+                search example.com sub.example.com\noptions timeout:1 new-option attempts:3 edns0\n";
+    let found = Resolver::parse(text);
+    assert_eq!(found.servers, ["10.0.0.1:53", "[::1]:53"].map(|text| text.parse().unwrap()));
+    assert_eq!(found.search, ["example.com", "sub.example.com"]);
+    assert_eq!((found.timeout, found.attempts), (Duration::from_secs(1), 3));
+    assert_eq!(Resolver::parse("").servers, ["127.0.0.1:53".parse().unwrap()]);
+}
+
+#[tokio::test]
+async fn the_next_server_is_asked_after_silence_a_failure_or_a_referral() {
+    let good = server(example).await;
+    let bad: [Zone; 4] = [
+        |_, _| None,
+        |_, _| Some((ResponseCode::ServFail, Vec::new())),
+        |_, _| Some((ResponseCode::Refused, Vec::new())),
+        |_, _| Some((ResponseCode::NoError, Vec::new())),
+    ];
+    for zone in bad {
+        let mut resolver = Resolver::new(vec![server(zone).await, good]);
+        resolver.timeout = Duration::from_millis(1500);
+        assert_eq!(resolver.srv("e", "few.example").await, Ok(vec![srv(1, "a"), srv(2, "b")]));
+        let absent = resolver.srv("e", "example.org").await.unwrap_err();
+        let text = format!("lookup _e._tcp.example.org on {good}: no such host");
+        assert_eq!((absent.to_string(), absent.is_absent()), (text, true));
+    }
+    let mut alone = Resolver::new(vec![server(|_, _| None).await]);
+    alone.timeout = Duration::from_millis(50);
+    let failed = alone.srv("e", "example").await.unwrap_err();
+    assert!(failed.to_string().ends_with("i/o timeout") && !failed.is_absent(), "{failed}");
+}
+
+#[tokio::test]
+async fn search_domains_follow_ndots_and_go_on_after_a_failure() {
+    let servers = vec![server(example).await];
+    let with = |options: &str| {
+        let mut resolver = Resolver::parse(&format!("search other example\noptions {options}"));
+        resolver.servers.clone_from(&servers);
+        resolver
     };
-    assert_eq!(names("10.0.0.1"), ["m1.example.com", "m1"]);
-    assert_eq!(names("::1"), ["localhost"]);
-    assert!(names("10.0.0.2").is_empty());
-    let reverse = |address: &str| reverse_name(address.parse().expect("an address"));
-    assert_eq!(reverse("10.0.0.1"), "1.0.0.10.in-addr.arpa");
-    assert_eq!(reverse("2001:db8::1"), format!("1.{}8.b.d.0.1.0.0.2.ip6.arpa", "0.".repeat(23)));
-    let question = Question::with_id(&reverse("10.0.0.1"), TYPE_PTR, 1).expect("a name");
-    let mut bytes = question.bytes[..HEADER_BYTES + question.name.len() + 4].to_vec();
-    bytes[2..4].copy_from_slice(&FLAG_RESPONSE.to_be_bytes());
-    bytes[6..8].copy_from_slice(&1_u16.to_be_bytes());
-    bytes[10..12].copy_from_slice(&[0, 0]);
-    let name = encode_name("m1.example.com").expect("a name");
-    bytes.put_slice(&[POINTER, 12, 0, 12, 0, 1, 0, 0, 0, 60]);
-    bytes.put_u16(u16::try_from(name.len()).expect("short"));
-    bytes.put_slice(&name);
-    let found = Answer::Records(vec![HostName("m1.example.com".to_owned())]);
-    assert_eq!(question.read(&bytes), Some(found));
+    assert_eq!(with("ndots:1").srv("e", "few").await, Ok(vec![srv(9, "outside")]));
+    assert_eq!(with("ndots:5").srv("e", "few.").await, Ok(vec![srv(9, "outside")]));
+    assert_eq!(with("ndots:5 use-vc").srv("e", "few").await.unwrap().len(), 2);
+    assert_eq!(with("ndots:1").srv("e", "many").await.unwrap().len(), 100);
+    assert!(!with("ndots:1").srv("e", "many.").await.unwrap_err().is_absent());
+}
+
+#[tokio::test]
+async fn one_family_is_enough_if_the_other_gets_no_answer() {
+    const ADDRESS: std::net::Ipv4Addr = std::net::Ipv4Addr::new(192, 0, 2, 1);
+    let zone: Zone =
+        |_, kind| (kind == RecordType::A).then(|| (ResponseCode::NoError, vec![ADDRESS.into()]));
+    let resolver = Resolver::new(vec![server(zone).await]);
+    assert_eq!(resolver.addresses("a_b.cluster.local").await, Ok(vec![ADDRESS.into()]));
+}
+
+#[test]
+fn the_hosts_file_gives_names_and_addresses() {
+    let file = "10.0.0.1\tm1.example.com. M1 # m2\r\n::1 m1\nno 10.0.0.1\n";
+    let address = |text: &str| text.parse::<IpAddr>().unwrap();
+    let names = ["m1.example.com", "M1"].map(|name| HostName(name.to_owned()));
+    assert_eq!(hosts::names_in(file, address("10.0.0.1")), names);
+    assert_eq!(hosts::addresses_in(file, "m1."), ["10.0.0.1", "::1"].map(address));
+    assert!(hosts::addresses_in(file, "m2").is_empty());
+    assert_eq!(hosts::addresses_in(file, "localhost"), ["127.0.0.1", "::1"].map(address));
+}
+
+#[test]
+#[expect(deprecated, reason = "released")]
+fn a_question_reads_only_its_own_response() {
+    const NAME: &str = "_e._tcp.few.example.";
+    let query = Query::query(Name::from_ascii(NAME).unwrap(), RecordType::SRV);
+    let bytes = response(7, &query, example).unwrap().to_vec().unwrap();
+    let read = |name, id, bytes| Question::with_id(name, Srv::TYPE, id).unwrap().read(bytes);
+    assert_eq!(read(NAME, 7, &bytes), Some(Answer::Records(vec![srv(1, "a"), srv(2, "b")])));
+    assert_eq!((read(NAME, 8, &bytes), read("other", 7, &bytes)), (None, None));
+    let cut = read(NAME, 7, &bytes[..bytes.len() - 1]);
+    assert_eq!(cut, Some(Answer::Refused(Failure::Misbehaving)));
+    assert!(Question::new("a..b", Srv::TYPE).is_none());
 }

@@ -6,15 +6,20 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::HeaderMap;
 use machine::membership::{Version, initial_member_id};
 use node::Identity;
 use serde::Deserialize;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::block_on;
-use crate::config::{BootstrapError, Config, ETCD_VERSION, Url, equal_urls};
-use crate::peer::connect::Connector;
+use crate::config::{
+    BootstrapError, Config, ETCD_VERSION, NAMES_PAUSE, NAMES_TIMEOUT, Resolve, Url, equal_urls,
+    patient_resolver,
+};
+use crate::peer::connect::{self, Connector};
 use crate::peer::handshake::{self, CLUSTER_ID, OWN_CLUSTER_VERSION_MIN, own_version};
 use crate::peer::http::DOWNGRADE_PATH;
 use crate::peer::transport::KnownMember;
@@ -25,6 +30,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time in which the others have to report whether they know this member. etcd has the same for each of them.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time for the lookup of a member's name before that.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Bytes of a response.
 const BYTES_MAX: usize = 1 << 20;
@@ -83,6 +91,13 @@ pub struct ListedMember {
     is_learner: bool,
 }
 
+impl ListedMember {
+    fn has_urls(&self, urls: &[Url]) -> bool {
+        let own = self.peer_urls.as_deref().unwrap_or_default();
+        own.len() == urls.len() && urls.iter().all(|url| own.iter().any(|own| own == url.as_str()))
+    }
+}
+
 /// The response to `/version`.
 #[derive(Debug, Deserialize)]
 struct Versions {
@@ -104,11 +119,14 @@ pub fn find(config: &Config, connector: &Connector) -> Result<Found, JoinError> 
     let members = config.bootstrap_members()?;
     let asked = async {
         let others = others(&members, &config.name);
+        await_a_name(&others).await;
         let (listed, cluster) = fetch(&others, connector).await.ok_or(JoinError::Unreachable)?;
-        let member = matched(&listed, &members, &config.name).map_err(|reason| {
-            let members: Vec<_> = listed.iter().map(|member| handshake::hex(member.id)).collect();
-            JoinError::Members { members: format!("[{}]", members.join(" ")), reason }
-        })?;
+        let member =
+            matched(&listed, &members, &config.name, &patient_resolver()).map_err(|reason| {
+                let members: Vec<_> =
+                    listed.iter().map(|member| handshake::hex(member.id)).collect();
+                JoinError::Members { members: format!("[{}]", members.join(" ")), reason }
+            })?;
         if has_started(&listed, member) {
             return Err(JoinError::DataLost(handshake::hex(member)));
         }
@@ -142,22 +160,21 @@ pub fn check_is_new(config: &Config, connector: &Connector) -> Result<(), JoinEr
             let connector = connector.clone();
             asked.spawn_local(async move { knows(&url, own, &connector).await });
         }
-        let waited = tokio::time::timeout(BOOTSTRAP_TIMEOUT, async {
-            while let Some(known) = asked.join_next().await {
-                if known.is_ok_and(|known| known) {
-                    return Err(JoinError::Bootstrapped(handshake::hex(own)));
-                }
+        while let Some(known) = asked.join_next().await {
+            if known.is_ok_and(|known| known) {
+                return Err(JoinError::Bootstrapped(handshake::hex(own)));
             }
-            Ok(())
-        });
-        waited.await.unwrap_or(Ok(()))
+        }
+        Ok(())
     };
     block_on(asked).map_err(JoinError::Runtime)?
 }
 
 /// Returns whether the member at `url` has seen member `id` start.
 async fn knows(url: &Url, id: u64, connector: &Connector) -> bool {
-    let Ok((_, body)) = ask(url, "/members", connector).await else { return false };
+    let Ok(Ok(_route)) = timeout(LOOKUP_TIMEOUT, connect::route(url)).await else { return false };
+    let asked = timeout(BOOTSTRAP_TIMEOUT, ask(url, "/members", connector));
+    let Ok(Ok((_, body))) = asked.await else { return false };
     let listed: Vec<ListedMember> = serde_json::from_slice(&body).unwrap_or_default();
     has_started(&listed, id)
 }
@@ -174,6 +191,21 @@ fn others(members: &BTreeMap<String, Vec<Url>>, own: &str) -> Vec<Url> {
     let mut urls: Vec<Url> = others.flat_map(|(_, urls)| urls.clone()).collect();
     urls.sort();
     urls
+}
+
+/// Waits until one of `urls` resolves, at most for [`NAMES_TIMEOUT`].
+async fn await_a_name(urls: &[Url]) {
+    let mut lookups: FuturesUnordered<_> = urls
+        .iter()
+        .map(|url| async move {
+            while let Err(error) = connect::route(url).await {
+                tracing::warn!(url = url.as_str(), %error, "failed to resolve URL Host");
+                tokio::time::sleep(NAMES_PAUSE).await;
+            }
+        })
+        .collect();
+    // Without a name, the request that follows fails and says so.
+    drop(timeout(NAMES_TIMEOUT, lookups.next()).await);
 }
 
 /// Returns the members and the cluster's id from the first valid response.
@@ -217,6 +249,7 @@ pub fn matched(
     listed: &[ListedMember],
     members: &BTreeMap<String, Vec<Url>>,
     own: &str,
+    resolve: Resolve<'_>,
 ) -> Result<u64, String> {
     if listed.len() != members.len() {
         return Err("member count is unequal".to_owned());
@@ -226,7 +259,15 @@ pub fn matched(
         let texts = there.peer_urls.clone().unwrap_or_default();
         let mut urls = Urls::parse(&texts);
         urls.sort();
-        let found = members.iter().find(|(_, configured)| equal_urls(&urls, configured).is_ok());
+        // By text first: the name of a member that is down may not resolve.
+        let by_text = members.iter().find(|(_, configured)| **configured == urls);
+        let found = by_text.or_else(|| {
+            let is_free =
+                |configured: &[Url]| !listed.iter().any(|other| other.has_urls(configured));
+            members.iter().find(|(_, configured)| {
+                is_free(configured) && equal_urls(&urls, configured, resolve).is_ok()
+            })
+        });
         let Some((name, _)) = found else {
             let id = handshake::hex(there.id);
             return Err(format!(
@@ -309,6 +350,21 @@ mod tests {
         list.iter().map(listed).collect()
     }
 
+    fn resolve(host: &str) -> Result<Vec<std::net::IpAddr>, String> {
+        assert_ne!(host, "down", "a URL that matches by text needs no lookup");
+        host.replace("named", "10.0.0.1")
+            .parse()
+            .map(|ip| vec![ip])
+            .map_err(|_name| "no".to_owned())
+    }
+
+    #[test]
+    fn names_match_their_addresses() {
+        let members = members(&[("a", "http://down:2380"), ("b", "http://named:2380")]);
+        let there = listed(&[(7, "http://10.0.0.1:2380"), (8, "http://down:2380")]);
+        assert_eq!(matched(&there, &members, "b", &resolve), Ok(7));
+    }
+
     #[test]
     fn a_member_with_client_urls_has_started() {
         let list = r#"[{"id":7,"peerURLs":["http://a:1"],"name":"a","clientURLs":["http://a:2"]},
@@ -322,12 +378,15 @@ mod tests {
     fn the_own_id_is_that_of_the_member_with_the_own_urls() {
         let members = members(&[("a", "http://10.0.0.1:2380"), ("b", "http://10.0.0.2:2380")]);
         let there = listed(&[(7, "http://10.0.0.2:2380"), (8, "http://10.0.0.1:2380")]);
-        assert_eq!(matched(&there, &members, "a"), Ok(8));
-        assert_eq!(matched(&there, &members, "b"), Ok(7));
+        assert_eq!(matched(&there, &members, "a", &resolve), Ok(8));
+        assert_eq!(matched(&there, &members, "b", &resolve), Ok(7));
         let more = listed(&[(7, "http://10.0.0.2:2380")]);
-        assert_eq!(matched(&more, &members, "a"), Err("member count is unequal".to_owned()));
+        assert_eq!(
+            matched(&more, &members, "a", &resolve),
+            Err("member count is unequal".to_owned())
+        );
         let other = listed(&[(7, "http://10.0.0.2:2380"), (8, "http://10.0.0.3:2380")]);
-        let error = matched(&other, &members, "a").expect_err("8 is none of them");
+        let error = matched(&other, &members, "a", &resolve).expect_err("8 is none of them");
         assert!(error.starts_with("PeerURLs: no match found for existing member (8"), "{error}");
         assert_eq!(others(&members, "a").len(), 1);
     }

@@ -2,11 +2,20 @@
 //! data ignores them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
-use service::url::{Url, UrlError, texts};
+use proto::url::{Url, UrlError, texts};
 
 use super::Config;
+
+/// Time for which a first start waits for names, as in etcd. Those of new pods appear after their processes have started.
+pub const NAMES_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time between two lookups of such a name.
+pub const NAMES_PAUSE: Duration = Duration::from_secs(1);
+
+/// Returns the addresses of a host.
+pub type Resolve<'a> = &'a dyn Fn(&str) -> Result<Vec<IpAddr>, String>;
 
 /// Why a member cannot be bootstrapped; the texts are etcd's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -78,7 +87,7 @@ impl Config {
     fn check_advertised(&self, own: &[Url]) -> Result<(), BootstrapError> {
         let mut advertised = self.urls.advertise_peer.clone();
         advertised.sort();
-        let Err(reason) = equal(&advertised, own) else { return Ok(()) };
+        let Err(reason) = equal(&advertised, own, &patient_resolver()) else { return Ok(()) };
         let missing_from = |from: &[Url], urls: &[Url]| -> Vec<String> {
             urls.iter().filter(|url| !from.contains(url)).map(ToString::to_string).collect()
         };
@@ -123,41 +132,52 @@ pub fn print_members(members: &BTreeMap<String, Vec<Url>>) -> String {
     pairs.join(",")
 }
 
-/// Compares two sorted lists by text, then by the addresses of their hosts.
-pub fn equal(advertised: &[Url], own: &[Url]) -> Result<(), String> {
-    if advertised == own {
-        return Ok(());
-    }
+/// Compares two lists, in any order, by text and then by the addresses of their hosts.
+pub fn equal(advertised: &[Url], own: &[Url], resolve: Resolve<'_>) -> Result<(), String> {
     if advertised.len() != own.len() {
         return Err(format!("len({}) != len({})", list(advertised), list(own)));
     }
-    let differ = |one: &Url, other: &Url| {
-        format!("resolved urls: {:?} != {:?}", one.as_str(), other.as_str())
-    };
-    let mut resolved = BTreeMap::new();
-    for url in advertised.iter().chain(own) {
-        resolved.insert(url, resolve(url)?);
+    let mut others: Vec<&Url> = own.iter().filter(|url| !advertised.contains(url)).collect();
+    for one in advertised.iter().filter(|url| !own.contains(url)) {
+        let same: Result<Vec<bool>, String> =
+            others.iter().map(|other| is_same(one, other, resolve)).collect();
+        let Some(at) = same?.iter().position(|is_same| *is_same) else {
+            let other = others.first().map_or("", |other| other.as_str());
+            return Err(format!("resolved urls: {:?} != {other:?}", one.as_str()));
+        };
+        others.remove(at);
     }
-    for (one, other) in advertised.iter().zip(own) {
-        let same_scheme = one.scheme() == other.scheme();
-        if one != other
-            && !(same_scheme && resolved[one].is_some() && resolved[one] == resolved[other])
-        {
-            return Err(differ(one, other));
-        }
-    }
-    Ok(())
+    others.first().map_or(Ok(()), |left| Err(format!("resolved urls: \"\" != {:?}", left.as_str())))
 }
 
-/// Resolves the address of a URL. Returns `None` for names of the local machine, which are compared by text.
-fn resolve(url: &Url) -> Result<Option<SocketAddr>, String> {
-    if url.is_unix() || url.host() == "localhost" {
-        return Ok(None);
+/// Returns whether two URLs with different texts lead to one listener. As in etcd, `localhost` counts only as a text.
+fn is_same(one: &Url, other: &Url, resolve: Resolve<'_>) -> Result<bool, String> {
+    let is_text = |url: &Url| url.is_unix() || url.host() == "localhost";
+    if (one.scheme(), one.port()) != (other.scheme(), other.port())
+        || is_text(one)
+        || is_text(other)
+    {
+        return Ok(false);
     }
-    let mut addresses = (url.host(), url.port())
-        .to_socket_addrs()
-        .map_err(|error| format!("failed to resolve {url}: {error}"))?;
-    Ok(addresses.next())
+    let addresses = |url: &Url| {
+        resolve(url.host()).map_err(|error| format!("failed to resolve {url}: {error}"))
+    };
+    let (one, other) = (addresses(one)?, addresses(other)?);
+    Ok(one.iter().any(|address| other.contains(address)))
+}
+
+/// Returns a resolver that repeats failed lookups until [`NAMES_TIMEOUT`] from now. It blocks the calling thread.
+pub fn patient_resolver() -> impl Fn(&str) -> Result<Vec<IpAddr>, String> {
+    let deadline = Instant::now() + NAMES_TIMEOUT;
+    move |host| loop {
+        match client::dns::addresses_blocking(host) {
+            Err(error) if Instant::now() < deadline => {
+                tracing::warn!(host, %error, retry_interval = ?NAMES_PAUSE, "failed to resolve URL Host");
+                std::thread::sleep(NAMES_PAUSE);
+            }
+            found => return found.map_err(|error| error.to_string()),
+        }
+    }
 }
 
 fn list(urls: &[Url]) -> String {

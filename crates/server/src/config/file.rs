@@ -6,9 +6,9 @@
 use std::io::Read;
 use std::path::Path;
 
+use proto::url::Url;
 use serde_json::{Map, Value as Json};
 use service::go_duration::GoDuration;
-use service::url::Url;
 
 use super::document::Node;
 use super::exit::Exit;

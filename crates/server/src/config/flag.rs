@@ -1,8 +1,8 @@
 //! Flags and the conversion of their values, in the syntax of Go's `flag` and `strconv`, which etcd's users rely on
 //! (`0x10`, `1_000`, `T`).
 
+use proto::url::Url;
 use service::go_duration::GoDuration;
-use service::url::Url;
 
 use super::features::FeatureGates;
 

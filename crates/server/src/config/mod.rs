@@ -37,12 +37,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use logging::Notice;
+pub use proto::url::{Scheme, Url, UrlError, texts};
 pub use service::ETCD_VERSION;
 pub use service::go_duration::GoDuration;
-pub use service::url::{Scheme, Url, UrlError, texts};
 
 use crate::logging;
-pub use bootstrap::{BootstrapError, equal as equal_urls, members_in, print_members};
+pub use bootstrap::{
+    BootstrapError, NAMES_PAUSE, NAMES_TIMEOUT, Resolve, equal as equal_urls, members_in,
+    patient_resolver, print_members,
+};
 pub use exit::Exit;
 pub use features::{Feature, FeatureGates, Stage};
 pub use help::{on as help_on, overview, own_version};

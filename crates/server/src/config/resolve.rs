@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use proto::url::Url;
 use service::go_duration::GoDuration;
-use service::url::Url;
 
 use super::exit::Exit;
 use super::values::Values;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use service::url::Url;
+use proto::url::Url;
 
 use super::exit::Exit;
 use super::features::Feature;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use proto::url::Url;
 use service::go_duration::GoDuration;
-use service::url::Url;
 
 use super::features::FeatureGates;
 use super::flag::{Flag, Kind, Value};

@@ -21,7 +21,7 @@ use crate::system::connections::Activity;
 use crate::system::drain::Draining;
 use body::{RequestBody, ResponseBody};
 use serving::Serving;
-use write_timeout::WriteTimeout;
+use transport::{Owed, Transport};
 
 pub mod access;
 pub mod body;
@@ -36,9 +36,9 @@ mod metrics;
 pub mod partial_request;
 pub mod serving;
 pub mod timeout;
+mod transport;
 mod txn_ops;
 mod v2;
-mod write_timeout;
 
 /// The content type of JSON documents.
 pub const JSON: &str = "application/json";
@@ -77,11 +77,14 @@ where
     T: AsyncRead + AsyncWrite + Unpin + 'static,
 {
     let client = serving.limits.connection(remote);
+    let owed = Owed::default();
+    let owing = Rc::downgrade(&owed);
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
         let client = client.clone();
         let serving = Rc::clone(&serving);
         let options = Arc::clone(&options);
-        let open_request = activity.open_request();
+        let open_request =
+            (activity.open_request(), owing.upgrade().filter(|_| !may_wait(request.uri())));
         async move {
             let (mut head, body) = request.into_parts();
             head.extensions.insert(client);
@@ -98,7 +101,9 @@ where
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
         .max_buf_size(HEAD_BYTES_MAX)
-        .serve_connection(TokioIo::new(WriteTimeout::new(io)), service);
+        // Go's spelling, which scripts search for.
+        .title_case_headers(true)
+        .serve_connection(TokioIo::new(Transport::new(io, owed)), service);
     let mut connection = std::pin::pin!(connection);
     let served = tokio::select! {
         served = connection.as_mut() => served,
@@ -108,6 +113,14 @@ where
         }
     };
     served.map_err(io::Error::other)
+}
+
+/// Returns whether a request may wait for other clients without end.
+fn may_wait(uri: &::http::Uri) -> bool {
+    match uri.path().split('/').collect::<Vec<_>>()[..] {
+        ["", "v3" | "v3beta", service, ..] => matches!(service, "watch" | "lock" | "election"),
+        _ => uri.query().is_some_and(|query| query.contains("wait=")),
+    }
 }
 
 /// Answers one request.

@@ -1,6 +1,7 @@
 //! The acceptor: accepts connections on a listener and distributes them among threads.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,8 +38,19 @@ pub struct Protocols {
 pub enum Listener {
     /// TCP.
     Tcp(TcpListener),
-    /// A Unix domain socket.
-    Unix(UnixListener),
+    /// A Unix domain socket and its file.
+    Unix(UnixListener, PathBuf),
+}
+
+impl Drop for Listener {
+    /// Removes the file of a socket, because scripts take it for a running member. The socket is still open, so the file
+    /// is not yet that of a successor.
+    fn drop(&mut self) {
+        if let Self::Unix(_, path) = self {
+            // The next start replaces a file that stays.
+            drop(storage::os::remove_socket(path));
+        }
+    }
 }
 
 /// An accepted socket.
@@ -106,10 +118,12 @@ impl Listener {
         match self {
             Self::Tcp(listener) => {
                 let (stream, address) = listener.accept().await?;
-                stream.set_nodelay(true)?;
+                client::net::configure(&stream)?;
+                // A listener of both families reports IPv4 clients as `::ffff:a.b.c.d`.
+                let address = (address.ip().to_canonical(), address.port()).into();
                 Ok(Socket::Tcp(stream.into_std()?, address))
             }
-            Self::Unix(listener) => Ok(Socket::Unix(listener.accept().await?.0.into_std()?)),
+            Self::Unix(listener, _) => Ok(Socket::Unix(listener.accept().await?.0.into_std()?)),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Listening sockets. They are bound before anything else starts, so that a port in use is reported immediately.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -164,7 +164,7 @@ fn client_tls(config: &Config, urls: &[&Url]) -> Result<Option<Arc<ServerTls>>, 
 
 fn bind(url: &Url, protocols: Protocols, http: &Http) -> Result<Bound, Exit> {
     let bound = if url.is_unix() {
-        bind_unix(&url.address()).map(Listener::Unix)
+        bind_unix(&url.address()).map(|listener| Listener::Unix(listener, url.address().into()))
     } else {
         bind_tcp(url, http).map(Listener::Tcp)
     };
@@ -176,12 +176,22 @@ fn bind(url: &Url, protocols: Protocols, http: &Http) -> Result<Bound, Exit> {
     Ok(Bound { listener, protocols, url: url.as_str().to_owned() })
 }
 
+/// Binds as Go does: a name on its IPv4 address if it has one, and a wildcard address of either family on both.
 fn bind_tcp(url: &Url, http: &Http) -> io::Result<TcpListener> {
+    let mut addresses = client::net::local_addresses(url.host(), url.port())?;
+    addresses.sort_by_key(SocketAddr::is_ipv6);
+    if addresses.first().is_some_and(|address| address.ip().is_unspecified()) {
+        let any = [IpAddr::from(Ipv6Addr::UNSPECIFIED), Ipv4Addr::UNSPECIFIED.into()];
+        addresses = any.map(|ip| SocketAddr::new(ip, url.port())).into();
+    }
     let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
-    for address in url.address().to_socket_addrs()? {
+    for address in addresses {
         match listen(address, http) {
-            Ok(listener) => return Ok(listener),
+            // On another address, clients would reach the process that has this one.
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
+            // The machine may lack the family.
             Err(error) => last = error,
+            listening => return listening,
         }
     }
     Err(last)

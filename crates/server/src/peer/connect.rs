@@ -2,11 +2,13 @@
 
 use std::future::pending;
 use std::io;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use client::net::{Route, Traffic};
 use client::x509::Refusal;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
@@ -14,39 +16,73 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use service::budget::{Budget, FREE_BYTES, Reservation};
-use socket2::TcpKeepalive;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
 
 use crate::config::Url;
 use crate::http::body::ResponseBody;
 use crate::http::header_value;
 use crate::tls::ClientTls;
 
-/// When the kernel checks whether the other side of a silent connection still exists: a machine that lost power does
-/// not close it.
-const KEEP_ALIVE: TcpKeepalive =
-    TcpKeepalive::new().with_time(Duration::from_secs(30)).with_interval(Duration::from_secs(5));
-
 /// A connection to a member.
-pub type Connection = SendRequest<ResponseBody>;
+#[derive(Debug)]
+pub struct Connection {
+    sender: SendRequest<ResponseBody>,
+    route: Option<Route>,
+}
+
+impl Connection {
+    /// Returns whether it has ended.
+    pub fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
+    /// Sends a request once the previous one is done, and waits for the head of the response.
+    pub async fn send(
+        &mut self,
+        mut request: Request<ResponseBody>,
+    ) -> io::Result<Response<Incoming>> {
+        if let Some(route) = &self.route {
+            route.address(&mut request);
+        }
+        self.sender.ready().await.map_err(io::Error::other)?;
+        self.sender.send_request(request).await.map_err(io::Error::other)
+    }
+}
 
 /// Opens connections to other members.
 #[derive(Debug, Clone)]
 pub struct Connector {
     tls: Arc<ClientTls>,
     timeout: Duration,
+    local: Option<IpAddr>,
 }
 
 impl Connector {
-    /// Creates a connector that uses `tls` for HTTPS, and gives up after `timeout`.
+    /// Creates a connector that uses `tls` for HTTPS, and gives up `timeout` after it has the addresses of a name.
     pub fn new(tls: Arc<ClientTls>, timeout: Duration) -> Self {
-        Self { tls, timeout }
+        Self { tls, timeout, local: None }
+    }
+
+    /// Connects from the address `local`, instead of the one that the kernel chooses.
+    pub fn with_local_address(self, local: Option<IpAddr>) -> Self {
+        Self { local, ..self }
     }
 
     /// Connects to a member's peer URL. The connection runs as a task of this thread until it is dropped.
     pub async fn open(&self, url: &Url) -> io::Result<Connection> {
-        tokio::time::timeout(self.timeout, self.connected(url)).await?
+        let route = Box::pin(route(url)).await?;
+        let connected = async {
+            let stream = route.connect(self.local).await?;
+            if !url.is_secure() {
+                return connect_http(stream, pending()).await;
+            }
+            // Certificates do not have the zone of an address.
+            let host = url.host().split('%').next().unwrap_or_default();
+            let (stream, refusal) = self.tls.connect(host, stream).await?;
+            connect_http(stream, refusal).await
+        };
+        let connection = tokio::time::timeout(self.timeout, Box::pin(connected)).await??;
+        Ok(Connection { route: Some(route), ..connection })
     }
 
     /// Returns the first open connection of those that `idle` returns, or a new one.
@@ -79,31 +115,19 @@ impl Connector {
         Ok((head.headers, collect(body, bytes_max, timeout).await?))
     }
 
-    async fn connected(&self, url: &Url) -> io::Result<Connection> {
-        if url.is_unix() {
-            return self.secured(url, UnixStream::connect(url.address()).await?).await;
-        }
-        let stream = TcpStream::connect(url.address()).await?;
-        stream.set_nodelay(true)?;
-        socket2::SockRef::from(&stream).set_tcp_keepalive(&KEEP_ALIVE)?;
-        self.secured(url, stream).await
-    }
-
-    async fn secured<T>(&self, url: &Url, stream: T) -> io::Result<Connection>
-    where
-        T: AsyncRead + AsyncWrite + Unpin + 'static,
-    {
-        if !url.is_secure() {
-            return connect_http(stream, pending()).await;
-        }
-        let (stream, refusal) = self.tls.connect(url.host(), stream).await?;
-        connect_http(stream, refusal).await
-    }
-
     /// Returns a number that grows when new connections to `url` would use other certificates than open ones.
     pub fn certificates_version(&self, url: &Url) -> u64 {
         if url.is_secure() { self.tls.version() } else { 0 }
     }
+}
+
+/// Resolves the host of a URL.
+pub async fn route(url: &Url) -> io::Result<Route> {
+    if url.is_unix() {
+        return Ok(Route::unix(url.address()));
+    }
+    let traffic = if url.is_secure() { Traffic::Opaque } else { Traffic::PlainHttp };
+    Route::find(url.host(), url.port(), traffic).await
 }
 
 /// Starts HTTP on an open connection, which ends when `refusal` does.
@@ -127,7 +151,7 @@ where
             }
         }
     });
-    Ok(sender)
+    Ok(Connection { sender, route: None })
 }
 
 /// Creates a request to `url`; `headers` identify this member.
@@ -165,11 +189,7 @@ pub async fn send(
     request: Request<ResponseBody>,
     timeout: Duration,
 ) -> io::Result<Response<Incoming>> {
-    let answer = async {
-        connection.ready().await?;
-        connection.send_request(request).await
-    };
-    tokio::time::timeout(timeout, answer).await?.map_err(io::Error::other)
+    tokio::time::timeout(timeout, connection.send(request)).await?
 }
 
 /// Reads a body of at most `bytes_max`.

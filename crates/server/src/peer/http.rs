@@ -193,6 +193,7 @@ impl PeerHttp {
             .timer(TokioTimer::new())
             .header_read_timeout(PIECE_TIMEOUT)
             .max_buf_size(HEAD_BYTES_MAX)
+            .title_case_headers(true)
             .serve_connection(io, service);
         tokio::select! {
             served = serving => {

@@ -118,7 +118,7 @@ impl SnapshotSender {
         };
         let answer = tokio::select! {
             biased;
-            answer = connection.send_request(request) => answer.map_err(io::Error::other),
+            answer = connection.send(request) => answer,
             late = fed => late,
         };
         let answer = answer.inspect_err(|_failed| self.urls.advance(&url))?;

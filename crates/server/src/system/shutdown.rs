@@ -3,10 +3,13 @@
 use std::io;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
+use std::sync::Arc;
 use std::thread;
 
+use parking_lot::Mutex;
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
+use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 
 use crate::logging::DETAIL;
@@ -22,24 +25,41 @@ impl Signal {
     }
 }
 
-/// Calls `stop` on a separate thread when the first signal arrives. The second signal ends the process immediately.
+/// Handles the signals of the process, from its start: as the first process of a container it would ignore them otherwise.
 ///
-/// `stop` must only start the shutdown and not wait for it, because the thread continues to wait for the second signal.
-/// The caller of [`end_by`] ends the process after the shutdown.
-pub fn on_signal(stop: impl FnOnce(Signal) + Send + 'static) -> io::Result<()> {
-    // The last two are ignored, as in etcd; unhandled they would end the process.
-    let mut signals = Signals::new([SIGINT, SIGTERM, SIGUSR1, SIGUSR2])?;
-    thread::Builder::new().name("signals".to_owned()).spawn(move || {
-        let stops = |number: &i32| [SIGINT, SIGTERM].contains(number);
-        let mut arrived = signals.forever().filter(stops).map(Signal);
-        let Some(first) = arrived.next() else { return };
-        info!(target: DETAIL, signal = first.name(), "received signal; shutting down");
-        stop(first);
-        let Some(second) = arrived.next() else { return };
-        warn!(signal = second.name(), "received another signal; ending at once");
-        end_by(second)
-    })?;
-    Ok(())
+/// Until [`Self::first`] is called, a signal ends the process immediately, which a start survives like a crash. So does
+/// the second signal.
+#[derive(Debug, Clone, Default)]
+pub struct StopSignals(Arc<Mutex<Option<oneshot::Sender<Signal>>>>);
+
+impl StopSignals {
+    /// Starts the thread that waits for signals.
+    pub fn install() -> io::Result<Self> {
+        // The last two are ignored, as in etcd; unhandled they would end the process.
+        let mut signals = Signals::new([SIGINT, SIGTERM, SIGUSR1, SIGUSR2])?;
+        let installed = Self::default();
+        let Self(waiter) = installed.clone();
+        thread::Builder::new().name("signals".to_owned()).spawn(move || {
+            let stops = |number: &i32| [SIGINT, SIGTERM].contains(number);
+            let mut arrived = signals.forever().filter(stops).map(Signal);
+            let Some(first) = arrived.next() else { return };
+            info!(target: DETAIL, signal = first.name(), "received signal; shutting down");
+            let Some(waiter) = waiter.lock().take() else { end_by(first) };
+            // The receiver is dropped only when the member is stopping already.
+            let _ended = waiter.send(first);
+            let Some(second) = arrived.next() else { return };
+            warn!(signal = second.name(), "received another signal; ending at once");
+            end_by(second)
+        })?;
+        Ok(installed)
+    }
+
+    /// Returns the first signal from now on. The caller stops the member and then calls [`end_by`].
+    pub fn first(self) -> oneshot::Receiver<Signal> {
+        let (sender, receiver) = oneshot::channel();
+        *self.0.lock() = Some(sender);
+        receiver
+    }
 }
 
 /// Ends the process with the signal that stopped it, so that its parent sees the reason. The first process of a

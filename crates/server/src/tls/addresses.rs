@@ -6,11 +6,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use client::dns::{HostName, LookupError, Resolver};
+use client::dns::{self, HostName, LookupError};
 use client::x509::Certificate;
+use futures_util::stream::{self, StreamExt as _};
 
-/// Time for all lookups.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for all lookups: enough for the second name server if the first is down.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(8);
+/// Lookups at a time for one certificate.
+const LOOKUPS_MAX: usize = 8;
 
 /// Returns why the certificate `leaf` does not belong to `address`, if it does not.
 pub(super) async fn check(leaf: &[u8], address: IpAddr) -> Result<(), String> {
@@ -30,20 +33,28 @@ pub(super) async fn check(leaf: &[u8], address: IpAddr) -> Result<(), String> {
     Err(format!("tls: \"{address}\" does not match any of DNSNames {names:?}{failed}"))
 }
 
+/// Makes all lookups at once, so that one without an answer does not hold up the one that proves the name.
 async fn is_among(names: &[&str], address: IpAddr) -> Result<bool, LookupError> {
-    let found = Resolver::of_system().names(address).await;
-    if let Ok(found) = &found
-        && found.iter().any(|HostName(found)| names.iter().any(|name| covers(name, found)))
-    {
-        return Ok(true);
-    }
-    for name in names.iter().filter(|name| !name.starts_with("*.")) {
-        let resolved = tokio::net::lookup_host((*name, 0)).await;
-        if resolved.is_ok_and(|mut all| all.any(|found| found.ip().to_canonical() == address)) {
-            return Ok(true);
+    let hosts = names.iter().filter(|name| !name.starts_with("*."));
+    let lookups = [None].into_iter().chain(hosts.map(Some)).map(|host| async move {
+        let Some(host) = host else {
+            let found = dns::names(address).await?;
+            return Ok(found
+                .iter()
+                .any(|HostName(found)| names.iter().any(|name| covers(name, found))));
+        };
+        Ok(dns::addresses(host).await.is_ok_and(|all| all.contains(&address)))
+    });
+    let (mut lookups, mut outcome) =
+        (stream::iter(lookups).buffer_unordered(LOOKUPS_MAX), Ok(false));
+    while let Some(found) = lookups.next().await {
+        match found {
+            Ok(true) => return Ok(true),
+            Ok(false) => {}
+            Err(error) => outcome = Err(error),
         }
     }
-    found.map(|_others| false)
+    outcome
 }
 
 /// Returns whether a name in a certificate, which may begin with a wildcard, stands for `host`.

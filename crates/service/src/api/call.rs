@@ -24,6 +24,11 @@ impl Remote {
         Self { address: Some(address), common_name: None }
     }
 
+    /// Returns whether the client came over a Unix domain socket.
+    pub fn is_unix(&self) -> bool {
+        self.address.is_none()
+    }
+
     /// Adds the common name in the client's certificate, which was verified. It counts as the name of a user.
     pub fn with_common_name(self, common_name: Option<Arc<str>>) -> Self {
         Self { common_name, ..self }

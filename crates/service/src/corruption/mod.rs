@@ -13,13 +13,13 @@ use machine::membership::Membership;
 use machine::{ReadError, Reader};
 use node::Now;
 use proto::etcdserverpb::{AlarmType, RangeRequest};
+use proto::url::Url;
 
 use crate::api::status::Status;
 use crate::context::Context;
 use crate::go_duration::GoDuration;
 use crate::maintenance::hash_for_members;
 use crate::runtime::{HashReported, LocalFuture, MemberError, MemberRequest, MemberResponse};
-use crate::url::Url;
 use crate::write::raise_alarm;
 
 mod compare;

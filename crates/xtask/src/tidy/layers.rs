@@ -68,7 +68,6 @@ const LAYERS: [Crate; 4] = [
                 "peer_activity",
                 "redact",
                 "signal",
-                "url",
                 "waiting",
             ],
             &["budget"],

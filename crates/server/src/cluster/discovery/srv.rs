@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Instant;
 
-use client::dns::{LookupError, Resolver};
+use client::dns::{self, LookupError, Resolver};
 
-use crate::config::{Config, DiscoverySrv, Url, members_in, texts};
+use crate::config::{Config, DiscoverySrv, NAMES_PAUSE, NAMES_TIMEOUT, Url, members_in, texts};
 use crate::logging::List;
 
 /// The services and the URL schemes they stand for.
@@ -31,8 +32,6 @@ pub enum SrvError {
 enum ServiceError {
     #[error(transparent)]
     Lookup(#[from] LookupError),
-    #[error("lookup {host}: {reason}")]
-    Host { host: String, reason: String },
     #[error(
         "bootstrap at {found} from DNS for {service} has scheme mismatch with expected peer {expected}"
     )]
@@ -40,7 +39,30 @@ enum ServiceError {
 }
 
 /// Looks up the members. Returns them in the form of `initial-cluster`.
+///
+/// Repeats that until [`NAMES_TIMEOUT`] while there are no records, or a lookup fails: members that each leave out another
+/// record would found different clusters.
 pub(super) async fn members(config: &Config, records: &DiscoverySrv) -> Result<String, SrvError> {
+    let deadline = Instant::now() + NAMES_TIMEOUT;
+    loop {
+        let mut failed_lookup = None;
+        let found = members_now(config, records, &mut failed_lookup).await;
+        let error = match (&found, failed_lookup) {
+            _ if Instant::now() >= deadline => return found,
+            (_, Some(error)) => error.to_string(),
+            (Err(error @ SrvError::None(_)), None) => error.to_string(),
+            (_, None) => return found,
+        };
+        tracing::warn!(error, "the SRV records are not complete yet; asking again");
+        tokio::time::sleep(NAMES_PAUSE).await;
+    }
+}
+
+async fn members_now(
+    config: &Config,
+    records: &DiscoverySrv,
+    failed_lookup: &mut Option<LookupError>,
+) -> Result<String, SrvError> {
     let resolver = if records.servers.is_empty() {
         Resolver::of_system()
     } else {
@@ -54,7 +76,7 @@ pub(super) async fn members(config: &Config, records: &DiscoverySrv) -> Result<S
             suffix => format!("{service}-{suffix}"),
         };
         let asked = Service { resolver: &resolver, scheme, name: &service };
-        let (members, error) = match asked.members(config, &records.domain).await {
+        let (members, error) = match asked.members(config, &records.domain, failed_lookup).await {
             Ok(members) => (members, None),
             Err(error) => {
                 let text = format!("error querying DNS SRV records for _{service} {error}");
@@ -99,7 +121,12 @@ struct Service<'a> {
 }
 
 impl Service<'_> {
-    async fn members(&self, config: &Config, domain: &str) -> Result<Vec<String>, ServiceError> {
+    async fn members(
+        &self,
+        config: &Config,
+        domain: &str,
+        failed_lookup: &mut Option<LookupError>,
+    ) -> Result<Vec<String>, ServiceError> {
         let mut own: BTreeMap<SocketAddr, &Url> = BTreeMap::new();
         for url in config.urls.advertise_peer.iter().filter(|url| !url.is_unix()) {
             own.insert(address(url.host(), url.port()).await?, url);
@@ -109,7 +136,8 @@ impl Service<'_> {
             let address = match address(&record.target, record.port).await {
                 Ok(address) => address,
                 Err(error) => {
-                    failed = Some(error);
+                    *failed_lookup = Some(error.clone());
+                    failed = Some(error.into());
                     continue;
                 }
             };
@@ -136,12 +164,8 @@ impl Service<'_> {
 }
 
 /// Resolves an address. Prefers IPv4, as etcd does.
-async fn address(host: &str, port: u16) -> Result<SocketAddr, ServiceError> {
-    let failed = |reason: String| ServiceError::Host { host: host.to_owned(), reason };
-    let found: Vec<SocketAddr> = tokio::net::lookup_host((host, port))
-        .await
-        .map_err(|error| failed(error.to_string()))?
-        .collect();
-    let first = found.iter().find(|address| address.is_ipv4()).or_else(|| found.first());
-    first.copied().ok_or_else(|| failed("no such host".to_owned()))
+async fn address(host: &str, port: u16) -> Result<SocketAddr, LookupError> {
+    let found = dns::addresses(host).await?;
+    let first = found.into_iter().min_by_key(|address| (address.is_ipv6(), *address));
+    Ok((first.expect("a host that was found has an address"), port).into())
 }

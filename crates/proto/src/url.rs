@@ -231,6 +231,9 @@ fn split_scheme(text: &str) -> Result<(&str, &str), String> {
 
 /// Refuses what cannot stand between `//` and the path.
 fn check_authority(authority: &str) -> Result<(), String> {
+    if authority.rfind('[').is_some_and(|at| at > 0) {
+        return Err("invalid IP-literal".to_owned());
+    }
     let port = if authority.starts_with('[') {
         let end = authority.rfind(']').ok_or_else(|| "missing ']' in host".to_owned())?;
         &authority[end + 1..]
@@ -253,7 +256,7 @@ fn check_authority(authority: &str) -> Result<(), String> {
 }
 
 /// Splits `host:port` and `[host]:port`; `None` where there is no single port.
-fn split_host_port(address: &str) -> Option<(&str, &str)> {
+pub fn split_host_port(address: &str) -> Option<(&str, &str)> {
     let (host, port) = address.rsplit_once(':')?;
     match host.strip_prefix('[') {
         Some(inner) => Some((inner.strip_suffix(']')?, port)),
@@ -305,6 +308,7 @@ mod tests {
                 "http://1.2.3.4:abc",
                 "parse \"http://1.2.3.4:abc\": invalid port \":abc\" after host",
             ),
+            ("http://a[::1]:1", "parse \"http://a[::1]:1\": invalid IP-literal"),
             (":2380", "parse \":2380\": missing protocol scheme"),
             (
                 "http://ho st:2380",
