@@ -53,7 +53,7 @@ pub use auth::{Access, Auth, ROOT, Status as AuthStatus, is_same_secret, token_i
 pub use backend_job::{BackendDone, BackendJob, Commit, CompactStep, Defragmentation, JobKind};
 pub use changed_keys::changes_a_key_twice;
 pub use checkpoint::Checkpoint;
-pub use command::{Author, granted_lease, legacy_path};
+pub use command::{Author, granted_lease, legacy_path, revokes_lease};
 pub use database::Database;
 pub use fault::{EntryFault, Fault, ReadError};
 pub use import::{import, set_members};

@@ -413,7 +413,10 @@ impl Node {
         let is_lagging = self.apply_lag() > APPLY_LAG_MAX || self.is_apply_queue_full();
         let (log_bytes, now) = (self.wal.pending_bytes(), self.clock.now());
         for Proposal { token, id, data } in proposals {
-            let admitted = if is_lagging {
+            // A refused revocation would keep a lock or a leadership until its lease expires.
+            let has_priority =
+                || self.apply_lag() <= 2 * APPLY_LAG_MAX && machine::revokes_lease(&data);
+            let admitted = if is_lagging && !has_priority() {
                 Err(Failure::TooManyRequests)
             } else {
                 let waiter = Waiter::Caller(token);

@@ -164,6 +164,12 @@ pub fn granted_lease(data: &Bytes) -> Option<i64> {
     }
 }
 
+/// Returns whether an entry revokes a lease.
+pub fn revokes_lease(data: &Bytes) -> bool {
+    let payload = Envelope::decode(data).and_then(|envelope| envelope.payload);
+    payload.is_some_and(|(position, _)| PAYLOADS[position].kind == RequestKind::LeaseRevoke)
+}
+
 /// The top-level fields of a request.
 #[derive(Debug, Default)]
 struct Envelope {

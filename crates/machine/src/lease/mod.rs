@@ -85,7 +85,7 @@ pub enum Renewal {
         /// The granted TTL in seconds.
         ttl: i64,
         /// Whether a checkpoint with 0 has to be proposed. Otherwise a new primary would use the
-        /// time that was left before this renewal.
+        /// time that was left before this renewal. The caller answers when that is applied.
         clear_checkpoint: bool,
     },
     /// There is no such lease.
@@ -200,6 +200,9 @@ impl Lessor {
     pub fn checkpoint(&mut self, id: i64, remaining_ttl: i64) -> Option<leasepb::Lease> {
         let slot = self.table.find(id)?;
         self.table.lease_mut(slot).remaining_ttl = remaining_ttl;
+        if let Some(primary) = self.primary.as_mut().filter(|_| remaining_ttl == 0) {
+            primary.was_reset(id);
+        }
         self.stored(id)
     }
 
@@ -299,7 +302,7 @@ impl Lessor {
         // A lease that was extended at the promotion may already live longer.
         primary.renew(slot, expiry.max(lease.full_expiry(self.now, clock_step)));
         self.stats.renewed += 1;
-        let clear_checkpoint = self.options.checkpoints && lease.remaining_ttl > 0;
+        let clear_checkpoint = self.options.checkpoints && primary.needs_reset(lease);
         Renewal::Renewed { ttl: lease.ttl, clear_checkpoint }
     }
 
@@ -325,11 +328,11 @@ impl Lessor {
         }
     }
 
-    /// Takes the ids of expired leases that were revoked since the last call or the promotion.
-    /// Renewals that wait for these revocations ([`Renewal::Expired`]) have to be repeated. Call it
+    /// Takes the ids of expired leases that were revoked, and of leases whose checkpoint was reset,
+    /// since the last call or the promotion. Renewals that wait for that have to be repeated. Call it
     /// after applying entries; returns nothing if this lessor is not primary.
-    pub fn take_revoked(&mut self) -> Vec<i64> {
-        self.primary.as_mut().map_or_else(Vec::new, Primary::take_revoked)
+    pub fn take_settled(&mut self) -> Vec<i64> {
+        self.primary.as_mut().map_or_else(Vec::new, Primary::take_settled)
     }
 
     /// Returns the number of promotions and demotions. When it changes, all waiting renewals have

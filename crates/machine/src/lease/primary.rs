@@ -4,7 +4,7 @@
 //! Times are in milliseconds. A renewal only changes the lease's expiry; the wheel finds the lease
 //! at its old time and moves it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::table::{Lease, Table};
 use super::wheel::{Due, Wheel};
@@ -24,8 +24,10 @@ pub(super) struct Primary {
     wheel: Wheel,
     /// Leases whose revocation was proposed, and when to propose it again.
     in_flight: Vec<(u32, u64)>,
-    /// Ids of expired leases that were revoked since the last [`Self::take_revoked`].
-    revoked: Vec<i64>,
+    /// Ids of leases whose renewals need not wait any more, since the last [`Self::take_settled`].
+    settled: Vec<i64>,
+    /// Ids of leases for which this primary has proposed a checkpoint, or has to reset one, until a reset is applied.
+    checkpointed: BTreeSet<i64>,
     /// Ids of leases whose checkpoint is due. Leases revoked since then are skipped.
     checkpoints_due: VecDeque<i64>,
     window_began: u64,
@@ -41,7 +43,8 @@ impl Primary {
             checkpoint_at: Vec::new(),
             wheel: Wheel::new(now),
             in_flight: Vec::new(),
-            revoked: Vec::new(),
+            settled: Vec::new(),
+            checkpointed: BTreeSet::new(),
             checkpoints_due: VecDeque::new(),
             window_began: now,
             window_used: 0,
@@ -74,16 +77,32 @@ impl Primary {
 
     /// Removes the revoked lease `id`.
     pub(super) fn remove(&mut self, slot: u32, id: i64, now: u64) {
-        if self.expiry(slot) <= now {
-            self.revoked.push(id);
+        if self.checkpointed.remove(&id) || self.expiry(slot) <= now {
+            self.settled.push(id);
         }
         self.wheel.remove(slot);
         self.in_flight.retain(|&(other, _)| other != slot);
     }
 
-    /// Takes the ids of leases that were revoked after they had expired.
-    pub(super) fn take_revoked(&mut self) -> Vec<i64> {
-        std::mem::take(&mut self.revoked)
+    /// Takes the ids of leases that were revoked after they had expired, or whose checkpoint is gone.
+    pub(super) fn take_settled(&mut self) -> Vec<i64> {
+        std::mem::take(&mut self.settled)
+    }
+
+    /// Returns whether the log has a checkpoint of the lease that a renewal has to reset: one that is applied, or one that
+    /// may be on its way.
+    pub(super) fn needs_reset(&mut self, lease: &Lease) -> bool {
+        if lease.remaining_ttl > 0 {
+            self.checkpointed.insert(lease.id);
+        }
+        self.checkpointed.contains(&lease.id)
+    }
+
+    /// Notes that the reset of a checkpoint is applied.
+    pub(super) fn was_reset(&mut self, id: i64) {
+        if self.checkpointed.remove(&id) {
+            self.settled.push(id);
+        }
     }
 
     /// Returns when a lease expires, or has expired.
@@ -156,6 +175,7 @@ impl Primary {
             let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
             // An expired lease will be revoked, and one that was just renewed needs no checkpoint.
             if seconds > 0 && seconds < table.lease(slot).ttl {
+                self.checkpointed.insert(id);
                 out.push((id, seconds));
             }
         }

@@ -129,7 +129,7 @@ impl Runner {
                 lessor.put_off(&ids);
                 String::new()
             }
-            "take_revoked" => format!("{:?}", lessor.take_revoked()),
+            "take_settled" => format!("{:?}", lessor.take_settled()),
             "checkpoints" => format!("{:?}", lessor.checkpoints(now, 1000)),
             "ttl" => match lessor.time_to_live(now, args[0].parse()?) {
                 Some(times) => format!("remaining {:?} of {}", times.remaining, times.granted),

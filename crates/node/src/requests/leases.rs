@@ -1,6 +1,6 @@
 //! Lease requests that the leader answers from memory, and those among them that have to wait.
 //!
-//! A request may wait for an index to be applied, or for an expired lease to be revoked. It is not examined before
+//! A request may wait for an index to be applied, for an expired lease to be revoked, or for a checkpoint to be reset. It is not examined before
 //! that, so the cost of each turn depends on the requests that became ready, not on those that wait.
 //!
 //! Lists, of all leases or of the keys of one, are created at the end of [`crate::Node::advance`], once for all
@@ -29,8 +29,8 @@ pub(crate) struct LeaseRequests {
     renews_at_once: bool,
     /// Requests by the index that has to be applied first, and by arrival.
     for_index: BTreeMap<(u64, u64), Waiting>,
-    /// Keep-alives by the expired lease that has to be revoked first, and by arrival.
-    for_revocation: BTreeMap<(i64, u64), Waiting>,
+    /// Keep-alives by the lease that has to be revoked or lose its checkpoint first, and by arrival.
+    for_lease: BTreeMap<(i64, u64), Waiting>,
     /// Requests for lists, by arrival.
     for_list: VecDeque<Waiting>,
     /// The number of requests so far.
@@ -56,8 +56,8 @@ enum WaitsFor {
     List,
     /// The application of its index.
     Applied,
-    /// The revocation of this lease.
-    Revoked(i64),
+    /// The revocation of this lease, or the reset of its checkpoint.
+    Lease(i64),
     /// The confirmation that this member is still the leader.
     Leader,
 }
@@ -156,10 +156,10 @@ impl LeaseRequests {
         context: &mut LeaseContext<'_>,
         completions: &mut Vec<Completion>,
     ) -> Vec<i64> {
-        let revoked = context.lessor.take_revoked();
+        let settled = context.lessor.take_settled();
         let lessor_term = context.lessor.role_changes();
         let ready = if std::mem::replace(&mut self.lessor_term, lessor_term) == lessor_term {
-            self.take_ready(&revoked, context.applied)
+            self.take_ready(&settled, context.applied)
         } else {
             // Expired leases may have been extended, or this member is not the primary lessor any more.
             self.drain()
@@ -196,9 +196,7 @@ impl LeaseRequests {
         let mut ready: Vec<Waiting> = applied.map(|(_, waiting)| waiting).collect();
         for &lease in revoked {
             let keys = (lease, 0)..=(lease, u64::MAX);
-            ready.extend(
-                self.for_revocation.extract_if(keys, |_, _| true).map(|(_, waiting)| waiting),
-            );
+            ready.extend(self.for_lease.extract_if(keys, |_, _| true).map(|(_, waiting)| waiting));
         }
         ready
     }
@@ -206,9 +204,9 @@ impl LeaseRequests {
     /// Removes and returns all requests, in the order of arrival.
     fn drain(&mut self) -> Vec<Waiting> {
         let for_index = std::mem::take(&mut self.for_index).into_values();
-        let for_revocation = std::mem::take(&mut self.for_revocation).into_values();
+        let for_lease = std::mem::take(&mut self.for_lease).into_values();
         let for_list = std::mem::take(&mut self.for_list);
-        let mut all: Vec<Waiting> = for_index.chain(for_revocation).chain(for_list).collect();
+        let mut all: Vec<Waiting> = for_index.chain(for_lease).chain(for_list).collect();
         all.sort_unstable_by_key(|waiting| waiting.arrival);
         all
     }
@@ -228,7 +226,7 @@ impl LeaseRequests {
             !is_late
         };
         self.for_index.retain(|_, waiting| is_in_time(waiting));
-        self.for_revocation.retain(|_, waiting| is_in_time(waiting));
+        self.for_lease.retain(|_, waiting| is_in_time(waiting));
         self.for_list.retain(is_in_time);
     }
 
@@ -291,15 +289,15 @@ impl LeaseRequests {
             Err(WaitsFor::Applied) => {
                 self.for_index.insert((waiting.index, waiting.arrival), waiting);
             }
-            Err(WaitsFor::Revoked(lease)) => {
-                self.for_revocation.insert((lease, waiting.arrival), waiting);
+            Err(WaitsFor::Lease(lease)) => {
+                self.for_lease.insert((lease, waiting.arrival), waiting);
             }
         }
     }
 
     /// Returns the number of waiting requests.
     fn len(&self) -> usize {
-        self.for_index.len() + self.for_revocation.len() + self.for_list.len()
+        self.for_index.len() + self.for_lease.len() + self.for_list.len()
     }
 }
 
@@ -316,16 +314,16 @@ fn keep_alive(
 ) -> Result<Answer, WaitsFor> {
     let revision = context.revision;
     match context.lessor.renew(context.lease_now, id) {
-        Renewal::Renewed { ttl, clear_checkpoint } => {
-            if clear_checkpoint {
-                clear.push(id);
-            }
-            Ok(Answer::KeptAlive { ttl, revision })
+        // Until the reset is committed, a new leader would give the lease less than the answer promises.
+        Renewal::Renewed { clear_checkpoint: true, .. } => {
+            clear.push(id);
+            Err(WaitsFor::Lease(id))
         }
+        Renewal::Renewed { ttl, .. } => Ok(Answer::KeptAlive { ttl, revision }),
         // An entry that is committed and not applied yet may grant it.
         Renewal::Unknown if context.applied < index => Err(WaitsFor::Applied),
         Renewal::Unknown => Ok(Answer::KeptAlive { ttl: 0, revision }),
-        Renewal::Expired => Err(WaitsFor::Revoked(id)),
+        Renewal::Expired => Err(WaitsFor::Lease(id)),
         Renewal::NotPrimary => Ok(Answer::Failed(Failure::NotPrimary)),
     }
 }
