@@ -19,12 +19,13 @@ enum Outcome {
 type Step = (&'static str, fn() -> Result<Outcome>);
 
 /// In order: what answers fast comes first.
-const STEPS: [Step; 11] = [
+const STEPS: [Step; 12] = [
     ("fmt", || cargo(&["fmt", "--all", "--check"])),
     ("tidy", || tidy::run().map(|()| Outcome::Passed)),
     ("codegen", || codegen::check().map(|()| Outcome::Passed)),
     ("typos", || tool("typos", &[])),
-    ("deny", || subcommand("deny", &["check"])),
+    ("deny", || subcommand("deny", &["check", "licenses", "bans", "sources"])),
+    ("advisories", advisories),
     ("clippy", || {
         cargo(&["clippy", "--workspace", "--all-targets", "--locked", "--", "--deny=warnings"])
     }),
@@ -85,6 +86,14 @@ fn test() -> Result<Outcome> {
         return cargo(&["nextest", "run", "--workspace", "--locked"]);
     }
     cargo(&["test", "--workspace", "--lib", "--bins", "--tests", "--locked"])
+}
+
+/// Needs a database that machines without internet access cannot fetch.
+fn advisories() -> Result<Outcome> {
+    if subcommand("deny", &["fetch", "db"]).is_err() {
+        return Ok(Outcome::Skipped("the advisory database cannot be fetched"));
+    }
+    subcommand("deny", &["check", "advisories"])
 }
 
 /// The simulator's fixed seeds.
