@@ -251,11 +251,17 @@ impl World {
                 peers: Arc::default(),
                 long_work: LongWork::new(LONG_THREADS.with(LongThreads::count)),
                 hashes: Arc::default(),
+                pressure: Arc::default(),
             },
             options: Arc::new(options.expect("the defaults are valid")),
             stats: Arc::clone(&metrics.services),
         };
-        let serving = Serving { services: access.services(0), metrics, limits: Arc::new(limits) };
+        let serving = Serving {
+            services: access.services(0),
+            metrics,
+            limits: Arc::new(limits),
+            spans: None,
+        };
         let (drain, draining) = drain::channel();
         Self { member, access, serving: Rc::new(serving), draining, _drain: drain }
     }

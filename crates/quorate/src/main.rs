@@ -30,10 +30,15 @@ fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let name = arguments.first().map(Path::new).and_then(Path::file_name);
     let name = name.and_then(|name| name.to_str()).unwrap_or_default();
-    match name {
-        "etcdctl" => return cli::ctl::main(arguments.into_iter().skip(1)),
-        "etcdutl" => return cli::utl::main(arguments.into_iter().skip(1)),
-        "etcd" => return serve(&arguments),
+    match (name, arguments.get(1).and_then(|first| first.to_str())) {
+        ("etcdctl", _) => return cli::ctl::main(arguments.into_iter().skip(1)),
+        ("etcdutl", _) => return cli::utl::main(arguments.into_iter().skip(1)),
+        (_, Some(command @ ("gateway" | "grpc-proxy"))) => {
+            return refuse(&format!(
+                "{command} is not supported yet; etcd's works in front of Quorate."
+            ));
+        }
+        ("etcd", _) => return serve(&arguments),
         _ => cli::speak_as_quorate(),
     }
     match arguments.get(1).and_then(|first| first.to_str()) {

@@ -14,6 +14,7 @@ pub mod node_options;
 pub mod peer;
 pub mod runtime;
 pub mod server;
+pub mod spans;
 pub mod system;
 pub mod tls;
 

@@ -15,9 +15,13 @@ use crate::http::serving::Limits;
 use crate::jwt::{self, WebTokens};
 use crate::listen::serving_thread::BLOCKING_THREADS_MAX;
 use crate::runtime::parallel_recovery;
+use crate::system::memory;
 
 /// A message may be this much longer than `--max-request-bytes`.
 const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
+/// Longest messages for which incomplete requests have room: a connection gets half of it, and a form of v2 is three times
+/// as long, in a buffer that grows by doubling.
+const PARTIAL_MESSAGES_MIN: usize = 12;
 
 /// Returns the options of the services. `responses` bounds the memory for responses.
 pub fn services(config: &Config, responses: Budget) -> Result<service::Options, jwt::Error> {
@@ -44,6 +48,7 @@ pub fn services(config: &Config, responses: Budget) -> Result<service::Options, 
         slow_apply: config.monitoring.warning_apply_duration,
         slow_call: config.monitoring.warning_unary_request_duration,
         strict_reconfig_check: config.cluster.strict_reconfig_check,
+        reports_defragmenting: config.features.is_enabled(Feature::StopGRPCServiceOnDefrag),
         v2: config.http.v2,
         v2_history: config
             .store
@@ -71,13 +76,17 @@ fn seed() -> Seed {
 /// Returns the limits of client connections.
 pub fn connections(config: &Config) -> Limits {
     let given = &config.limits;
+    let message_bytes_max = given.request_bytes_max + MESSAGE_MARGIN_BYTES;
+    let fitted = memory::fit(PARTIAL_REQUEST_BYTES_MAX, config.memory.limit_bytes);
+    let partial_bytes = fitted
+        .max(PARTIAL_MESSAGES_MIN.saturating_mul(message_bytes_max).min(PARTIAL_REQUEST_BYTES_MAX));
     Limits {
-        message_bytes_max: given.request_bytes_max + MESSAGE_MARGIN_BYTES,
+        message_bytes_max,
         concurrent_streams_max: given.concurrent_streams_max,
         ping_interval_min: given.keepalive_interval_min.unwrap_or_default(),
         keepalive_interval: given.keepalive_interval.unwrap_or_default(),
         keepalive_timeout: given.keepalive_timeout.unwrap_or(Duration::MAX),
-        partial_requests: PartialRequests::new(PARTIAL_REQUEST_BYTES_MAX),
+        partial_requests: PartialRequests::new(partial_bytes),
         responses: Budget::fair(config.memory.answer_memory_bytes),
     }
 }

@@ -30,7 +30,9 @@ use tokio::sync::oneshot;
 
 use crate::cluster::join::{self, Found};
 use crate::cluster::{block_on, discovery};
-use crate::config::{self, ClusterState, Config, Environment, Exit, Feature, TlsInfo, texts};
+use crate::config::{
+    self, ClusterState, Config, Environment, Exit, Feature, Memory, TlsInfo, texts,
+};
 use crate::http::partial_request::PARTIAL_REQUEST_BYTES_MAX;
 use crate::http::serving::Limits;
 use crate::listen::accept::{AcceptedSocket, Acceptor};
@@ -55,10 +57,11 @@ use crate::runtime::mailbox::Mailbox;
 use crate::runtime::node_thread::NodeThread;
 use crate::runtime::services::{AskMember, MemberAccess};
 use crate::runtime::wal_thread::WalThread;
+use crate::spans::Spans;
 use crate::system::connections::Connections;
-use crate::system::descriptors;
 use crate::system::drain::{self, Drain, Draining};
 use crate::system::shutdown::{self, Signal, StopSignals};
+use crate::system::{descriptors, memory};
 use crate::tls::{self, ClientTls, Endpoint};
 
 /// Time between two checks whether the member is ready.
@@ -116,16 +119,22 @@ fn start_and_serve(
         .map_err(|error| Exit::start_failed(error.to_string()))?;
     let peer_tls = peer_certificates(config)?;
     let connector = connector(config, &peer_tls)?;
-    let listeners = {
+    let (listeners, spans) = {
         let _entered = runtime.enter();
-        Listeners::bind(config, &peer_tls)?
+        let spans = config.monitoring.tracing.as_ref().map(Spans::start).transpose();
+        (Listeners::bind(config, &peer_tls)?, spans.map_err(start_failed)?)
     };
+    if config.store.memory_mlock
+        && let Err(error) = memory::lock()
+    {
+        tracing::warn!(%error, "--memory-mlock has no effect: it needs CAP_IPC_LOCK, or no limit on locked memory (LimitMEMLOCK=infinity)");
+    }
     logger.notice(&config.starting_notice(is_initialized(config, &OsDisk)?).detail());
     if config.logging.format == Format::Terminal {
         let data_dir = config.data_dir.display();
         tracing::info!(name = config.name, %data_dir, "starting Quorate {}", env!("CARGO_PKG_VERSION"));
     }
-    let member = Member::start(config, &connector)?;
+    let member = Member::start(config, &connector, spans)?;
     let notify = environment.get("NOTIFY_SOCKET").map(String::as_str);
     runtime.block_on(member.serve(config, listeners, signals.first(), notify))
 }
@@ -226,7 +235,7 @@ struct Member {
 }
 
 impl Member {
-    fn start(config: &Config, connector: &Connector) -> Result<Self, Exit> {
+    fn start(config: &Config, connector: &Connector, spans: Option<Spans>) -> Result<Self, Exit> {
         let origin = Instant::now();
         let disk: Arc<dyn Disk> = Arc::new(OsDisk);
         let (Started { node, wal, data_dir, effects }, known_members, metrics) =
@@ -243,11 +252,16 @@ impl Member {
         let (drain, draining) = drain::channel();
         let long_threads = LongThreads::new().map_err(start_failed)?;
         let queues = (inbox.clone(), Arc::clone(&mailboxes));
-        let members = member_clients(connector, &node);
+        let members = member_clients(config, connector, &node);
         let (member, limits) =
             access(config, &node, (queues, members), &long_threads, &metrics, origin)?;
-        let shared =
-            Shared { member, limits: Arc::new(limits), metrics: Arc::clone(&metrics), draining };
+        let shared = Shared {
+            member,
+            limits: Arc::new(limits),
+            metrics: Arc::clone(&metrics),
+            spans,
+            draining,
+        };
         // The peer thread limits its connections itself.
         let (peer_acceptor, sockets) = Acceptor::new(1, Connections::unbounded());
         let sockets = sockets.into_iter().next().expect("one thread");
@@ -271,21 +285,12 @@ impl Member {
         };
         let queues =
             DiskQueues { wal: wal_queue, backend: backend_queue, log_reads: log_read_queue };
+        let own =
+            [node_thread.spawn(inbox.clone(), config.raft.heartbeat_interval), peer_thread.spawn()];
+        let disks = spawn_disk_threads(config, wal, (&disk, &data_dir), queues, &inbox, &metrics);
         let disk_threads =
-            [node_thread.spawn(inbox.clone(), config.raft.heartbeat_interval), peer_thread.spawn()]
-                .into_iter()
-                .chain(spawn_disk_threads(
-                    config,
-                    wal,
-                    (&disk, &data_dir),
-                    queues,
-                    &inbox,
-                    &metrics,
-                ))
-                .collect::<Result<_, _>>()
-                .map_err(no_thread)?;
-        let connections_max = descriptors::client_connections_max(descriptors::limit(), serving);
-        let connections = Connections::new(connections_max);
+            own.into_iter().chain(disks).collect::<Result<_, _>>().map_err(no_thread)?;
+        let connections = Connections::new(connections_max(config));
         let (acceptor, serving_threads) =
             serving_thread::spawn(&shared, serving, connections).map_err(no_thread)?;
         Ok(Self {
@@ -352,6 +357,7 @@ impl Member {
 
     /// Waits for clients, then stops the node, then waits for the disk threads.
     async fn stop(self, config: &Config, outcome: Outcome) -> Result<Option<Signal>, Exit> {
+        let spans = self.shared.spans.clone();
         let Self { acceptor, inbox, ended, disk_threads, serving_threads, _long_threads, .. } =
             self;
         tracing::info!(target: DETAIL, name = config.name, "closing etcd server");
@@ -376,6 +382,9 @@ impl Member {
         };
         drop(inbox);
         joined(disk_threads, timeout).await;
+        if let Some(spans) = spans {
+            spans.stop().await;
+        }
         tracing::info!(target: DETAIL, name = config.name, "closed etcd server");
         if is_at_terminal {
             tracing::info!("stopped");
@@ -386,6 +395,13 @@ impl Member {
             Some(Stop::Requested | Stop::Removed) | None => Ok(signal),
         }
     }
+}
+
+/// Returns how many client connections the limits on descriptors and on memory allow.
+fn connections_max(config: &Config) -> usize {
+    let Memory { serving_threads, limit_bytes, .. } = config.memory;
+    descriptors::client_connections_max(descriptors::limit(), serving_threads)
+        .min(memory::connections_max(limit_bytes))
 }
 
 /// Returns what threads need to have services, and the limits on their connections.
@@ -412,6 +428,7 @@ fn access(
             peers: Arc::default(),
             long_work: LongWork::new(long_threads.count()),
             hashes: Arc::default(),
+            pressure: memory::watch(config.memory.limit_bytes).map_err(no_thread)?,
         },
         options: Arc::new(options),
         stats: Arc::clone(&metrics.services),
@@ -423,12 +440,15 @@ fn access(
 type MemberClients = Arc<dyn Fn() -> Rc<AskMember> + Send + Sync>;
 
 /// Returns what creates a thread's access to other members. Their responses share one budget.
-fn member_clients(connector: &Connector, node: &Node) -> MemberClients {
+fn member_clients(config: &Config, connector: &Connector, node: &Node) -> MemberClients {
     let (own, reader, connector) = (own(node), node.reader(), connector.clone());
-    let responses = Budget::new(PARTIAL_REQUEST_BYTES_MAX);
+    let responses = Budget::new(memory::fit(PARTIAL_REQUEST_BYTES_MAX, config.memory.limit_bytes));
+    let connections =
+        descriptors::member_connections_max(descriptors::limit(), config.memory.serving_threads);
     Arc::new(move || {
         let responses = responses.clone();
-        MemberClient::new(own, reader.clone(), connector.clone(), responses).into_function()
+        MemberClient::new(own, reader.clone(), connector.clone(), responses, connections)
+            .into_function()
     })
 }
 
@@ -544,7 +564,7 @@ fn start_node(
 fn compare_data(config: &Config, connector: &Connector, node: &Node) -> Result<(), Exit> {
     let compared = block_on(async {
         let timeout = config.raft.request_timeout();
-        let ask = member_clients(connector, node)();
+        let ask = member_clients(config, connector, node)();
         let ask = |member, request| ask(member, request, Instant::now() + timeout);
         corruption::check_at_start(own(node).member, &node.reader(), timeout, ask).await
     });

@@ -21,6 +21,7 @@ use crate::hashes::Hashes;
 use crate::kv::disk_gets::DiskGets;
 use crate::node_client::NodeClient;
 use crate::peer_activity::PeerActivity;
+use crate::pressure::{Level, Pressure};
 use crate::recipes::Removals;
 use crate::runtime::{Runtime, unless};
 use crate::signal::Signal;
@@ -63,6 +64,8 @@ pub struct Options {
     pub v2: bool,
     /// Set if the member keeps the history below the quota by itself, for clients of v2.
     pub v2_history: Option<Arc<HistoryBound>>,
+    /// Whether the health service reports a defragmentation (`StopGRPCServiceOnDefrag`).
+    pub reports_defragmenting: bool,
     /// How users are authenticated.
     pub auth: auth::Options,
 }
@@ -106,6 +109,8 @@ pub struct MemberHandles {
     pub long_work: LongWork,
     /// Hashes that are being computed.
     pub hashes: Arc<Hashes>,
+    /// How close the process is to its memory limit.
+    pub pressure: Arc<Pressure>,
 }
 
 /// What all calls of one serving thread work with.
@@ -118,6 +123,7 @@ pub struct Context {
     pub(crate) workers: Workers,
     pub(crate) peers: Arc<PeerActivity>,
     pub(crate) hashes: Arc<Hashes>,
+    pressure: Arc<Pressure>,
     pub(crate) known_clients: KnownClients,
     pub(crate) watches: RefCell<Watches>,
     pub(crate) disk_gets: DiskGets,
@@ -137,7 +143,7 @@ impl Context {
         stats: Arc<Stats>,
         runtime: Rc<dyn Runtime>,
     ) -> Self {
-        let MemberHandles { reader, status, ids, peers, long_work, hashes } = member;
+        let MemberHandles { reader, status, ids, peers, long_work, hashes, pressure } = member;
         let workers = Workers::new(&runtime, options.blocking_threads_max, &long_work);
         Self {
             watches: RefCell::new(Watches::new(reader.clone(), &options)),
@@ -150,6 +156,7 @@ impl Context {
             workers,
             peers,
             hashes,
+            pressure,
             known_clients: KnownClients::default(),
             leader_loss: Signal::default(),
             removals: Removals::default(),
@@ -163,6 +170,11 @@ impl Context {
 
     pub(crate) fn status(&self) -> &SharedStatus {
         self.node.status()
+    }
+
+    /// Refuses a request that needs memory if the process has reached `level`.
+    pub(crate) fn check_memory(&self, level: Level) -> Result<(), Status> {
+        if self.pressure.level() >= level { Err(errors::MEMORY_LOW) } else { Ok(()) }
     }
 
     /// Returns the membership as it is applied here.

@@ -1,44 +1,71 @@
 //! The standard gRPC health service (`docs/reference/grpc-api.md` §11): the server as a whole is `""`.
 
-use proto::health::{
-    HealthCheckRequest, HealthCheckResponse, HealthListResponse, health_check_response,
-};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use proto::health::health_check_response::ServingStatus;
+use proto::health::{HealthCheckRequest, HealthCheckResponse, HealthListResponse};
 
 use crate::api::errors;
 use crate::api::payload::Payload;
 use crate::api::status::Status;
 use crate::api::streams::ResponseStream;
+use crate::context::Context;
+use crate::runtime::unless;
+
+/// Time between two looks at a status that may change.
+const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Answers `Check`.
-pub(crate) fn check(request: &HealthCheckRequest) -> Result<Payload, Status> {
+pub(crate) fn check(context: &Context, request: &HealthCheckRequest) -> Result<Payload, Status> {
     if !request.service.is_empty() {
         return Err(errors::UNKNOWN_HEALTH_SERVICE);
     }
-    Ok(Payload::of(&serving(health_check_response::ServingStatus::Serving)))
+    Ok(Payload::of(&response(overall(context))))
 }
 
 /// Answers `List`.
-pub(crate) fn list() -> Payload {
-    let overall = serving(health_check_response::ServingStatus::Serving);
-    Payload::of(&HealthListResponse { statuses: [(String::new(), overall)].into() })
+pub(crate) fn list(context: &Context) -> Payload {
+    Payload::of(&HealthListResponse {
+        statuses: [(String::new(), response(overall(context)))].into(),
+    })
 }
 
-/// Sends the status once, and again if it changes: it does not as long as the port is served.
+/// Sends the status once, and again when it changes.
 pub(crate) async fn watch(
+    context: &Context,
     request: &HealthCheckRequest,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
-    let status = if request.service.is_empty() {
-        health_check_response::ServingStatus::Serving
-    } else {
-        health_check_response::ServingStatus::ServiceUnknown
+    let current = || {
+        if request.service.is_empty() { overall(context) } else { ServingStatus::ServiceUnknown }
     };
-    if out.send(Payload::of(&serving(status))).await.is_ok() {
-        out.gone().await;
+    loop {
+        let sent = current();
+        out.send(Payload::of(&response(sent))).await.map_err(|_gone| errors::CANCELED)?;
+        let changed = async {
+            if !context.options.reports_defragmenting {
+                std::future::pending::<()>().await;
+            }
+            while current() == sent {
+                context.sleep(WATCH_INTERVAL).await;
+            }
+        };
+        if unless(changed, out.gone()).await.is_err() {
+            return Err(errors::CANCELED);
+        }
     }
-    Err(errors::CANCELED)
 }
 
-fn serving(status: health_check_response::ServingStatus) -> HealthCheckResponse {
+/// A member serves while it defragments, but an operator may want clients to prefer the others.
+fn overall(context: &Context) -> ServingStatus {
+    let is_defragmenting = context.stats.defragmenting.load(Ordering::Relaxed) > 0;
+    if context.options.reports_defragmenting && is_defragmenting {
+        return ServingStatus::NotServing;
+    }
+    ServingStatus::Serving
+}
+
+fn response(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse { status: status.into() }
 }

@@ -27,6 +27,7 @@ mod kv;
 mod leader_request;
 mod lease;
 mod maintenance;
+pub mod pressure;
 mod recipes;
 mod records;
 mod snapshot;

@@ -131,7 +131,8 @@ impl Services {
             }
             Method::HealthWatch => {
                 let request = decode(message)?;
-                require_leader(context, caller, Box::pin(health::watch(&request, out))).await
+                require_leader(context, caller, Box::pin(health::watch(context, &request, out)))
+                    .await
             }
             _ => unreachable!("{} is no server-streaming method", method.path()),
         }
@@ -347,8 +348,8 @@ async fn rarer_unary(
         | Method::RoleDelete
         | Method::RoleGrantPermission
         | Method::RoleRevokePermission => auth::change(context, permit, method, message).await,
-        Method::HealthCheck => health::check(&decode(message)?),
-        Method::HealthList => Ok(health::list()),
+        Method::HealthCheck => health::check(context, &decode(message)?),
+        Method::HealthList => Ok(health::list(context)),
         Method::Range
         | Method::Put
         | Method::DeleteRange

@@ -351,6 +351,7 @@ fn serving(rng: &mut Rng, v2: bool) -> Settings {
             blocking_threads_max: rng.pick(&[1, 4]),
             slow_apply: Duration::MAX,
             slow_call: Duration::MAX,
+            reports_defragmenting: false,
             strict_reconfig_check: rng.chance(50),
             v2,
             v2_history: None,

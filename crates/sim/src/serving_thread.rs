@@ -110,6 +110,7 @@ impl ServingThread {
             peers: Arc::clone(&peers),
             long_work: LongWork::new(LONG_THREADS),
             hashes: Arc::default(),
+            pressure: Arc::default(),
         };
         let responses = Budget::fair(u32::MAX as usize);
         let options = Arc::new(Options { responses, ..settings.options.clone() });

@@ -38,7 +38,7 @@ pub enum Refused {
     /// The id is in use on the stream.
     #[error("mvcc: duplicate watch ID provided on the WatchStream")]
     DuplicateId,
-    /// The caller lacks the permission. The service checks it before it calls the hub.
+    /// The caller lacks the permission, or the member the memory. The service checks that before it calls the hub.
     #[error("{0}")]
     Denied(Cow<'static, str>),
 }

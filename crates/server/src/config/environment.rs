@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::exit::Exit;
 use super::flag::variable;
 use super::load::Environment;
-use super::table;
 use super::values::Values;
+use super::{ignored, table};
 use crate::logging::{Level, Notice};
 
 const PREFIX: &str = "ETCD_";
@@ -45,6 +45,10 @@ pub(super) fn apply(
                     .with("variable-name", key)
                     .with("variable-value", value.clone()),
             ),
+            // etcd 3.7 does not know the variable, so it starts whatever the value is.
+            Err(error) if table::is_removed(flag) => {
+                notices.push(ignored::notice(key, format!("Its value is invalid: {error}.")));
+            }
             Err(error) => failure = Some(format!("invalid value {value:?} for {key}: {error}")),
         }
     }

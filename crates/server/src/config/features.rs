@@ -79,6 +79,16 @@ features! {
 }
 
 impl Feature {
+    /// Returns why the gate changes nothing here, if it does not.
+    pub const fn no_effect(self) -> Option<&'static str> {
+        match self {
+            Self::LeaseCheckpointPersist => Some("checkpoints are always stored."),
+            Self::PriorityRequest => Some("revocations of leases always have priority."),
+            Self::TxnModeWriteWithSharedBuffer => Some("transactions copy no buffer."),
+            _ => None,
+        }
+    }
+
     fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|feature| feature.name() == name)
     }
@@ -122,6 +132,18 @@ impl FeatureGates {
             }
         }
         Ok(())
+    }
+
+    /// Sets a gate that was not set before. Returns whether it was not.
+    pub fn set_unless_given(&mut self, feature: Feature, on: bool) -> bool {
+        let is_free = !self.set.contains_key(&feature);
+        self.set.entry(feature).or_insert(on);
+        is_free
+    }
+
+    /// Returns the gates that differ from their defaults.
+    pub fn changed(&self) -> impl Iterator<Item = Feature> {
+        self.set.iter().filter(|(gate, on)| Feature::default(**gate) != **on).map(|(gate, _)| *gate)
     }
 
     /// Whether `feature` is on.

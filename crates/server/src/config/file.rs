@@ -1,51 +1,76 @@
 //! The configuration file: YAML or JSON.
 //!
-//! etcd uses Go's JSON decoder, whose behavior is visible: keys match in any case, `null` keeps the default, unknown
-//! keys are ignored unless they look like a restriction, durations are integer nanoseconds, and a value of the wrong type is an error that names a Go type.
+//! etcd uses Go's JSON decoder, whose behavior is visible: keys match in any case, `null` keeps the default, durations
+//! are integer nanoseconds, and a value of the wrong type is an error that names a Go type. Unknown keys get a warning, or
+//! are refused if they look like a restriction. Scalars follow YAML 1.1, and only the first document counts.
 
 use std::io::Read;
 use std::path::Path;
 
 use proto::url::Url;
+use serde::Deserialize as _;
 use serde_json::{Map, Value as Json};
 use service::go_duration::GoDuration;
 
 use super::document::Node;
 use super::exit::Exit;
-use super::flag::{Flag, Kind, Place, Value};
+use super::flag::{Flag, Kind, Place, Value, parse_signed};
 use super::values::Values;
-use super::{restrictions, table};
-use crate::logging::json_type;
+use super::{ignored, restrictions, table};
+use crate::logging::{Level, Notice, json_type};
 
 /// Larger files are refused. A device or a log file, given by mistake, might be endless.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Reads `path` into settings.
-pub(super) fn read(path: &Path) -> Result<Values, Exit> {
+pub(super) fn read(path: &Path, notices: &mut Vec<Notice>) -> Result<Values, Exit> {
     let text = read_text(path).map_err(|(operation, error)| {
         let reason = crate::logging::io_text(&error);
         Exit::invalid(format!("{operation} {}: {reason}", path.display()))
     })?;
-    parse(&text)
+    parse(&text, notices)
 }
 
 /// The file's text, or the operation that failed.
 fn read_text(path: &Path) -> Result<String, (&'static str, std::io::Error)> {
     let file = std::fs::File::open(path).map_err(|error| ("open", error))?;
-    let mut text = String::new();
-    file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text).map_err(|error| ("read", error))?;
-    if text.len() as u64 > FILE_BYTES_MAX {
+    let mut bytes = Vec::new();
+    file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| ("read", error))?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
         let limit = format!("a configuration file may have at most {FILE_BYTES_MAX} bytes");
         return Err(("read", std::io::Error::new(std::io::ErrorKind::FileTooLarge, limit)));
     }
-    Ok(text)
+    decode(&bytes).ok_or_else(|| {
+        let text = "the file is neither UTF-8, nor UTF-16 with a byte order mark; save it as UTF-8";
+        ("read", std::io::Error::new(std::io::ErrorKind::InvalidData, text))
+    })
+}
+
+/// Decodes text by its byte order mark.
+fn decode(bytes: &[u8]) -> Option<String> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, []) = bytes.as_chunks() else { return None };
+        char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
+    }
 }
 
 /// Decodes a document into settings.
-pub(super) fn parse(text: &str) -> Result<Values, Exit> {
+fn parse(text: &str, notices: &mut Vec<Notice>) -> Result<Values, Exit> {
     let invalid = |error| Exit::invalid(format!("error converting YAML to JSON: yaml: {error}"));
-    let written: Node =
-        serde_yaml_ng::from_str(text).map_err(|error| invalid(error.to_string()))?;
+    let mut documents = yaml_serde::Deserializer::from_str(text).map(Node::deserialize);
+    let written = documents.next().unwrap_or(Ok(Node::Scalar(Json::Null)));
+    let written = written.map_err(|error| invalid(error.to_string()))?;
+    let later = documents.find(|document| !matches!(document, Ok(Node::Scalar(Json::Null))));
+    if later.is_some() {
+        let text =
+            "ignored what follows `---` in the configuration file: only the first document counts";
+        notices.push(Notice::new(Level::Warn, text));
+    }
     let document = written.resolved().map_err(invalid)?;
     let mut values = Values::default();
     let entries = match &document {
@@ -62,16 +87,21 @@ pub(super) fn parse(text: &str) -> Result<Values, Exit> {
         .collect();
     // Go's decoder processes the keys in this order and reports the first error.
     flags.sort_by(|(one, _), (other, _)| one.cmp(other));
+    let mut known: Vec<_> = flags.iter().map(|(path, _)| path.join(".")).collect();
+    known.push("v2-deprecation".to_owned());
+    ignored::warn_of_keys(&written, "", &known, notices);
     for (path, flag) in flags {
         if let Some(value) = look_up(entries, &path, flag)? {
-            take(&mut values, flag, &path, value)?;
+            take(&mut values, flag, &path, value, notices)?;
         }
     }
     // It has no effect, but causes a warning.
     if entries.contains_key("v2-deprecation") {
         values.mark("v2-deprecation");
     }
-    restrictions::check_file(&written, &values).map_err(Exit::invalid)?;
+    for document in [written].into_iter().chain(later.and_then(Result::ok)) {
+        restrictions::check_file(&document, &values).map_err(Exit::invalid)?;
+    }
     Ok(values)
 }
 
@@ -116,13 +146,32 @@ fn get<'a>(entries: &'a Map<String, Json>, key: &str) -> Option<&'a Json> {
 }
 
 /// Sets `flag` from `json`. Returns Go's error text if that is not possible.
-fn take(values: &mut Values, flag: &'static Flag, path: &[&str], json: &Json) -> Result<(), Exit> {
+fn take(
+    values: &mut Values,
+    flag: &'static Flag,
+    path: &[&str],
+    json: &Json,
+    notices: &mut Vec<Notice>,
+) -> Result<(), Exit> {
     let is_text = matches!(flag.kind, Kind::Urls | Kind::Origins | Kind::Hosts | Kind::Gates);
     if let (true, Json::String(text)) = (is_text, json) {
         return take_text(values, flag, text);
     }
-    let value = convert(flag.kind, json)
-        .map_err(|(found, go_type)| mismatch(flag, path, &found, go_type))?;
+    let value = match convert(flag.kind, json) {
+        Ok(value) => value,
+        // etcd 3.7 does not know the key, so it starts whatever the value is.
+        Err(_) if table::is_removed(flag) => {
+            let text = json.as_str().map_or_else(|| json.to_string(), str::to_owned);
+            if let Err(error) = values.set(flag, &text) {
+                notices.push(ignored::notice(
+                    flag.name.to_owned(),
+                    format!("Its value is invalid: {error}."),
+                ));
+            }
+            return Ok(());
+        }
+        Err((found, go_type)) => return Err(mismatch(flag, path, &found, go_type)),
+    };
     values.put(flag.name, value);
     values.mark(flag.name);
     Ok(())
@@ -163,7 +212,9 @@ fn convert(kind: Kind, json: &Json) -> Result<Value, (String, &'static str)> {
             });
             words.collect::<Result<_, _>>().map(Value::Words)
         }
-        Kind::Ignored => Ok(Value::Nothing),
+        Kind::Ignored => {
+            Ok(Value::Text(json.as_str().map_or_else(|| json.to_string(), str::to_owned)))
+        }
         Kind::Text
         | Kind::Choice(_)
         | Kind::Choices(_)
@@ -189,6 +240,11 @@ fn digits(json: &Json) -> String {
 
 /// Returns the value as an integer; `1e2` is one.
 fn integer(json: &Json) -> Option<i128> {
+    // The parser follows YAML 1.2, where `1_000` and the octal `010` are text.
+    if let Some(text) = json.as_str() {
+        let is_old = text.contains('_') || text.len() > 1 && text.starts_with('0');
+        return parse_signed(&text.replace('_', "")).ok().filter(|_| is_old).map(i128::from);
+    }
     let number = json.as_number()?;
     let float = || number.as_f64().filter(|float| float.fract() == 0.0 && float.abs() < 9e15);
     #[expect(clippy::cast_possible_truncation, reason = "whole numbers below 2^53 are exact")]
@@ -224,8 +280,8 @@ fn take_text(values: &mut Values, flag: &'static Flag, text: &str) -> Result<(),
 /// YAML 1.1 accepts more words for a bool than 1.2.
 fn old_bool(text: &str) -> Option<bool> {
     match text {
-        "yes" | "Yes" | "YES" | "on" | "On" | "ON" => Some(true),
-        "no" | "No" | "NO" | "off" | "Off" | "OFF" => Some(false),
+        "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON" => Some(true),
+        "n" | "N" | "no" | "No" | "NO" | "off" | "Off" | "OFF" => Some(false),
         _ => None,
     }
 }

@@ -56,7 +56,7 @@ pub(super) enum Kind {
     Choices(&'static [&'static str]),
     /// Feature gates.
     Gates,
-    /// A removed flag, which is ignored.
+    /// A removed flag: a switch that may have any value.
     Ignored,
 }
 
@@ -84,7 +84,6 @@ pub(super) enum Value {
     Urls(Vec<Url>),
     Words(Vec<String>),
     Gates(FeatureGates),
-    Nothing,
 }
 
 impl Kind {
@@ -100,7 +99,7 @@ impl Kind {
         current: Option<&Value>,
     ) -> Result<Option<Value>, String> {
         let value = match self {
-            Self::Text => Value::Text(text.to_owned()),
+            Self::Text | Self::Ignored => Value::Text(text.to_owned()),
             Self::Bool => Value::Bool(parse_bool(text).ok_or("parse error")?),
             Self::Uint | Self::Uint64 => Value::Unsigned(parse_unsigned(text)?),
             Self::Uint32 => Value::Unsigned(parse_uint32(text)?),
@@ -137,7 +136,6 @@ impl Kind {
                 gates.apply(text)?;
                 Value::Gates(gates)
             }
-            Self::Ignored => Value::Nothing,
         };
         Ok(Some(value))
     }
@@ -187,7 +185,7 @@ fn parse_unsigned(text: &str) -> Result<u64, String> {
     u64::from_str_radix(&plain, base).map_err(|_error| "value out of range".to_owned())
 }
 
-fn parse_signed(text: &str) -> Result<i64, String> {
+pub(super) fn parse_signed(text: &str) -> Result<i64, String> {
     let (negative, digits) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
         Some(b'+') => (false, &text[1..]),

@@ -150,6 +150,9 @@ fn push_gates(text: &mut String) {
     for gate in Feature::ALL {
         let (name, stage, default) = (gate.name(), gate.stage().name(), gate.default());
         push(text, format_args!("    {name}=true|false ({stage} - default={default})\n"));
+        if let Some(reason) = gate.no_effect() {
+            push(text, format_args!("      No effect: {reason}\n"));
+        }
     }
 }
 

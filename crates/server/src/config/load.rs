@@ -4,13 +4,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 
-use service::go_duration::GoDuration;
-
 use super::exit::Exit;
-use super::values::Values;
 use super::{
-    Config, command_line, environment, file, help, notices, old_names, resolve, restrictions,
-    unsupported, validate,
+    Config, command_line, environment, file, help, ignored, notices, old_names, resolve,
+    restrictions, validate,
 };
 use crate::logging::{Level, Notice};
 
@@ -53,19 +50,16 @@ pub(super) fn gather(
     check_architecture(environment, notices)?;
     let is_etcd = is_called_etcd(arguments);
     let given = arguments.get(1..).unwrap_or_default();
-    let line =
-        command_line::parse(&old_names::replace_flags(given, notices)).map_err(
-            |stop| match stop {
-                command_line::Stop::Help if is_etcd => Exit::help(),
-                command_line::Stop::Help => Exit::answer(help::overview()),
-                command_line::Stop::Mistake(mistake) if is_etcd => {
-                    Exit::syntax(&mistake.in_words_of_etcd())
-                }
-                command_line::Stop::Mistake(mistake) => {
-                    Exit::plain(2, &format!("quorate: {}", mistake.in_own_words()))
-                }
-            },
-        )?;
+    let line = command_line::parse(given).map_err(|stop| match stop {
+        command_line::Stop::Help if is_etcd => Exit::help(),
+        command_line::Stop::Help => Exit::answer(help::overview()),
+        command_line::Stop::Mistake(mistake) if is_etcd => {
+            Exit::syntax(&mistake.in_words_of_etcd())
+        }
+        command_line::Stop::Mistake(mistake) => {
+            Exit::plain(2, &format!("quorate: {}", mistake.in_own_words()))
+        }
+    })?;
     let running = Notice::new(Level::Info, "Running: ").with("args", arguments.to_vec()).detail();
     if let Some(positional) = line.positional {
         notices.push(running);
@@ -82,19 +76,19 @@ pub(super) fn gather(
     };
     let from_command_line = path.is_empty();
     let sourced = if from_command_line {
-        let environment = old_names::replace_variables(environment, notices);
-        environment::apply(&mut values, &environment, notices)
-            .and_then(|()| {
-                restrictions::check_variables(&environment, &values).map_err(Exit::invalid)
-            })
-            .map(|()| raise_timeouts(&values, notices))
+        environment::apply(&mut values, environment, notices).and_then(|()| {
+            restrictions::check_variables(environment, &values).map_err(Exit::invalid)
+        })
     } else {
-        file::read(Path::new(&path)).and_then(|from_file| {
+        file::read(Path::new(&path), notices).and_then(|from_file| {
             let line = std::mem::replace(&mut values, from_file);
+            ignored::warn_of_replaced(&line, environment, notices);
             restrictions::check_replaced(&line, environment, &values).map_err(Exit::invalid)
         })
     };
-    let checked = sourced.and_then(|()| validate::check(&values, from_command_line, notices));
+    let checked = sourced
+        .and_then(|()| old_names::apply(&mut values, notices).map_err(Exit::invalid))
+        .and_then(|()| validate::check(&values, from_command_line, notices));
     if checked.is_ok() && !from_command_line {
         notices.push(
             Notice::new(
@@ -113,20 +107,9 @@ pub(super) fn gather(
     let config = resolve::config(&values, from_command_line, default_host, notices)?;
     validate::check_start(&config, notices).map_err(Exit::start_failed)?;
     restrictions::check_listeners(&config, notices).map_err(Exit::invalid)?;
-    unsupported::check(&config).map_err(Exit::invalid)?;
+    ignored::warn_of_values(&values, environment, notices);
     notices::warn_unusual(&config, notices);
     Ok(config)
-}
-
-/// Says that timeouts of peer connections are too short, as etcd does. They have no effect here.
-fn raise_timeouts(values: &Values, notices: &mut Vec<Notice>) {
-    let least = GoDuration::from_nanos(5_000_000_000);
-    for name in ["raft-read-timeout", "raft-write-timeout"] {
-        if values.duration(name) < least {
-            let text = format!("{name} increased to minimum value: {least}");
-            notices.push(Notice::new(Level::Info, text));
-        }
-    }
 }
 
 /// Refuses untested processor architectures unless the environment allows them, as etcd does.

@@ -17,6 +17,7 @@ mod features;
 mod file;
 mod flag;
 mod help;
+mod ignored;
 mod load;
 mod notices;
 mod old_names;
@@ -24,7 +25,6 @@ mod resolve;
 mod restrictions;
 mod suggest;
 mod table;
-mod unsupported;
 mod validate;
 mod values;
 
@@ -122,6 +122,8 @@ pub struct Cluster {
     pub token: String,
     /// Discovery through another etcd cluster.
     pub discovery: Option<Discovery>,
+    /// Whether the members are to be found by v2 discovery, which is gone.
+    pub asks_for_v2_discovery: bool,
     /// Discovery through DNS.
     pub discovery_srv: Option<DiscoverySrv>,
     /// Refuse reconfigurations that would lose the quorum.
@@ -388,19 +390,32 @@ pub enum TokenKind {
 pub struct Monitoring {
     /// Export histograms of gRPC calls, too.
     pub extensive_metrics: bool,
-    /// Serve `/debug/pprof/`. Not supported, so this only causes a warning.
-    pub pprof: bool,
-    /// Export spans. Not supported yet.
-    pub tracing: bool,
+    /// Where spans go, if they are exported.
+    pub tracing: Option<Tracing>,
     /// Slower applies are logged.
     pub warning_apply_duration: Duration,
     /// Slower unary requests are logged.
     pub warning_unary_request_duration: Duration,
 }
 
+/// Distributed tracing.
+#[derive(Debug, Clone)]
+pub struct Tracing {
+    /// `host:port` of the collector.
+    pub address: String,
+    /// The same on all members.
+    pub service_name: String,
+    /// Different on all members; may be empty.
+    pub instance_id: String,
+    /// For calls whose callers have not decided on sampling.
+    pub samples_per_million: u32,
+}
+
 /// Limits of memory and parallelism. These flags are Quorate's own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Memory {
+    /// What the process may use in all.
+    pub limit_bytes: usize,
     /// Cache of decoded values.
     pub value_cache_bytes: usize,
     /// Cache of the storage engine.

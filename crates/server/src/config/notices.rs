@@ -9,20 +9,14 @@ const QUOTA_BYTES_RECOMMENDED: u64 = 8 << 30;
 
 /// Warns about deprecated flags.
 pub(super) fn warn_deprecated(values: &Values, notices: &mut Vec<Notice>) {
-    for (flag, text) in [
-        (
-            "max-snapshots",
-            "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
-        ),
-        (
-            "v2-deprecation",
-            "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is \
-             enforced, ignoring user input.",
-        ),
-    ] {
-        if values.is_given(flag) {
-            notices.push(Notice::new(Level::Warn, text));
-        }
+    if values.is_given("max-snapshots") {
+        let text = "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.";
+        notices.push(Notice::new(Level::Warn, text));
+    }
+    if values.is_given("v2-deprecation") {
+        let text = "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is \
+                    enforced, ignoring user input.";
+        notices.push(Notice::new(Level::Warn, text));
     }
 }
 
@@ -37,10 +31,6 @@ pub(super) fn warn_unusual(config: &Config, notices: &mut Vec<Notice>) {
                 .with("recommended-request-bytes", REQUEST_BYTES_RECOMMENDED)
                 .with("recommended-request-size", size(REQUEST_BYTES_RECOMMENDED)),
         );
-    }
-    if config.monitoring.pprof {
-        let text = "there are no profiles of a Go runtime here: /debug/pprof is not served";
-        notices.push(Notice::new(Level::Warn, text));
     }
     if let Some(quota) = config.store.quota_bytes.filter(|quota| *quota > QUOTA_BYTES_RECOMMENDED) {
         notices.push(
@@ -156,6 +146,7 @@ impl Config {
             .with("auto-compaction-mode", mode)
             .with("auto-compaction-retention", retention.clone())
             .with("auto-compaction-interval", retention)
+            .with("memory-limit-bytes", self.memory.limit_bytes)
             .with("value-cache-bytes", self.memory.value_cache_bytes)
             .with("engine-cache-bytes", self.memory.engine_cache_bytes)
             .with("write-behind-bytes", self.memory.write_behind_bytes)

@@ -1,78 +1,95 @@
-//! Flags and variables of etcd 3.5 and 3.6 that etcd 3.7 has removed: `experimental-X` became `X`, or a feature gate. They still
-//! work here, because command lines that were made for these releases have them.
+//! Settings of etcd 3.4 to 3.6 that etcd 3.7 has removed or refuses. They still work here, because command lines, variables
+//! and files that were made for these releases have them.
+//!
+//! The old names are flags of the table, so all three sources read them like any other. [`apply`] then moves their values.
 
 use super::features::Feature;
-use super::flag::{Kind, variable};
-use super::load::Environment;
+use super::flag::{Value, parse_bool};
 use super::table;
+use super::values::Values;
 use crate::logging::{Level, Notice};
 
-const PREFIX: &str = "experimental-";
-const VARIABLE_PREFIX: &str = "ETCD_EXPERIMENTAL_";
-
 const GATES: [(&str, Feature); 7] = [
-    ("compact-hash-check-enabled", Feature::CompactHashCheck),
-    ("enable-lease-checkpoint", Feature::LeaseCheckpoint),
-    ("enable-lease-checkpoint-persist", Feature::LeaseCheckpointPersist),
-    ("initial-corrupt-check", Feature::InitialCorruptCheck),
-    ("set-member-localaddr", Feature::SetMemberLocalAddr),
-    ("stop-grpc-service-on-defrag", Feature::StopGRPCServiceOnDefrag),
-    ("txn-mode-write-with-shared-buffer", Feature::TxnModeWriteWithSharedBuffer),
+    ("experimental-compact-hash-check-enabled", Feature::CompactHashCheck),
+    ("experimental-enable-lease-checkpoint", Feature::LeaseCheckpoint),
+    ("experimental-enable-lease-checkpoint-persist", Feature::LeaseCheckpointPersist),
+    ("experimental-initial-corrupt-check", Feature::InitialCorruptCheck),
+    ("experimental-set-member-localaddr", Feature::SetMemberLocalAddr),
+    ("experimental-stop-grpc-service-on-defrag", Feature::StopGRPCServiceOnDefrag),
+    ("experimental-txn-mode-write-with-shared-buffer", Feature::TxnModeWriteWithSharedBuffer),
 ];
 
-/// Returns today's flag for `name`, which has no dashes, and the value to give it.
-fn current(name: &str, value: Option<&str>) -> Option<(&'static str, Option<String>)> {
-    let name = name.strip_prefix(PREFIX)?;
-    if let Some((_, gate)) = GATES.iter().find(|(old, _)| *old == name) {
-        let value = format!("{}={}", gate.name(), value.unwrap_or("true"));
-        return Some(("feature-gates", Some(value)));
-    }
-    let flag = table::find(name).filter(|flag| flag.kind != Kind::Ignored)?;
-    Some((flag.name, value.map(str::to_owned)))
-}
+/// Old names that are not today's name with a prefix.
+const RENAMED: [(&str, &str); 2] = [
+    ("experimental-snapshot-catch-up-entries", "snapshot-catchup-entries"),
+    ("log-output", "log-outputs"),
+];
 
-fn notice(old: &str, flag: &str, value: Option<&str>) -> Notice {
-    let use_instead = match value {
-        Some(value) => format!("--{flag}={value}"),
-        None => format!("--{flag}"),
-    };
-    let text = "etcd 3.7 has removed an option that is used here";
-    Notice::new(Level::Warn, text).with("option", old.to_owned()).with("use-instead", use_instead)
-}
-
-/// Replaces old flags by today's.
-pub(super) fn replace_flags(given: &[String], notices: &mut Vec<Notice>) -> Vec<String> {
-    let replaced = given.iter().map(|argument| {
-        let name = argument.strip_prefix('-').map(|one| one.strip_prefix('-').unwrap_or(one));
-        let (name, value) = match name?.split_once('=') {
-            Some((name, value)) => (name, Some(value)),
-            None => (name?, None),
-        };
-        let (flag, value) = current(name, value)?;
-        notices.push(notice(&format!("--{name}"), flag, value.as_deref()));
-        let value = value.map_or_else(String::new, |value| format!("={value}"));
-        Some(format!("--{flag}{value}"))
-    });
-    let replaced: Vec<_> = replaced.collect();
-    given.iter().zip(replaced).map(|(old, new)| new.unwrap_or_else(|| old.clone())).collect()
-}
-
-/// Replaces old variables by today's, which take precedence if both are there.
-pub(super) fn replace_variables(given: &Environment, notices: &mut Vec<Notice>) -> Environment {
-    let mut environment = given.clone();
-    for (old, text) in
-        given.iter().filter(|(old, text)| old.starts_with(VARIABLE_PREFIX) && !text.is_empty())
-    {
-        let name = old["ETCD_".len()..].to_lowercase().replace('_', "-");
-        let Some((flag, Some(value))) = current(&name, Some(text)) else { continue };
-        notices.push(notice(old, flag, Some(&value)));
-        environment.remove(old);
-        let present = environment.entry(variable(flag)).or_default();
-        if present.is_empty() {
-            *present = value;
-        } else if flag == "feature-gates" {
-            *present = format!("{value},{present}");
+/// Gives the values of old settings to today's, which take precedence if both are there.
+pub(super) fn apply(values: &mut Values, notices: &mut Vec<Notice>) -> Result<(), String> {
+    let given = |values: &Values, old: &str| values.is_given(old).then(|| values.value(old));
+    let mut gates = values.gates("feature-gates");
+    for (old, gate) in GATES {
+        if let Some(Value::Bool(on)) = given(values, old) {
+            let instead = format!("feature-gates={}={on}", gate.name());
+            notices.push(replaced(old, &instead, gates.set_unless_given(gate, on)));
         }
     }
-    environment
+    values.put("feature-gates", Value::Gates(gates));
+    let prefixed =
+        table::experimental().map(|flag| (flag.name, &flag.name["experimental-".len()..]));
+    for (old, new) in prefixed.chain(RENAMED) {
+        if let Some(value) = given(values, old) {
+            notices.push(replaced(old, new, fill(values, new, value)));
+        }
+    }
+    if parse_bool(&values.text("debug")) == Some(true) {
+        let debug = Value::Text("debug".to_owned());
+        notices.push(replaced("debug", "log-level=debug", fill(values, "log-level", debug)));
+    }
+    for (name, old, new) in
+        [("logger", "capnslog", "zap"), ("auto-compaction-mode", "", "periodic")]
+    {
+        if values.text(name) == old {
+            values.put(name, Value::Text(new.to_owned()));
+            notices.push(replaced(&format!("{name}={old}"), &format!("{name}={new}"), true));
+        }
+    }
+    check_removed(values)
+}
+
+fn fill(values: &mut Values, name: &'static str, value: Value) -> bool {
+    let is_free = !values.is_given(name);
+    if is_free {
+        values.put(name, value);
+        values.mark(name);
+    }
+    is_free
+}
+
+fn replaced(old: &str, instead: &str, is_used: bool) -> Notice {
+    let text = if is_used {
+        "etcd 3.7 has removed an option that is used here"
+    } else {
+        "ignored an old option, because its replacement is set, too"
+    };
+    let notice = Notice::new(Level::Warn, text).with("option", format!("--{old}"));
+    notice.with("use-instead", format!("--{instead}"))
+}
+
+/// Refuses removed features without which the process would be something else than what was asked for.
+fn check_removed(values: &Values) -> Result<(), String> {
+    let proxy = values.text("proxy");
+    if matches!(proxy.as_str(), "on" | "true" | "readonly") {
+        return Err(format!(
+            "proxy={proxy} asks for the v2 proxy, which does not exist here, and this process would become a member \
+             instead: remove the setting, and give clients the endpoints of the members"
+        ));
+    }
+    if values.bool("enable-v2") && !values.text("experimental-enable-v2v3").is_empty() {
+        return Err("experimental-enable-v2v3 is not supported: clients of v2 would not find the nodes under its prefix. \
+                    Remove the setting, and copy the nodes with a client of v2"
+            .to_owned());
+    }
+    Ok(())
 }

@@ -13,9 +13,10 @@ use super::values::Values;
 use super::{
     AllowList, Auth, AutoCompaction, Cluster, ClusterState, Config, Discovery, DiscoverySrv, Http,
     Limits, Memory, Monitoring, Raft, SERVING_THREADS_MAX, Store, Tls, TlsInfo, TlsVersion,
-    TokenKind, Urls,
+    TokenKind, Tracing, Urls,
 };
 use crate::logging::{self, Level, Notice};
+use crate::system::{descriptors, memory};
 
 const DEFAULT_NAME: &str = "default";
 const DEFAULT_INITIAL_CLUSTER: &str = "default=http://localhost:2380";
@@ -182,6 +183,7 @@ fn cluster(values: &Values, initial: String) -> Cluster {
         },
         token: values.text("initial-cluster-token"),
         discovery: (!endpoints.is_empty()).then(|| discovery(values, endpoints)),
+        asks_for_v2_discovery: !values.text("discovery").is_empty(),
         discovery_srv: (!domain.is_empty()).then(|| DiscoverySrv {
             domain,
             service_name: values.text("discovery-srv-name"),
@@ -434,8 +436,15 @@ fn monitoring(values: &Values) -> Monitoring {
     let warning = values.duration("warning-unary-request-duration");
     Monitoring {
         extensive_metrics: values.text("metrics") == "extensive",
-        pprof: values.bool("enable-pprof"),
-        tracing: values.bool("enable-distributed-tracing"),
+        tracing: values.bool("enable-distributed-tracing").then(|| Tracing {
+            address: values.text("distributed-tracing-address"),
+            service_name: values.text("distributed-tracing-service-name"),
+            instance_id: values.text("distributed-tracing-instance-id"),
+            samples_per_million: values
+                .signed("distributed-tracing-sampling-rate")
+                .try_into()
+                .unwrap_or(0),
+        }),
         warning_apply_duration: values.duration("warning-apply-duration").or_zero(),
         warning_unary_request_duration: match warning.as_nanos() {
             0 => WARNING_UNARY_DEFAULT,
@@ -444,24 +453,44 @@ fn monitoring(values: &Values) -> Monitoring {
     }
 }
 
+/// Returns the value of a flag about memory below which the member could not work: a request has to fit into every queue.
+pub(super) fn least(name: &str, request_bytes_max: usize) -> usize {
+    match name {
+        "memory-limit-bytes" => 64 << 20,
+        "engine-cache-bytes" => 1 << 20,
+        "write-behind-bytes" | "proposals-in-flight-bytes-max" => request_bytes_max.max(1 << 20),
+        "watch-buffer-bytes" => 64 << 10,
+        "answer-memory-bytes" => 16 << 20,
+        "proposals-in-flight-max" => 1,
+        _ => 0,
+    }
+}
+
 fn memory(values: &Values) -> Memory {
     let request_bytes_max = values.count("max-request-bytes");
-    let room_for_requests = |name: &str| values.count(name).max(request_bytes_max);
+    let limit = Some(values.count("memory-limit-bytes")).filter(|limit| *limit > 0);
+    let limit = limit.unwrap_or_else(memory::available);
+    let budget = |name: &str| match values.count(name) {
+        given if values.is_given(name) => given,
+        default => memory::fit(default, limit).max(least(name, request_bytes_max)),
+    };
     let cores = || {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        cores.min(SERVING_THREADS_MAX)
+        let affordable = memory::threads_max(limit).min(descriptors::threads_max());
+        cores.min(affordable).min(SERVING_THREADS_MAX)
     };
     Memory {
-        value_cache_bytes: values.count("value-cache-bytes"),
-        engine_cache_bytes: values.count("engine-cache-bytes"),
-        write_behind_bytes: room_for_requests("write-behind-bytes"),
-        catchup_memory_bytes: values.count("catchup-memory-bytes"),
-        watch_buffer_bytes: values.count("watch-buffer-bytes"),
-        answer_memory_bytes: values.count("answer-memory-bytes"),
+        limit_bytes: limit,
+        value_cache_bytes: budget("value-cache-bytes"),
+        engine_cache_bytes: budget("engine-cache-bytes"),
+        write_behind_bytes: budget("write-behind-bytes"),
+        catchup_memory_bytes: budget("catchup-memory-bytes"),
+        watch_buffer_bytes: budget("watch-buffer-bytes"),
+        answer_memory_bytes: budget("answer-memory-bytes"),
         serving_threads: Some(values.count("serving-threads"))
             .filter(|threads| *threads > 0)
             .unwrap_or_else(cores),
-        proposals_in_flight_max: values.count("proposals-in-flight-max"),
-        proposals_in_flight_bytes_max: room_for_requests("proposals-in-flight-bytes-max"),
+        proposals_in_flight_max: budget("proposals-in-flight-max"),
+        proposals_in_flight_bytes_max: budget("proposals-in-flight-bytes-max"),
     }
 }

@@ -42,7 +42,7 @@ fn is_in_force(values: &Values, flag: &str) -> bool {
 
 /// Returns whether `text` would lift a restriction or leave its default.
 fn is_lenient(text: &str) -> bool {
-    let lenient = ["", "*", "[]", "null", "false", "f", "0", "no", "off", "tls1.2"];
+    let lenient = ["", "*", "[]", "null", "false", "f", "0", "n", "no", "off", "tls1.2"];
     lenient.contains(&text.to_lowercase().as_str())
 }
 

@@ -1,5 +1,7 @@
 //! All flags: names, types and defaults are etcd's, the order is that of `--help`.
 
+use std::sync::LazyLock;
+
 use super::flag::{Flag, Kind, Place};
 
 /// A section of `--help`.
@@ -54,9 +56,33 @@ pub(super) const IGNORED: &[Flag] = flags! {
     "snapshot": Ignored = "", Nowhere, "";
     "v": Ignored = "", Nowhere, "";
     "vv": Ignored = "", Nowhere, "";
+    "debug": Ignored = "", Top, "";
     // Passed by test harnesses that measure coverage.
     "test.coverprofile": Ignored = "", Nowhere, "";
     "test.outputdir": Ignored = "", Nowhere, "";
+};
+
+/// Flags of etcd 3.4 to 3.6, beside those of [`experimental`]. See [`super::old_names`].
+const REMOVED: &[Flag] = flags! {
+    "discovery": Text = "", Top, "No effect: v2 discovery is gone, and cannot found a cluster. Use --discovery-endpoints.";
+    "discovery-proxy": Text = "", Top, "No effect: v2 discovery is gone.";
+    "proxy": Text = "", Top, "No effect: the v2 proxy is gone.";
+    "proxy-dial-timeout": Uint = "0", Top, "No effect: the v2 proxy is gone.";
+    "proxy-failure-wait": Uint = "0", Top, "No effect: the v2 proxy is gone.";
+    "proxy-read-timeout": Uint = "0", Top, "No effect: the v2 proxy is gone.";
+    "proxy-refresh-interval": Uint = "0", Top, "No effect: the v2 proxy is gone.";
+    "proxy-write-timeout": Uint = "0", Top, "No effect: the v2 proxy is gone.";
+    "log-output": UniqueWords = "", Top, "";
+    "log-package-levels": Text = "", Top, "No effect: there is one level, --log-level.";
+    "experimental-enable-v2v3": Text = "", Top, "No effect: --enable-v2 serves the v2 API.";
+    "experimental-snapshot-catch-up-entries": Uint64 = "0", Top, "";
+    "experimental-compact-hash-check-enabled": Bool = "false", Top, "";
+    "experimental-enable-lease-checkpoint": Bool = "false", Top, "";
+    "experimental-enable-lease-checkpoint-persist": Bool = "false", Top, "";
+    "experimental-initial-corrupt-check": Bool = "false", Top, "";
+    "experimental-set-member-localaddr": Bool = "false", Top, "";
+    "experimental-stop-grpc-service-on-defrag": Bool = "false", Top, "";
+    "experimental-txn-mode-write-with-shared-buffer": Bool = "false", Top, "";
 };
 
 /// Flags that control the parsing itself.
@@ -73,7 +99,27 @@ pub(super) const FILE_ONLY: &[Flag] = flags! {
 
 /// All flags.
 pub(super) fn all() -> impl Iterator<Item = &'static Flag> {
-    SECTIONS.iter().flat_map(|section| section.flags).chain(CONTROL).chain(IGNORED)
+    let current = SECTIONS.iter().flat_map(|section| section.flags).chain(CONTROL);
+    current.chain(IGNORED).chain(REMOVED).chain(experimental())
+}
+
+/// Returns each flag with the prefix `experimental-`, which many had up to etcd 3.6.
+pub(super) fn experimental() -> impl Iterator<Item = &'static Flag> {
+    static FLAGS: LazyLock<Vec<Flag>> = LazyLock::new(|| {
+        let old = |flag: &Flag| Flag {
+            name: format!("experimental-{}", flag.name).leak(),
+            place: if flag.place == Place::Translated { Place::Translated } else { Place::Top },
+            help: "",
+            ..*flag
+        };
+        SECTIONS.iter().flat_map(|section| section.flags).map(old).collect()
+    });
+    FLAGS.iter()
+}
+
+/// Returns whether only earlier releases of etcd have a flag.
+pub(super) fn is_removed(flag: &Flag) -> bool {
+    REMOVED.iter().chain(experimental()).any(|removed| removed.name == flag.name)
 }
 
 /// Returns the names of all flags that have an effect.
@@ -102,11 +148,11 @@ const MEMBER: &[Flag] = flags! {
         "URLs to serve clients' HTTP on; --listen-client-urls then serve gRPC only.";
     "max-snapshots": Uint = "5", Top, "Snapshot files to keep, 0 for all. Deprecated.";
     "max-wals": Uint = "5", Top, "WAL files to keep, 0 for all.";
-    "memory-mlock": Bool = "false", Top, "Lock the process's memory into RAM.";
+    "memory-mlock": Bool = "false", Top, "Lock the process's memory into RAM; needs CAP_IPC_LOCK or 'ulimit -l unlimited'.";
     "quota-backend-bytes": Int64 = "0", Top,
         "Bytes the store may grow to before writes are refused; 0 for 2 GiB, negative for no limit.";
     "backend-bbolt-freelist-type": Text = "", Top,
-        "Accepted for compatibility ('array' or 'map'): Quorate's engine has no freelist to choose.";
+        "No effect: Quorate's engine has no freelist to choose.";
     "backend-batch-interval": Duration = "0s", Top, "Longest time before a commit; 0 for 500ms.";
     "backend-batch-limit": Int = "0", Top, "No effect: commits are bounded by time and bytes.";
     "max-txn-ops": Uint = "128", Top, "Operations one transaction may have.";
@@ -121,12 +167,12 @@ const MEMBER: &[Flag] = flags! {
     "socket-reuse-port": Bool = "false", Under("socket-options.reuse-port"),
         "Set SO_REUSEPORT on listeners.";
     "socket-reuse-address": Bool = "false", Under("socket-options.reuse-address"),
-        "Set SO_REUSEADDR on listeners.";
+        "No effect: listeners always have SO_REUSEADDR.";
     "enable-grpc-gateway": Bool = "true", Top, "Serve the JSON gateway.";
     "enable-v2": Bool = "false", Top, "Serve the v2 API of etcd 2. Set it on all members.";
-    "raft-read-timeout": Duration = "5s", Nowhere, "Read timeout of peer connections, at least 5s.";
+    "raft-read-timeout": Duration = "5s", Nowhere, "No effect: peer connections time out after 5s.";
     "raft-write-timeout": Duration = "5s", Nowhere,
-        "Write timeout of peer connections, at least 5s.";
+        "No effect: peer connections time out after 5s.";
     "feature-gates": Gates = "", Translated,
         "Gates to set, as 'Gate=true,Other=false'. The gates are:";
 };
@@ -171,7 +217,7 @@ const CLUSTERING: &[Flag] = flags! {
     "discovery-password": Text = "", Under("discovery-config.client.auth.password"),
         "Discovery: password.";
     "discovery-fallback": Choice(&["exit", "proxy"]) = "exit", Nowhere,
-        "What to do when discovery fails; only 'exit' is left.";
+        "No effect: the process exits when discovery fails.";
     "discovery-srv": Text = "", Top, "DNS domain whose SRV records name the members.";
     "discovery-srv-name": Text = "", Top, "Suffix of the SRV service name.";
     "discovery-srv-servers": Words = "", Top,
@@ -184,8 +230,8 @@ const CLUSTERING: &[Flag] = flags! {
     "auto-compaction-mode": Text = "periodic", Top,
         "What --auto-compaction-retention counts: 'periodic' time or 'revision's.";
     "v2-deprecation":
-        Choices(&["write-only", "write-only-skip-check", "write-only-drop-data", "gone"])
-        = "write-only", Nowhere, "Accepted and ignored. Deprecated.";
+        Choices(&["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"])
+        = "write-only", Nowhere, "No effect: --enable-v2 decides on the v2 API.";
 };
 
 const SECURITY: &[Flag] = flags! {
@@ -195,9 +241,9 @@ const SECURITY: &[Flag] = flags! {
     "client-cert-auth": Bool = "false", Under("client-transport-security.client-cert-auth"),
         "Require and verify client certificates.";
     "client-cert-file": Text = "", Under("client-transport-security.client-cert-file"),
-        "Certificate for connections to the own listener, where it differs from --cert-file.";
+        "No effect: the gateway does not connect to the member's own listener.";
     "client-key-file": Text = "", Under("client-transport-security.client-key-file"),
-        "Key of that certificate.";
+        "No effect: the gateway does not connect to the member's own listener.";
     "client-crl-file": Text = "", Nowhere, "Revocation list (PEM or DER) of client certificates.";
     "client-cert-allowed-hostname": Words = "", Under("client-transport-security.allowed-hostname"),
         "Host names, one of which a client certificate must be valid for.";
@@ -245,7 +291,7 @@ const AUTH: &[Flag] = flags! {
 };
 
 const MONITORING: &[Flag] = flags! {
-    "enable-pprof": Bool = "false", Top, "No effect: there are no profiles of a Go runtime.";
+    "enable-pprof": Bool = "false", Top, "No effect: there is no Go runtime, and /debug/pprof is not served.";
     "metrics": Text = "basic", Top, "'extensive' adds histograms of gRPC calls to 'basic' metrics.";
     "listen-metrics-urls": Urls = "", Top,
         "URLs to serve /metrics and /health on; https uses the client listeners' certificate.";
@@ -293,6 +339,8 @@ const FEATURES: &[Flag] = flags! {
 };
 
 const MEMORY: &[Flag] = flags! {
+    "memory-limit-bytes": Uint = "0", Top,
+        "Memory to stay within; 0 for that of the container or machine. Below 2 GiB, the defaults of the next flags shrink with it.";
     "value-cache-bytes": Uint = "67108864", Top, "Bytes of hot values kept for reads.";
     "engine-cache-bytes": Uint = "4194304", Top, "Bytes of pages the engine keeps.";
     "write-behind-bytes": Uint = "16777216", Top, "Bytes that may be applied but not committed.";
@@ -301,7 +349,7 @@ const MEMORY: &[Flag] = flags! {
     "watch-buffer-bytes": Uint = "1048576", Top, "Bytes buffered for one watch stream.";
     "answer-memory-bytes": Uint = "268435456", Top,
         "Bytes of large answers held until clients take them, of all clients together.";
-    "serving-threads": Uint = "0", Top, "Threads that serve clients; 0 for one per core.";
+    "serving-threads": Uint = "0", Top, "Threads that serve clients; 0 for one per CPU, as far as memory and descriptors allow.";
     "proposals-in-flight-max": Uint = "65536", Top, "Proposals that may be in flight.";
     "proposals-in-flight-bytes-max": Uint = "67108864", Top,
         "Bytes of proposals in flight; as many of the log may wait for the disk, a majority, or to be applied.";

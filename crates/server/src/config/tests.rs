@@ -5,6 +5,8 @@ use std::io::Write as _;
 
 use super::*;
 
+mod as_saved;
+
 fn arguments(line: &[&str]) -> Vec<String> {
     std::iter::once("etcd").chain(line.iter().copied()).map(str::to_owned).collect()
 }
@@ -73,10 +75,6 @@ const SYNTAX_ERRORS: &[(&[&str], &str)] = &[
         "invalid value \"foo\" for flag -initial-cluster-state: invalid value",
     ),
     (
-        &["--v2-deprecation=not-yet"],
-        "invalid value \"not-yet\" for flag -v2-deprecation: invalid value \"not-yet\"",
-    ),
-    (
         &["--feature-gates=Foo=true"],
         "invalid value \"Foo=true\" for flag -feature-gates: unrecognized feature gate: Foo",
     ),
@@ -97,8 +95,6 @@ const SYNTAX_ERRORS: &[(&[&str], &str)] = &[
         &["--discovery-fallback=x"],
         "invalid value \"x\" for flag -discovery-fallback: invalid value",
     ),
-    // Removed with 3.7.
-    (&["--discovery="], "flag provided but not defined: -discovery"),
     // The first error is reported, even before --help.
     (&["--nope", "--help"], "flag provided but not defined: -nope"),
 ];
@@ -129,10 +125,6 @@ const REFUSALS: &[(&[&str], &str)] = &[
         "--initial-advertise-peer-urls \"http://:2380\" must be \"host:port\" (unexpected empty host \
          (http://:2380))",
     ),
-    (
-        &["--discovery-fallback=proxy"],
-        "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
-    ),
     (&["--discovery-token=x"], "both --discovery-token and --discovery-endpoints must be set"),
     (&["--discovery-endpoints=a,"], "both --discovery-token and --discovery-endpoints must be set"),
     (
@@ -158,7 +150,6 @@ const REFUSALS: &[(&[&str], &str)] = &[
         &["--election-timeout=60000"],
         "--election-timeout[60000ms] is too long, and should be set less than 50000ms",
     ),
-    (&["--auto-compaction-mode="], "undefined auto-compaction-mode"),
     (&["--auto-compaction-mode=foo"], "unknown auto-compaction-mode \"foo\""),
     (
         &["--feature-gates=LeaseCheckpointPersist=true"],
@@ -177,7 +168,6 @@ const REFUSALS: &[(&[&str], &str)] = &[
         &["--tls-min-version=TLS1.3", "--cipher-suites=foo"],
         "cipher suites cannot be configured when only TLS1.3 is enabled",
     ),
-    (&["--logger=capnslog"], "--logger=capnslog is removed in v3.5"),
     (&["--logger=foo"], "unknown logger option \"foo\""),
     (&["--log-outputs=default,stderr"], "multi logoutput for \"default\" is not supported yet"),
     (
@@ -670,61 +660,6 @@ fn malformed_urls_in_a_file_are_reported_on_standard_error() {
     }
 }
 
-/// etcd 3.7 refuses them.
-#[test]
-fn ours_experimental_flags_of_older_releases_still_work() {
-    let config = config(&[
-        "--experimental-initial-corrupt-check",
-        "--experimental-compact-hash-check-enabled=true",
-        "--experimental-corrupt-check-time=1m",
-        "--experimental-max-learners",
-        "3",
-    ]);
-    assert!(config.features.is_enabled(Feature::InitialCorruptCheck));
-    assert!(config.features.is_enabled(Feature::CompactHashCheck));
-    assert_eq!(config.store.corrupt_check_interval, Some(Duration::from_mins(1)));
-    assert_eq!(config.cluster.learners_max, 3);
-    let exit = load_line(&["--experimental-enable-v2v3=x"]).expect_err("it is gone");
-    assert!(exit.stderr.starts_with("flag provided but not defined: -experimental-enable-v2v3"));
-    let given = |pairs: &[(&str, &str)]| {
-        let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        old_names::replace_variables(&pairs.collect(), &mut Vec::new())
-    };
-    let replaced = given(&[
-        ("ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL", "5s"),
-        ("ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK", "true"),
-        ("ETCD_FEATURE_GATES", "CompactHashCheck=true"),
-        ("ETCD_NAME", "m1"),
-    ]);
-    let expected = given(&[
-        ("ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL", "5s"),
-        ("ETCD_FEATURE_GATES", "InitialCorruptCheck=true,CompactHashCheck=true"),
-        ("ETCD_NAME", "m1"),
-    ]);
-    assert_eq!(replaced, expected);
-}
-
-#[test]
-fn ours_unsupported_features_refuse_to_start() {
-    for (line, what) in [
-        (&["--memory-mlock"] as &[&str], "--memory-mlock"),
-        (&["--feature-gates=PriorityRequest=true"], "feature gate PriorityRequest=true"),
-        (&["--feature-gates=LeaseCheckpoint=true"], "feature gate LeaseCheckpoint=true"),
-    ] {
-        let exit = load_line(line).expect_err("a refusal");
-        let error = error_of(&exit);
-        assert!(
-            error.starts_with(what)
-                && error.ends_with("not supported by this version of Quorate yet"),
-            "{error}"
-        );
-        assert_eq!(exit.code, 1);
-    }
-    // The default value does not count as a request for the feature.
-    config(&["--initial-cluster-state=new", "--memory-mlock=false"]);
-    config(&["--feature-gates=PriorityRequest=false,AllBeta=true"]);
-}
-
 #[test]
 fn ours_servers_for_srv_records_are_addresses() {
     let found = config(&["--discovery-srv=x", "--discovery-srv-servers=127.0.0.1:53,[::1]:5353"]);
@@ -735,18 +670,6 @@ fn ours_servers_for_srv_records_are_addresses() {
     let exit = load_line(&["--discovery-srv-servers=dns"]).expect_err("a refusal");
     let error = error_of(&exit);
     assert_eq!(error, "--discovery-srv-servers \"dns\" must be in the format \"address:port\"");
-}
-
-#[test]
-fn ours_missing_profiles_do_not_prevent_a_start() {
-    // etcd's sample configuration file contains them.
-    let messages = |line: &[&str]| -> Vec<String> {
-        let loaded = load_line(line).unwrap_or_else(|exit| panic!("{exit:?}"));
-        loaded.notices.into_iter().map(|notice| notice.message.into_owned()).collect()
-    };
-    let is_logged = |line: &[&str]| messages(line).iter().any(|text| text.contains("/debug/pprof"));
-    assert!(is_logged(&["--enable-pprof"]));
-    assert!(!is_logged(&["--enable-pprof=false"]));
 }
 
 #[test]

@@ -7,9 +7,8 @@ use proto::url::Url;
 
 use super::exit::Exit;
 use super::features::Feature;
-use super::resolve;
 use super::values::Values;
-use super::{Config, SERVING_THREADS_MAX};
+use super::{Config, SERVING_THREADS_MAX, resolve, table};
 use crate::logging::{Level, Notice, OptionsError};
 use crate::tls;
 
@@ -26,11 +25,6 @@ pub(super) fn check(
     from_command_line: bool,
     notices: &mut Vec<Notice>,
 ) -> Result<(), Exit> {
-    if values.text("discovery-fallback") == "proxy" {
-        return Err(Exit::invalid(
-            "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
-        ));
-    }
     resolve::logging(values).map_err(|error| match error {
         // etcd panics over a bad level, which is another exit code.
         OptionsError::Level { text } => {
@@ -139,7 +133,6 @@ fn ticks(values: &Values) -> Result<(), String> {
 fn features(values: &Values, notices: &mut Vec<Notice>) -> Result<(), String> {
     match values.text("auto-compaction-mode").as_str() {
         "periodic" | "revision" => {}
-        "" => return Err("undefined auto-compaction-mode".to_owned()),
         mode => return Err(format!("unknown auto-compaction-mode {mode:?}")),
     }
     if values.bool("enable-distributed-tracing") {
@@ -156,13 +149,6 @@ fn features(values: &Values, notices: &mut Vec<Notice>) -> Result<(), String> {
     let gates = values.gates("feature-gates");
     let checkpoint = gates.is_enabled(Feature::LeaseCheckpoint);
     let persist = gates.is_enabled(Feature::LeaseCheckpointPersist);
-    if checkpoint && !persist {
-        notices.push(Notice::new(
-            Level::Warn,
-            "Detected that checkpointing is enabled without persistence. Consider enabling feature gate \
-             LeaseCheckpointPersist",
-        ));
-    }
     if persist && !checkpoint {
         return Err("enabling feature gate LeaseCheckpointPersist requires enabling feature gate \
                     LeaseCheckpoint"
@@ -200,20 +186,16 @@ fn tls_versions(values: &Values) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks limits below which the member could not work: a request has to fit into every queue.
 fn memory(values: &Values) -> Result<(), String> {
-    let request = values.unsigned("max-request-bytes");
-    for (name, least) in [
-        ("engine-cache-bytes", 1 << 20),
-        ("write-behind-bytes", request.max(1 << 20)),
-        ("watch-buffer-bytes", 64 << 10),
-        ("answer-memory-bytes", 16 << 20),
-        ("proposals-in-flight-max", 1),
-        ("proposals-in-flight-bytes-max", request.max(1 << 20)),
-    ] {
-        let given = values.unsigned(name);
-        // Defaults are raised with the request size instead.
-        if values.is_given(name) && given < least {
+    let request = values.count("max-request-bytes");
+    for name in table::names().filter(|name| values.is_given(name)) {
+        let least = resolve::least(name, request);
+        // Defaults are raised instead.
+        if least > 0
+            && values.count(name) < least
+            && (name, values.count(name)) != ("memory-limit-bytes", 0)
+        {
+            let given = values.count(name);
             return Err(format!("--{name} must be at least {least} (set to {given})"));
         }
     }

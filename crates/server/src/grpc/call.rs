@@ -8,6 +8,7 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use h2::{RecvStream, SendStream};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use http::{Request, Response, StatusCode};
@@ -25,6 +26,7 @@ use super::output::{Output, Piece, Respond};
 use crate::http::connection::{self, Connection};
 use crate::http::serving::Serving;
 use crate::http::timeout;
+use crate::spans::CallSpan;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
@@ -59,7 +61,8 @@ pub fn begin(
     };
     serving.metrics.grpc.started(method);
     let open = Open::read(&head.headers, &connection);
-    let mut call = Call { serving, method, respond, output, started };
+    let span = serving.spans.as_ref().and_then(|spans| spans.begin(method, &head.headers));
+    let mut call = Call { serving, method, respond, output, started, span };
     let Open { encoding, timeout, caller } = match open {
         Ok(open) => open,
         Err(status) => {
@@ -96,6 +99,7 @@ struct Call {
     respond: Respond,
     output: Output,
     started: Instant,
+    span: Option<Box<CallSpan>>,
 }
 
 // Futures are pinned where they are created and passed by reference: each move into an `async fn` would double their
@@ -137,11 +141,21 @@ impl Call {
             }
         };
         self.serving.metrics.grpc.handled(self.method, code, self.started.elapsed());
+        if let Some(span) = &mut self.span {
+            span.end(code);
+        }
+    }
+
+    fn received(&mut self, message: &Bytes) {
+        self.serving.metrics.grpc.received(self.method, message.len());
+        if let Some(span) = &mut self.span {
+            span.received(self.method, message);
+        }
     }
 
     async fn answer(&mut self, caller: &Caller, mut reader: MessageReader) -> Result<Code, Status> {
         let message = reader.only_message().await?;
-        self.serving.metrics.grpc.received(self.method, message.len());
+        self.received(&message);
         let answer = pin!(self.serving.services.unary(self.method, caller, message));
         let payload = unless_reset(&mut self.respond, answer).await?;
         self.serving.metrics.grpc.sent(self.method, payload.message_len());
@@ -166,7 +180,7 @@ impl Call {
         mut reader: MessageReader,
     ) -> Result<Code, Status> {
         let message = reader.only_message().await?;
-        self.serving.metrics.grpc.received(self.method, message.len());
+        self.received(&message);
         let Self { serving, method, respond, output, .. } = self;
         let mut writer = LazyWriter::new(respond, serving, *method, output.clone());
         let result = serving.services.server_stream(*method, caller, message, &mut writer).await;

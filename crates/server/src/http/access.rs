@@ -46,6 +46,14 @@ pub fn is_from_page(headers: &HeaderMap) -> bool {
     headers.contains_key(ORIGIN)
 }
 
+/// Returns whether a request comes from no page, or from one of the host that it is sent to.
+pub fn is_same_origin(headers: &HeaderMap) -> bool {
+    let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+    text(ORIGIN).is_none_or(|origin| {
+        origin.split_once("://").is_some_and(|(_, host)| Some(host) == text(HOST))
+    })
+}
+
 /// Adds the CORS headers for a browser from `request`'s origin.
 pub fn add_cors(request: &HeaderMap, allowed: &AllowList, response: &mut HeaderMap) {
     let origin = match allowed {

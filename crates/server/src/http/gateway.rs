@@ -26,6 +26,7 @@ use super::list::List;
 use super::serving::Serving;
 use super::{JSON, access, answer};
 use crate::http::partial_request::PartialRequest;
+use crate::spans::CallSpan;
 
 const GRPC_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 /// Lines of a streamed response that may wait for the client.
@@ -96,6 +97,16 @@ fn route(path: &str) -> Option<Method> {
     })
 }
 
+/// Returns the rest of a path below `/v3` or `/v3beta`.
+pub(super) fn below(path: &str) -> Option<&str> {
+    path.strip_prefix("/v3beta").or_else(|| path.strip_prefix("/v3"))
+}
+
+/// Returns whether the method of a path reads more than one document.
+pub(super) fn has_many_requests(path: &str) -> bool {
+    route(path).is_some_and(|method| method.kind() == Kind::BidiStream)
+}
+
 /// Answers a request below `/v3`; `path` is the rest.
 pub(super) async fn respond(
     serving: Rc<Serving>,
@@ -110,9 +121,23 @@ pub(super) async fn respond(
         let status = Status::fixed(Code::Unimplemented, "Method Not Allowed");
         return failure(StatusCode::NOT_IMPLEMENTED, &status);
     }
+    let mut span = serving.spans.as_ref().and_then(|spans| {
+        // Instrumented HTTP clients send `traceparent` without the prefix for metadata.
+        let headers = metadata(&head.headers);
+        spans.begin(
+            method,
+            if headers.contains_key("traceparent") { &headers } else { &head.headers },
+        )
+    });
     let answered = match method.kind() {
-        Kind::Unary => unary(&serving, method, head, body).await,
-        Kind::ServerStream | Kind::BidiStream => streaming(serving, method, head, body).await,
+        Kind::Unary => {
+            let answered = unary(&serving, method, head, body, span.as_deref_mut()).await;
+            if let Some(span) = &mut span {
+                span.end(answered.as_ref().err().map_or(Code::Ok, |status| status.code));
+            }
+            answered
+        }
+        Kind::ServerStream | Kind::BidiStream => streaming(serving, method, head, body, span).await,
     };
     answered.unwrap_or_else(|status| failure(http_status(status.code), &status))
 }
@@ -122,9 +147,13 @@ async fn unary(
     method: Method,
     head: &http::request::Parts,
     body: RequestBody,
+    span: Option<&mut CallSpan>,
 ) -> Result<Response<ResponseBody>, Status> {
     let shape = Shape::of(method);
     let message = decode(serving, &shape, connection(head), body).await?;
+    if let Some(span) = span {
+        span.received(method, &message);
+    }
     let caller = caller(serving, method, head)?;
     let call = async {
         let payload = serving.services.unary(method, &caller, message).await?;
@@ -230,6 +259,7 @@ async fn streaming(
     method: Method,
     head: &http::request::Parts,
     body: RequestBody,
+    span: Option<Box<CallSpan>>,
 ) -> Result<Response<ResponseBody>, Status> {
     let caller = caller(&serving, method, head)?;
     let connection = connection(head);
@@ -249,6 +279,9 @@ async fn streaming(
             let documents = Documents::new(Rc::clone(&serving), shape, connection, body);
             serving.services.bidi_stream(method, &caller, documents, &mut out).await
         };
+        if let Some(mut span) = span {
+            span.end(result.as_ref().err().map_or(Code::Ok, |status| status.code));
+        }
         out.end(result).await;
     });
     match has_begun.await {

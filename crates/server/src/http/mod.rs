@@ -1,7 +1,9 @@
 //! HTTP for clients: JSON gateway, health, version, metrics (`docs/reference/http-api.md`).
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::io;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -39,6 +41,7 @@ pub mod timeout;
 mod transport;
 mod txn_ops;
 mod v2;
+mod websocket;
 
 /// The content type of JSON documents.
 pub const JSON: &str = "application/json";
@@ -78,8 +81,12 @@ where
 {
     let client = serving.limits.connection(remote);
     let owed = Owed::default();
+    let own_activity = Arc::clone(&activity);
     let owing = Rc::downgrade(&owed);
+    let upgrade = Rc::new(Cell::new(None));
+    let upgraded = Rc::clone(&upgrade);
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
+        let upgrade = Rc::clone(&upgrade);
         let client = client.clone();
         let serving = Rc::clone(&serving);
         let options = Arc::clone(&options);
@@ -88,7 +95,10 @@ where
         async move {
             let (mut head, body) = request.into_parts();
             head.extensions.insert(client);
+            let handshake = websocket::is_asked_for(&head)
+                .then(|| Box::new((head.clone(), Rc::clone(&serving))));
             let response = respond(serving, &options, head, RequestBody::new(body)).await;
+            upgrade.set(handshake.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS));
             // The body holds the request, which counts as open until the response is complete.
             let hold = move |aborted| {
                 let _open = &open_request;
@@ -97,22 +107,25 @@ where
             Ok::<_, Infallible>(response.map(|body| body.map_err(hold)))
         }
     });
-    let connection = http1::Builder::new()
+    let mut connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
         .max_buf_size(HEAD_BYTES_MAX)
         // Go's spelling, which scripts search for.
         .title_case_headers(true)
         .serve_connection(TokioIo::new(Transport::new(io, owed)), service);
-    let mut connection = std::pin::pin!(connection);
     let served = tokio::select! {
-        served = connection.as_mut() => served,
-        () = draining.wait() => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
-        }
+        served = &mut connection => Some(served),
+        () = draining.wait() => None,
     };
-    served.map_err(io::Error::other)
+    let Some(served) = served else {
+        Pin::new(&mut connection).graceful_shutdown();
+        return connection.await.map_err(io::Error::other);
+    };
+    served.map_err(io::Error::other)?;
+    let Some((head, serving)) = upgraded.take().map(|handshake| *handshake) else { return Ok(()) };
+    let (parts, _open) = (connection.into_parts(), own_activity.open_request());
+    Box::pin(websocket::serve(parts.io.into_inner(), parts.read_buf, head, serving)).await
 }
 
 /// Returns whether a request may wait for other clients without end.
@@ -173,8 +186,12 @@ async fn routed(
             Err(body) => body,
         };
     }
-    let below = path.strip_prefix("/v3beta").or_else(|| path.strip_prefix("/v3"));
-    match below {
+    match gateway::below(path) {
+        Some(below)
+            if options.gateway && below.starts_with('/') && websocket::is_asked_for(head) =>
+        {
+            websocket::accept(head)
+        }
         Some(below) if options.gateway && below.starts_with('/') => {
             gateway::respond(serving, below, head, body).await
         }

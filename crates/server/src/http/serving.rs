@@ -9,6 +9,7 @@ use service::{Remote, Services};
 use super::connection::Connection;
 use super::partial_request::PartialRequests;
 use crate::metrics::Metrics;
+use crate::spans::Spans;
 
 /// What a serving thread has for its connections.
 #[derive(Debug)]
@@ -19,6 +20,8 @@ pub struct Serving {
     pub metrics: Arc<Metrics>,
     /// Bounds.
     pub limits: Arc<Limits>,
+    /// Distributed tracing, if it is enabled.
+    pub spans: Option<Spans>,
 }
 
 /// Bounds on what a connection may do; nearly all are flags.

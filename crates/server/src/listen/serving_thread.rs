@@ -14,6 +14,7 @@ use super::negotiate;
 use crate::http::serving::{Limits, Serving};
 use crate::metrics::Metrics;
 use crate::runtime::services::MemberAccess;
+use crate::spans::Spans;
 use crate::system::connections::Connections;
 use crate::system::drain::Draining;
 use crate::system::scheduling;
@@ -30,6 +31,8 @@ pub struct Shared {
     pub limits: Arc<Limits>,
     /// Metrics.
     pub metrics: Arc<Metrics>,
+    /// Distributed tracing, if it is enabled.
+    pub spans: Option<Spans>,
     /// Begins when the member stops.
     pub draining: Draining,
 }
@@ -64,8 +67,8 @@ async fn run(number: u8, shared: Shared, mut sockets: mpsc::Receiver<AcceptedSoc
     let services = shared.member.services(number);
     let [_sending, delivering] = shared.member.connect(number, &services);
     services.start_tasks(ThreadRole::Clients);
-    let Shared { limits, metrics, draining, .. } = shared;
-    let serving = Rc::new(Serving { services, metrics, limits });
+    let Shared { limits, metrics, spans, draining, .. } = shared;
+    let serving = Rc::new(Serving { services, metrics, limits, spans });
     let mut connections = JoinSet::new();
     while let Some(accepted) = sockets.recv().await {
         while connections.try_join_next().is_some() {}

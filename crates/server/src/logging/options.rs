@@ -84,9 +84,6 @@ pub struct Rotation {
 /// Invalid options. The texts are etcd's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OptionsError {
-    /// A logger that was removed.
-    #[error("--logger=capnslog is removed in v3.5")]
-    Removed,
     /// An unknown logger.
     #[error("unknown logger option {text:?}")]
     Logger {
@@ -155,10 +152,8 @@ impl Options {
 
     /// Parses and checks the flags.
     pub fn parse(raw: &RawOptions<'_>) -> Result<Self, OptionsError> {
-        match raw.logger {
-            "zap" => {}
-            "capnslog" => return Err(OptionsError::Removed),
-            other => return Err(OptionsError::Logger { text: other.to_owned() }),
+        if raw.logger != "zap" {
+            return Err(OptionsError::Logger { text: raw.logger.to_owned() });
         }
         let alone = raw.outputs.len() < 2;
         if !alone && raw.outputs.iter().any(|output| output == DEFAULT) {
@@ -198,14 +193,22 @@ fn outputs(texts: &[String], rotation: Option<Rotation>) -> Vec<Output> {
             (DEFAULT | "stderr", _) => Output::Stderr,
             ("stdout", _) => Output::Stdout,
             (JOURNAL, _) => Output::Journal,
-            (path, Some(rotation)) => Output::Rotated(PathBuf::from(path), rotation),
-            (path, None) => Output::File(PathBuf::from(path)),
+            (path, Some(rotation)) => Output::Rotated(file(path), rotation),
+            (path, None) => Output::File(file(path)),
         })
         .collect();
     if outputs.is_empty() {
         outputs.push(Output::Stderr);
     }
     outputs
+}
+
+/// Returns the path of an output, which may be a `file:` URL.
+fn file(text: &str) -> PathBuf {
+    let Some(url) = text.strip_prefix("file:") else { return text.into() };
+    let path =
+        url.strip_prefix("//").map_or(url, |rest| rest.strip_prefix("localhost").unwrap_or(rest));
+    percent_encoding::percent_decode_str(path).decode_utf8_lossy().as_ref().into()
 }
 
 fn rotation(outputs: &[String], json: &str) -> Result<Rotation, OptionsError> {

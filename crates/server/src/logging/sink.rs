@@ -3,6 +3,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::net::UnixDatagram;
+use std::path::PathBuf;
 
 use super::options::Output;
 use super::rotation::RotatedFile;
@@ -17,7 +18,7 @@ pub(super) enum Sink {
     Stdout,
     File(File),
     Rotated(RotatedFile),
-    Journal { socket: UnixDatagram, identifier: String },
+    Journal { socket: UnixDatagram, path: PathBuf, identifier: String },
 }
 
 impl Sink {
@@ -46,7 +47,11 @@ impl Sink {
                             io_text(&error)
                         )
                     })?;
-                Ok(Self::Journal { socket, identifier: program_name() })
+                Ok(Self::Journal {
+                    socket,
+                    path: JOURNAL_SOCKET.into(),
+                    identifier: program_name(),
+                })
             }
         }
     }
@@ -61,9 +66,12 @@ impl Sink {
             }
             Self::File(file) => file.write_all(line.as_bytes()),
             Self::Rotated(file) => file.write(line.as_bytes()),
-            Self::Journal { socket, identifier } => {
-                socket.send(&datagram(level, identifier, line.trim_end())).map(|_bytes| ())
-            }
+            // Each datagram is addressed, because a restart of the journal replaces its socket. Standard error takes what
+            // is too long for one; under systemd it leads to the journal, too.
+            Self::Journal { socket, path, identifier } => socket
+                .send_to(&datagram(level, identifier, line.trim_end()), path)
+                .map(|_bytes| ())
+                .or_else(|_unsent| std::io::stderr().lock().write_all(line.as_bytes())),
         };
     }
 }
@@ -93,6 +101,21 @@ fn program_name() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lines_reach_a_journal_that_has_replaced_its_socket() {
+        let directory = tempfile::tempdir().unwrap();
+        let (socket, path) = (UnixDatagram::unbound().unwrap(), directory.path().join("socket"));
+        let mut sink = Sink::Journal { socket, path: path.clone(), identifier: String::new() };
+        for line in ["first\n", "second\n"] {
+            let (journal, mut entry) = (UnixDatagram::bind(&path).unwrap(), [0; 100]);
+            journal.set_nonblocking(true).unwrap();
+            sink.write(Level::Info, line);
+            let length = journal.recv(&mut entry).unwrap();
+            assert!(entry[..length].ends_with(line.as_bytes()));
+            std::fs::remove_file(&path).unwrap();
+        }
+    }
 
     #[test]
     fn journal_entries_carry_priority_and_length() {

@@ -1,8 +1,8 @@
 //! Requests to other members on behalf of services, such as those that only the leader can answer
 //! (`docs/reference/peer-protocol.md` §9).
 //!
-//! Belongs to one thread. Connections are reused, with one request at a time each. There are at most
-//! [`MEMBER_CONNECTIONS_MAX`]; further requests wait, so they cannot use up the file descriptors.
+//! Belongs to one thread. Connections are reused, with one request at a time each. Their number is
+//! limited; further requests wait, so they cannot use up the file descriptors.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,7 +31,6 @@ use super::urls::Urls;
 use crate::config::Url;
 use crate::http::header_value;
 use crate::runtime::services::AskMember;
-use crate::system::descriptors::MEMBER_CONNECTIONS_MAX;
 
 /// Where members renew leases at the leader.
 pub const LEASES_PATH: &str = "/leases";
@@ -53,6 +52,7 @@ pub struct MemberClient {
     connector: Connector,
     /// The budget for responses.
     incomplete: Budget,
+    connections_max: usize,
     free: Semaphore,
     /// By URL.
     idle: RefCell<BTreeMap<Url, Vec<Connection>>>,
@@ -94,13 +94,20 @@ fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
 
 impl MemberClient {
     /// Creates a client without connections. Responses count against `incomplete`.
-    pub fn new(own: Own, reader: Reader, connector: Connector, incomplete: Budget) -> Self {
+    pub fn new(
+        own: Own,
+        reader: Reader,
+        connector: Connector,
+        incomplete: Budget,
+        connections_max: usize,
+    ) -> Self {
         Self {
             own,
             reader,
             connector,
             incomplete,
-            free: Semaphore::new(MEMBER_CONNECTIONS_MAX),
+            connections_max,
+            free: Semaphore::new(connections_max),
             idle: RefCell::default(),
         }
     }
@@ -169,7 +176,7 @@ impl MemberClient {
         let body = tokio::time::timeout(timeout, body).await??;
         let mut idle = self.idle.borrow_mut();
         let idle = idle.entry(url.clone()).or_default();
-        if idle.len() < MEMBER_CONNECTIONS_MAX {
+        if idle.len() < self.connections_max {
             idle.push(connection);
         }
         Ok((status, body))

@@ -78,7 +78,7 @@ impl SnapshotSender {
     /// Sends the snapshot for `message`, and reports the result to the node.
     pub async fn run(self, message: raftpb::Message) {
         let to = message.to;
-        let sent = self.stats.snapshots_sent.counted(self.send(message)).await;
+        let sent = Box::pin(self.stats.snapshots_sent.counted(self.send(message))).await;
         match &sent {
             Ok(index) => {
                 self.node_inbox.up(to);

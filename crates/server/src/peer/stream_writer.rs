@@ -105,7 +105,9 @@ impl Stream {
     /// Adds a message, which is sent by the next [`Stream::flush`]. Returns false if it is lost.
     pub fn add(&self, message: &raftpb::Message) -> bool {
         let mut state = self.state.lock();
-        if state.socket.is_none() || state.buffer.len() > BUFFER_BYTES_MAX {
+        if state.socket.is_none()
+            || state.buffer.len() > crate::system::memory::fitted(BUFFER_BYTES_MAX)
+        {
             return false;
         }
         state.put(|encoder, buffer| encoder.encode(message, buffer));

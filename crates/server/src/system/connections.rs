@@ -129,7 +129,7 @@ impl Connections {
             tracing::warn!(
                 connections_max,
                 idle,
-                "too many client connections for the limit on file descriptors; closing idle ones, or refusing new ones if none is idle"
+                "too many client connections for the limits on file descriptors and memory; closing idle ones, or refusing new ones if none is idle"
             );
         }
         if count == 0 {

@@ -2,15 +2,19 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Descriptors for files of the log, the store and snapshots, for listeners, and for connections to other members. As many as etcd
-/// keeps.
-const RESERVED: u64 = 150;
+/// Descriptors for files of the log, the store and snapshots, for listeners, and for connections to other members: a quarter of
+/// the limit, within these bounds. The upper one is etcd's.
+const RESERVED_MIN: u64 = 64;
+const RESERVED_MAX: u64 = 150;
 
-/// Connections that a serving thread may have to other members.
-pub const MEMBER_CONNECTIONS_MAX: usize = 16;
+/// Connections that a serving thread may have to other members, if all threads together stay within an eighth of the limit.
+const MEMBER_CONNECTIONS_MAX: u64 = 16;
 
-/// Descriptors of a serving thread: its runtime's, and its connections to other members.
-const PER_THREAD: u64 = 4 + MEMBER_CONNECTIONS_MAX as u64;
+/// Descriptors of a serving thread's runtime.
+const PER_RUNTIME: u64 = 4;
+
+/// By default there is at most one serving thread for so many descriptors.
+const PER_DEFAULT_THREAD: u64 = 128;
 
 /// Connections that the peer port accepts at most: a member needs two for its streams and a few for everything else.
 const PEER_CONNECTIONS_MAX: usize = 512;
@@ -42,9 +46,23 @@ pub fn peer_connections_max(limit: u64) -> usize {
     part.min(PEER_CONNECTIONS_MAX)
 }
 
+/// Returns how many serving threads the limit allows by default, once it is raised.
+pub fn threads_max() -> usize {
+    let hard = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    usize::try_from(hard / PER_DEFAULT_THREAD).unwrap_or(usize::MAX).max(1)
+}
+
+/// Returns how many connections each of `threads` serving threads may have to other members.
+pub fn member_connections_max(limit: u64, threads: usize) -> usize {
+    usize::try_from((limit / 8 / threads as u64).clamp(1, MEMBER_CONNECTIONS_MAX)).unwrap_or(1)
+}
+
 /// Returns how many client connections fit when the process may open `limit` descriptors and has `threads` serving threads.
 pub fn client_connections_max(limit: u64, threads: usize) -> usize {
-    let reserved = RESERVED + PER_THREAD * threads as u64 + peer_connections_max(limit) as u64;
+    let per_thread = PER_RUNTIME + member_connections_max(limit, threads) as u64;
+    let reserved = (limit / 4).clamp(RESERVED_MIN, RESERVED_MAX)
+        + per_thread * threads as u64
+        + peer_connections_max(limit) as u64;
     let connections = limit.saturating_sub(reserved).max(CLIENT_CONNECTIONS_MIN);
     usize::try_from(connections).unwrap_or(usize::MAX)
 }
@@ -56,7 +74,8 @@ mod tests {
     #[test]
     fn a_low_limit_is_left_to_the_member_and_a_high_one_to_its_clients() {
         assert_eq!(client_connections_max(64, 2), 16);
-        assert_eq!(client_connections_max(512, 2), 512 - 150 - 40 - 64);
+        assert_eq!(client_connections_max(256, 2), 256 - 64 - 40 - 32);
+        assert_eq!(client_connections_max(1024, 64), 1024 - 150 - 64 * 6 - 128);
         assert_eq!(client_connections_max(1 << 20, 64), (1 << 20) - 150 - 1280 - 512);
     }
 }

@@ -31,8 +31,6 @@ pub struct Stats {
 
 /// Clock ticks per second in `/proc`; fixed on Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
-/// Bytes of a page in `/proc`.
-const PAGE_BYTES: u64 = 4096;
 
 /// Reads the stats; those that the system does not provide are 0.
 pub fn stats() -> Stats {
@@ -46,7 +44,7 @@ pub fn stats() -> Stats {
     let (received_bytes, sent_bytes) = network();
     Stats {
         cpu_seconds: (field(14) + field(15)) as f64 / TICKS_PER_SECOND,
-        resident_bytes: field(24) * PAGE_BYTES,
+        resident_bytes: field(24) * rustix::param::page_size() as u64,
         virtual_bytes: field(23),
         open_fds: std::fs::read_dir("/proc/self/fd").map_or(0, |entries| entries.count() as u64),
         max_fds: descriptors::limit(),

@@ -14,6 +14,7 @@ use crate::budget::Budget;
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
+use crate::pressure::Level;
 use access::authorize;
 use identity::Login;
 use require_leader::{lacks_leader, wait_for_leader};
@@ -87,6 +88,13 @@ pub(crate) async fn admit<'a>(
     if let Route::Rpc(method) = route {
         if context.status().is_learner() && !is_served_by_learners(method) {
             return Err(errors::NOT_SUPPORTED_FOR_LEARNER);
+        }
+        match method {
+            Method::Watch | Method::Observe => context.check_memory(Level::Low)?,
+            Method::Range | Method::RangeStream | Method::Txn => {
+                context.check_memory(Level::Critical)?
+            }
+            _ => {}
         }
         context.known_clients.count(&context.stats.clients, method.kind(), caller.api_version());
     }

@@ -68,6 +68,8 @@ table! {
     REQUEST_TOO_LARGE = InvalidArgument, "etcdserver: request is too large";
     /// Proposals in flight are at their bound. etcd sends this with code Unknown.
     TOO_MANY_REQUESTS = Unknown, "etcdserver: too many requests";
+    /// The process is near its memory limit. etcd would be killed.
+    MEMORY_LOW = ResourceExhausted, "the member is short of memory; try again later, raise its limit, or delete keys and compact";
     /// Incomplete messages are at their bound. etcd has none.
     TOO_MANY_INCOMPLETE = ResourceExhausted, "too many incomplete messages";
     /// A request that began to arrive and did not continue. etcd waits without end.

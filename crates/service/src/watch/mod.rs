@@ -12,7 +12,7 @@ use std::task::{self, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use machine::watch::{self, Answer, Body, CatchUp, Header, Hub, StreamId};
+use machine::watch::{self, Answer, Body, CatchUp, Header, Hub, Refused, StreamId};
 use machine::{EventBatch, Reader};
 use node::Now;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request};
@@ -29,6 +29,7 @@ use crate::api::streams::{Disconnected, RequestStream, ResponseStream};
 use crate::context::{Context, Options};
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
+use crate::pressure::Level;
 use crate::runtime::LocalFuture;
 
 mod rights;
@@ -273,7 +274,10 @@ impl OpenStream {
                 if create.progress_notify {
                     progress.start();
                 }
-                let subscriber = rights::check(&self.context, permit, &create);
+                let room = self.context.check_memory(Level::Low);
+                let subscriber = room
+                    .map_err(|status| Refused::Denied(status.message))
+                    .and_then(|()| rights::check(&self.context, permit, &create));
                 self.change(|watches, id| match subscriber {
                     Ok(subscriber) => {
                         let watcher = watches.hub.create(id, &create, &watches.reader);

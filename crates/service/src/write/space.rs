@@ -1,4 +1,4 @@
-//! The quota, and the alarms that stop all writers.
+//! The quota, the memory limit, and the alarms that stop all writers.
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
@@ -9,6 +9,7 @@ use crate::admission::identity::author;
 use crate::api::errors;
 use crate::api::status::Status;
 use crate::context::Context;
+use crate::pressure::Level;
 
 /// Refuses a request that would exceed the quota, and raises the alarm that says so to the whole cluster.
 pub(crate) async fn check_space(
@@ -16,6 +17,9 @@ pub(crate) async fn check_space(
     permit: Option<&Permit<'_>>,
     cost: u64,
 ) -> Result<(), Status> {
+    if cost > 0 {
+        context.check_memory(Level::Low)?;
+    }
     if context.reader().has_room(cost) {
         return Ok(());
     }
@@ -29,7 +33,9 @@ pub(crate) async fn check_space(
 /// may have taken effect.
 pub(crate) fn is_full(context: &Context, cost: u64) -> bool {
     let reader = context.reader();
-    reader.has_alarm(AlarmType::Nospace) || !reader.has_room(cost)
+    reader.has_alarm(AlarmType::Nospace)
+        || !reader.has_room(cost)
+        || context.check_memory(Level::Low).is_err()
 }
 
 /// Raises an alarm about a member in the whole cluster.

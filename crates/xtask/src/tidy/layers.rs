@@ -66,6 +66,7 @@ const LAYERS: [Crate; 4] = [
                 "go_duration",
                 "histogram",
                 "peer_activity",
+                "pressure",
                 "redact",
                 "signal",
                 "waiting",
@@ -103,7 +104,7 @@ const LAYERS: [Crate; 4] = [
         layers: &[
             &["logging", "system"],
             &["config", "jwt", "tls"],
-            &["metrics"],
+            &["metrics", "spans"],
             &["runtime"],
             &["http"],
             &["grpc"],

@@ -34,6 +34,12 @@ pub enum DiscoveryError {
     /// The error was logged already.
     #[error("discovery URL should not be set when joining existing initial cluster")]
     Existing,
+    /// Without the other members, this one would found a cluster of its own.
+    #[error(
+        "v2 discovery (--discovery) is not supported: name the members with --initial-cluster, or find them with \
+         --discovery-endpoints or --discovery-srv"
+    )]
+    V2,
     /// The runtime could not be created.
     #[error("cannot ask for members: {0}")]
     Runtime(#[source] io::Error),
@@ -56,6 +62,9 @@ impl DiscoveryError {
 /// Returns the configuration with the members that were found, or the same one if no discovery is configured. Blocks
 /// until all members are there.
 pub fn resolved(config: &Config) -> Result<Config, DiscoveryError> {
+    if config.cluster.asks_for_v2_discovery {
+        return Err(DiscoveryError::V2);
+    }
     let mut resolved = config.clone();
     if config.cluster.discovery.is_none() && config.cluster.discovery_srv.is_none() {
         return Ok(resolved);
