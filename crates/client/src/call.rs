@@ -12,12 +12,12 @@ use tonic_prost::ProstCodec;
 
 use crate::client::{Client, Leader};
 use crate::error::{is_never_sent, is_transport, wants_new_token};
-use crate::link::Link;
+use crate::link::{HEAD_START, Link, Need};
 use crate::{Credentials, Error};
 
 /// Attempts for one call.
 const ATTEMPTS_MAX: usize = 100;
-/// The pause before another attempt, after a majority of the endpoints was tried.
+/// The pause before another attempt.
 const PAUSE: Duration = Duration::from_millis(25);
 
 /// Whether a call may be repeated.
@@ -25,8 +25,17 @@ const PAUSE: Duration = Duration::from_millis(25);
 pub(crate) enum Retry {
     /// It is idempotent: repeated whenever a member is unavailable.
     Repeatable,
+    /// Like `Repeatable`, and a member answers it without a quorum.
+    Local,
     /// Repeated only if the request was certainly not sent.
     NeverSent,
+}
+
+impl Retry {
+    /// Returns how a read is repeated.
+    pub(crate) fn of_read(is_linearizable: bool) -> Self {
+        if is_linearizable { Self::Repeatable } else { Self::Local }
+    }
 }
 
 /// Defines methods of [`Client`] that send their argument: request, response, name, and whether the call may be repeated.
@@ -47,7 +56,7 @@ macro_rules! calls {
 pub(crate) use calls;
 
 impl Client {
-    /// Makes one call over any connection and repeats it if `retry` allows that, until the deadline.
+    /// Makes one call to a healthy member and repeats it if `retry` allows that, until the deadline.
     pub(crate) async fn call<Q, R>(
         &self,
         retry: Retry,
@@ -59,47 +68,66 @@ impl Client {
         R: Message + Default + 'static,
     {
         self.check_size(&message)?;
-        let majority = self.endpoints().len() / 2 + 1;
+        let send = |link| {
+            let request = self.request(message.clone(), Leader::Optional);
+            async move { self.unary(&link, path, request).await }
+        };
+        if !matches!(self.shared.config.credentials, Some(Credentials::Token(_))) {
+            for _ in 1..ATTEMPTS_MAX {
+                match self.attempt(retry, path, send).await {
+                    Err(error) if wants_new_token(&error, self.has_password()) => {}
+                    answer => return answer,
+                }
+                self.renew_token().await?;
+                self.bound(tokio::time::sleep(PAUSE)).await?;
+            }
+        }
+        self.attempt(retry, path, send).await
+    }
+
+    /// Calls `send` with the connection to a healthy member, and again if `retry` allows that, until the deadline.
+    pub(crate) async fn attempt<R, F: Future<Output = Result<R, Status>>>(
+        &self,
+        retry: Retry,
+        path: &'static str,
+        send: impl Fn(Link) -> F,
+    ) -> Result<R, Error> {
+        let need = if retry == Retry::Local { Need::Answer } else { Need::Quorum };
         let mut attempt = 0;
         loop {
-            let link = self.pick().await.inspect_err(|error| {
-                let connection = self.shared.links.failure().unwrap_or_default();
-                self.warn(path, attempt, &connection, error);
-            })?;
-            let request = self.request(message.clone(), Leader::Optional);
+            let link =
+                self.pick(need).await.inspect_err(|error| self.warn(path, attempt, error))?;
             let mut never_sent = false;
-            let answer = self
-                .in_time(async {
-                    self.unary(&link, path, request).await.map_err(|status| {
-                        never_sent = is_never_sent(&status);
-                        self.failed(&link, &status)
-                    })
+            let sent = async {
+                send(link.clone()).await.map_err(|status| {
+                    never_sent = is_never_sent(&status);
+                    self.failed(&link, &status)
                 })
-                .await;
+            };
+            let answer = if retry == Retry::NeverSent {
+                self.in_time(self.while_probing(&link, sent)).await.map_err(Error::after_sending)
+            } else {
+                // A large read may slow down every member that it moves to.
+                let head_start = HEAD_START * (1 << attempt.min(8));
+                self.in_time(self.unless_replaced(&link, (need, head_start), sent)).await
+            };
             let error = match answer {
-                Ok(response) => return Ok(response),
+                Ok(response) => {
+                    if need == Need::Quorum {
+                        self.shared.links.trust(&link);
+                    }
+                    return Ok(response);
+                }
                 Err(error) => error,
             };
-            self.warn(path, attempt, "", &error);
-            let with_token = !matches!(self.shared.config.credentials, Some(Credentials::Token(_)))
-                && wants_new_token(&error, self.has_password());
-            let again = never_sent
-                || with_token
-                || retry == Retry::Repeatable && error.code() == Some(Code::Unavailable);
+            self.warn(path, attempt, &error);
+            let again =
+                never_sent || retry != Retry::NeverSent && error.code() == Some(Code::Unavailable);
             attempt += 1;
             if !again || attempt == ATTEMPTS_MAX {
                 return Err(error);
             }
-            if with_token {
-                self.renew_token().await?;
-            }
-            if attempt % majority == 0 {
-                self.in_time(async {
-                    tokio::time::sleep(PAUSE).await;
-                    Ok(())
-                })
-                .await?;
-            }
+            self.bound(tokio::time::sleep(PAUSE)).await?;
         }
     }
 
@@ -126,17 +154,15 @@ impl Client {
         path: &'static str,
         requests: impl Stream<Item = Q> + Send + 'static,
         leader: Leader,
-    ) -> Result<Streaming<R>, Error>
+    ) -> Result<Streaming<R>, Status>
     where
         Q: Message + 'static,
         R: Message + Default + 'static,
     {
         let request = self.request(requests, leader);
         let path = PathAndQuery::from_static(path);
-        let failed = |status| self.failed(link, &status);
-        let mut stub = self.stub(link).await.map_err(failed)?;
-        let answer = stub.streaming(request, path, ProstCodec::default()).await;
-        answer.map(Response::into_inner).map_err(failed)
+        let answer = self.stub(link).await?.streaming(request, path, ProstCodec::default()).await;
+        answer.map(Response::into_inner)
     }
 
     async fn stub(&self, link: &Link) -> Result<Grpc<Channel>, Status> {
@@ -154,7 +180,11 @@ impl Client {
         if is_never_sent(status) {
             self.shared.links.broken(link);
         }
-        match (Error::from(status.clone()), self.shared.links.refusal_of(link)) {
+        let error = Error::from(status.clone());
+        if error.code() == Some(Code::Unavailable) {
+            self.shared.links.distrust(link);
+        }
+        match (error, self.shared.links.refusal_of(link)) {
             (Error::Refused { code, .. }, Some(text)) if is_transport(status) => {
                 Error::Refused { code, text }
             }
@@ -171,13 +201,12 @@ impl Client {
         Err(Error::Refused { code: Code::ResourceExhausted, text })
     }
 
-    /// Logs a failed attempt, with the reason if there was no connection.
-    pub(crate) fn warn(&self, path: &str, attempt: usize, connection: &str, error: &Error) {
+    /// Logs a failed attempt.
+    fn warn(&self, path: &str, attempt: usize, error: &Error) {
         let endpoints = self.endpoints().join(",");
-        let error = if connection.is_empty() {
-            error.in_full()
-        } else {
-            format!("{}; no connection: {connection}", error.in_full())
+        let error = match error {
+            Error::DeadlineExceeded => format!("{error}: {}", self.causes()),
+            _ => error.in_full(),
         };
         tracing::warn!(
             target: "etcd-client",

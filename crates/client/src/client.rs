@@ -8,7 +8,9 @@ use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Code, Request};
 
-use crate::link::{Link, Links};
+use crate::call::Retry;
+use crate::error::DEADLINE_BECAUSE;
+use crate::link::Links;
 use crate::{Config, Credentials, Error};
 
 /// The API version that this client reports.
@@ -26,6 +28,8 @@ pub(crate) struct Shared {
     pub(crate) config: Config,
     pub(crate) links: Links,
     token: Mutex<Option<MetadataValue<Ascii>>>,
+    /// Whether the error at a deadline has its causes. Callers of `connect` match on the one without.
+    names_causes: bool,
 }
 
 /// Whether the member of a stream has to have a leader.
@@ -40,20 +44,36 @@ impl Client {
     ///
     /// Otherwise does not wait for a connection; the first call does. Must be called within a runtime.
     pub async fn connect(config: Config) -> Result<Self, Error> {
+        Self::new(config, false)?.logged_in().await
+    }
+
+    /// Starts to connect, and leaves fetching a token to [`log_in`](Self::log_in). Must be called within a runtime.
+    ///
+    /// Where a client from [`connect`](Self::connect) returns [`Error::DeadlineExceeded`], this one returns
+    /// [`Error::Refused`] with the code of that name and the [`causes`](Self::causes).
+    pub fn open(config: Config) -> Result<Self, Error> {
+        Self::new(config, true)
+    }
+
+    fn new(config: Config, names_causes: bool) -> Result<Self, Error> {
         let (request, response) = (config.request_bytes_max, config.response_bytes_max);
         if request > response {
             return Err(Error::Limits { request, response });
         }
         let links = Links::open(&config)?;
-        let shared = Shared { config, links, token: Mutex::new(None) };
-        let client = Self { shared: Arc::new(shared), deadline: None };
-        let timeout = client.shared.config.dial_timeout;
-        if timeout.is_zero() {
-            client.renew_token().await?;
-        } else {
-            client.with_timeout(timeout).renew_token().await?;
-        }
-        Ok(client)
+        let shared = Shared { config, links, token: Mutex::new(None), names_causes };
+        Ok(Self { shared: Arc::new(shared), deadline: None })
+    }
+
+    async fn logged_in(self) -> Result<Self, Error> {
+        self.log_in(self.dial_timeout()).await?;
+        Ok(self)
+    }
+
+    /// Fetches a token within `timeout` if there are a user and a password. Zero is no limit.
+    pub async fn log_in(&self, timeout: Duration) -> Result<(), Error> {
+        let client = if timeout.is_zero() { self.clone() } else { self.with_timeout(timeout) };
+        client.renew_token().await
     }
 
     /// Returns the same client with a deadline `timeout` from now.
@@ -70,7 +90,7 @@ impl Client {
     pub async fn at(&self, endpoint: &str) -> Result<Self, Error> {
         let mut config = self.shared.config.clone();
         config.endpoints = vec![endpoint.to_owned()];
-        let client = Self::connect(config).await?;
+        let client = Self::new(config, self.shared.names_causes)?.logged_in().await?;
         Ok(Self { deadline: self.deadline, ..client })
     }
 
@@ -95,7 +115,8 @@ impl Client {
                 }
                 let request =
                     AuthenticateRequest { name: user.clone(), password: password.clone() };
-                let answer = self.authenticate(request).await;
+                // Otherwise every call would have the size of two.
+                let answer = Box::pin(self.authenticate(request)).await;
                 match answer {
                     Ok(token) => token,
                     Err(error) if error.is_auth_not_enabled() => String::new(),
@@ -114,15 +135,12 @@ impl Client {
     }
 
     async fn authenticate(&self, request: AuthenticateRequest) -> Result<String, Error> {
-        const PATH: &str = "/etcdserverpb.Auth/Authenticate";
-        let link = self.pick().await?;
-        let call = async {
-            let answer = self.unary(&link, PATH, self.unsigned(request, Leader::Optional)).await;
-            answer.map_err(|status| self.failed(&link, &status))
+        let path = "/etcdserverpb.Auth/Authenticate";
+        let send = |link| {
+            let request = self.unsigned(request.clone(), Leader::Optional);
+            async move { self.unary(&link, path, request).await }
         };
-        let response = self.in_time(call).await;
-        let response: AuthenticateResponse =
-            response.inspect_err(|error| self.warn(PATH, 0, "", error))?;
+        let response: AuthenticateResponse = self.attempt(Retry::Repeatable, path, send).await?;
         Ok(response.token)
     }
 
@@ -131,10 +149,16 @@ impl Client {
         matches!(self.shared.config.credentials, Some(Credentials::Password { .. }))
     }
 
-    /// Returns an open connection, or fails at the deadline.
-    pub(crate) async fn pick(&self) -> Result<Link, Error> {
-        let lost = || Error::refused(Code::Unavailable, "the client is closing");
-        self.in_time(async { self.shared.links.pick().await.ok_or_else(lost) }).await
+    /// Returns why the endpoints have not served a call, as far as that is known. Names them if there are several.
+    pub fn causes(&self) -> String {
+        match &self.shared.links.causes()[..] {
+            [cause] => cause.clone(),
+            causes => {
+                let causes = self.endpoints().iter().zip(causes);
+                let causes = causes.map(|(endpoint, cause)| format!("{endpoint}: {cause}"));
+                causes.collect::<Vec<_>>().join("; ")
+            }
+        }
     }
 
     /// Waits until an endpoint has accepted a connection, or none has; returns why not. Calls try again until their
@@ -148,9 +172,12 @@ impl Client {
         self.in_time(async { Ok(work.await) }).await
     }
 
-    /// Returns the error at the deadline. If a server refuses this client's certificate, it says so.
-    fn deadline_exceeded(&self) -> Error {
+    /// Returns the error at the deadline. If a server refuses this client's certificate, it always says so.
+    pub(crate) fn deadline_exceeded(&self) -> Error {
         let refused = |text| Error::Refused { code: Code::DeadlineExceeded, text };
+        if self.shared.names_causes {
+            return refused(format!("{DEADLINE_BECAUSE}{}", self.causes()));
+        }
         self.shared.links.refusal().map_or(Error::DeadlineExceeded, refused)
     }
 
@@ -161,9 +188,11 @@ impl Client {
     ) -> Result<T, Error> {
         let Some(deadline) = self.deadline else { return call.await };
         match tokio::time::timeout_at(deadline, call).await {
-            Ok(Err(Error::Refused { code: Code::DeadlineExceeded | Code::Cancelled, .. }))
-                if Instant::now() >= deadline =>
-            {
+            // The gRPC library and the member have timers of their own for the same deadline, rounded down.
+            Ok(Err(Error::Refused {
+                code: Code::DeadlineExceeded | Code::Cancelled | Code::Unavailable,
+                ..
+            })) if Instant::now() + Duration::from_millis(1) >= deadline => {
                 Err(self.deadline_exceeded())
             }
             Ok(answer) => answer,

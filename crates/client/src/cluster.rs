@@ -15,7 +15,7 @@ impl Client {
     /// Lists the members. Unless `linearizable`, the list may be outdated.
     pub async fn member_list(&self, linearizable: bool) -> Result<MemberListResponse, Error> {
         let request = MemberListRequest { linearizable };
-        self.call(Retry::Repeatable, "/etcdserverpb.Cluster/MemberList", request).await
+        self.call(Retry::of_read(linearizable), "/etcdserverpb.Cluster/MemberList", request).await
     }
 
     /// Adds a member with `peer_urls`, as a learner if `is_learner`.

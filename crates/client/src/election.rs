@@ -6,8 +6,7 @@ use bytes::Bytes;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{
-    DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, ResponseHeader, TxnRequest,
-    WatchCreateRequest,
+    PutRequest, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, WatchCreateRequest,
 };
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
@@ -77,11 +76,17 @@ impl<'a> Election<'a> {
         Ok(self.session.client().txn(request).await?.succeeded)
     }
 
+    /// Returns when the leader is none any more: its key was deleted, or its lease was not renewed in time.
+    pub async fn lost(&self) {
+        if let Some(revision) = self.revision {
+            self.session.key_lost(&self.prefix, revision).await;
+        }
+    }
+
     /// Ends the leadership or the candidacy.
     pub async fn resign(&mut self) -> Result<(), Error> {
         let Some(revision) = self.revision.take() else { return Ok(()) };
-        let delete = DeleteRangeRequest { key: self.key.clone(), ..Default::default() };
-        self.if_created_at(revision, Request::RequestDeleteRange(delete)).await.map(drop)
+        self.session.release(&self.key, revision).await
     }
 
     fn put(&self, value: Bytes) -> PutRequest {

@@ -76,6 +76,9 @@ pub(crate) const FUTURE_REVISION: &str = "etcdserver: mvcc: required revision is
 pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
 pub(crate) const LEASE_NOT_FOUND: &str = "etcdserver: requested lease not found";
 pub(crate) const PERMISSION_DENIED: &str = "etcdserver: permission denied";
+const NOT_FOR_LEARNER: &str = "etcdserver: rpc not supported for learner";
+/// The beginning of an error that names the cause of a missed deadline.
+pub(crate) const DEADLINE_BECAUSE: &str = "context deadline exceeded: ";
 const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
 const OLD_AUTH_REVISION: &str = "etcdserver: revision of auth store is old";
 const USER_EMPTY: &str = "etcdserver: user name is empty";
@@ -195,13 +198,43 @@ impl Error {
         self.has_text(ROOT_ROLE_MISSING)
     }
 
+    /// Returns whether authentication is enabled and the call had no user.
+    pub fn is_user_missing(&self) -> bool {
+        self.has_text(USER_EMPTY)
+    }
+
+    /// Returns whether the member is a learner, and learners do not serve the call.
+    pub fn is_refused_by_learner(&self) -> bool {
+        self.has_text(NOT_FOR_LEARNER)
+    }
+
+    /// Returns whether every member would refuse this caller alike.
+    pub(crate) fn is_about_caller(&self) -> bool {
+        matches!(self.code(), Some(Code::PermissionDenied | Code::Unauthenticated))
+            || wants_new_token(self, true)
+    }
+
+    /// Adds to the causes of a missed deadline that the result of a write is open.
+    pub(crate) fn after_sending(mut self) -> Self {
+        if let Self::Refused { text, .. } = &mut self
+            && text.starts_with(DEADLINE_BECAUSE)
+        {
+            text.push_str("; the request was sent, and may still take effect");
+        }
+        self
+    }
+
+    pub(crate) fn is_no_leader(&self) -> bool {
+        self.has_text(NO_LEADER)
+    }
+
     pub(crate) fn is_auth_not_enabled(&self) -> bool {
         self.has_text(AUTH_NOT_ENABLED)
     }
 
     /// Returns whether retrying cannot help, even with another member.
     pub(crate) fn is_final(&self) -> bool {
-        self.has_text(NO_LEADER)
+        self.is_no_leader()
             || !matches!(self.code(), Some(Code::Unavailable | Code::Internal))
                 && !matches!(self, Self::StreamEnded)
     }
@@ -232,8 +265,18 @@ impl From<Status> for Error {
             Code::Cancelled | Code::Unknown if is_transport(&status) => Code::Unavailable,
             code => code,
         };
-        Self::Refused { code, text: text.to_owned() }
+        let text = match innermost(&status) {
+            cause if is_transport(&status) && !text.contains(&cause) => format!("{text}: {cause}"),
+            _ => text.to_owned(),
+        };
+        Self::Refused { code, text }
     }
+}
+
+/// Returns the text of the root cause. Its wrappers only say that the transport failed.
+pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
+    let causes = std::iter::successors(error.source(), |cause| (**cause).source());
+    causes.last().map_or_else(|| error.to_string(), ToString::to_string)
 }
 
 /// Returns whether the client should fetch a new token and retry.
@@ -259,7 +302,8 @@ pub(crate) fn is_never_sent(status: &Status) -> bool {
 }
 
 fn refusal_text(code: Code, text: &str) -> String {
-    if KNOWN.contains(&text) { text.to_owned() } else { status_text(code, text) }
+    let is_plain = KNOWN.contains(&text) || text.starts_with(DEADLINE_BECAUSE);
+    if is_plain { text.to_owned() } else { status_text(code, text) }
 }
 
 /// Formats a status like Go's gRPC library.

@@ -1,26 +1,28 @@
 //! Keeps a lease alive until it ends.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 
 use crate::client::Leader;
+use crate::link::{HEAD_START, Link, Need};
 use crate::{Client, Error};
 
-/// Time between two checks whether a renewal is due, and before a new stream.
+/// The shortest time from the beginning of one stream to that of the next.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Responses that wait for the reader. Further ones are dropped; the lease is renewed regardless.
 const ANSWERS_MAX: usize = 16;
 
-/// Renews one lease after each third of its TTL. Uses another connection if one fails.
+/// Renews one lease after each third of its TTL. Uses another member if one fails.
 #[derive(Debug)]
 pub struct KeepAlive {
     answers: mpsc::Receiver<LeaseKeepAliveResponse>,
+    failure: Arc<OnceLock<Error>>,
     task: JoinHandle<()>,
 }
 
@@ -28,6 +30,11 @@ impl KeepAlive {
     /// Returns the next renewal, or `None` after the lease has ended or could not be renewed in time.
     pub async fn next(&mut self) -> Option<LeaseKeepAliveResponse> {
         self.answers.recv().await
+    }
+
+    /// Returns why the lease could not be renewed in time, if that is why the renewals have ended.
+    pub fn failure(&self) -> Option<&Error> {
+        self.failure.get()
     }
 }
 
@@ -41,14 +48,21 @@ impl Client {
     /// Keeps a lease alive until the result is dropped or the lease ends.
     pub fn lease_keep_alive(&self, id: i64) -> KeepAlive {
         let (sender, answers) = mpsc::channel(ANSWERS_MAX);
+        let first = Instant::now() + self.dial_timeout() + Duration::from_secs(1);
         let renewal = Renewal {
             client: self.without_timeout(),
             id,
-            deadline: Instant::now() + self.dial_timeout() + Duration::from_secs(1),
-            due: Instant::now(),
+            deadline: watch::Sender::new(first),
             answers: sender,
         };
-        KeepAlive { answers, task: tokio::spawn(renewal.run()) }
+        let failure = Arc::new(OnceLock::new());
+        let reported = Arc::clone(&failure);
+        let task = tokio::spawn(async move {
+            if let Err(error) = renewal.run().await {
+                reported.get_or_init(|| error);
+            }
+        });
+        KeepAlive { answers, failure, task }
     }
 }
 
@@ -57,80 +71,79 @@ struct Renewal {
     client: Client,
     id: i64,
     /// Without a response until then, the lease is considered lost.
-    deadline: Instant,
-    /// When the next request is due.
-    due: Instant,
+    deadline: watch::Sender<Instant>,
     answers: mpsc::Sender<LeaseKeepAliveResponse>,
 }
 
 impl Renewal {
-    async fn run(mut self) {
+    /// Renews until the lease has ended or the result was dropped. Fails at the deadline.
+    async fn run(&self) -> Result<(), Error> {
+        let mut refusal = None;
         loop {
-            let opened = tokio::time::timeout_at(self.deadline, self.open()).await;
-            match opened {
-                Err(_late) => return,
-                Ok(Ok((requests, answers))) => {
-                    if self.renew(&requests, answers).await.is_break() {
-                        return;
-                    }
-                }
-                Ok(Err(error)) => {
-                    tracing::warn!(
-                        target: "etcd-client", %error,
-                        "error occurred during lease keep alive loop"
-                    );
-                }
+            let next = Instant::now() + PAUSE;
+            let error = tokio::select! {
+                biased;
+                ended = self.stream() => match ended {
+                    Ok(()) => return Ok(()),
+                    Err(error) => error,
+                },
+                () = self.late() => break,
+            };
+            tracing::warn!(target: "etcd-client", %error, "error occurred during lease keep alive loop");
+            refusal = error.is_final().then(|| (error, *self.deadline.borrow()));
+            tokio::time::sleep_until(next).await;
+        }
+        // A refusal is the cause only if no renewal has followed it.
+        let refusal = refusal.filter(|(_, deadline)| *deadline == *self.deadline.borrow());
+        Err(refusal.map_or_else(|| self.client.deadline_exceeded(), |(error, _)| error))
+    }
+
+    /// Returns at the deadline, which each renewal postpones.
+    async fn late(&self) {
+        let mut deadline = self.deadline.subscribe();
+        loop {
+            let at = *deadline.borrow_and_update();
+            if tokio::time::timeout_at(at, deadline.changed()).await.is_err() {
+                return;
             }
-            tokio::time::sleep(PAUSE).await;
         }
     }
 
-    async fn open(
-        &self,
-    ) -> Result<(mpsc::Sender<LeaseKeepAliveRequest>, Streaming<LeaseKeepAliveResponse>), Error>
-    {
-        let (requests, outgoing) = mpsc::channel(1);
-        // The first request is sent with the call, because a member may not respond to the call before.
-        let first = LeaseKeepAliveRequest { id: self.id };
-        let queued = requests.try_send(first);
-        debug_assert!(queued.is_ok(), "an empty queue of one takes one request");
-        let outgoing = ReceiverStream::new(outgoing);
-        Ok((requests, self.client.renewals(outgoing, Leader::Required).await?))
+    /// Renews through one member, for as long as no other one is better.
+    async fn stream(&self) -> Result<(), Error> {
+        self.client.renew_token().await?;
+        let link = self.client.pick(Need::Quorum).await?;
+        self.client.unless_replaced(&link, (Need::Quorum, HEAD_START), self.renew(&link)).await
     }
 
-    /// Renews over one stream. Breaks when the lease has ended or the result was dropped.
-    async fn renew(
-        &mut self,
-        requests: &mpsc::Sender<LeaseKeepAliveRequest>,
-        mut answers: Streaming<LeaseKeepAliveResponse>,
-    ) -> std::ops::ControlFlow<()> {
-        use std::ops::ControlFlow::{Break, Continue};
-        let mut sent = true;
+    async fn renew(&self, link: &Link) -> Result<(), Error> {
+        let request = LeaseKeepAliveRequest { id: self.id };
+        let (requests, outgoing) = mpsc::channel(1);
+        // The first request is sent with the call, because a member may not respond to the call before.
+        let queued = requests.try_send(request);
+        debug_assert!(queued.is_ok(), "an empty queue of one takes one request");
+        let outgoing = ReceiverStream::new(outgoing);
+        let mut answers = self.client.renewals(link, outgoing, Leader::Required).await?;
+        let mut due = None;
         loop {
             tokio::select! {
-                answer = answers.message() => match answer {
-                    Ok(Some(answer)) if answer.ttl <= 0 => return Break(()),
-                    Ok(Some(answer)) => {
-                        let ttl = Duration::from_secs(answer.ttl.unsigned_abs());
-                        let now = Instant::now();
-                        self.due = now + ttl / 3;
-                        self.deadline = now + ttl;
-                        sent = false;
-                        if let Err(mpsc::error::TrySendError::Closed(_)) =
-                            self.answers.try_send(answer)
-                        {
-                            return Break(());
-                        }
+                answer = answers.message() => {
+                    let answer = answer.map_err(|status| self.client.failed(link, &status))?;
+                    let answer = answer.ok_or(Error::StreamEnded)?;
+                    if answer.ttl <= 0 {
+                        return Ok(());
                     }
-                    Ok(None) | Err(_) => return Continue(()),
-                },
-                () = tokio::time::sleep_until(self.due), if !sent => {
-                    if requests.send(LeaseKeepAliveRequest { id: self.id }).await.is_err() {
-                        return Continue(());
+                    let (now, ttl) = (Instant::now(), Duration::from_secs(answer.ttl.unsigned_abs()));
+                    due = Some(now + ttl / 3);
+                    self.deadline.send_replace(now + ttl);
+                    if let Err(mpsc::error::TrySendError::Closed(_)) = self.answers.try_send(answer) {
+                        return Ok(());
                     }
-                    sent = true;
                 }
-                () = tokio::time::sleep_until(self.deadline) => return Break(()),
+                () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
+                    due = None;
+                    requests.send(request).await.map_err(|_closed| Error::StreamEnded)?;
+                }
             }
         }
     }

@@ -25,8 +25,6 @@ pub fn prefix_end(prefix: &[u8]) -> Bytes {
 
 calls! {
     "KV";
-    /// Reads keys.
-    range(RangeRequest) -> RangeResponse, "Range", Repeatable;
     /// Writes one key.
     put(PutRequest) -> PutResponse, "Put", NeverSent;
     /// Deletes keys.
@@ -38,13 +36,18 @@ calls! {
 }
 
 impl Client {
+    /// Reads keys.
+    pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
+        self.call(Retry::of_read(!request.serializable), "/etcdserverpb.KV/Range", request).await
+    }
+
     /// Reads keys as a stream and joins the parts to one response.
     pub async fn range_stream(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
-        let link = self.pick().await?;
-        let path = "/etcdserverpb.KV/RangeStream";
-        let parts = self.stream(&link, path, tokio_stream::once(request), Leader::Optional);
-        let read = async {
-            let mut parts: Streaming<RangeStreamResponse> = parts.await?;
+        let (path, request) = ("/etcdserverpb.KV/RangeStream", &request);
+        let read = |link| async move {
+            let request = tokio_stream::once(request.clone());
+            let mut parts: Streaming<RangeStreamResponse> =
+                self.stream(&link, path, request, Leader::Optional).await?;
             let mut whole = RangeResponse::default();
             while let Some(part) = parts.message().await? {
                 let Some(part) = part.range_response else { continue };
@@ -59,7 +62,7 @@ impl Client {
             }
             Ok(whole)
         };
-        self.in_time(read).await
+        self.attempt(Retry::of_read(!request.serializable), path, read).await
     }
 }
 

@@ -11,13 +11,14 @@ use tonic::{Code, Streaming};
 use crate::call::Retry;
 use crate::client::Leader;
 use crate::error::LEASE_NOT_FOUND;
+use crate::link::{HEAD_START, Link, Need};
 use crate::{Client, Error};
 
 impl Client {
     /// Grants a lease of `ttl` seconds with an id that the server chooses.
     pub async fn lease_grant(&self, ttl: i64) -> Result<LeaseGrantResponse, Error> {
         let request = LeaseGrantRequest { ttl, id: 0 };
-        self.call(Retry::Repeatable, "/etcdserverpb.Lease/LeaseGrant", request).await
+        self.call(Retry::NeverSent, "/etcdserverpb.Lease/LeaseGrant", request).await
     }
 
     /// Revokes a lease, which deletes its keys.
@@ -56,19 +57,25 @@ impl Client {
     }
 
     async fn renew_lease(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
-        let requests = tokio_stream::once(LeaseKeepAliveRequest { id });
-        let mut answers = self.renewals(requests, Leader::Optional).await?;
-        answers.message().await?.ok_or(Error::StreamEnded)
+        self.renew_token().await?;
+        let link = self.pick(Need::Quorum).await?;
+        let renewal = async {
+            let requests = tokio_stream::once(LeaseKeepAliveRequest { id });
+            let mut answers = self.renewals(&link, requests, Leader::Optional).await?;
+            answers.message().await?.ok_or(Error::StreamEnded)
+        };
+        self.unless_replaced(&link, (Need::Quorum, HEAD_START), renewal).await
     }
 
     /// Opens a stream for renewals.
     pub(crate) async fn renewals(
         &self,
+        link: &Link,
         requests: impl Stream<Item = LeaseKeepAliveRequest> + Send + 'static,
         leader: Leader,
     ) -> Result<Streaming<LeaseKeepAliveResponse>, Error> {
-        self.renew_token().await?;
-        let link = self.pick().await?;
-        self.stream(&link, "/etcdserverpb.Lease/LeaseKeepAlive", requests, leader).await
+        let opened =
+            self.stream(link, "/etcdserverpb.Lease/LeaseKeepAlive", requests, leader).await;
+        opened.map_err(|status| self.failed(link, &status))
     }
 }

@@ -1,20 +1,26 @@
 //! The connections of a client, one per endpoint.
 //!
 //! Each endpoint has a task that connects, waits until the connection is reported as broken, and connects again with
-//! increasing pauses. A call uses the open connections in turn, or waits for the first one.
+//! increasing pauses. A connection counts as open once its server has answered. Which one a call uses is left to `choice`.
 
-use std::error::Error as _;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+mod choice;
+mod preface;
+
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tonic::transport::Channel;
 
+pub(crate) use self::choice::{HEAD_START, Need};
+use self::preface::FirstByte;
 use crate::connector::{Connector, Greeting};
 use crate::endpoint::{Endpoint, Security};
+use crate::error::innermost;
 use crate::{Config, Error, tls};
 
 /// Timeout of one attempt to connect.
@@ -32,7 +38,7 @@ struct Slot {
     channel: Option<Channel>,
     /// The number of the connection, so that a late report of a broken one does not close its successor.
     generation: u64,
-    /// Why the last attempt to connect failed.
+    /// Why the last attempt to connect failed, or the last probe on this connection.
     failure: Option<String>,
 }
 
@@ -40,6 +46,8 @@ struct Slot {
 #[derive(Debug, Clone)]
 pub(crate) struct Link {
     pub(crate) channel: Channel,
+    /// Whether its member has passed a probe for a quorum.
+    pub(crate) has_quorum: bool,
     index: usize,
     generation: u64,
 }
@@ -48,7 +56,8 @@ pub(crate) struct Link {
 #[derive(Debug)]
 pub(crate) struct Links {
     slots: Arc<watch::Sender<Vec<Slot>>>,
-    turn: AtomicUsize,
+    /// The connection whose member has last shown a quorum, and when.
+    trusted: Mutex<Option<(Link, Instant)>>,
     /// Whether each endpoint has accepted the client's certificate.
     greetings: Vec<watch::Receiver<Greeting>>,
     /// Aborts the tasks when dropped.
@@ -90,19 +99,31 @@ impl Links {
             greetings.push(connector.greeting.subscribe());
             tasks.spawn(keep_connected(index, transport, connector, Arc::clone(&slots)));
         }
-        Ok(Self { slots, turn: AtomicUsize::new(0), greetings, _tasks: tasks })
+        Ok(Self { slots, trusted: Mutex::default(), greetings, _tasks: tasks })
     }
 
-    /// Returns an open connection. Waits for the first one.
-    pub(crate) async fn pick(&self) -> Option<Link> {
+    /// Waits for the connection to an endpoint.
+    async fn at(&self, index: usize) -> Link {
         let mut changes = self.slots.subscribe();
-        let slots =
-            changes.wait_for(|slots| slots.iter().any(|slot| slot.channel.is_some())).await.ok()?;
-        let standing = slots.iter().filter(|slot| slot.channel.is_some()).count();
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed) % standing;
-        let (index, slot) =
-            slots.iter().enumerate().filter(|(_, slot)| slot.channel.is_some()).nth(turn)?;
-        Some(Link { channel: slot.channel.clone()?, index, generation: slot.generation })
+        loop {
+            let Slot { channel, generation, .. } = changes.borrow_and_update()[index].clone();
+            if let Some(channel) = channel {
+                return Link { channel, has_quorum: false, index, generation };
+            }
+            changes.changed().await.expect("the sender is in `self`");
+        }
+    }
+
+    /// Records the result of a probe.
+    fn note(&self, link: &Link, failure: Option<String>) {
+        self.slots.send_if_modified(|slots| {
+            let slot = &mut slots[link.index];
+            if slot.generation == link.generation && slot.channel.is_some() {
+                slot.failure = failure;
+            }
+            // Nobody waits for this.
+            false
+        });
     }
 
     /// Reports that `link` could not carry a call, so its endpoint is connected again.
@@ -124,9 +145,14 @@ impl Links {
         slots.iter().all(|slot| slot.channel.is_none()).then(|| slots.first()?.failure.clone())?
     }
 
-    /// Why no connection stands, as far as it is known.
-    pub(crate) fn failure(&self) -> Option<String> {
-        self.slots.borrow().iter().find_map(|slot| slot.failure.clone())
+    /// Returns for each endpoint why it has not served a call, as far as that is known.
+    pub(crate) fn causes(&self) -> Vec<String> {
+        let cause = |slot: &Slot| match (&slot.failure, &slot.channel) {
+            (Some(failure), _) => failure.split(" (os error").next().unwrap_or_default().to_owned(),
+            (None, None) => "no answer to a new connection".to_owned(),
+            (None, Some(_)) => "connected, but no answer".to_owned(),
+        };
+        self.slots.borrow().iter().map(cause).collect()
     }
 
     /// Returns why a server has refused this client, if no other one is connected.
@@ -176,7 +202,11 @@ async fn keep_connected(
     let mut changes = slots.subscribe();
     let mut pause = PAUSE_MIN;
     loop {
-        match connect(&transport, &connector).await {
+        let connected = match connector.tls {
+            Some(_) => connect_secured(&transport, &connector).await,
+            None => connect_plain(&transport, &connector).await,
+        };
+        match connected {
             Ok(channel) => {
                 pause = PAUSE_MIN;
                 slots.send_modify(|slots| {
@@ -197,9 +227,9 @@ async fn keep_connected(
     }
 }
 
-/// Opens a connection. With TLS it also waits until the server has accepted this client, so that no call is lost on an endpoint
+/// Opens a connection with TLS and waits until the server has accepted this client, so that no call is lost on an endpoint
 /// that refuses its certificate.
-async fn connect(
+async fn connect_secured(
     transport: &tonic::transport::Endpoint,
     connector: &Connector,
 ) -> Result<Channel, String> {
@@ -207,9 +237,6 @@ async fn connect(
     let service = tower::service_fn(move |_: http::Uri| own.clone().connect());
     let channel =
         transport.connect_with_connector(service).await.map_err(|error| innermost(&error))?;
-    if connector.tls.is_none() {
-        return Ok(channel);
-    }
     let first = greeting.wait_for(|greeting| *greeting != Greeting::Awaited);
     match tokio::time::timeout(CONNECT_TIMEOUT, first).await.ok().and_then(Result::ok).as_deref() {
         Some(Greeting::Received) => Ok(channel),
@@ -218,8 +245,25 @@ async fn connect(
     }
 }
 
-/// Returns the text of the root cause. Its wrappers only say that connecting failed.
-fn innermost(error: &tonic::transport::Error) -> String {
-    let causes = std::iter::successors(error.source(), |cause| (**cause).source());
-    causes.last().map_or_else(|| error.to_string(), ToString::to_string)
+/// Opens a connection without TLS and waits for the server's first byte.
+async fn connect_plain(
+    transport: &tonic::transport::Endpoint,
+    connector: &Connector,
+) -> Result<Channel, String> {
+    let (own, (report, mut first)) = (connector.clone(), mpsc::channel(1));
+    let service = tower::service_fn(move |_: http::Uri| {
+        let (stream, report) = (own.clone().connect(), Some(report.clone()));
+        async move {
+            let (reader, writer) = tokio::io::split(stream.await?.into_inner());
+            std::io::Result::Ok(TokioIo::new(tokio::io::join(FirstByte { reader, report }, writer)))
+        }
+    });
+    let channel = transport.connect_with_connector(service).await;
+    // Without a connection, the service is gone and nothing is reported.
+    match tokio::time::timeout(CONNECT_TIMEOUT, first.recv()).await {
+        Ok(Some(first)) => preface::check(first)?,
+        Ok(None) => {}
+        Err(_elapsed) => return Err("the server accepts connections, but does not answer".into()),
+    }
+    channel.map_err(|error| innermost(&error))
 }

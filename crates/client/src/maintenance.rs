@@ -39,12 +39,12 @@ impl Client {
 
     /// Returns the status of a member.
     pub async fn status(&self) -> Result<StatusResponse, Error> {
-        self.call(Retry::Repeatable, "/etcdserverpb.Maintenance/Status", StatusRequest {}).await
+        self.call(Retry::Local, "/etcdserverpb.Maintenance/Status", StatusRequest {}).await
     }
 
     /// Returns the hash of a member's history up to `revision`; zero is the latest.
     pub async fn hash_kv(&self, revision: i64) -> Result<HashKvResponse, Error> {
-        self.call(Retry::Repeatable, "/etcdserverpb.Maintenance/HashKV", HashKvRequest { revision })
+        self.call(Retry::Local, "/etcdserverpb.Maintenance/HashKV", HashKvRequest { revision })
             .await
     }
 

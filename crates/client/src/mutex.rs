@@ -5,8 +5,7 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
-    compare,
+    Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, compare,
 };
 
 use crate::wait::wait_deletes;
@@ -18,7 +17,8 @@ pub struct Mutex<'a> {
     session: &'a Session,
     prefix: Bytes,
     key: Bytes,
-    held: bool,
+    /// The revision at which our key was created, if it exists.
+    created: Option<i64>,
     revision: i64,
 }
 
@@ -65,7 +65,7 @@ impl<'a> Mutex<'a> {
     pub fn new(session: &'a Session, name: &[u8]) -> Self {
         let prefix = Bytes::from([name, b"/"].concat());
         let key = Bytes::from([&prefix[..], format!("{:x}", session.lease()).as_bytes()].concat());
-        Self { session, prefix, key, held: false, revision: 0 }
+        Self { session, prefix, key, created: None, revision: 0 }
     }
 
     /// The key of the holder.
@@ -84,9 +84,9 @@ impl<'a> Mutex<'a> {
         let client = self.session.client();
         let answer = self.enqueue().await?;
         let revision = answer.header.as_ref().map_or(0, |header| header.revision);
-        self.held = true;
         let own =
             if answer.succeeded { revision } else { created_by(&answer, 0).unwrap_or(revision) };
+        self.created = Some(own);
         let owner = created_by(&answer, 1);
         if owner.is_none_or(|owner| owner == own) {
             self.revision = revision;
@@ -96,21 +96,24 @@ impl<'a> Mutex<'a> {
         let still = RangeRequest { key: self.key.clone(), ..RangeRequest::default() };
         let still = client.range(still).await?;
         if still.kvs.is_empty() {
-            self.held = false;
+            self.created = None;
             return Err(Error::SessionExpired);
         }
         self.revision = still.header.map_or(0, |header| header.revision);
         Ok(())
     }
 
+    /// Returns when the lock is not held any more: its key was deleted, or its lease was not renewed in time.
+    pub async fn lost(&self) {
+        if let Some(created) = self.created {
+            self.session.key_lost(&self.prefix, created).await;
+        }
+    }
+
     /// Releases the lock, or the place in its queue.
     pub async fn unlock(&mut self) -> Result<(), Error> {
-        if !std::mem::take(&mut self.held) {
-            return Err(Error::LockReleased);
-        }
-        let request = DeleteRangeRequest { key: self.key.clone(), ..Default::default() };
-        self.session.client().delete_range(request).await?;
-        Ok(())
+        let created = self.created.take().ok_or(Error::LockReleased)?;
+        self.session.release(&self.key, created).await
     }
 
     /// Creates our key if it does not exist, and reads the first one in the queue. Without contention, one round trip

@@ -6,6 +6,7 @@ use sha2::{Digest, Sha256};
 use tonic::{Code, Streaming};
 
 use crate::client::Leader;
+use crate::link::Need;
 use crate::{Client, Error};
 
 /// The bytes of a SHA-256 digest.
@@ -38,11 +39,12 @@ impl Client {
 
     async fn open_snapshot(&self) -> Result<Snapshot, Error> {
         self.renew_token().await?;
-        let link = self.pick().await?;
+        let link = self.pick(Need::Answer).await?;
         let path = "/etcdserverpb.Maintenance/Snapshot";
         let request = tokio_stream::once(SnapshotRequest {});
+        let opened = self.stream(&link, path, request, Leader::Optional).await;
         let mut rest: Streaming<SnapshotResponse> =
-            self.stream(&link, path, request, Leader::Optional).await?;
+            opened.map_err(|status| self.failed(&link, &status))?;
         let first = rest.message().await?.ok_or(Error::StreamEnded)?;
         let remaining_bytes = first.remaining_bytes;
         Ok(Snapshot { version: first.version, first: Some(first.blob), remaining_bytes, rest })

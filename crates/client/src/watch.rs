@@ -1,8 +1,8 @@
 //! Watchers that survive lost connections.
 //!
-//! All watchers of a [`WatchStream`] share one call. When it breaks, they are created again in their order, each from
-//! the revision after its last response. A watcher ends when the server cancels it; all end after a permanent error. A
-//! slow reader pauses the call, so memory stays bounded.
+//! All watchers of a [`WatchStream`] share one call. When it breaks or its member falls behind the others, they are created
+//! again in their order, each from the revision after its last response. A watcher ends when the server cancels it; all end
+//! after a permanent error. A slow reader pauses the call, so memory stays bounded.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -18,6 +18,7 @@ use tonic::{Code, Streaming};
 
 use crate::client::Leader;
 use crate::error::{COMPACTED, FUTURE_REVISION};
+use crate::link::{Link, Need};
 use crate::{Client, Error};
 
 /// Responses that wait for the reader of one watcher.
@@ -29,6 +30,9 @@ const EVERYONE: i64 = -1;
 /// The pauses before the call is repeated.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// How much slower than another member that of the call may be. A short stall must not move a watcher: if its last event has
+/// been compacted, it cannot be created again.
+const HEAD_START: Duration = Duration::from_secs(3);
 
 /// A call with any number of watchers. It ends when the stream and its watchers are dropped.
 #[derive(Debug, Clone)]
@@ -158,29 +162,44 @@ impl Task {
     /// Makes the call and processes it until it ends.
     async fn call(&mut self) -> Result<End, Error> {
         self.client.renew_token().await?;
-        let link = self.client.pick().await?;
+        let link = self.client.pick(Need::Quorum).await?;
+        match self.call_over(&link).await {
+            // Another member may have one. If none has, the next call gets a member that was not found healthy.
+            Ok(End::Broken(error)) | Err(error) if error.is_no_leader() && link.has_quorum => {
+                self.client.shared.links.distrust(&link);
+                Ok(End::Broken(Error::StreamEnded))
+            }
+            ended => ended,
+        }
+    }
+
+    async fn call_over(&mut self, link: &Link) -> Result<End, Error> {
         let (requests, outgoing) = mpsc::channel(REQUESTS_MAX);
         let (client, outgoing) = (self.client.clone(), ReceiverStream::new(outgoing));
         self.send_next(&requests).await;
         // The call may not be answered before the first response, so requests are accepted in the meantime.
-        let opening = client.stream(&link, "/etcdserverpb.Watch/Watch", outgoing, self.leader);
-        tokio::pin!(opening);
+        let opening = client.stream(link, "/etcdserverpb.Watch/Watch", outgoing, self.leader);
+        let replaced = client.replaced(link, Need::Quorum, HEAD_START);
+        tokio::pin!(opening, replaced);
         let mut responses = loop {
             tokio::select! {
-                answer = &mut opening => break answer?,
+                answer = &mut opening => break answer.map_err(|status| client.failed(link, &status))?,
                 order = self.orders.recv() => match order {
                     Some(order) => self.obey(order, &requests).await,
                     None => return Ok(End::Idle),
                 },
+                () = &mut replaced => return Ok(End::Broken(Error::StreamEnded)),
             }
         };
-        self.serve(&requests, &mut responses).await
+        self.serve(&requests, &mut responses, replaced).await
     }
 
+    /// Ends only between two responses: one that is being delivered counts as seen.
     async fn serve(
         &mut self,
         requests: &Requests,
         responses: &mut Streaming<WatchResponse>,
+        mut replaced: impl Future<Output = ()> + Unpin,
     ) -> Result<End, Error> {
         loop {
             tokio::select! {
@@ -193,6 +212,7 @@ impl Task {
                     Some(order) => self.obey(order, requests).await,
                     None => return Ok(End::Idle),
                 },
+                () = &mut replaced => return Ok(End::Broken(Error::StreamEnded)),
             }
         }
     }
