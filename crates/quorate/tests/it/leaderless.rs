@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use proto::etcdserverpb::{
-    AlarmRequest, HashKvRequest, LeaseGrantRequest, LeaseKeepAliveRequest, MemberAddRequest,
-    MemberListRequest, MemberPromoteRequest, MoveLeaderRequest, RangeRequest, SnapshotRequest,
-    StatusRequest, WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
+    AlarmRequest, LeaseGrantRequest, LeaseKeepAliveRequest, MemberAddRequest, MemberPromoteRequest,
+    MoveLeaderRequest, RangeRequest, SnapshotRequest, StatusRequest, WatchCreateRequest,
+    WatchRequest, WatchResponse, watch_request,
 };
 use rustix::process::Signal;
 use tokio_stream::StreamExt as _;
@@ -48,7 +48,7 @@ fn is_refused<T>(answer: Result<T, Status>) {
 }
 
 /// Starts a voter and a learner; returns the learner's id, too.
-async fn with_learner() -> (Cluster, u64) {
+pub(crate) async fn with_learner() -> (Cluster, u64) {
     let mut cluster = Cluster::planned(2);
     let members = cluster.list(1);
     cluster.run(0, &members, "new");
@@ -70,10 +70,8 @@ async fn a_learner_serves_only_what_needs_no_vote() {
     let learner = cluster.client(1).await;
     is_refused(learner.get("k").await);
     is_refused(learner.put("k", "w").await);
-    is_refused(learner.cluster().member_list(MemberListRequest::default()).await);
     is_refused(learner.lease().lease_grant(LeaseGrantRequest { ttl: 5, id: 7 }).await);
     is_refused(learner.maintenance().alarm(AlarmRequest::default()).await);
-    is_refused(learner.maintenance().hash_kv(HashKvRequest::default()).await);
     is_refused(learner.maintenance().move_leader(MoveLeaderRequest { target_id: id }).await);
     is_refused(watch(&learner, false).await);
     let renewals = tokio_stream::iter([LeaseKeepAliveRequest { id: 7 }]);

@@ -152,6 +152,20 @@ fn outlasts_tokens(method: Method) -> bool {
 }
 
 /// Returns whether a learner serves a method. Of ranges it serves only those that are serializable, which their requests say.
+///
+/// etcd stops at status, ranges and snapshots, so its learners cannot be maintained or checked like other members.
 fn is_served_by_learners(method: Method) -> bool {
-    matches!(method, Method::StatusOf | Method::Range | Method::Snapshot)
+    matches!(
+        method,
+        Method::StatusOf
+            | Method::Range
+            | Method::Snapshot
+            | Method::Defragment
+            | Method::Hash
+            | Method::HashKv
+            | Method::HealthCheck
+            | Method::HealthList
+            | Method::MemberList
+            | Method::Authenticate
+    )
 }
