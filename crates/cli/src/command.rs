@@ -51,6 +51,8 @@ pub(crate) struct Command {
     /// Flags of this command and its children.
     pub(crate) inherited: &'static [Flag],
     pub(crate) children: &'static [Self],
+    /// Children that only earlier releases had. Help does not list them, and their names cannot be shortened.
+    pub(crate) former: &'static [Self],
     pub(crate) run: Option<fn(Invocation) -> Running>,
     /// The allowed arguments, if there are only a few.
     pub(crate) words: &'static [&'static str],
@@ -70,6 +72,7 @@ impl Command {
         required: &[],
         inherited: &[],
         children: &[],
+        former: &[],
         run: None,
         words: &[],
     };
@@ -97,7 +100,9 @@ impl Command {
 
     /// Returns the child whose name is `word` or begins with it.
     pub(crate) fn child(&self, word: &str) -> Option<&'static Self> {
-        if let Some(exact) = self.children.iter().find(|child| child.name() == word) {
+        if let Some(exact) =
+            self.children.iter().chain(self.former).find(|child| child.name() == word)
+        {
             return Some(exact);
         }
         let mut matching = self.children.iter().filter(|child| child.name().starts_with(word));
@@ -251,7 +256,8 @@ pub(crate) fn understand(
     arguments: &[OsString],
 ) -> Result<Request, Misuse> {
     let (path, rest) = Path::find(root, arguments);
-    if path.is_root() {
+    // etcd's tools check this only at the root; below it, they print help and succeed.
+    if path.command().run.is_none() {
         let unknown = path.first_argument(&rest).map(|index| rest[index].to_string_lossy());
         if let Some(word) = unknown {
             return Err(unknown_command(&path, &word));
@@ -261,7 +267,7 @@ pub(crate) fn understand(
     let Some(parsed) = parsed else { return Ok(Request::Help(path)) };
     let command = path.command();
     let Some(run) = command.run else {
-        return match parsed.arguments.first().filter(|_| program::is_quorate()) {
+        return match parsed.arguments.first() {
             Some(word) => Err(unknown_command(&path, &word.to_string_lossy())),
             None => Ok(Request::Help(path)),
         };
@@ -303,7 +309,7 @@ fn unknown_command(path: &Path, word: &str) -> Misuse {
         let text = format!("{name}: unknown command {word:?}{question} {hint}\n");
         return Misuse(localized(text));
     }
-    let name = command.name();
+    let name = path.text();
     let mut text = format!("Error: unknown command \"{word}\" for \"{name}\"\n");
     if !similar.is_empty() {
         text.push_str("\nDid you mean this?\n");

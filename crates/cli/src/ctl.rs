@@ -11,6 +11,7 @@ mod del;
 mod downgrade;
 mod elect;
 mod endpoint;
+mod former;
 mod get;
 mod global;
 mod lease;
@@ -19,11 +20,14 @@ pub(crate) mod log;
 mod make_mirror;
 mod member;
 mod move_leader;
+mod page;
 mod prompt;
 mod put;
+mod race;
 mod role;
 mod signal;
 mod snapshot;
+mod srv;
 mod txn;
 mod user;
 pub(crate) mod utility;
@@ -87,6 +91,7 @@ pub(crate) static ROOT: Command = Command {
         utility::VERSION_COMMAND,
         watch::WATCH,
     ],
+    former: &[former::MIGRATE],
     ..Command::NONE
 };
 

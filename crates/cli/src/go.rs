@@ -63,29 +63,27 @@ pub(crate) fn push(text: &mut String, piece: std::fmt::Arguments<'_>) {
 /// Parses a double-quoted or back-quoted text. Returns its bytes and the rest.
 ///
 /// Returns `None` if `text` does not begin with a valid one.
-pub(crate) fn unquote(text: &str) -> Option<(Vec<u8>, &str)> {
-    if let Some(raw) = text.strip_prefix('`') {
-        let (inner, rest) = raw.split_once('`')?;
-        return Some((inner.replace('\r', "").into_bytes(), rest));
+pub(crate) fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+    if let Some(raw) = text.strip_prefix(b"`") {
+        let end = raw.iter().position(|byte| *byte == b'`')?;
+        let inner = raw[..end].iter().copied().filter(|byte| *byte != b'\r');
+        return Some((inner.collect(), &raw[end + 1..]));
     }
-    let mut rest = text.strip_prefix('"')?;
+    let mut rest = text.strip_prefix(b"\"")?;
     let mut bytes = Vec::new();
     loop {
-        let c = rest.chars().next()?;
-        rest = &rest[c.len_utf8()..];
-        match c {
-            '"' => return Some((bytes, rest)),
-            '\n' => return None,
-            '\\' => rest = unescape(rest, &mut bytes)?,
-            c => bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
+        match *rest.split_off_first()? {
+            b'"' => return Some((bytes, rest)),
+            b'\n' => return None,
+            b'\\' => rest = unescape(rest, &mut bytes)?,
+            byte => bytes.push(byte),
         }
     }
 }
 
 /// Parses the escape at the beginning of `text`, after its backslash, and appends its value.
-fn unescape<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
-    let kind = text.chars().next()?;
-    let rest = &text[kind.len_utf8()..];
+fn unescape<'a>(text: &'a [u8], bytes: &mut Vec<u8>) -> Option<&'a [u8]> {
+    let (kind, rest) = (char::from(*text.first()?), &text[1..]);
     let plain = match kind {
         'a' => Some(7),
         'b' => Some(8),
@@ -109,7 +107,7 @@ fn unescape<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
         '0'..='7' => (3, 8, text),
         _ => return None,
     };
-    let number = from.get(..digits)?;
+    let number = str::from_utf8(from.get(..digits)?).ok()?;
     if !number.chars().all(|c| c.is_digit(radix)) {
         return None;
     }
@@ -227,11 +225,11 @@ mod tests {
     #[test]
     fn unquoting_is_the_way_back() {
         let all: Vec<u8> = (0..=255).collect();
-        assert_eq!(unquote(&quote(&all)), Some((all, "")));
-        assert_eq!(unquote(r#""a\101\u00e4" x"#), Some((b"aA\xc3\xa4".to_vec(), " x")));
-        assert_eq!(unquote("`a\\n`"), Some((b"a\\n".to_vec(), "")));
-        assert_eq!(unquote(r#""a\q""#), None);
-        assert_eq!(unquote("\"a"), None);
+        assert_eq!(unquote(quote(&all).as_bytes()), Some((all, &b""[..])));
+        assert_eq!(unquote(br#""a\101\u00e4" x"#), Some((b"aA\xc3\xa4".to_vec(), &b" x"[..])));
+        assert_eq!(unquote(b"`a\\n`"), Some((b"a\\n".to_vec(), &b""[..])));
+        assert_eq!(unquote(br#""a\q""#), None);
+        assert_eq!(unquote(b"\"a"), None);
     }
 
     #[test]

@@ -1,4 +1,6 @@
-//! `check perf`: writes for a minute and checks whether the cluster keeps up.
+//! `check perf`: writes for a minute and checks whether the cluster keeps up. Also what it shares with `check datascale`.
+
+mod datascale;
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -45,13 +47,16 @@ pub(super) const CHECK: Command = Command {
             see subcommands",
     long: Some("commands for checking properties of the etcd cluster"),
     group: UTILITY,
-    children: &[Command {
-        usage: "perf [options]",
-        short: "Check the performance of the etcd cluster",
-        flags: &[AUTO_COMPACT, AUTO_DEFRAG, LOAD, PREFIX],
-        run: Some(|invocation| Box::pin(run(invocation))),
-        ..Command::NONE
-    }],
+    children: &[
+        datascale::DATASCALE,
+        Command {
+            usage: "perf [options]",
+            short: "Check the performance of the etcd cluster",
+            flags: &[AUTO_COMPACT, AUTO_DEFRAG, LOAD, PREFIX],
+            run: Some(|invocation| Box::pin(run(invocation))),
+            ..Command::NONE
+        },
+    ],
     ..Command::NONE
 };
 
@@ -73,19 +78,21 @@ const DEVIATION_MAX: f64 = 0.1;
 struct Load {
     /// Writes per second.
     rate: u32,
+    /// How many keys `check datascale` writes.
+    keys: usize,
     clients: usize,
 }
 
 impl Load {
-    fn named(name: &str) -> Option<Self> {
-        let (rate, clients) = match name {
-            "s" | "small" => (150, 50),
-            "m" | "medium" => (1000, 200),
-            "l" | "large" => (8000, 500),
-            "xl" | "xLarge" => (15000, 1000),
-            _ => return None,
+    fn named(name: &str) -> Result<Self, Failure> {
+        let (rate, keys, clients) = match name {
+            "s" | "small" => (150, 10_000, 50),
+            "m" | "medium" => (1000, 100_000, 200),
+            "l" | "large" => (8000, 1_000_000, 500),
+            "xl" | "xLarge" => (15000, 3_000_000, 1000),
+            _ => return Err(Failure::new(BAD_FEATURE, format!("unknown load option {name}"))),
         };
-        Some(Self { rate, clients })
+        Ok(Self { rate, keys, clients })
     }
 }
 
@@ -99,17 +106,11 @@ struct Report {
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {
     let values = &invocation.values;
-    let name = values.text(&LOAD);
-    let load = Load::named(name)
-        .ok_or_else(|| Failure::new(BAD_FEATURE, format!("unknown load option {name}")))?;
+    let load = Load::named(values.text(&LOAD))?;
     let context = Context::new(&invocation)?;
-    let mut clients = Vec::with_capacity(load.clients);
-    for _ in 0..load.clients {
-        clients.push(context.client().await?);
-    }
-    let first = clients[0].clone();
     let prefix = Bytes::copy_from_slice(values.text(&PREFIX).as_bytes());
-    refuse_used_prefix(&first, &prefix).await?;
+    let clients = connect(&context, load, &prefix).await?;
+    let first = clients[0].clone();
 
     let mut interruption = Interruption::catch()?;
     let report = tokio::select! {
@@ -120,15 +121,37 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         }
     };
     clean_up(&first, &prefix, values.bool(&AUTO_COMPACT)).await?;
-    if values.bool(&AUTO_DEFRAG) {
-        for endpoint in first.endpoints() {
-            let shown = quote(endpoint.as_bytes());
-            print(&format!("Defragmenting {shown}\n"))?;
-            first.at(endpoint).await?.with_timeout(CLEANUP_TIMEOUT).defragment().await?;
-            print(&format!("Defragmented {shown}\n"))?;
+    let is_defragmented = !values.bool(&AUTO_DEFRAG) || defragment(&first).await?;
+    check_results(load, &report)?;
+    if is_defragmented { Ok(()) } else { Err(Failure::silent(ERROR)) }
+}
+
+/// Returns the clients of a load, unless there are keys under `prefix`.
+async fn connect(context: &Context, load: Load, prefix: &Bytes) -> Result<Vec<Client>, Failure> {
+    let mut clients = Vec::with_capacity(load.clients);
+    for _ in 0..load.clients {
+        clients.push(context.client().await?);
+    }
+    refuse_used_prefix(&clients[0], prefix).await?;
+    Ok(clients)
+}
+
+/// Defragments the members of all endpoints. Returns false if one has failed.
+async fn defragment(client: &Client) -> Result<bool, Failure> {
+    let mut is_complete = true;
+    for endpoint in client.endpoints() {
+        let shown = quote(endpoint.as_bytes());
+        print(&format!("Defragmenting {shown}\n"))?;
+        let member = client.with_timeout(CLEANUP_TIMEOUT);
+        match async { member.at(endpoint).await?.defragment().await }.await {
+            Ok(_) => print(&format!("Defragmented {shown}\n"))?,
+            Err(error) => {
+                is_complete = false;
+                complain(&format!("Failed to defragment {shown} ({error})\n"))?;
+            }
         }
     }
-    check_results(load, &report)
+    Ok(is_complete)
 }
 
 async fn refuse_used_prefix(client: &Client, prefix: &Bytes) -> Result<(), Failure> {
@@ -254,6 +277,15 @@ async fn clean_up(client: &Client, prefix: &Bytes, compact: bool) -> Result<(), 
     Ok(())
 }
 
+fn show_errors(errors: &BTreeMap<String, usize>) -> Result<(), Failure> {
+    if !errors.is_empty() {
+        print("FAIL: too many errors\n")?;
+    }
+    errors
+        .iter()
+        .try_for_each(|(error, count)| print(&format!("FAIL: ERROR({error}) -> {count}\n")))
+}
+
 #[expect(
     clippy::cast_precision_loss,
     clippy::cast_possible_truncation,
@@ -261,12 +293,7 @@ async fn clean_up(client: &Client, prefix: &Bytes, compact: bool) -> Result<(), 
 )]
 fn check_results(load: Load, report: &Report) -> Result<(), Failure> {
     let mut passed = report.errors.is_empty();
-    if !passed {
-        print("FAIL: too many errors\n")?;
-        for (error, count) in &report.errors {
-            print(&format!("FAIL: ERROR({error}) -> {count}\n"))?;
-        }
-    }
+    show_errors(&report.errors)?;
     let count = report.seconds.len() as f64;
     let rate = count / report.total.as_secs_f64();
     let shown = rate as i64 + 1;

@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Write as _};
 use std::time::Duration;
 
-use client::{Client, Error};
+use client::{Client, Code, Error};
 
 pub(super) use super::global::Context;
 use crate::exit::{BAD_ARGUMENTS, BAD_CONNECTION, BAD_FEATURE, ERROR, Failure};
@@ -16,7 +16,7 @@ const FIRST_FAILURE_MAX: Duration = Duration::from_secs(1);
 impl Context {
     /// A client of all endpoints, without a deadline.
     pub(super) async fn client(&self) -> Result<Client, Failure> {
-        connect(self.config.clone()).await
+        self.connect(self.config.clone()).await
     }
 
     /// A client whose calls end with the command's timeout.
@@ -24,14 +24,48 @@ impl Context {
         Ok(self.client().await?.with_timeout(self.command_timeout))
     }
 
-    /// A client of one endpoint, whose calls end with the command's timeout.
-    pub(super) async fn client_at(&self, endpoint: &str) -> Result<Client, Failure> {
-        Ok(connect(self.config_of(endpoint)).await?.with_timeout(self.command_timeout))
+    /// Connects to a cluster and logs in.
+    pub(super) async fn connect(&self, config: client::Config) -> Result<Client, Failure> {
+        let client = Client::open(config).map_err(bad_config)?;
+        if let Some(failure) = first_failure(&client).await {
+            let endpoints = client.endpoints().join(", ");
+            let text = if failure.contains("x509: ") || failure.contains("tls: ") {
+                format!("no TLS connection to {endpoints}: {failure}")
+            } else {
+                format!(
+                    "no server at {endpoints}: {failure}. 'quorate' starts one, --endpoints names others"
+                )
+            };
+            return Err(Failure::new(BAD_CONNECTION, text));
+        }
+        // The other members may have to elect a leader first.
+        let timeout = match client.dial_timeout() {
+            timeout if timeout.is_zero() || client.endpoints().len() == 1 => timeout,
+            timeout => timeout.max(self.command_timeout),
+        };
+        client.log_in(timeout).await.map_err(|error| Failure::new(BAD_CONNECTION, error))?;
+        Ok(client)
     }
 
-    /// The configuration of a client of one endpoint.
-    pub(super) fn config_of(&self, endpoint: &str) -> client::Config {
-        client::Config { endpoints: vec![endpoint.to_owned()], ..self.config.clone() }
+    /// Makes `call` to one member, within the command's timeout. The inner error concerns only that member.
+    pub(super) async fn ask<T>(
+        &self,
+        endpoint: &str,
+        call: impl AsyncFnOnce(&Client) -> Result<T, Error>,
+    ) -> Result<Result<T, Error>, Failure> {
+        let config = client::Config { endpoints: vec![endpoint.to_owned()], ..self.config.clone() };
+        let client = match Client::open(config) {
+            Ok(client) => client,
+            Err(error @ Error::Endpoint { .. }) => return Ok(Err(error)),
+            Err(error) => return Err(bad_config(error)),
+        };
+        if let Some(text) = first_failure(&client).await {
+            return Ok(Err(Error::Refused { code: Code::Unavailable, text }));
+        }
+        Ok(match client.log_in(client.dial_timeout()).await {
+            Ok(()) => call(&client.with_timeout(self.command_timeout)).await,
+            Err(error) => Err(error),
+        })
     }
 
     /// The endpoints given, or those of all members.
@@ -40,8 +74,13 @@ impl Context {
             return Ok(self.config.endpoints.clone());
         }
         let client = self.client().await.map_err(|failure| Failure { code: ERROR, ..failure })?;
-        let client = client.with_timeout(self.command_timeout);
-        let members = client.member_list(true).await.map_err(|error| {
+        let timeout = self.command_timeout / 2;
+        // The state of the members is of most interest when they have no quorum.
+        let members = match client.with_timeout(timeout).member_list(true).await {
+            Ok(members) => Ok(members),
+            Err(_no_quorum) => client.with_timeout(timeout).member_list(false).await,
+        };
+        let members = members.map_err(|error| {
             let what = "failed to fetch endpoints from etcd cluster member list";
             Failure::new(ERROR, format!("{what}: {error}"))
         })?;
@@ -59,32 +98,22 @@ impl Context {
     }
 }
 
-/// Connects to a cluster.
-pub(super) async fn connect(config: client::Config) -> Result<Client, Failure> {
-    let endpoints = config.endpoints.join(", ");
-    let client = Client::connect(config).await.map_err(|error| {
-        let code = match error {
-            Error::CertificateWithoutKey { .. } | Error::TlsFile { .. } | Error::Tls(_) => {
-                BAD_ARGUMENTS
-            }
-            _ => BAD_CONNECTION,
-        };
-        Failure::new(code, error)
-    })?;
-    // An endpoint that does not answer may be slow: its commands have their own timeout.
-    if is_quorate()
-        && let Ok(Some(failure)) =
-            tokio::time::timeout(FIRST_FAILURE_MAX, client.first_failure()).await
-    {
-        let failure = failure.split(" (os error").next().unwrap_or_default();
-        let text = if failure.contains("x509: ") || failure.contains("tls: ") {
-            format!("no TLS connection to {endpoints}: {failure}")
-        } else {
-            format!(
-                "no server at {endpoints}: {failure}. 'quorate' starts one, --endpoints names others"
-            )
-        };
-        return Err(Failure::new(BAD_CONNECTION, text));
+fn bad_config(error: Error) -> Failure {
+    let code = match error {
+        Error::CertificateWithoutKey { .. } | Error::TlsFile { .. } | Error::Tls(_) => {
+            BAD_ARGUMENTS
+        }
+        _ => BAD_CONNECTION,
+    };
+    Failure::new(code, error)
+}
+
+/// Returns why no endpoint accepts connections. Under the name etcdctl, commands wait for one until their timeout instead.
+async fn first_failure(client: &Client) -> Option<String> {
+    if !is_quorate() {
+        return None;
     }
-    Ok(client)
+    // An endpoint that does not answer may be slow: its commands have their own timeout.
+    tokio::time::timeout(FIRST_FAILURE_MAX, client.first_failure()).await.ok()??;
+    Some(client.causes())
 }

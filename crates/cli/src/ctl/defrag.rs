@@ -2,32 +2,43 @@
 
 use std::time::Instant;
 
+use client::Client;
+
 use super::context::Context;
 use super::endpoint::CLUSTER;
 use super::{MAINTENANCE, complain, print};
-use crate::command::{Command, Invocation};
+use crate::command::{Command, Flag, Invocation};
 use crate::exit::{ERROR, Failure};
-use crate::go;
 use crate::progress::while_waiting;
+use crate::{go, utl};
+
+const DATA_DIR: Flag = Flag::text(
+    "data-dir",
+    "Optional. If present, defragments a data directory not in use by etcd.",
+);
 
 /// The command.
 pub(super) const DEFRAG: Command = Command {
     usage: "defrag",
     short: "Defragments the storage of the etcd members with given endpoints",
     group: MAINTENANCE,
+    flags: &[DATA_DIR],
     inherited: &[CLUSTER],
     run: Some(|invocation| Box::pin(run(invocation))),
     ..Command::NONE
 };
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {
+    if !invocation.values.text(&DATA_DIR).is_empty() {
+        utl::log::start();
+        return utl::defrag::run(invocation).await;
+    }
     let context = Context::new(&invocation)?;
     let mut failed = false;
     for endpoint in context.endpoints(invocation.values.bool(&CLUSTER)).await? {
-        let client = context.client_at(&endpoint).await?;
         let start = Instant::now();
         let doing = format!("defragmenting {endpoint}");
-        let outcome = while_waiting(&doing, client.defragment()).await;
+        let outcome = while_waiting(&doing, context.ask(&endpoint, Client::defragment)).await?;
         let took = go::duration(start.elapsed());
         match outcome {
             Ok(_) => {

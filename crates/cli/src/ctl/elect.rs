@@ -45,7 +45,7 @@ async fn observe(context: &Context, client: &Client, name: &[u8]) -> Result<(), 
             leader = observer.next() => leader,
             () = interruption.wait() => return Ok(()),
         };
-        let lost = |_cause| Failure::new(ERROR, "elect: observer lost");
+        let lost = |cause| Failure::new(ERROR, format!("elect: observer lost: {cause}"));
         let leader = leader.map_err(lost)?;
         context.show(&leader)?;
     }
@@ -74,6 +74,6 @@ async fn campaign(
     context.show(&elected)?;
     tokio::select! {
         () = interruption.wait() => Ok(election.resign().await?),
-        () = session.lost() => Err(Failure::new(ERROR, "elect: session expired")),
+        () = election.lost() => Err(Failure::new(ERROR, "elect: session expired")),
     }
 }

@@ -2,12 +2,12 @@
 
 use std::time::Instant;
 
-use client::Client;
+use client::{Client, Error};
 use proto::etcdserverpb::{AlarmType, RangeRequest};
-use tokio::task::JoinSet;
 
 use super::context::Context;
-use super::{MAINTENANCE, complain};
+use super::race::Race;
+use super::{MAINTENANCE, complain, page};
 use crate::command::{Command, Flag, Invocation, run};
 use crate::exit::{ERROR, Failure};
 use crate::go;
@@ -53,19 +53,16 @@ pub(super) const ENDPOINT: Command = Command {
 async fn health(invocation: Invocation) -> Result<(), Failure> {
     let context = Context::new(&invocation)?;
     let endpoints = context.endpoints(invocation.values.bool(&CLUSTER)).await?;
-    let mut checks = JoinSet::new();
-    for (index, endpoint) in endpoints.iter().enumerate() {
-        let (config, endpoint) = (context.config_of(endpoint), endpoint.clone());
-        let timeout = context.command_timeout;
-        checks.spawn(async move {
-            let health = match Client::connect(config).await {
-                Ok(client) => check(endpoint, &client.with_timeout(timeout)).await,
-                Err(error) => Health { endpoint, took: String::new(), error: error.to_string() },
-            };
-            (index, health)
-        });
+    let context = &context;
+    let mut checks = Race::new(endpoints.into_iter().enumerate().map(async |(index, endpoint)| {
+        let checked = context.ask(&endpoint, async |client| Ok(check(context, client).await)).await;
+        let (took, error) = checked?.unwrap_or_else(|error| (String::new(), error.to_string()));
+        Ok::<_, Failure>((index, Health { endpoint, took, error }))
+    }));
+    let mut list = Vec::new();
+    while let Some(checked) = checks.next().await {
+        list.push(checked?);
     }
-    let mut list = checks.join_all().await;
     list.sort_by_key(|(index, _)| *index);
     let list: Vec<Health> = list.into_iter().map(|(_, health)| health).collect();
     context.show(&list[..])?;
@@ -76,13 +73,16 @@ async fn health(invocation: Invocation) -> Result<(), Failure> {
     }
 }
 
-/// Returns whether a member answers a linearizable read and has no alarm.
-async fn check(endpoint: String, client: &Client) -> Health {
+/// Checks that a member answers a linearizable read and has no alarm. Returns the time of the read, and what is wrong.
+async fn check(context: &Context, client: &Client) -> (String, String) {
     let start = Instant::now();
     let request = RangeRequest { key: "health".into(), ..RangeRequest::default() };
     let answer = client.range(request).await;
     let took = go::duration(start.elapsed());
     let error = match answer {
+        Err(error) if error.is_user_missing() || error.is_refused_by_learner() => {
+            ask_for_health(context, client, &error).await
+        }
         // Without permission to read this key, the response still shows that there is a quorum.
         Err(error) if !error.is_permission_denied() => error.to_string(),
         Ok(_) | Err(_) => match client.alarm_list().await {
@@ -95,17 +95,34 @@ async fn check(endpoint: String, client: &Client) -> Health {
                 });
                 format!("Active Alarm(s): {}", names.collect::<String>())
             }
-            Err(_) => "Unable to fetch the alarm list".to_owned(),
+            Err(error) => format!("Unable to fetch the alarm list: {error}"),
         },
     };
-    Health { endpoint, took, error }
+    (took, error)
+}
+
+/// Lets a member that refuses the read make the same check itself, and returns what is wrong. `/health` needs no user, and
+/// learners serve it.
+async fn ask_for_health(context: &Context, client: &Client, refusal: &Error) -> String {
+    #[derive(serde::Deserialize)]
+    struct Page {
+        health: String,
+        #[serde(default)]
+        reason: String,
+    }
+    let page = page::get(context, client, &client.endpoints()[0], "/health").await;
+    match page.and_then(|page| serde_json::from_str(&page).map_err(|error| error.to_string())) {
+        Ok(Page { health, .. }) if health == "true" => String::new(),
+        Ok(Page { reason, .. }) => format!("/health says: {reason}"),
+        Err(error) => format!("{refusal}, and /health cannot be read: {error}"),
+    }
 }
 
 async fn status(invocation: Invocation) -> Result<(), Failure> {
     let context = Context::new(&invocation)?;
     let (mut list, mut failed) = (Vec::new(), false);
     for endpoint in context.endpoints(invocation.values.bool(&CLUSTER)).await? {
-        match context.client_at(&endpoint).await?.status().await {
+        match context.ask(&endpoint, Client::status).await? {
             Ok(status) => list.push((endpoint, status)),
             Err(error) => {
                 failed = true;
@@ -121,8 +138,8 @@ async fn hash_kv(invocation: Invocation) -> Result<(), Failure> {
     let context = Context::new(&invocation)?;
     let (mut list, mut failed) = (Vec::new(), None);
     for endpoint in context.endpoints(invocation.values.bool(&CLUSTER)).await? {
-        let client = context.client_at(&endpoint).await?;
-        match client.hash_kv(invocation.values.int(&REV)).await {
+        let revision = invocation.values.int(&REV);
+        match context.ask(&endpoint, async |client| client.hash_kv(revision).await).await? {
             Ok(hash) => list.push((endpoint, hash)),
             Err(error) => {
                 complain(&format!("Failed to get the hash of endpoint {endpoint} ({error})\n"))?;

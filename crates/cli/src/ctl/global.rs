@@ -7,7 +7,7 @@ use crate::command::{Flag, Invocation, Kind, Values};
 use crate::exit::{BAD_FEATURE, ERROR, Failure};
 use crate::printer::{Format, Printer};
 
-use super::{complain, log, prompt};
+use super::{complain, log, prompt, srv};
 
 const ENDPOINTS: Flag = Flag::with("endpoints", Kind::Strings, "127.0.0.1:2379", "gRPC endpoints");
 const DEBUG: Flag = Flag::switch("debug", "enable client-side debug logging");
@@ -144,6 +144,10 @@ fn with_environment(invocation: &Invocation) -> Result<Values, Failure> {
         if !name.starts_with(PREFIX) || is_watch && WATCH_VARIABLES.contains(&&*name) {
             continue;
         }
+        // Scripts for etcdctl 3.5 and earlier set this.
+        if name == "ETCDCTL_API" && value == "3" {
+            continue;
+        }
         let flag = flags.iter().find(|flag| variable(flag) == *name);
         match flag {
             Some(flag) if invocation.values.is_set(flag.name) => {
@@ -206,8 +210,13 @@ fn client_config(values: &Values) -> Result<client::Config, Failure> {
 }
 
 fn endpoints(values: &Values) -> Result<Vec<String>, Failure> {
-    if !values.text(&DISCOVERY_SRV).is_empty() {
-        return Err(Failure::new(ERROR, "--discovery-srv is not supported by this build"));
+    let domain = values.text(&DISCOVERY_SRV);
+    if !domain.is_empty() {
+        let name = values.text(&DISCOVERY_SRV_NAME);
+        let found = srv::endpoints(domain, name, values.bool(&INSECURE_DISCOVERY))?;
+        if !found.is_empty() {
+            return Ok(found);
+        }
     }
     let list = values.text(&ENDPOINTS);
     if list.is_empty() {
@@ -228,7 +237,10 @@ fn tls(values: &Values) -> Result<Option<client::Tls>, Failure> {
         cert: path(&CERT)?,
         key: path(&KEY)?,
         cacert: path(&CACERT)?,
-        server_name: None,
+        server_name: srv::server_name(
+            values.text(&DISCOVERY_SRV),
+            values.bool(&INSECURE_DISCOVERY),
+        ),
         skip_verify: values.bool(&INSECURE_SKIP_TLS_VERIFY),
     };
     let is_wanted = tls != client::Tls::default() || !values.bool(&INSECURE_TRANSPORT);

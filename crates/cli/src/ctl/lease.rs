@@ -88,6 +88,10 @@ async fn keep_alive(invocation: Invocation) -> Result<(), Failure> {
     while let Some(answer) = keep_alive.next().await {
         context.show(&answer)?;
     }
+    if let Some(error) = keep_alive.failure() {
+        let text = format!("lease {id:016x} was not renewed in time ({error})");
+        return Err(Failure::new(BAD_CONNECTION, text));
+    }
     if context.printer.format == Format::Simple {
         print(&format!("lease {id:016x} expired or revoked.\n"))?;
     }

@@ -13,7 +13,7 @@ use proto::etcdserverpb::{
 };
 use proto::mvccpb::event::EventType;
 
-use super::context::{Context, connect};
+use super::context::Context;
 use super::global::credentials;
 use super::{UTILITY, get, print};
 use crate::command::{Command, Flag, Invocation, Kind, Values};
@@ -96,7 +96,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         credentials: credentials(values, (&DEST_USER, &DEST_PASSWORD), "Destination Password: ")?,
         ..context.config.clone()
     };
-    let (source, destination) = (context.client().await?, connect(config).await?);
+    let (source, destination) = (context.client().await?, context.connect(config).await?);
     let mut mirror = Mirror {
         prefixes: Prefixes::new(values)?,
         ops_max: usize::try_from(values.unsigned(&MAX_TXN_OPS)).unwrap_or(usize::MAX),

@@ -1,9 +1,12 @@
 //! `move-leader`.
 
+use client::Client;
+
 use super::MAINTENANCE;
 use super::context::Context;
+use super::race::Race;
 use crate::command::{Command, Invocation};
-use crate::exit::{BAD_CONNECTION, Failure};
+use crate::exit::{ERROR, Failure};
 use crate::go;
 use crate::printer::LeaderMoved;
 
@@ -22,16 +25,42 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     let context = Context::new(&invocation)?;
     // The search for the leader and the transfer share one deadline.
     let client = context.hurried_client().await?;
-    for endpoint in client.endpoints() {
-        let member = client.at(endpoint).await;
-        let member = member.map_err(|error| Failure::new(BAD_CONNECTION, error))?;
-        let status = member.status().await?;
-        let id = status.header.unwrap_or_default().member_id;
-        if id == status.leader {
-            let answer = member.move_leader(target).await?;
-            return context.show(&LeaderMoved { from: id, to: target, answer });
+    if client.endpoints().len() > 1 {
+        // Waits for the next leader if the last one has just failed.
+        client.member_list(true).await?;
+    }
+    let mut members = Race::new(
+        client
+            .endpoints()
+            .iter()
+            .map(async |endpoint| (endpoint, leader_at(&client, endpoint).await)),
+    );
+    let mut failures = Vec::new();
+    while let Some((endpoint, leader)) = members.next().await {
+        match leader {
+            Ok(Some((member, id))) => {
+                let answer = member.move_leader(target).await?;
+                return context.show(&LeaderMoved { from: id, to: target, answer });
+            }
+            Ok(None) => {}
+            Err(error) if client.endpoints().len() == 1 => return Err(error.into()),
+            Err(error) => failures.push(format!("; {endpoint}: {error}")),
         }
     }
-    let endpoints = client.endpoints().join(" ");
-    Err(Failure::bad_arguments(format!("no leader endpoint given at [{endpoints}]")))
+    let text = format!("no leader endpoint given at [{}]", client.endpoints().join(" "));
+    if failures.is_empty() {
+        return Err(Failure::bad_arguments(text));
+    }
+    Err(Failure::new(ERROR, text + &failures.concat()))
+}
+
+/// Returns a client of the member at `endpoint` and its id, if that member is the leader.
+async fn leader_at(
+    client: &Client,
+    endpoint: &str,
+) -> Result<Option<(Client, u64)>, client::Error> {
+    let member = client.at(endpoint).await?;
+    let status = member.status().await?;
+    let id = status.header.unwrap_or_default().member_id;
+    Ok((id == status.leader).then_some((member, id)))
 }

@@ -9,7 +9,7 @@ use std::time::Instant;
 use client::{Checksum, Client, Snapshot, Verdict};
 
 use super::context::Context;
-use super::{MAINTENANCE, log, print};
+use super::{MAINTENANCE, former, log, print};
 use crate::command::{Command, Invocation};
 use crate::exit::{Failure, INTERRUPTED};
 use crate::go;
@@ -47,6 +47,7 @@ pub(super) const SNAPSHOT: Command = Command {
         run: Some(|invocation| Box::pin(save(invocation))),
         ..Command::NONE
     }],
+    former: &[former::RESTORE, crate::utl::status::STATUS],
     ..Command::NONE
 };
 

@@ -92,18 +92,20 @@ async fn operations(input: &mut impl BufRead) -> Result<Vec<RequestOp>, Failure>
 }
 
 /// Returns the next line of a block, or `None` at its end.
-fn block_line(input: &mut impl BufRead) -> Result<Option<String>, Failure> {
+fn block_line(input: &mut impl BufRead) -> Result<Option<Vec<u8>>, Failure> {
     let mut line = Vec::new();
     input.read_until(b'\n', &mut line).map_err(|error| Failure::new(INVALID_INPUT, error))?;
     if line.last() != Some(&b'\n') {
         return Err(Failure::new(INVALID_INPUT, "EOF"));
     }
-    let line = String::from_utf8_lossy(&line).trim().to_owned();
-    Ok(if line.is_empty() { None } else { Some(line) })
+    let line =
+        str::from_utf8(&line).map_or_else(|_| line.trim_ascii(), |text| text.trim().as_bytes());
+    Ok(if line.is_empty() { None } else { Some(line.to_vec()) })
 }
 
-async fn operation(line: &str) -> Result<Operation, Failure> {
-    let words = words::split(line)?;
+async fn operation(line: impl AsRef<[u8]>) -> Result<Operation, Failure> {
+    let words = words::split(line.as_ref())?;
+    let line = String::from_utf8_lossy(line.as_ref());
     if words.len() < 2 {
         let text = format!("invalid txn compare request: {line}");
         return Err(Failure::new(INVALID_INPUT, text));
@@ -120,11 +122,14 @@ async fn operation(line: &str) -> Result<Operation, Failure> {
 }
 
 /// Parses `target("key") op "value"`.
-fn comparison(line: &str) -> Result<Compare, Failure> {
+fn comparison(line: impl AsRef<[u8]>) -> Result<Compare, Failure> {
+    let (bytes, line) = (line.as_ref(), String::from_utf8_lossy(line.as_ref()));
     let wrong = |what: String| Failure::new(INVALID_INPUT, what);
-    let Some((target, rest)) = line.split_once('(') else {
+    let Some(parenthesis) = bytes.iter().position(|byte| *byte == b'(') else {
         return Err(wrong(format!("malformed comparison: {line}")));
     };
+    let (target, rest) =
+        (&*String::from_utf8_lossy(&bytes[..parenthesis]), &bytes[parenthesis + 1..]);
     let parts = Parts::read(rest);
     let Some((key, operator, value)) = parts.all() else {
         let shown = parts.shown(target);
@@ -142,7 +147,7 @@ fn comparison(line: &str) -> Result<Compare, Failure> {
         "val" | "value" => {
             (CompareTarget::Value, TargetUnion::Value(Bytes::copy_from_slice(value)))
         }
-        "lease" => (CompareTarget::Lease, TargetUnion::Lease(number()?)),
+        "lease" => (CompareTarget::Lease, TargetUnion::Lease(lease_id(value).ok_or_else(invalid)?)),
         other => {
             return Err(wrong(format!("malformed comparison: {line} (unknown target {other})")));
         }
@@ -163,6 +168,13 @@ fn comparison(line: &str) -> Result<Compare, Failure> {
     })
 }
 
+/// Parses a lease ID. It is hexadecimal if it has the 16 digits that `lease grant` prints, or a letter; else it is decimal, as in
+/// JSON.
+fn lease_id(value: &[u8]) -> Option<i64> {
+    let text = str::from_utf8(value).ok()?;
+    go::parse_int(text).ok().filter(|_| text.len() != 16).or_else(|| go::parse_hex(text).ok())
+}
+
 /// The text after the parenthesis of a comparison, as far as it could be parsed.
 #[derive(Debug, Default)]
 struct Parts {
@@ -173,16 +185,17 @@ struct Parts {
 
 impl Parts {
     /// Parses `"key") op "value"` and ignores the rest.
-    fn read(text: &str) -> Self {
+    fn read(text: &[u8]) -> Self {
         let mut parts = Self::default();
-        let Some((key, rest)) = go::unquote(text.trim_start()) else { return parts };
+        let Some((key, rest)) = go::unquote(text.trim_ascii_start()) else { return parts };
         parts.key = Some(key);
-        let rest = rest.strip_prefix(')').filter(|rest| rest.starts_with([' ', '\t']));
-        let Some(rest) = rest.map(str::trim_start) else { return parts };
-        let (operator, rest) = rest.split_once([' ', '\t']).unwrap_or((rest, ""));
+        let [b')', b' ' | b'\t', rest @ ..] = rest else { return parts };
+        let rest = rest.trim_ascii_start();
+        let end = rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len());
+        let (operator, rest) = rest.split_at(end);
         if !operator.is_empty() {
-            parts.operator = Some(operator.to_owned());
-            parts.value = go::unquote(rest.trim_start()).map(|(value, _)| value);
+            parts.operator = Some(String::from_utf8_lossy(operator).into_owned());
+            parts.value = go::unquote(rest.trim_ascii_start()).map(|(value, _)| value);
         }
         parts
     }

@@ -2,7 +2,7 @@
 
 use super::{UTILITY, complain, global, print};
 use crate::command::{Command, Invocation, Path, flag_usages, help, usage};
-use crate::exit::Failure;
+use crate::exit::{ERROR, Failure};
 
 /// The release that this tool is compatible with.
 const VERSION: &str = server::ETCD_VERSION;
@@ -38,9 +38,10 @@ pub(super) const VERSION_COMMAND: Command = Command {
 
 fn show_help(invocation: &Invocation) -> Result<(), Failure> {
     let (path, rest) = Path::find(invocation.path.top(), &invocation.arguments);
-    if let Some(unknown) = rest.first().filter(|_| path.command().name() == path.top().name()) {
+    if let Some(unknown) = rest.first().filter(|_| path.command().run.is_none()) {
         let unknown = unknown.to_string_lossy();
-        return complain(&format!("Unknown help topic [`{unknown}`]\n{}", usage(&path)));
+        complain(&format!("Unknown help topic [`{unknown}`]\n{}", usage(&path)))?;
+        return Err(Failure::silent(ERROR));
     }
     print(&help(&path))
 }

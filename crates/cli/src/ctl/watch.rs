@@ -207,8 +207,9 @@ enum Line {
 }
 
 impl Line {
-    fn read(line: &str, defaults: &Defaults) -> Result<Self, Failure> {
-        let words = words::split(line)?;
+    fn read(line: impl AsRef<[u8]>, defaults: &Defaults) -> Result<Self, Failure> {
+        let words = words::split(line.as_ref())?;
+        let line = String::from_utf8_lossy(line.as_ref());
         let Some((verb, rest)) = words.split_first() else {
             let text = format!("Invalid command: {line} (watch and progress supported)\n");
             return Ok(Self::Wrong(text));
@@ -255,8 +256,7 @@ async fn interactive(invocation: &Invocation, defaults: Defaults) -> Result<(), 
         };
         let error = match read {
             Ok(_) if line.last() == Some(&b'\n') => {
-                let line = String::from_utf8_lossy(&line);
-                obey(line.trim_end_matches('\n'), &defaults, &context, &stream, &failed).await?;
+                obey(&line[..line.len() - 1], &defaults, &context, &stream, &failed).await?;
                 continue;
             }
             Ok(_) => "EOF".to_owned(),
@@ -268,7 +268,7 @@ async fn interactive(invocation: &Invocation, defaults: Defaults) -> Result<(), 
 }
 
 async fn obey(
-    line: &str,
+    line: &[u8],
     defaults: &Defaults,
     context: &Arc<Context>,
     stream: &WatchStream,

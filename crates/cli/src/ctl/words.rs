@@ -6,28 +6,28 @@ use crate::go;
 /// Splits `line` at white space; `"…"` with escapes and `'…'` without are one word each.
 ///
 /// Like etcdctl, skips a quote without a closing one.
-pub(super) fn split(line: &str) -> Result<Vec<Vec<u8>>, Failure> {
+pub(super) fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, Failure> {
     let mut words = Vec::new();
     let mut rest = line;
-    while let Some(first) = rest.chars().next() {
+    while let Some(first) = rest.first() {
         let length = match first {
-            '"' => double_quoted(rest),
-            '\'' => rest[1..].find('\'').map(|end| end + 2),
-            c if c.is_ascii_whitespace() => None,
-            _ => Some(rest.find(|c: char| c.is_ascii_whitespace()).unwrap_or(rest.len())),
+            b'"' => double_quoted(rest),
+            b'\'' => rest[1..].iter().position(|byte| byte == first).map(|end| end + 2),
+            _ if first.is_ascii_whitespace() => None,
+            _ => Some(rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len())),
         };
         let Some(length) = length else {
-            rest = &rest[first.len_utf8()..];
+            rest = &rest[1..];
             continue;
         };
         let (word, behind) = rest.split_at(length);
         words.push(match first {
-            '"' => {
+            b'"' => {
                 let wrong = || Failure::new(INVALID_INPUT, "invalid syntax");
                 go::unquote(word).ok_or_else(wrong)?.0
             }
-            '\'' => word.as_bytes()[1..word.len() - 1].to_vec(),
-            _ => word.as_bytes().to_vec(),
+            b'\'' => word[1..word.len() - 1].to_vec(),
+            _ => word.to_vec(),
         });
         rest = behind;
     }
@@ -35,13 +35,13 @@ pub(super) fn split(line: &str) -> Result<Vec<Vec<u8>>, Failure> {
 }
 
 /// Returns the length of the quoted word at the beginning, if its closing quote is there.
-fn double_quoted(text: &str) -> Option<usize> {
+fn double_quoted(text: &[u8]) -> Option<usize> {
     let mut is_escaped = false;
-    for (index, c) in text.char_indices().skip(1) {
-        match c {
+    for (index, byte) in text.iter().enumerate().skip(1) {
+        match byte {
             _ if is_escaped => is_escaped = false,
-            '\\' => is_escaped = true,
-            '"' => return Some(index + 1),
+            b'\\' => is_escaped = true,
+            b'"' => return Some(index + 1),
             _ => {}
         }
     }
@@ -54,7 +54,7 @@ mod tests {
 
     #[track_caller]
     fn check(line: &str, words: &[&str]) {
-        let split = split(line).unwrap();
+        let split = split(line.as_bytes()).unwrap();
         let split: Vec<_> = split.iter().map(|word| String::from_utf8_lossy(word)).collect();
         assert_eq!(split, words, "{line}");
     }
@@ -70,6 +70,6 @@ mod tests {
 
     #[test]
     fn unknown_escapes_are_invalid_input() {
-        assert_eq!(split(r#"put a "\q""#).unwrap_err().code, INVALID_INPUT);
+        assert_eq!(split(br#"put a "\q""#).unwrap_err().code, INVALID_INPUT);
     }
 }

@@ -77,7 +77,6 @@ impl Answer for [(String, StatusResponse)] {
             to.line("Leader", status.leader)?;
             to.line("IsLearner", status.is_learner)?;
             to.line("RaftIndex", status.raft_index)?;
-            to.line("RaftTerm", status.raft_term)?;
             to.line("RaftAppliedIndex", status.raft_applied_index)?;
             to.line("Errors", format_args!("[{}]", status.errors.join(" ")))?;
             to.text("Endpoint", endpoint)?;

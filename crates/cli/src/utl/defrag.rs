@@ -21,7 +21,7 @@ pub(super) const DEFRAG: Command = Command {
     ..Command::NONE
 };
 
-async fn run(invocation: Invocation) -> Result<(), Failure> {
+pub(crate) async fn run(invocation: Invocation) -> Result<(), Failure> {
     let path = invocation.values.text(&DATA_DIR).to_owned();
     let database = PathBuf::from(&path);
     let work = tokio::task::spawn_blocking(move || {

@@ -8,7 +8,7 @@ use tracing::Level;
 use crate::ctl::log::{Lines, set_up, write_for_people};
 use crate::program;
 
-pub(super) fn start() {
+pub(crate) fn start() {
     set_up(Lines { max: Level::INFO, write });
 }
 

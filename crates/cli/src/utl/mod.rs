@@ -2,15 +2,15 @@
 
 mod check;
 mod convert;
-mod defrag;
+pub(crate) mod defrag;
 mod files;
 mod hashkv;
-mod log;
+pub(crate) mod log;
 mod migrate;
 mod owner;
 mod report;
-mod restore;
-mod status;
+pub(crate) mod restore;
+pub(crate) mod status;
 mod v2;
 
 use std::ffi::OsString;

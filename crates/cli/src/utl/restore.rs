@@ -63,7 +63,7 @@ const SKIP_HASH_CHECK: Flag = Flag::switch(
 pub(super) const WAL_DIR: Flag =
     Flag::text("wal-dir", "Path to the WAL directory (use --data-dir if none given)");
 
-pub(super) const RESTORE: Command = Command {
+pub(crate) const RESTORE: Command = Command {
     usage: "restore <filename> --data-dir {output dir} [options]",
     short: "Restores an etcd member snapshot to an etcd directory",
     flags: &[
@@ -82,7 +82,7 @@ pub(super) const RESTORE: Command = Command {
     ..Command::NONE
 };
 
-fn run(invocation: &Invocation) -> Result<(), Failure> {
+pub(crate) fn run(invocation: &Invocation) -> Result<(), Failure> {
     let [snapshot] = invocation.arguments.as_slice() else {
         return Err(Failure::bad_arguments("snapshot restore requires exactly one argument"));
     };

@@ -15,7 +15,7 @@ use crate::exit::{ERROR, Failure};
 use crate::go;
 use crate::printer::si_bytes;
 
-pub(super) const STATUS: Command = Command {
+pub(crate) const STATUS: Command = Command {
     usage: "status <filename>",
     short: "Gets backend snapshot status of a given file",
     long: Some(

@@ -26,19 +26,19 @@ pub(super) fn understand(root: &'static Command, words: &[OsString]) -> Result<R
         if values.bool(&VERSION) {
             return Ok(Request::Print("etcdctl version 2.0.5\n".to_owned()));
         }
-        let find = |name: &String| commands.iter().find(|command| command.name == name);
+        let find = |name: &String| {
+            let command = commands.iter().find(|command| command.name == name);
+            command.ok_or_else(|| Failure::new(FAILED, format_args!("No help topic for '{name}'")))
+        };
         match words {
             _ if values.bool(&HELP) => return Ok(Request::Print(help::page(&path))),
             [] => return Ok(Request::Print(help::page(&path))),
             [name, topic @ ..] if name == "help" || name == "h" => {
-                path.extend(topic.first().and_then(find));
+                path.extend(topic.first().map(find).transpose()?);
                 return Ok(Request::Print(help::page(&path)));
             }
             [name, rest @ ..] => {
-                let command = find(name).ok_or_else(|| {
-                    Failure::new(FAILED, format_args!("No help topic for '{name}'"))
-                })?;
-                path.push(command);
+                path.push(find(name)?);
                 words = rest;
             }
         }
@@ -54,7 +54,10 @@ pub(super) fn understand(root: &'static Command, words: &[OsString]) -> Result<R
         return Ok(Request::Print(help::page(&path)));
     }
     match command.action {
-        Action::Run(run) => Ok(Request::Run(run, Call { values, arguments: arguments.to_vec() })),
+        Action::Run(run) => Ok(Request::Run(
+            run,
+            Call { name: command.name, values, arguments: arguments.to_vec() },
+        )),
         Action::Group(_) => unreachable!("the loop ends with a command that runs"),
     }
 }
@@ -145,6 +148,7 @@ mod tests {
             ("ls /a --sort=maybe", "invalid value \"maybe\" for flag -sort: "),
             ("set --ttl", "flag needs an argument: -ttl"),
             ("lst", "No help topic for 'lst'"),
+            ("member help lst", "No help topic for 'lst'"),
         ] {
             let found = read(line).expect_err(line);
             assert!(found.starts_with(error), "{line}: {found}");

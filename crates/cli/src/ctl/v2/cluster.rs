@@ -1,8 +1,9 @@
 //! The members of a cluster, and requests to whichever of them answers.
 
+use std::cell::Cell;
 use std::io;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,9 +13,10 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Method, Request, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
+use super::choice::{HEAD_START, PROBE_INTERVAL};
 use super::{REFUSED, UNREACHABLE, error, text};
-use crate::command::{Flag, Values};
-use crate::ctl::{complain, prompt};
+use crate::command::{Flag, Kind, Values};
+use crate::ctl::{complain, prompt, srv};
 use crate::exit::Failure;
 use crate::program::is_quorate;
 
@@ -28,6 +30,18 @@ pub(super) const PEERS: Flag = text(
 )
 .short('C');
 pub(super) const ENDPOINTS: Flag = text("endpoints", "the same as --peers");
+pub(super) const ENDPOINT: Flag = text("endpoint", "the same as --peers");
+pub(super) const DISCOVERY_SRV: Flag =
+    text("discovery-srv", "domain name to query for SRV records describing cluster endpoints")
+        .short('D');
+pub(super) const INSECURE_DISCOVERY: Flag =
+    Flag::switch("insecure-discovery", "accept insecure SRV records describing cluster endpoints");
+pub(super) const TIMEOUT: Flag = Flag::with(
+    "timeout",
+    Kind::Duration,
+    "5s",
+    "how long to look for a member that can serve a request",
+);
 pub(super) const USERNAME: Flag =
     text("username", "username[:password] for authentication (prompt if password is not supplied)")
         .short('u');
@@ -49,9 +63,15 @@ const PATH: &AsciiSet = &PLAIN.remove(b'/');
 /// A cluster.
 #[derive(Debug)]
 pub(super) struct Cluster {
-    http: HttpClient,
+    pub(super) http: HttpClient,
     /// The client URLs of its members.
     pub(super) endpoints: Vec<String>,
+    /// The index of the endpoint that gets the next request.
+    pub(super) present: Cell<usize>,
+    /// When that was chosen.
+    pub(super) chosen: Cell<Option<Instant>>,
+    /// How long the search for a member may take.
+    pub(super) timeout: Duration,
     authorization: Option<HeaderValue>,
     is_debug: bool,
 }
@@ -118,7 +138,9 @@ impl Cluster {
             let path = PathBuf::from(given(values, &[flag], &[variable]));
             Some(path).filter(|path| !path.as_os_str().is_empty())
         };
+        let domain = given(values, &[&DISCOVERY_SRV], &["ETCDCTL_DISCOVERY_SRV"]);
         let files = Tls {
+            server_name: srv::server_name(&domain, values.bool(&INSECURE_DISCOVERY)),
             cert: path(&CERT_FILE, "ETCDCTL_CERT_FILE"),
             key: path(&KEY_FILE, "ETCDCTL_KEY_FILE"),
             cacert: path(&CA_FILE, "ETCDCTL_CA_FILE"),
@@ -126,7 +148,12 @@ impl Cluster {
         };
         let mut cluster = Self {
             http: HttpClient::new(files).map_err(|reason| error(REFUSED, reason))?,
-            endpoints: endpoints(values),
+            endpoints: endpoints(values, &domain)?,
+            present: Cell::new(0),
+            chosen: Cell::new(None),
+            timeout: Some(values.duration(&TIMEOUT))
+                .filter(|timeout| !timeout.is_zero())
+                .unwrap_or(Duration::MAX),
             authorization: authorization(values)?,
             is_debug: values.bool(&DEBUG),
         };
@@ -141,33 +168,36 @@ impl Cluster {
 
     async fn sync(&mut self) -> Result<(), Failure> {
         let machines = Query::new(Method::GET, "/v2/machines");
-        let mut reason = String::new();
-        for endpoint in &self.endpoints {
-            let answer = async {
-                self.http
-                    .connect(endpoint)
-                    .await?
-                    .send(self.request(&machines)?)
-                    .await?
-                    .whole()
-                    .await
-            };
-            match answer.await.map(|(head, body)| (head.status, body)) {
-                Ok((StatusCode::OK, urls)) => {
-                    self.prefer(&String::from_utf8_lossy(&urls));
-                    return Ok(());
-                }
-                Ok((StatusCode::NOT_FOUND, _)) => {
-                    let text = format!(
-                        "{endpoint} does not serve the v2 API: --enable-v2 is missing there"
-                    );
-                    return Err(error(UNREACHABLE, text));
-                }
+        let first = self.first(&machines, HEAD_START, |head| {
+            head.status != StatusCode::NOT_FOUND && !head.status.is_server_error()
+        });
+        let reason = match tokio::time::timeout(self.timeout, first).await {
+            Ok(Ok((_, (head, urls)))) => {
                 // Not every user may see the members.
-                Ok(_) => return Ok(()),
-                Err(error) => reason = format!(": {error}"),
+                if head.status == StatusCode::OK {
+                    self.prefer(&String::from_utf8_lossy(&urls));
+                }
+                return Ok(());
             }
-        }
+            Ok(Err(replies)) => {
+                let mut reason = String::new();
+                for (index, reply) in replies {
+                    match reply.map(|(head, _)| head.status) {
+                        Ok(StatusCode::NOT_FOUND) => {
+                            let endpoint = &self.endpoints[index];
+                            let text = format!(
+                                "{endpoint} does not serve the v2 API: --enable-v2 is missing there"
+                            );
+                            return Err(error(UNREACHABLE, text));
+                        }
+                        Ok(_) => return Ok(()),
+                        Err(error) => reason = format!(": {error}"),
+                    }
+                }
+                reason
+            }
+            Err(_elapsed) => ": no answer within --timeout".to_owned(),
+        };
         let reason = if is_quorate() { reason } else { String::new() };
         let endpoints = self.endpoints.join(", ");
         Err(error(
@@ -184,12 +214,17 @@ impl Cluster {
         self.endpoints.append(&mut given);
     }
 
-    /// Sends a request to one member after the other, until one answers. A change is sent again only if it was not sent before.
+    /// Sends a request to a healthy member, and then to one after the other, until one answers. A change is sent again only if it was not sent before.
     pub(super) async fn open(&self, query: &Query) -> Result<HttpResponse, Failure> {
         let is_read = query.method == Method::GET;
         let attempts = (2 * self.endpoints.len()).saturating_sub(1);
         let mut pause = PAUSE_MIN;
-        for (attempt, endpoint) in (1..=attempts).zip(self.endpoints.iter().cycle()) {
+        let is_local = is_read && !query.parameters.iter().any(|(name, _)| *name == "quorum");
+        self.choose(if is_local { PROBE_INTERVAL } else { self.timeout }).await;
+        let mut cause = String::new();
+        for attempt in 1..=attempts {
+            let index = self.present.get();
+            let endpoint = &self.endpoints[index];
             if self.is_debug {
                 let form = query.form.iter().map(|(name, value)| format!(" -d {name}={value}"));
                 let (form, uri) = (form.collect::<String>(), query.uri());
@@ -199,32 +234,39 @@ impl Cluster {
                 ))?;
             }
             let request = self.request(query)?;
-            if let Ok(connection) = self.http.connect(endpoint).await {
-                match connection.send(request).await {
-                    Ok(response)
-                        if is_read
-                            && response.head.status.is_server_error()
-                            && attempt < attempts => {}
-                    Ok(response) => return Ok(response),
-                    Err(_) if is_read => {}
-                    Err(reason) => {
-                        let text = format!(
-                            "{reason}; whether {endpoint} has made the change is not known"
-                        );
-                        return Err(error(REFUSED, text));
-                    }
+            let mut is_sent = false;
+            let response = async {
+                let connection = self.http.connect(endpoint).await?;
+                is_sent = true;
+                connection.send(request).await
+            };
+            let response = tokio::select! {
+                response = response => response,
+                () = self.replaced(), if is_read => continue,
+            };
+            match response {
+                Ok(response)
+                    if is_read && response.head.status.is_server_error() && attempt < attempts => {}
+                Ok(response) => return Ok(response),
+                Err(reason) if is_sent && !is_read => {
+                    let text =
+                        format!("{reason}; whether {endpoint} has made the change is not known");
+                    return Err(error(REFUSED, text));
                 }
+                Err(reason) if is_quorate() => cause = format!(": {endpoint}: {reason}"),
+                Err(_) => {}
             }
+            self.present.set((index + 1) % self.endpoints.len());
             if attempt < attempts {
                 tokio::time::sleep(pause).await;
                 pause = (2 * pause).min(PAUSE_MAX);
             }
         }
         let text = "501: All the given peers are not reachable (Tried to connect to each peer twice and failed) [0]";
-        Err(error(REFUSED, text))
+        Err(error(REFUSED, format_args!("{text}{cause}")))
     }
 
-    fn request(&self, query: &Query) -> io::Result<Request<Bytes>> {
+    pub(super) fn request(&self, query: &Query) -> io::Result<Request<Bytes>> {
         let (content_type, body) = match &query.document {
             Some(document) => ("application/json", document.clone()),
             None => ("application/x-www-form-urlencoded", encode(&query.form)),
@@ -246,9 +288,15 @@ fn given(values: &Values, flags: &[&Flag], variables: &[&str]) -> String {
     flags.chain(variables).find(|text| !text.is_empty()).unwrap_or_default()
 }
 
-fn endpoints(values: &Values) -> Vec<String> {
+fn endpoints(values: &Values, domain: &str) -> Result<Vec<String>, Failure> {
+    if !domain.is_empty() {
+        let found = srv::endpoints(domain, "", values.bool(&INSECURE_DISCOVERY))?;
+        if !found.is_empty() {
+            return Ok(found);
+        }
+    }
     let variables = ["ETCDCTL_PEERS", "ETCDCTL_ENDPOINTS", "ETCDCTL_ENDPOINT"];
-    let list = match given(values, &[&PEERS, &ENDPOINTS], &variables) {
+    let list = match given(values, &[&PEERS, &ENDPOINTS, &ENDPOINT], &variables) {
         list if list.is_empty() => DEFAULT_ENDPOINTS.to_owned(),
         list => list,
     };
@@ -257,7 +305,7 @@ fn endpoints(values: &Values) -> Vec<String> {
         Some(_) => endpoint.to_owned(),
         None => format!("http://{endpoint}"),
     };
-    endpoints.map(with_scheme).collect()
+    Ok(endpoints.map(with_scheme).collect())
 }
 
 fn authorization(values: &Values) -> Result<Option<HeaderValue>, Failure> {

@@ -6,18 +6,25 @@ use std::time::Duration;
 use http::Method;
 use serde::Deserialize;
 
+use super::choice::HEAD_START;
 use super::cluster::{Cluster, Query};
 use super::node::Answer;
 use super::{Call, Command, FAILED};
+use crate::command::Flag;
 use crate::ctl::print;
 use crate::exit::Failure;
 
 /// Time in which the log has to grow.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Time between two checks with `--forever`.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) const FOREVER: Flag =
+    Flag::switch("forever", "forever check the health every 10 second until CTRL+C").short('f');
 
 pub(super) const CLUSTER_HEALTH: Command =
-    Command::new("cluster-health", "check the health of the etcd cluster", &[], |call| {
-        Box::pin(check(call))
+    Command::new("cluster-health", "check the health of the etcd cluster", &[FOREVER], |call| {
+        Box::pin(run(call))
     });
 
 /// The leader's view of the cluster.
@@ -37,20 +44,32 @@ struct Counts {
     success: u64,
 }
 
-async fn check(call: Call) -> Result<(), Failure> {
+async fn run(call: Call) -> Result<(), Failure> {
     let cluster = Cluster::connect(&call.values).await?;
+    loop {
+        match check(&cluster).await {
+            Ok(()) | Err(Failure { code: FAILED, .. }) if call.values.bool(&FOREVER) => {}
+            outcome => return outcome,
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+async fn check(cluster: &Cluster) -> Result<(), Failure> {
     let unhealthy = || {
         print("cluster is unhealthy\n")?;
         Err(Failure::silent(FAILED))
     };
-    let Some((cluster, before)) = find_leader(cluster).await else { return unhealthy() };
-    let first = progress(&cluster).await;
+    // Waits for the next leader if the last one has just failed.
+    cluster.choose(cluster.timeout).await;
+    let Some(before) = find_leader(cluster).await else { return unhealthy() };
+    let first = progress(cluster).await;
     tokio::time::sleep(PAUSE).await;
-    let second = progress(&cluster).await;
+    let second = progress(cluster).await;
     let has_grown = first.zip(second).is_some_and(|((term, index), (later_term, later_index))| {
         term == later_term && index != later_index
     });
-    let Some((_, after)) = find_leader(cluster).await.filter(|_| has_grown) else {
+    let Some(after) = find_leader(cluster).await.filter(|_| has_grown) else {
         return unhealthy();
     };
     let mut members = BTreeMap::from([(&after.leader, true)]);
@@ -67,19 +86,13 @@ async fn check(call: Call) -> Result<(), Failure> {
     print(&format!("cluster is healthy\n{}", members.collect::<String>()))
 }
 
-/// Returns the member that is the leader, and its view. Only that one answers.
-async fn find_leader(mut cluster: Cluster) -> Option<(Cluster, Leader)> {
+/// Makes the leader the present member, and returns its view. Only that one answers.
+async fn find_leader(cluster: &Cluster) -> Option<Leader> {
     let query = Query::new(Method::GET, "/v2/stats/leader");
-    for endpoint in std::mem::take(&mut cluster.endpoints) {
-        cluster.endpoints = vec![endpoint];
-        let Ok(response) = cluster.open(&query).await else { continue };
-        if let Ok((_, body)) = response.whole().await
-            && let Ok(leader) = serde_json::from_slice(&body)
-        {
-            return Some((cluster, leader));
-        }
-    }
-    None
+    let found = cluster.first(&query, HEAD_START, |head| head.status.is_success());
+    let (index, (_, body)) = tokio::time::timeout(cluster.timeout, found).await.ok()?.ok()?;
+    cluster.present.set(index);
+    serde_json::from_slice(&body).ok()
 }
 
 /// Returns the term and the index of the log.

@@ -13,7 +13,9 @@ pub(super) fn page(path: &[&'static Command]) -> String {
     let command = path[path.len() - 1];
     let names: Vec<&str> = path.iter().map(|command| command.name).collect();
     let is_root = path.len() == 1;
-    let flags: Vec<_> = command.flags.iter().map(flag).collect();
+    // The pages of commands stay those of etcdctl 2.0, whose options had no letters there.
+    let has_letters = matches!(command.action, Action::Group(_));
+    let flags: Vec<_> = command.flags.iter().map(|each| flag(each, has_letters)).collect();
     let mut text = match command.action {
         Action::Group(_) => {
             let name = names.join(" ");
@@ -52,9 +54,10 @@ pub(super) fn page(path: &[&'static Command]) -> String {
 }
 
 /// An option's names and default, and what it is for.
-fn flag(flag: &Flag) -> (String, &'static str) {
+fn flag(flag: &Flag, has_letter: bool) -> (String, &'static str) {
     let dashes = if flag.name.len() == 1 { "-" } else { "--" };
-    let short = flag.short.map(|short| format!(", -{short}")).unwrap_or_default();
+    let short =
+        flag.short.filter(|_| has_letter).map(|short| format!(", -{short}")).unwrap_or_default();
     let default = match (flag.kind, flag.default) {
         (Kind::Bool, _) => String::new(),
         (_, "") => " ".to_owned(),

@@ -19,12 +19,14 @@ const SWAP_WITH_INDEX: Flag = number("swap-with-index", "previous index");
 const WITH_VALUE: Flag = text("with-value", "previous value");
 const WITH_INDEX: Flag = number("with-index", "previous index");
 const SORT: Flag = Flag::switch("sort", "returns result in sorted order");
-const QUORUM: Flag = Flag::switch("quorum", "require quorum for get request");
+const QUORUM: Flag = Flag::switch("quorum", "require quorum for get request").short('q');
 const DIR: Flag =
     Flag::switch("dir", "removes the key if it is an empty directory or a key-value pair");
 const REMOVE_ALL: Flag =
-    Flag::switch("recursive", "removes the key and all child keys(if it is a directory)");
-const LIST_ALL: Flag = Flag::switch("recursive", "returns all values for key and child keys");
+    Flag::switch("recursive", "removes the key and all child keys(if it is a directory)")
+        .short('r');
+const LIST_ALL: Flag =
+    Flag::switch("recursive", "returns all values for key and child keys").short('r');
 const SLASH: Flag = Flag::switch("p", "append slash (/) to directories");
 
 pub(super) const MK: Command =

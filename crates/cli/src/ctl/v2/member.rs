@@ -1,6 +1,6 @@
 //! `member`: lists, adds and removes members.
 
-use http::{Method, StatusCode};
+use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -73,7 +73,7 @@ async fn add(call: Call) -> Result<(), Failure> {
     };
     let cluster = connect(&call).await?;
     let query = with_urls(Query::new(Method::POST, PATH), url)?;
-    let added = ask(&cluster, &query, StatusCode::CREATED).await?;
+    let added = ask(&cluster, &query).await?;
     let added: Member = serde_json::from_slice(&added).map_err(failure)?;
     print(&format!("Added member named {name} with ID {} to cluster\n", added.id))?;
     let mut urls = Vec::new();
@@ -108,7 +108,7 @@ async fn remove(call: Call) -> Result<(), Failure> {
         return Err(failure(text));
     }
     let query = Query::new(Method::DELETE, &format!("{PATH}/{id}"));
-    ask(&cluster, &query, StatusCode::NO_CONTENT).await?;
+    ask(&cluster, &query).await?;
     print(&format!("Removed member {id} from cluster\n"))
 }
 
@@ -120,21 +120,21 @@ async fn update(call: Call) -> Result<(), Failure> {
     };
     let cluster = connect(&call).await?;
     let query = with_urls(Query::new(Method::PUT, &format!("{PATH}/{id}")), urls)?;
-    ask(&cluster, &query, StatusCode::NO_CONTENT).await?;
+    ask(&cluster, &query).await?;
     print(&format!("Updated member with ID {id} in cluster\n"))
 }
 
 /// These commands know only one exit code.
-fn failure(reason: impl std::fmt::Display) -> Failure {
+pub(super) fn failure(reason: impl std::fmt::Display) -> Failure {
     Failure::new(FAILED, reason)
 }
 
-async fn connect(call: &Call) -> Result<Cluster, Failure> {
+pub(super) async fn connect(call: &Call) -> Result<Cluster, Failure> {
     Cluster::connect(&call.values).await.map_err(|failure| Failure { code: FAILED, ..failure })
 }
 
 async fn members(cluster: &Cluster) -> Result<Vec<Member>, Failure> {
-    let listed = ask(cluster, &Query::new(Method::GET, PATH), StatusCode::OK).await?;
+    let listed = ask(cluster, &Query::new(Method::GET, PATH)).await?;
     let Members { members } = serde_json::from_slice(&listed).map_err(failure)?;
     Ok(members)
 }
@@ -145,15 +145,12 @@ fn with_urls(query: Query, urls: &str) -> Result<Query, Failure> {
     Ok(query.document(&json!({ "peerURLs": urls })))
 }
 
-async fn ask(
-    cluster: &Cluster,
-    query: &Query,
-    expected: StatusCode,
-) -> Result<bytes::Bytes, Failure> {
+/// Returns the body of a successful response.
+pub(super) async fn ask(cluster: &Cluster, query: &Query) -> Result<bytes::Bytes, Failure> {
     let response =
         cluster.open(query).await.map_err(|failure| Failure { code: FAILED, ..failure })?;
     let (head, body) = response.whole().await?;
-    if head.status == expected {
+    if head.status.is_success() {
         return Ok(body);
     }
     Err(match serde_json::from_slice(&body) {

@@ -1,8 +1,11 @@
 //! The commands of etcdctl 2, with `ETCDCTL_API=2`. They use the v2 API over HTTP.
 //!
-//! Command lines, outputs, error texts and exit codes are those of etcdctl 2.0.5. A few options of later releases are there, too.
+//! Command lines, outputs, error texts and exit codes are those of etcdctl 2.0.5. The commands and options that
+//! etcdctl had gained by 3.4 are there, too.
 
 mod arguments;
+mod auth;
+mod choice;
 mod cluster;
 mod health;
 mod help;
@@ -18,6 +21,7 @@ use std::process::ExitCode;
 use super::{complain, run_to_end};
 use crate::command::{Flag, Kind, Running, Values};
 use crate::exit::Failure;
+use crate::program::localized;
 
 /// The exit codes: bad arguments or an unhealthy cluster.
 const FAILED: u8 = 1;
@@ -28,18 +32,29 @@ const REFUSED: u8 = 4;
 
 const HELP: Flag = Flag::switch("help", "show help").short('h');
 const VERSION: Flag = Flag::switch("version", "print the version").short('v');
+const TOTAL_TIMEOUT: Flag = Flag::with(
+    "total-timeout",
+    Kind::Duration,
+    "0",
+    "timeout for the command execution (except watch)",
+);
 
 /// The options before a command.
 const GLOBAL: &[Flag] = &[
     cluster::DEBUG,
     cluster::NO_SYNC,
     node::OUTPUT,
+    cluster::DISCOVERY_SRV,
+    cluster::INSECURE_DISCOVERY,
     cluster::PEERS,
+    cluster::ENDPOINT,
     cluster::ENDPOINTS,
     cluster::USERNAME,
     cluster::CERT_FILE,
     cluster::KEY_FILE,
     cluster::CA_FILE,
+    cluster::TIMEOUT,
+    TOTAL_TIMEOUT,
     HELP,
     VERSION,
 ];
@@ -73,16 +88,36 @@ impl Command {
 /// What a command is called with.
 #[derive(Debug)]
 struct Call {
+    /// The name of the command.
+    name: &'static str,
     /// Of the options before the command, too.
     values: Values,
     arguments: Vec<String>,
 }
+
+/// Its options are known so that a script's command line gets as far as the explanation.
+const BACKUP: Command = Command::new(
+    "backup",
+    "not supported; use 'snapshot save' instead",
+    &[
+        text("data-dir", "Path to the etcd data dir"),
+        text("wal-dir", "Path to the etcd wal dir"),
+        text("backup-dir", "Path to the backup dir"),
+        text("backup-wal-dir", "Path to the backup wal dir"),
+        Flag::switch("with-v3", "Backup v3 backend data"),
+    ],
+    |_| {
+        let text = "backup is not supported; use 'ETCDCTL_API=3 etcdctl snapshot save FILE' instead, which includes the v2 keys";
+        Box::pin(async { Err(error(FAILED, localized(text.to_owned()))) })
+    },
+);
 
 const ROOT: Command = Command {
     name: "etcdctl",
     usage: "A simple command line client for etcd.",
     flags: GLOBAL,
     action: Action::Group(&[
+        BACKUP,
         health::CLUSTER_HEALTH,
         keys::MK,
         keys::MKDIR,
@@ -97,6 +132,9 @@ const ROOT: Command = Command {
         watch::WATCH,
         watch::EXEC_WATCH,
         member::MEMBER,
+        auth::USER,
+        auth::ROLE,
+        auth::AUTH,
     ]),
 };
 
@@ -109,7 +147,7 @@ pub(super) fn is_chosen() -> bool {
 pub(super) fn main(words: &[OsString]) -> ExitCode {
     let outcome = match arguments::understand(&ROOT, words) {
         Ok(arguments::Request::Print(text)) => super::print(&text),
-        Ok(arguments::Request::Run(run, call)) => run_to_end(run(call)),
+        Ok(arguments::Request::Run(run, call)) => run_to_end(Box::pin(run_in_time(run, call))),
         Err(failure) => Err(failure),
     };
     match outcome {
@@ -122,6 +160,16 @@ pub(super) fn main(words: &[OsString]) -> ExitCode {
             ExitCode::from(code)
         }
     }
+}
+
+/// Runs a command, within `--total-timeout` unless it is one that waits.
+async fn run_in_time(run: fn(Call) -> Running, call: Call) -> Result<(), Failure> {
+    let limit = call.values.duration(&TOTAL_TIMEOUT);
+    if limit.is_zero() || call.name.ends_with("watch") || call.values.bool(&health::FOREVER) {
+        return run(call).await;
+    }
+    let late = "context deadline exceeded: no answer within --total-timeout";
+    tokio::time::timeout(limit, run(call)).await.map_err(|_elapsed| error(REFUSED, late))?
 }
 
 impl Call {

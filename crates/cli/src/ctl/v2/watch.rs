@@ -12,10 +12,12 @@ use crate::command::{Flag, Values};
 use crate::ctl::signal::Interruption;
 use crate::exit::Failure;
 
-const FOREVER: Flag = Flag::switch("forever", "forever watch a key until CTRL+C");
+const FOREVER: Flag = Flag::switch("forever", "forever watch a key until CTRL+C").short('f');
 const AFTER_INDEX: Flag = number("after-index", "watch after the given index");
-const RECURSIVE: Flag = Flag::switch("recursive", "returns all values for key and child keys");
-const EXEC_RECURSIVE: Flag = Flag::switch("recursive", "watch all values for key and child keys");
+const RECURSIVE: Flag =
+    Flag::switch("recursive", "returns all values for key and child keys").short('r');
+const EXEC_RECURSIVE: Flag =
+    Flag::switch("recursive", "watch all values for key and child keys").short('r');
 
 /// The pause after a wait that has ended without an event.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -60,13 +62,14 @@ impl<'a> Watcher<'a> {
             let response = self.cluster.open(&query).await?;
             let index = response.head.headers.get("x-etcd-index");
             let index = index.and_then(|index| index.to_str().ok()?.parse::<u64>().ok());
-            match response.whole().await {
-                Ok((head, body)) if !body.is_empty() => {
-                    let answer = Answer::read(&head, &body)?;
-                    self.next = answer.node.modified_index + 1;
-                    return Ok(answer);
-                }
-                Ok(_) | Err(_) => {}
+            let whole = tokio::select! {
+                whole = response.whole() => whole.ok(),
+                () = self.cluster.replaced() => None,
+            };
+            if let Some((head, body)) = whole.filter(|(_, body)| !body.is_empty()) {
+                let answer = Answer::read(&head, &body)?;
+                self.next = answer.node.modified_index + 1;
+                return Ok(answer);
             }
             if let Some(index) = index.filter(|_| self.next == 0) {
                 self.next = index + 1;
