@@ -121,8 +121,10 @@ impl Client {
                 Err(error) => error,
             };
             self.warn(path, attempt, &error);
-            let again =
-                never_sent || retry != Retry::NeverSent && error.code() == Some(Code::Unavailable);
+            // The learners of etcd call themselves unavailable, too.
+            let is_unavailable =
+                error.code() == Some(Code::Unavailable) && !error.is_refused_by_learner();
+            let again = never_sent || retry != Retry::NeverSent && is_unavailable;
             attempt += 1;
             if !again || attempt == ATTEMPTS_MAX {
                 return Err(error);

@@ -235,6 +235,7 @@ impl Error {
     /// Returns whether retrying cannot help, even with another member.
     pub(crate) fn is_final(&self) -> bool {
         self.is_no_leader()
+            || self.is_refused_by_learner()
             || !matches!(self.code(), Some(Code::Unavailable | Code::Internal))
                 && !matches!(self, Self::StreamEnded)
     }
@@ -343,6 +344,7 @@ mod tests {
     #[test]
     fn a_lost_leader_ends_a_stream_but_a_lost_member_does_not() {
         assert!(Error::from(Status::unavailable(NO_LEADER)).is_final());
+        assert!(Error::from(Status::unavailable(NOT_FOR_LEARNER)).is_final());
         assert!(!Error::from(Status::unavailable("gone")).is_final());
         assert!(Error::from(Status::permission_denied(PERMISSION_DENIED)).is_final());
     }

@@ -121,7 +121,7 @@ impl Links {
             if slot.generation == link.generation && slot.channel.is_some() {
                 slot.failure = failure;
             }
-            // Nobody waits for this.
+            // No task waits for this.
             false
         });
     }

@@ -37,7 +37,7 @@ async fn wait_delete(client: &Client, key: Bytes, revision: i64) -> Result<(), E
     let mut watcher = client.watch_stream(false).create(request).await;
     while let Some(response) = watcher.next().await {
         let response = response?;
-        // After a compaction, the caller's next read tells whether the key is still there.
+        // After a compaction, the caller's next read shows whether the key is still there.
         if response.compact_revision != 0
             || response.events.iter().any(|event| event.r#type() == EventType::Delete)
         {
