@@ -38,7 +38,8 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     for endpoint in context.endpoints(invocation.values.bool(&CLUSTER)).await? {
         let start = Instant::now();
         let doing = format!("defragmenting {endpoint}");
-        let outcome = while_waiting(&doing, context.ask(&endpoint, Client::defragment)).await?;
+        let outcome =
+            while_waiting(&doing, Box::pin(context.ask(&endpoint, Client::defragment))).await?;
         let took = go::duration(start.elapsed());
         match outcome {
             Ok(_) => {

@@ -23,7 +23,7 @@ pub(super) fn endpoints(
     std::thread::scope(|scope| scope.spawn(look_up).join().expect("a lookup does not panic"))
 }
 
-/// Returns the name that the servers' certificates must have instead of their hosts: whoever answers for the domain
+/// Returns the name that the servers' certificates must have instead of their hosts: the name server
 /// chooses those.
 pub(super) fn server_name(domain: &str, accepts_insecure: bool) -> Option<String> {
     (!domain.is_empty() && !accepts_insecure).then(|| domain.trim_end_matches('.').to_owned())

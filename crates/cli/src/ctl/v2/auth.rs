@@ -151,8 +151,8 @@ async fn add_user(call: Call) -> Result<(), Failure> {
 async fn get_user(call: Call) -> Result<(), Failure> {
     let name = USERS.name(&call)?;
     let user = send(&call, &USERS.query(Method::GET, name)).await?;
-    let roles: Vec<_> = ROLES.names(&user["roles"]).map(|role| format!(" {role}")).collect();
-    print(&format!("User: {name}\nRoles:{}\n", roles.concat()))
+    let roles: Vec<_> = ROLES.names(&user["roles"]).collect();
+    print(&format!("User: {name}\nRoles: {}\n", roles.join(" ")))
 }
 
 async fn change_roles(call: Call, change: &str) -> Result<(), Failure> {

@@ -2,6 +2,8 @@
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
+use proto::health::HealthCheckRequest;
+use proto::health::health_client::HealthClient;
 use rustix::process::Signal;
 
 use super::{Ctl, endpoints, member, without_quorum};
@@ -68,6 +70,8 @@ async fn a_learner_is_maintained_like_other_members() {
     };
     let learner = Ctl::at(member(&cluster, 1).url());
     check(&learner);
+    let mut health = HealthClient::new(cluster.client(1).await.channel());
+    health.check(HealthCheckRequest::default()).await.expect("a probe over gRPC is served");
     Ctl::at(member(&cluster, 0).url()).enable_auth();
     check(&learner.with("--user=root:secret"));
 }
