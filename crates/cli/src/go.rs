@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use server::config::GoDuration;
+use service::go_values::{self, IntegerError};
 
 /// Formats `bytes` in double quotes with escapes, like Go's `%q`.
 pub(crate) fn quote(bytes: &[u8]) -> String {
@@ -143,58 +144,28 @@ fn parse_digits(text: &str, radix: u32) -> Result<i64, String> {
 
 fn number_error(function: &str, text: &str, error: &std::num::ParseIntError) -> String {
     use std::num::IntErrorKind::{NegOverflow, PosOverflow};
-    let what = match error.kind() {
-        PosOverflow | NegOverflow => "value out of range",
-        _ => "invalid syntax",
-    };
-    format!("strconv.{function}: parsing {}: {what}", quote(text.as_bytes()))
+    let is_range = matches!(error.kind(), PosOverflow | NegOverflow);
+    strconv_error(function, text, if is_range { IntegerError::Range } else { IntegerError::Syntax })
+}
+
+fn strconv_error(function: &str, text: &str, error: IntegerError) -> String {
+    format!("strconv.{function}: parsing {}: {error}", quote(text.as_bytes()))
 }
 
 /// Parses an integer like Go's flags: decimal, or with `0x`, `0o`, `0b` and underscores between digits.
 pub(crate) fn parse_flag_int(text: &str) -> Result<i64, String> {
-    let (sign, digits) = match text.strip_prefix('-') {
-        Some(digits) => ("-", digits),
-        None => ("", text.strip_prefix('+').unwrap_or(text)),
-    };
-    let (number, radix) = match flag_digits(digits) {
-        Some((plain, radix)) => (format!("{sign}{plain}"), radix),
-        None => (text.to_owned(), 10),
-    };
-    i64::from_str_radix(&number, radix).map_err(|error| number_error("ParseInt", text, &error))
+    go_values::parse_signed(text).map_err(|error| strconv_error("ParseInt", text, error))
 }
 
 /// The same without a sign.
 pub(crate) fn parse_flag_uint(text: &str) -> Result<u64, String> {
-    // Invalid text becomes `-`, which fails to parse. Rust would accept a plus sign.
-    let (number, radix) = flag_digits(text).unwrap_or_else(|| ("-".to_owned(), 10));
-    u64::from_str_radix(&number, radix).map_err(|error| number_error("ParseUint", text, &error))
-}
-
-/// Returns the digits of a number without its sign, and their base.
-fn flag_digits(text: &str) -> Option<(String, u32)> {
-    let lower = text.to_ascii_lowercase();
-    let (radix, digits) = match lower.get(..2) {
-        Some("0x") => (16, &lower[2..]),
-        Some("0o") => (8, &lower[2..]),
-        Some("0b") => (2, &lower[2..]),
-        Some(_) if lower.starts_with('0') => (8, &lower[1..]),
-        _ => (10, lower.as_str()),
-    };
-    let plain = digits.replace('_', "");
-    let is_number = plain.chars().all(|c| c.is_digit(radix)) && !plain.is_empty();
-    is_number.then_some((plain, radix))
+    go_values::parse_unsigned(text).map_err(|error| strconv_error("ParseUint", text, error))
 }
 
 /// Parses a boolean like Go's flags.
 pub(crate) fn parse_bool(text: &str) -> Result<bool, String> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => {
-            let quoted = quote(text.as_bytes());
-            Err(format!("strconv.ParseBool: parsing {quoted}: invalid syntax"))
-        }
-    }
+    go_values::parse_bool(text)
+        .ok_or_else(|| strconv_error("ParseBool", text, IntegerError::Syntax))
 }
 
 /// Parses a duration such as `1m30s` or `1.5s`. Negative ones become zero.

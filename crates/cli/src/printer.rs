@@ -3,7 +3,6 @@
 mod auth;
 mod endpoint;
 mod fields;
-mod humanize;
 mod json;
 mod key_value;
 mod lease;
@@ -16,9 +15,9 @@ use serde_json::Value;
 
 pub use auth::Auth;
 pub use endpoint::Health;
-pub use humanize::si_bytes;
 pub use lease::{Revoked, TimeToLive};
 pub use member::{Downgraded, LeaderMoved, MemberAdded, MemberChanged};
+pub use service::go_values::si_bytes;
 pub(crate) use table::table_of;
 
 /// An output format.

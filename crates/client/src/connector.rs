@@ -38,15 +38,8 @@ pub(crate) enum Greeting {
 
 impl Connector {
     pub(crate) async fn connect(self) -> io::Result<TokioIo<Box<dyn Duplex>>> {
-        let route = self.route(Traffic::Opaque).await?;
+        let route = self.address.route(Traffic::Opaque).await?;
         self.connect_by(&route).await
-    }
-
-    pub(crate) async fn route(&self, traffic: Traffic) -> io::Result<Route> {
-        match &self.address {
-            Address::Tcp(host, port) => Route::find(host, *port, traffic).await,
-            Address::Unix(path) => Ok(Route::unix(path.clone())),
-        }
     }
 
     pub(crate) async fn connect_by(self, route: &Route) -> io::Result<TokioIo<Box<dyn Duplex>>> {

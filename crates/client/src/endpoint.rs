@@ -4,6 +4,7 @@ use http::Uri;
 use proto::url::Url;
 
 use crate::Error;
+use crate::net::{Route, Traffic};
 
 /// Whether an endpoint uses TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +24,15 @@ pub(crate) enum Address {
     Tcp(String, u16),
     /// A path in the file system.
     Unix(String),
+}
+
+impl Address {
+    pub(crate) async fn route(&self, traffic: Traffic) -> std::io::Result<Route> {
+        match self {
+            Self::Tcp(host, port) => Route::find(host, *port, traffic).await,
+            Self::Unix(path) => Ok(Route::unix(path.clone())),
+        }
+    }
 }
 
 /// A parsed endpoint.

@@ -80,7 +80,7 @@ impl HttpClient {
         let traffic = if tls.is_some() { Traffic::Opaque } else { Traffic::PlainHttp };
         let connector =
             Connector { address: endpoint.address, tls, greeting: watch::Sender::default() };
-        let route = connector.route(traffic).await?;
+        let route = connector.address.route(traffic).await?;
         let connected =
             tokio::time::timeout(CONNECT_TIMEOUT, connector.connect_by(&route)).await??;
         let (sender, connection) = handshake(connected).await.map_err(io::Error::other)?;

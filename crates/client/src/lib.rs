@@ -1,6 +1,6 @@
 //! A typed client of the etcd API, version 3.
 //!
-//! [`Client`] has one connection to each endpoint and distributes its calls among the open ones. A call waits for a
+//! [`Client`] has one connection to each endpoint and sends its calls to a member that has passed a probe. A call waits for a
 //! connection until its deadline. Reads are retried when a member is unavailable; writes only if they were certainly
 //! not sent. [`WatchStream`] and [`KeepAlive`] survive lost connections; [`Session`], [`Mutex`] and [`Election`] are
 //! the client-side recipes on leases.

@@ -6,9 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::net::{Route, Traffic};
-use http::{HeaderMap, Uri};
-use hyper_util::rt::TokioIo;
+use http::HeaderMap;
 use opentelemetry::propagation::{Extractor, TextMapPropagator as _};
 use opentelemetry::trace::{
     self, Span as _, SpanKind, TraceContextExt as _, Tracer as _, TracerProvider as _,
@@ -20,10 +18,8 @@ use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider, Span};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
-use proto::url::split_host_port;
 use service::api::method::Method;
 use service::api::status::Code;
-use tonic::transport::Endpoint;
 
 use crate::config::Tracing;
 
@@ -54,28 +50,9 @@ pub struct CallSpan {
 impl Spans {
     /// Starts the exporter. Must be called within the runtime that will carry its connection.
     pub fn start(config: &Tracing) -> Result<Self, String> {
-        let address = config.address.trim_start_matches("http://").trim_end_matches('/');
-        let (host, port) = split_host_port(address)
-            .and_then(|(host, port)| Some((host.to_owned(), port.parse::<u16>().ok()?)))
-            .ok_or_else(|| {
-                format!("--distributed-tracing-address {address:?} must be \"host:port\"")
-            })?;
-        let uri = format!("http://{address}")
-            .parse()
-            .unwrap_or_else(|_| Uri::from_static("http://localhost"));
-        let connect = tower::service_fn(move |_: Uri| {
-            let host = host.clone();
-            async move {
-                let connected =
-                    async { Route::find(&host, port, Traffic::Opaque).await?.connect(None).await };
-                let failed = |error: &std::io::Error| tracing::warn!(host, port, %error, "cannot reach the collector of traces");
-                connected.await.inspect_err(failed).map(TokioIo::new)
-            }
-        });
-        let endpoint = Endpoint::from(uri).connect_timeout(EXPORT_TIMEOUT).timeout(EXPORT_TIMEOUT);
-        let exporter = SpanExporter::builder()
-            .with_tonic()
-            .with_channel(endpoint.connect_with_connector_lazy(connect));
+        let channel = client::net::grpc_channel(&config.address, EXPORT_TIMEOUT)
+            .map_err(|error| format!("--distributed-tracing-address: {error}"))?;
+        let exporter = SpanExporter::builder().with_tonic().with_channel(channel);
         let exporter =
             exporter.build().map_err(|error| format!("cannot export traces: {error}"))?;
         let instance = Some(&config.instance_id).filter(|id| !id.is_empty());

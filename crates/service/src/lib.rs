@@ -38,6 +38,7 @@ mod write;
 #[cfg(feature = "planted-faults")]
 pub mod fault_injection;
 pub mod go_duration;
+pub mod go_values;
 pub mod redact;
 pub mod slow_log;
 

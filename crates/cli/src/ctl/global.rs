@@ -218,11 +218,9 @@ fn endpoints(values: &Values) -> Result<Vec<String>, Failure> {
             return Ok(found);
         }
     }
-    let list = values.text(&ENDPOINTS);
-    if list.is_empty() {
-        return Ok(Vec::new());
-    }
-    Ok(list.split(',').map(|endpoint| endpoint.trim().to_owned()).collect())
+    // Scripts that build the list leave quotes and a final comma in it.
+    let list = values.text(&ENDPOINTS).split(',').map(|endpoint| endpoint.trim().trim_matches('"'));
+    Ok(list.filter(|endpoint| !endpoint.is_empty()).map(str::to_owned).collect())
 }
 
 fn tls(values: &Values) -> Result<Option<client::Tls>, Failure> {

@@ -1,3 +1,5 @@
+//! The resolver against name servers on the loopback address.
+
 use std::time::Duration;
 
 use hickory_resolver::proto::op::{Message, OpCode, Query, ResponseCode};

@@ -12,8 +12,10 @@ use tokio::net::{TcpSocket, TcpStream, UnixStream};
 
 use crate::dns;
 
+mod channel;
 mod proxy;
 
+pub use channel::grpc_channel;
 use proxy::Proxy;
 
 /// Time after which the next address is tried as well.

@@ -142,7 +142,7 @@ impl Proxy {
         }
     }
 
-    /// Names the proxy in an error. The kind is dropped, so that nobody takes the proxy's refusal for the target's.
+    /// Names the proxy in an error. The kind is dropped, so that no caller takes the proxy's refusal for the target's.
     pub(super) fn blame(&self, error: &io::Error) -> io::Error {
         let (variable, (host, port)) = (variable_for(self.traffic), self.host_and_port());
         io::Error::other(format!(

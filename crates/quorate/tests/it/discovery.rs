@@ -7,7 +7,7 @@ use tempfile::TempDir;
 use tokio::net::UdpSocket;
 
 use crate::client::{Client, in_time};
-use crate::harness::{Server, Setup, run_to_end, steady_port};
+use crate::harness::{Server, Setup, eventually, run_to_end, steady_port};
 
 /// A member that is to be.
 struct Seeker {
@@ -283,7 +283,13 @@ async fn srv_records_without_this_member_are_refused() {
     assert!(refused.contains(text), "{refused}");
     assert!(refused.contains("no SRV record leads to this member"), "{refused}");
     let unknown = Names::start("other", vec![port(&seeker)]).await;
-    let refused = seeker.fail(&unknown.flags()).await;
+    // Records may still come, so the member goes on asking.
+    let waiting = Setup::exact(seeker.flags(&unknown.flags())).spawn();
+    let refused = tokio::task::block_in_place(|| {
+        eventually("a second attempt", || waiting.log().matches("asking again").count() > 1);
+        waiting.log()
+    });
+    drop(waiting);
     for service in ["etcd-server-ssl", "etcd-server"] {
         let text = format!(
             "error querying DNS SRV records for _{service} lookup _{service}._tcp.example.com on {}: no such host",

@@ -256,6 +256,14 @@ impl Server {
         status.code().or_else(|| status.signal().map(|signal| 128 + signal)).expect("either")
     }
 
+    /// Returns the kilobytes of a line in the process's `status`, such as `RssAnon`.
+    pub(crate) fn kilobytes(&self, name: &str) -> u64 {
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("it runs");
+        let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        line.and_then(|line| line.trim_end_matches("kB").trim().parse().ok()).expect("a number")
+    }
+
     pub(crate) fn is_running(&mut self) -> bool {
         self.child.try_wait().expect("it is our child").is_none()
     }
@@ -285,14 +293,7 @@ impl Server {
 
     /// Resident memory now and at its highest, in bytes.
     pub(crate) fn memory(&self) -> Memory {
-        let path = format!("/proc/{}/status", self.child.id());
-        let status = std::fs::read_to_string(path).expect("it runs");
-        let bytes = |name: &str| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("known");
-            let number = line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number");
-            number << 10
-        };
-        Memory { resident: bytes("VmRSS:"), highest: bytes("VmHWM:") }
+        Memory { resident: self.kilobytes("VmRSS") << 10, highest: self.kilobytes("VmHWM") << 10 }
     }
 
     /// Changes how many file descriptors the running process may have open; `None` for as many as this one.

@@ -11,10 +11,11 @@ use proto::url::Url;
 use serde::Deserialize as _;
 use serde_json::{Map, Value as Json};
 use service::go_duration::GoDuration;
+use service::go_values::parse_signed;
 
 use super::document::Node;
 use super::exit::Exit;
-use super::flag::{Flag, Kind, Place, Value, parse_signed};
+use super::flag::{Flag, Kind, Place, Value};
 use super::values::Values;
 use super::{ignored, restrictions, table};
 use crate::logging::{Level, Notice, json_type};

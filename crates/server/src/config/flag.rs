@@ -3,6 +3,7 @@
 
 use proto::url::Url;
 use service::go_duration::GoDuration;
+use service::go_values::{IntegerError, parse_bool, parse_signed, parse_unsigned};
 
 use super::features::FeatureGates;
 
@@ -101,9 +102,9 @@ impl Kind {
         let value = match self {
             Self::Text | Self::Ignored => Value::Text(text.to_owned()),
             Self::Bool => Value::Bool(parse_bool(text).ok_or("parse error")?),
-            Self::Uint | Self::Uint64 => Value::Unsigned(parse_unsigned(text)?),
+            Self::Uint | Self::Uint64 => Value::Unsigned(parse_unsigned(text).map_err(flag_error)?),
             Self::Uint32 => Value::Unsigned(parse_uint32(text)?),
-            Self::Int | Self::Int64 => Value::Signed(parse_signed(text)?),
+            Self::Int | Self::Int64 => Value::Signed(parse_signed(text).map_err(flag_error)?),
             Self::Duration => {
                 Value::Duration(GoDuration::parse(text).map_err(|_error| "parse error")?)
             }
@@ -146,105 +147,28 @@ pub(super) fn variable(name: &str) -> String {
     format!("ETCD_{}", name.replace('-', "_").to_uppercase())
 }
 
-/// Parses a bool like Go.
-pub(super) fn parse_bool(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
-        "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),
-        _ => None,
-    }
-}
-
 fn unique<T: PartialEq>(mut sorted: Vec<T>) -> Vec<T> {
     sorted.dedup();
     sorted
 }
 
-/// Parses digits without a sign, in the base given by their prefix. Underscores may separate digits.
-fn parse_unsigned(text: &str) -> Result<u64, String> {
-    let syntax = || "parse error".to_owned();
-    let lower = text.to_ascii_lowercase();
-    let (base, digits) = match lower.as_bytes() {
-        [b'0', b'x', ..] => (16, &lower[2..]),
-        [b'0', b'b', ..] => (2, &lower[2..]),
-        [b'0', b'o', ..] => (8, &lower[2..]),
-        [b'0', _, ..] => (8, &lower[1..]),
-        _ => (10, lower.as_str()),
-    };
-    // One underscore may stand between digits, and between the prefix and the first of them.
-    let may_lead = base != 10;
-    let digits = match digits.strip_prefix('_') {
-        Some(behind) if may_lead => behind,
-        _ => digits,
-    };
-    let misplaced = digits.starts_with('_') || digits.ends_with('_') || digits.contains("__");
-    let plain = digits.replace('_', "");
-    if plain.is_empty() || misplaced || !plain.chars().all(|c| c.is_digit(base)) {
-        return Err(syntax());
-    }
-    u64::from_str_radix(&plain, base).map_err(|_error| "value out of range".to_owned())
-}
-
-pub(super) fn parse_signed(text: &str) -> Result<i64, String> {
-    let (negative, digits) = match text.as_bytes().first() {
-        Some(b'-') => (true, &text[1..]),
-        Some(b'+') => (false, &text[1..]),
-        _ => (false, text),
-    };
-    let magnitude = parse_unsigned(digits)?;
-    let limit = i64::MAX.unsigned_abs() + u64::from(negative);
-    if magnitude > limit {
-        return Err("value out of range".to_owned());
-    }
-    let signed = 0_i64.wrapping_add_unsigned(magnitude);
-    Ok(if negative { signed.wrapping_neg() } else { signed })
+/// Returns the text of Go's `flag` package.
+fn flag_error(error: IntegerError) -> String {
+    if error == IntegerError::Syntax { "parse error".to_owned() } else { error.to_string() }
 }
 
 /// Parses a number like the others, but with the errors of a type that etcd defines itself.
 fn parse_uint32(text: &str) -> Result<u64, String> {
-    let error_text = |what: &str| format!("strconv.ParseUint: parsing {text:?}: {what}");
-    let number = parse_unsigned(text).map_err(|error| {
-        error_text(if error == "parse error" { "invalid syntax" } else { "value out of range" })
-    })?;
-    if number > u64::from(u32::MAX) {
-        return Err(error_text("value out of range"));
-    }
-    Ok(number)
+    let fits =
+        |number| if number > u64::from(u32::MAX) { Err(IntegerError::Range) } else { Ok(number) };
+    parse_unsigned(text)
+        .and_then(fits)
+        .map_err(|error| format!("strconv.ParseUint: parsing {text:?}: {error}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn numbers_follow_go() {
-        for (text, value) in [
-            ("0", Ok(0)),
-            ("10", Ok(10)),
-            ("0x10", Ok(16)),
-            ("0X1F", Ok(31)),
-            ("0b101", Ok(5)),
-            ("0o17", Ok(15)),
-            ("017", Ok(15)),
-            ("1_000", Ok(1000)),
-            ("0x_ff", Ok(255)),
-            ("_1", Err("parse error")),
-            ("1__0", Err("parse error")),
-            ("09", Err("parse error")),
-            ("", Err("parse error")),
-            ("-1", Err("parse error")),
-            ("+1", Err("parse error")),
-            ("1.5", Err("parse error")),
-            ("18446744073709551615", Ok(u64::MAX)),
-            ("18446744073709551616", Err("value out of range")),
-        ] {
-            assert_eq!(parse_unsigned(text), value.map_err(str::to_owned), "{text}");
-        }
-        assert_eq!(parse_signed("-9223372036854775808"), Ok(i64::MIN));
-        assert_eq!(parse_signed("9223372036854775808"), Err("value out of range".to_owned()));
-        assert_eq!(parse_signed("+0x10"), Ok(16));
-        assert_eq!(parse_signed("--1"), Err("parse error".to_owned()));
-    }
 
     #[test]
     fn variables_are_named_after_flags() {

@@ -1,7 +1,9 @@
 //! Warnings about settings that have no effect, so that none is ignored without a word.
 
+use service::go_values::parse_bool;
+
 use super::document::Node;
-use super::flag::{Flag, Kind, parse_bool, variable};
+use super::flag::{Flag, Kind, variable};
 use super::load::Environment;
 use super::values::Values;
 use super::{file, suggest, table};

@@ -1,5 +1,7 @@
 //! Log lines about a configuration.
 
+use service::go_values::si_bytes;
+
 use super::values::Values;
 use super::{AutoCompaction, BUILD, ClusterState, Config, ETCD_VERSION, GoDuration, help, texts};
 use crate::logging::{Level, Notice};
@@ -27,9 +29,9 @@ pub(super) fn warn_unusual(config: &Config, notices: &mut Vec<Notice>) {
         notices.push(
             Notice::new(Level::Warn, "exceeded recommended request limit")
                 .with("max-request-bytes", bytes)
-                .with("max-request-size", size(bytes))
+                .with("max-request-size", si_bytes(bytes))
                 .with("recommended-request-bytes", REQUEST_BYTES_RECOMMENDED)
-                .with("recommended-request-size", size(REQUEST_BYTES_RECOMMENDED)),
+                .with("recommended-request-size", si_bytes(REQUEST_BYTES_RECOMMENDED)),
         );
     }
     if let Some(quota) = config.store.quota_bytes.filter(|quota| *quota > QUOTA_BYTES_RECOMMENDED) {
@@ -37,29 +39,11 @@ pub(super) fn warn_unusual(config: &Config, notices: &mut Vec<Notice>) {
             Notice::new(Level::Warn, "quota exceeds the maximum value")
                 .with("quota-name", "v3-applier")
                 .with("quota-size-bytes", quota)
-                .with("quota-size", size(quota))
+                .with("quota-size", si_bytes(quota))
                 .with("quota-maximum-size-bytes", QUOTA_BYTES_RECOMMENDED)
-                .with("quota-maximum-size", size(QUOTA_BYTES_RECOMMENDED)),
+                .with("quota-maximum-size", si_bytes(QUOTA_BYTES_RECOMMENDED)),
         );
     }
-}
-
-/// Formats a number of bytes: decimal units, one decimal below ten.
-fn size(bytes: u64) -> String {
-    let units = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
-    let mut power = 0;
-    let mut unit = 1;
-    while power + 1 < units.len() && bytes / unit >= 1000 {
-        unit *= 1000;
-        power += 1;
-    }
-    let name = units[power];
-    // Rounded to tenths, then to integers.
-    let tenths = (u128::from(bytes) * 10 + u128::from(unit) / 2) / u128::from(unit);
-    if tenths < 100 && power > 0 {
-        return format!("{}.{} {name}", tenths / 10, tenths % 10);
-    }
-    format!("{} {name}", (u128::from(bytes) + u128::from(unit) / 2) / u128::from(unit))
 }
 
 impl Config {

@@ -3,8 +3,10 @@
 //!
 //! The old names are flags of the table, so all three sources read them like any other. [`apply`] then moves their values.
 
+use service::go_values::parse_bool;
+
 use super::features::Feature;
-use super::flag::{Value, parse_bool};
+use super::flag::Value;
 use super::table;
 use super::values::Values;
 use crate::logging::{Level, Notice};

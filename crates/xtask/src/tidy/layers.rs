@@ -64,6 +64,7 @@ const LAYERS: [Crate; 4] = [
             &[
                 "fault_injection",
                 "go_duration",
+                "go_values",
                 "histogram",
                 "peer_activity",
                 "pressure",

@@ -24,6 +24,17 @@ fn snapshots_are_checked_and_restored() {
 }
 
 #[test]
+fn endpoints_may_have_every_form_that_scripts_write() {
+    let port = crate::harness::free_port();
+    let _server = Setup::new().client_url(format!("http://[127.0.0.1]:{port}")).start();
+    for form in
+        [":P", "127.0.0.1:P,", "\"127.0.0.1:P\"", "[127.0.0.1]:P", "HTTP://[127.0.0.1]:P", "[::]:P"]
+    {
+        Ctl::at(&form.replace(":P", &format!(":{port}"))).ok("put a b");
+    }
+}
+
+#[test]
 fn unknown_and_removed_commands_fail() {
     let ctl = Ctl::at("unused").etcdctl();
     for line in

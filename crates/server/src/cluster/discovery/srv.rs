@@ -47,13 +47,8 @@ pub(super) async fn members(config: &Config, records: &DiscoverySrv) -> Result<S
     loop {
         let mut failed_lookup = None;
         let found = members_now(config, records, &mut failed_lookup).await;
-        let error = match (&found, failed_lookup) {
-            _ if Instant::now() >= deadline => return found,
-            (_, Some(error)) => error.to_string(),
-            (Err(error @ SrvError::None(_)), None) => error.to_string(),
-            (_, None) => return found,
-        };
-        tracing::warn!(error, "the SRV records are not complete yet; asking again");
+        let Some(error) = failed_lookup.filter(|_| Instant::now() < deadline) else { return found };
+        tracing::warn!(%error, "the SRV records are not complete yet; asking again");
         tokio::time::sleep(NAMES_PAUSE).await;
     }
 }
@@ -69,7 +64,7 @@ async fn members_now(
         Resolver::new(records.servers.clone())
     };
     let mut found = Vec::new();
-    let mut failures = Vec::new();
+    let (mut failures, mut absent, mut unanswered) = (Vec::new(), Vec::new(), None);
     for (scheme, service) in SERVICES {
         let service = match records.service_name.as_str() {
             "" => service.to_owned(),
@@ -80,6 +75,11 @@ async fn members_now(
             Ok(members) => (members, None),
             Err(error) => {
                 let text = format!("error querying DNS SRV records for _{service} {error}");
+                match error {
+                    ServiceError::Lookup(error) if error.is_absent() => absent.push(error),
+                    ServiceError::Lookup(error) => unanswered = Some(error),
+                    ServiceError::Scheme { .. } => {}
+                }
                 (Vec::new(), Some(text))
             }
         };
@@ -97,6 +97,8 @@ async fn members_now(
         failures.extend(error);
     }
     if found.is_empty() {
+        // Only here do these count: one of the two services is usually absent, or fails where foreign names do.
+        *failed_lookup = failed_lookup.take().or(unanswered).or_else(|| absent.get(1).cloned());
         return Err(SrvError::None(failures.join("\n")));
     }
     for member in &found {

@@ -131,3 +131,49 @@ fn defaults_shrink_with_the_memory_limit_and_flags_do_not() {
     assert_eq!((memory.write_behind_bytes, memory.catchup_memory_bytes), (1_572_864, 9_000_000));
     assert!(memory.serving_threads <= 2);
 }
+
+#[test]
+fn every_flag_changes_the_configuration_or_gets_a_warning() {
+    let companions = [
+        "--discovery-endpoints=a:1 --discovery-token=t --discovery-user=u --discovery-insecure-transport=false",
+        "--discovery-srv=a --enable-distributed-tracing --auto-compaction-retention=1",
+        "--log-outputs=/a --enable-log-rotation --advertise-client-urls=http://a:1",
+    ];
+    let outcome = |line: &[&str]| {
+        let loaded = load_line(line).map_err(|exit| exit.code)?;
+        let warnings = loaded.notices.iter().filter(|notice| notice.level == logging::Level::Warn);
+        let password = loaded.config.cluster.discovery.as_ref().and_then(|found| {
+            match &found.client.credentials {
+                Some(client::Credentials::Password { password, .. }) => Some(password),
+                _ => None,
+            }
+        });
+        Ok::<_, u8>(format!("{:?} {password:?} {}", loaded.config, warnings.count()))
+    };
+    for flag in table::all().filter(|flag| !matches!(flag.name, "version" | "config-file")) {
+        let samples = [
+            "true",
+            "false",
+            "7",
+            "7s",
+            "77777777",
+            "http://127.0.0.1:7",
+            "existing",
+            "extensive",
+            "gone",
+            "exit",
+            "debug",
+            "AllAlpha=true",
+        ];
+        let has_effect = companions.iter().any(|companions| {
+            let line: Vec<&str> = companions.split(' ').collect();
+            let without = outcome(&line);
+            samples.iter().any(|sample| {
+                let with = outcome(&[&line[..], &[&format!("--{}={sample}", flag.name)]].concat());
+                // Exit code 2 says that the sample is no value of the flag; 1 that the value was looked at.
+                with != without && with != Err(2)
+            })
+        });
+        assert!(has_effect, "{}", flag.name);
+    }
+}

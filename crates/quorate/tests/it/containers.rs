@@ -1,0 +1,74 @@
+//! A member within the small limits of a container.
+
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{
+    CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest,
+};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tonic::Code;
+
+use crate::client::{Client, in_time};
+use crate::harness::Setup;
+
+const LIMIT_KILOBYTES: u64 = 128 << 10;
+
+#[tokio::test]
+async fn a_member_whose_keys_fill_its_memory_refuses_more_and_can_be_emptied() {
+    let server =
+        Setup::new().flag(format!("--memory-limit-bytes={}", LIMIT_KILOBYTES << 10)).start();
+    let client = Client::connect(&server).await;
+    // The index holds every key, so long ones fill the memory soon.
+    let key = |number: usize| format!("{number:08}{}", "k".repeat(8000));
+    let mut written = 0;
+    let refusal = loop {
+        let puts = (written..written + 100)
+            .map(|number| PutRequest { key: key(number).into(), ..PutRequest::default() });
+        let success =
+            puts.map(|put| RequestOp { request: Some(Request::RequestPut(put)) }).collect();
+        match client.kv().txn(TxnRequest { success, ..TxnRequest::default() }).await {
+            Ok(_) => written += 100,
+            Err(status) => break status,
+        }
+        assert!(server.kilobytes("RssAnon") < LIMIT_KILOBYTES, "after {written} keys");
+    };
+    assert!(
+        refusal.code() == Code::ResourceExhausted && refusal.message().contains("short of memory"),
+        "{refusal}"
+    );
+    server.wait_for_line("memory is low");
+    let mut revision = 0;
+    for first in (0..written).step_by(100) {
+        let range = DeleteRangeRequest {
+            key: key(first).into(),
+            range_end: key(first + 100).into(),
+            prev_kv: false,
+        };
+        let deleted = client.kv().delete_range(range).await.unwrap().into_inner();
+        assert_eq!(deleted.deleted, 100);
+        revision = deleted.header.unwrap().revision;
+    }
+    client.kv().compact(CompactionRequest { revision, physical: true }).await.unwrap();
+    in_time("room for a key", async { while client.put("a", "b").await.is_err() {} }).await;
+}
+
+#[tokio::test]
+async fn few_descriptors_leave_room_for_a_hundred_watchers() {
+    for (limit, threads) in [(256, 0), (1024, 64)] {
+        let setup = Setup::new().flag(format!("--serving-threads={threads}"));
+        let server = setup.after_shell(&format!("ulimit -n {limit}")).start();
+        let body = r#"{"create_request":{"key":"YQ=="}}"#;
+        let request = format!(
+            "POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let mut watchers = Vec::new();
+        while watchers.len() < 100 {
+            let mut stream = TcpStream::connect(server.address()).await.unwrap();
+            stream.write_all(request.as_bytes()).await.unwrap();
+            let first = in_time("a response", stream.read_u8()).await;
+            assert!(first.is_ok(), "{limit} descriptors: watcher {} is refused", watchers.len());
+            watchers.push(stream);
+        }
+    }
+}
