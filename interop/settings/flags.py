@@ -28,7 +28,7 @@ VALUES = {
     "listen-client-http-urls": "http://127.0.0.1:0", "listen-metrics-urls": "http://127.0.0.1:0", "logger": "capnslog",
     "log-outputs": f"file://{WORK}/out.log", "log-package-levels": "etcdmain=CRITICAL", "proxy": "on",
     "quota-backend-bytes": "9000000", "snapshot-catchup-entries": "7", "tls-max-version": "TLS1.3", "wal-dir": WORK / "wal",
-    "distributed-tracing-address": f"127.0.0.1:{ports(1)[0]}",
+    "max-concurrent-streams": "100", "distributed-tracing-address": f"127.0.0.1:{ports(1)[0]}",
 }
 SWITCHES = re.compile(r"enable-(?!v2v3)|-enabled$|mlock|stop-grpc|socket-reuse|cert-auth|auto-tls|skip-|no-fsync|^debug$|force-new")
 # Every start here has these; the suites of discovery and of settings in files have the others.
@@ -40,6 +40,9 @@ def companions(name: str, peer: str) -> list[str]:
     """Returns the flags without which `name` would be refused by etcd, or would do nothing."""
     if "auto-tls" in name or "skip-client-san" in name:
         return []
+    if re.search("client-(cert|key)-file$", name):
+        prefix = name.split("client-")[0]
+        return [f"--{prefix}client-cert-file={CERT}", f"--{prefix}client-key-file={KEY}", *companions(f"{prefix}cert-file", peer)]
     if name.startswith("peer-"):
         return [*PEER_PAIR, f"--listen-peer-urls={peer},https://127.0.0.1:0"]
     if re.search("-file$|client-cert", name):
@@ -56,10 +59,10 @@ def settings(release: str) -> dict[str, str]:
     """Returns a value for each flag and gate of a release."""
     shown = subprocess.run([REFERENCE / release, "--help"], capture_output=True, text=True, check=False)
     text, found = shown.stdout + shown.stderr, {}
-    for flag, default in re.findall(r"^ +--([a-z0-9-]+) *'?([^'\n]*)", text, re.M):
+    for flag, default in re.findall(r"^  --([a-z0-9-]+) *'?([^'\n]*)", text, re.M):
         name = flag.removeprefix("experimental-")
         if name.endswith("-file") and name not in VALUES:
-            default = KEY if "key" in name else CERT
+            default = str(KEY if "key" in name else CERT)
         elif SWITCHES.search(name) or default in ("true", "false"):
             default = "true" if default != "true" else "false"
         if not ELSEWHERE.match(name):

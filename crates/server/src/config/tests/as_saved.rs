@@ -86,10 +86,10 @@ fn every_setting_that_is_ignored_gets_a_warning() {
         "GOMAXPROCS",
     ];
     assert_eq!(ignored(&load(&arguments(&line), &variables).unwrap()), expected);
-    let file = "nmae: a\nmax-wals: 1\nmax-wals: 2\nsocket-options: {reuse: true, Reuse-Port: true}\n\
+    let file = "title: a\nmax-wals: 1\nmax-wals: 2\nsocket-options: {reuse: true, Reuse-Port: true}\n\
                 raft-read-timeout: 1\n<<: {other: 1}\nproxy: false\npeer-transport-security:";
     let expected = [
-        "nmae",
+        "title",
         "max-wals",
         "socket-options.reuse",
         "raft-read-timeout",
