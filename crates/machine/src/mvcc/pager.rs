@@ -68,12 +68,13 @@ pub struct Collected {
     items: Vec<Item>,
     /// The next key in the index, with which the next piece begins.
     is_cut: bool,
+    is_resident: bool,
 }
 
 impl Collected {
     /// Returns whether all records are in memory, so that [`RangePager::read`] reads no disk.
     pub fn is_resident(&self) -> bool {
-        self.items.iter().all(|item| item.record.is_some())
+        self.is_resident
     }
 }
 
@@ -170,12 +171,25 @@ impl RangePager {
             Source::Index(walk) => walk.collect(&view, &Query::new(&self.request), keys_max)?,
             Source::Sorted(listing) => listing.collect(&view, keys_max),
         };
-        for item in &mut collected.items {
-            if item.record.is_none() {
-                item.record = self.shared.cache.get(item.found.modified);
-            }
-        }
+        collected.is_resident = self.fill_from_cache(&mut collected.items);
         Ok(collected)
+    }
+
+    /// Adds the records of one piece if all are in memory, and otherwise none: thousands of lists may wait for the disk, and
+    /// would keep what the cache has dropped meanwhile.
+    fn fill_from_cache(&self, items: &mut [Item]) -> bool {
+        let (mut records, mut bytes) = (Vec::with_capacity(items.len()), 0);
+        for item in &*items {
+            if bytes >= PAGE_BYTES {
+                break;
+            }
+            let record = item.record.clone().or_else(|| self.shared.cache.get(item.found.modified));
+            let Some(record) = record else { return false };
+            bytes += record.len();
+            records.push(record);
+        }
+        items.iter_mut().zip(records).for_each(|(item, record)| item.record = Some(record));
+        true
     }
 
     /// Reads the records of the collected keys, up to about a mebibyte. Keys beyond that are
@@ -184,7 +198,7 @@ impl RangePager {
         let shared = Arc::clone(&self.shared);
         let mut view = View::new(&shared, self.at).hiding(self.hidden);
         let query = Query::new(&self.request);
-        let Collected { items, is_cut } = collected;
+        let Collected { items, is_cut, .. } = collected;
         let mut items = items.into_iter();
         let mut kvs = Vec::with_capacity(items.len());
         let mut bytes = 0;
@@ -193,9 +207,8 @@ impl RangePager {
             && let Some(item) = items.next()
         {
             let record = if keeps { view.record_of(item)? } else { view.record_once(item)? };
-            let record = query.answered(record)?;
             bytes += record.len();
-            kvs.push(record);
+            kvs.push(query.answered(record)?);
         }
         self.bytes += bytes;
         let is_whole = items.len() == 0;
@@ -212,7 +225,7 @@ impl Listing {
         let rest = &self.sorted.items[self.next..];
         let mut items = rest[..keys_max.min(rest.len())].to_vec();
         view.fill_from_tail(&mut items);
-        Collected { items, is_cut: false }
+        Collected { items, is_cut: false, is_resident: false }
     }
 
     fn advance(&mut self, answered: usize) -> Option<(bool, i64)> {
@@ -231,7 +244,9 @@ impl Walk {
         keys_max: usize,
     ) -> Result<Collected, Refusal> {
         let mut items = Vec::new();
-        let Some(from) = self.from.take() else { return Ok(Collected { items, is_cut: false }) };
+        let Some(from) = self.from.take() else {
+            return Ok(Collected { items, is_cut: false, is_resident: false });
+        };
         let is_index_only = query.is_index_only();
         // 0 if only the question is left whether there are more keys.
         let items_max = keys_max.min(self.left);
@@ -256,7 +271,7 @@ impl Walk {
             }
         };
         self.from = next;
-        Ok(Collected { items, is_cut })
+        Ok(Collected { items, is_cut, is_resident: false })
     }
 
     /// Counts the answered records; returns the end of the range if this was the last piece.

@@ -1,6 +1,6 @@
 //! Responses on a watch stream, and their encoding as `etcdserverpb.WatchResponse`.
 //!
-//! Records are shared by all watchers and copied only once, into the output buffer.
+//! Records are shared by all watchers and copied at most once, into the output buffer.
 
 use std::borrow::Cow;
 
@@ -160,16 +160,17 @@ impl Delivered {
         kind + field_len(EVENT_KV, self.record.len()) + previous
     }
 
-    fn encode(&self, out: &mut impl BufMut) {
+    /// Encodes the event as a field of a `WatchResponse`; `put_record` adds its records.
+    pub fn encode<B: BufMut>(&self, out: &mut B, mut put_record: impl FnMut(&Record, &mut B)) {
         put_field(EVENTS, self.event_len(), out);
         if self.is_delete {
             put_number(EVENT_TYPE, 1, out);
         }
         put_field(EVENT_KV, self.record.len(), out);
-        out.put_slice(&self.record);
+        put_record(&self.record, out);
         if let Some(previous) = &self.previous {
             put_field(EVENT_PREV_KV, previous.len(), out);
-            out.put_slice(previous);
+            put_record(previous, out);
         }
     }
 }
@@ -249,6 +250,13 @@ impl Part<'_> {
 
     /// Encodes the `WatchResponse`.
     pub fn encode(&self, out: &mut impl BufMut) {
+        for event in self.encode_head(out) {
+            event.encode(out, |record, out| out.put_slice(record));
+        }
+    }
+
+    /// Encodes what precedes the events, and returns them.
+    pub fn encode_head(&self, out: &mut impl BufMut) -> &[Delivered] {
         put_field(HEADER, self.header_len(), out);
         put_number(1, self.header.cluster_id, out);
         put_number(2, self.header.member_id, out);
@@ -264,9 +272,7 @@ impl Part<'_> {
             out.put_slice(reason.as_bytes());
         }
         put_number(FRAGMENT, self.fragment.into(), out);
-        for event in self.events {
-            event.encode(out);
-        }
+        self.events
     }
 
     fn header_len(&self) -> usize {

@@ -1,15 +1,22 @@
 //! A member within the small limits of a container.
 
+use std::pin::pin;
+use std::time::Duration;
+
 use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest,
+    CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, SnapshotRequest, TxnRequest,
+    WatchCreateRequest, WatchRequest,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 use tonic::Code;
 
 use crate::client::{Client, in_time};
 use crate::harness::Setup;
+use crate::slow::fill;
 
 const LIMIT_KILOBYTES: u64 = 128 << 10;
 
@@ -50,6 +57,44 @@ async fn a_member_whose_keys_fill_its_memory_refuses_more_and_can_be_emptied() {
     }
     client.kv().compact(CompactionRequest { revision, physical: true }).await.unwrap();
     in_time("room for a key", async { while client.put("a", "b").await.is_err() {} }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_readers_of_large_values_stay_within_the_limit() {
+    let server =
+        Setup::new().flag(format!("--memory-limit-bytes={}", LIMIT_KILOBYTES << 10)).start();
+    let client = Client::connect(&server).await;
+    fill(&client, "large/", 200, 900_000).await;
+    fill(&client, "list/", 300, 20_000).await;
+    let mut readers = JoinSet::new();
+    for _ in 0..150 {
+        let client = Client::connect(&server).await;
+        readers.spawn(async move {
+            // It may be refused.
+            drop(client.list("list/").await);
+            let (key, range_end) = ("large/".into(), "large0".into());
+            let create =
+                WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() };
+            let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+            let mut watch = client.watch().watch(tokio_stream::iter([create])).await.ok()?;
+            watch.get_mut().message().await.ok()?;
+            watch.get_mut().message().await.ok()?;
+            Some(watch)
+        });
+    }
+    readers.spawn(async move {
+        let mut snapshot = client.maintenance().snapshot(SnapshotRequest {}).await.unwrap();
+        while snapshot.get_mut().message().await.unwrap().is_some() {}
+        None
+    });
+    let mut done = pin!(readers.join_all());
+    let watches = loop {
+        assert!(server.kilobytes("RssAnon") < LIMIT_KILOBYTES);
+        if let Ok(watches) = tokio::time::timeout(Duration::from_millis(10), &mut done).await {
+            break watches;
+        }
+    };
+    assert!(watches.iter().any(Option::is_some));
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use std::task::Poll;
 use bytes::{Buf, Bytes, BytesMut};
 use h2::{Reason, SendStream};
 use service::api::errors;
-use service::api::payload::{FRAME_LEN, Payload};
+use service::api::payload::{FRAME_LEN, PIECE_BYTES, Payload};
 use service::api::status::{Code, Status};
 use service::api::streams::{Disconnected, RequestStream, ResponseStream};
 use service::budget::Reservation;
@@ -296,6 +296,11 @@ impl ResponseStream for MessageWriter {
         }
         let mut joined = BytesMut::new();
         for mut payload in payloads.drain(..) {
+            if payload.message_len() > PIECE_BYTES {
+                self.send_paced(joined.split().freeze()).await?;
+                self.send(payload).await?;
+                continue;
+            }
             while let Some(piece) = payload.next_piece().await.map_err(|_status| Disconnected)? {
                 joined.extend_from_slice(&piece);
             }

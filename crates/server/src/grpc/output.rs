@@ -51,7 +51,6 @@ impl Output {
 
     /// Counts `bytes` as unsent.
     pub fn piece(&self, bytes: Bytes) -> Piece {
-        self.answered();
         let len = bytes.len();
         self.0.unsent.set(self.0.unsent.get() + len);
         Piece { bytes, len, output: self.clone() }
@@ -88,6 +87,8 @@ impl Buf for Piece {
     }
 
     fn advance(&mut self, cnt: usize) {
+        // Only now: the client pings when data arrives, which may be long after the call has queued it.
+        self.output.answered();
         self.bytes.advance(cnt);
     }
 }

@@ -86,6 +86,8 @@ async fn read_once(
             kvs.extend(page);
         } else {
             is_held = false;
+            // Nothing is reserved for it, and the list may have to wait before it is sent.
+            drop(page);
             kvs = Vec::new();
             account.shrink_to(pager_bytes);
         }
@@ -165,10 +167,10 @@ impl PageReader {
 
     /// Reads the next page. A compaction may have removed it, and the disk may fail.
     pub(crate) async fn next(&mut self) -> Result<Page, Status> {
+        self.context.runtime.yield_now().await;
         let mut pager = self.pager.take().ok_or(errors::STOPPED)?;
         let collected = pager.collect(PAGE_KEYS)?;
         let (pager, page) = if collected.is_resident() {
-            self.context.runtime.yield_now().await;
             let page = pager.read(collected);
             (pager, page)
         } else {

@@ -23,7 +23,6 @@ use crate::admission::Permit;
 use crate::admission::require_leader::leader_lost;
 use crate::api::decode;
 use crate::api::errors;
-use crate::api::payload::Payload;
 use crate::api::status::Status;
 use crate::api::streams::{Disconnected, RequestStream, ResponseStream};
 use crate::context::{Context, Options};
@@ -32,6 +31,7 @@ use crate::fault_injection::{Planted, is_planted};
 use crate::pressure::Level;
 use crate::runtime::LocalFuture;
 
+mod encode;
 mod rights;
 
 pub(crate) use rights::recheck;
@@ -41,6 +41,8 @@ use rights::{Rights, V2Sight, is_of_v2};
 const FRAGMENT_MARGIN_BYTES: usize = 512 << 10;
 /// Pause after a failed read of history.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Pause of reads of history while memory is short.
+const MEMORY_PAUSE: Duration = Duration::from_millis(20);
 /// Bytes of responses that are sent together.
 const TURN_BYTES: usize = 64 << 10;
 
@@ -116,6 +118,10 @@ pub(crate) fn pump(context: &Rc<Context>) {
 }
 
 async fn read_history(context: Rc<Context>, catch_up: CatchUp) {
+    // What is read stays in memory until the slowest client has taken it.
+    while context.check_memory(Level::Critical).is_err() {
+        context.sleep(MEMORY_PAUSE).await;
+    }
     let reader = context.reader().clone();
     let read = {
         let reader = reader.clone();
@@ -325,7 +331,7 @@ impl OpenStream {
                 let Some(answer) = answer else { continue };
                 events += answer.events().len();
                 for part in answer.parts(&header, bytes_max) {
-                    let payload = Payload::build(part.encoded_len(), |buffer| part.encode(buffer));
+                    let payload = encode::payload(&part);
                     bytes += payload.message_len();
                     turn.push(payload);
                 }

@@ -15,11 +15,20 @@ const ELEMENTS_MIN: usize = 2;
 /// A key or a value, or its length.
 pub(super) trait Part: Clone {
     fn len(&self) -> usize;
+
+    /// Returns a copy to keep for long. A key may share its allocation with a large value.
+    fn detached(&self) -> Self {
+        self.clone()
+    }
 }
 
 impl Part for Bytes {
     fn len(&self) -> usize {
         self.len()
+    }
+
+    fn detached(&self) -> Self {
+        Self::copy_from_slice(self)
     }
 }
 
@@ -120,7 +129,7 @@ impl<P: Part> Tree<P> {
         let page = self.allocate(self.leaf_bytes);
         sink.leaf(page, &self.leaf);
         if let Some((key, _)) = self.leaf.first() {
-            self.add_child(0, key.clone(), page, sink);
+            self.add_child(0, key.detached(), page, sink);
         }
         self.leaf.clear();
         self.leaf_bytes = HEADER_BYTES;
