@@ -7,6 +7,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 mod deprecated;
+mod exchange;
 mod hosts;
 mod resolver;
 mod shared;

@@ -121,8 +121,11 @@ fn start_and_serve(
     let connector = connector(config, &peer_tls)?;
     let (listeners, spans) = {
         let _entered = runtime.enter();
-        let spans = config.monitoring.tracing.as_ref().map(Spans::start).transpose();
-        (Listeners::bind(config, &peer_tls)?, spans.map_err(start_failed)?)
+        let spans = config.monitoring.tracing.as_ref().and_then(|tracing| {
+            let warn = |error: &String| tracing::warn!(error, "no spans are exported");
+            Spans::start(tracing).inspect_err(warn).ok()
+        });
+        (Listeners::bind(config, &peer_tls)?, spans)
     };
     if config.store.memory_mlock
         && let Err(error) = memory::lock()

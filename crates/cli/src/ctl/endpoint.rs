@@ -1,5 +1,6 @@
 //! `endpoint` and its subcommands: the state of single members.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use client::{Client, Error};
@@ -50,21 +51,32 @@ pub(super) const ENDPOINT: Command = Command {
     ..Command::NONE
 };
 
+/// Asks all endpoints at once, so that silent ones cost one timeout together. Returns the results in the endpoints' order.
+async fn ask_all<T>(
+    context: &Context,
+    invocation: &Invocation,
+    call: impl AsyncFn(&Client) -> Result<T, Error>,
+) -> Result<Vec<(String, Result<T, Error>)>, Failure> {
+    let endpoints = context.endpoints(invocation.values.bool(&CLUSTER)).await?;
+    let mut calls = Race::new(endpoints.into_iter().enumerate().map(async |(index, endpoint)| {
+        let result = context.ask(&endpoint, &call).await?;
+        Ok::<_, Failure>((index, (endpoint, result)))
+    }));
+    let mut results = BTreeMap::new();
+    while let Some(result) = calls.next().await {
+        results.extend([result?]);
+    }
+    Ok(results.into_values().collect())
+}
+
 async fn health(invocation: Invocation) -> Result<(), Failure> {
     let context = Context::new(&invocation)?;
-    let endpoints = context.endpoints(invocation.values.bool(&CLUSTER)).await?;
-    let context = &context;
-    let mut checks = Race::new(endpoints.into_iter().enumerate().map(async |(index, endpoint)| {
-        let checked = context.ask(&endpoint, async |client| Ok(check(context, client).await)).await;
-        let (took, error) = checked?.unwrap_or_else(|error| (String::new(), error.to_string()));
-        Ok::<_, Failure>((index, Health { endpoint, took, error }))
-    }));
-    let mut list = Vec::new();
-    while let Some(checked) = checks.next().await {
-        list.push(checked?);
-    }
-    list.sort_by_key(|(index, _)| *index);
-    let list: Vec<Health> = list.into_iter().map(|(_, health)| health).collect();
+    let checks = ask_all(&context, &invocation, async |client| Ok(check(&context, client).await));
+    let health = |(endpoint, checked): (String, Result<_, Error>)| {
+        let (took, error) = checked.unwrap_or_else(|error| (String::new(), error.to_string()));
+        Health { endpoint, took, error }
+    };
+    let list: Vec<Health> = checks.await?.into_iter().map(health).collect();
     context.show(&list[..])?;
     if list.iter().all(|health| health.error.is_empty()) {
         Ok(())
@@ -121,8 +133,8 @@ async fn ask_for_health(context: &Context, client: &Client, refusal: &Error) -> 
 async fn status(invocation: Invocation) -> Result<(), Failure> {
     let context = Context::new(&invocation)?;
     let (mut list, mut failed) = (Vec::new(), false);
-    for endpoint in context.endpoints(invocation.values.bool(&CLUSTER)).await? {
-        match context.ask(&endpoint, Client::status).await? {
+    for (endpoint, status) in ask_all(&context, &invocation, Client::status).await? {
+        match status {
             Ok(status) => list.push((endpoint, status)),
             Err(error) => {
                 failed = true;
@@ -137,9 +149,10 @@ async fn status(invocation: Invocation) -> Result<(), Failure> {
 async fn hash_kv(invocation: Invocation) -> Result<(), Failure> {
     let context = Context::new(&invocation)?;
     let (mut list, mut failed) = (Vec::new(), None);
-    for endpoint in context.endpoints(invocation.values.bool(&CLUSTER)).await? {
-        let revision = invocation.values.int(&REV);
-        match context.ask(&endpoint, async |client| client.hash_kv(revision).await).await? {
+    let revision = invocation.values.int(&REV);
+    let hashes = ask_all(&context, &invocation, async |client| client.hash_kv(revision).await);
+    for (endpoint, hash) in hashes.await? {
+        match hash {
             Ok(hash) => list.push((endpoint, hash)),
             Err(error) => {
                 complain(&format!("Failed to get the hash of endpoint {endpoint} ({error})\n"))?;

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use hickory_resolver::proto::op::{Header, Message, MessageType, Query, ResponseCode};
-use hickory_resolver::proto::rr::{DNSClass, Name, RData, RecordType};
-use hickory_resolver::proto::serialize::binary::{BinDecodable as _, BinDecoder, Restrict};
+use hickory_proto::op::{Header, Message, MessageType, Query, ResponseCode};
+use hickory_proto::rr::{DNSClass, Name, RData, RecordType};
+use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder, Restrict};
 
 use super::resolver::{host_name_of, srv_of};
 use super::{Failure, HostName, Srv};

@@ -1,25 +1,22 @@
-//! Which names are asked of which servers, as `resolv.conf` says. hickory does the exchange with one server.
+//! Which names are asked of which servers, as `resolv.conf` says.
 //!
-//! hickory's own walk over servers is not used: it stops at a server that refuses or refers, gives all servers one
-//! timeout, and answers for 127.0.0.0/8 by itself.
+//! hickory's resolver is not used: it stops at a server that refuses or refers, gives all servers one timeout, and answers
+//! for 127.0.0.0/8 by itself.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::future::{Either, select};
-use hickory_resolver::config::{NameServerConfig, ResolverOpts};
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::net::{DnsError, DnsHandle as _, NetError};
-use hickory_resolver::proto::op::{DnsRequestOptions, Query, ResponseCode};
-use hickory_resolver::proto::rr::{Name, RData, RecordType};
-use hickory_resolver::{NameServerPool, PoolContext, TlsConfig};
+use hickory_proto::op::{Query, ResponseCode};
+use hickory_proto::rr::{Name, RData, RecordType};
+use resolv_conf::ScopedIp;
 
+use super::exchange::exchange;
 use super::{Addresses, Failure, HostName, LookupError, Srv, hosts};
-use crate::net::stagger;
+use crate::net::{interface, stagger};
 
 /// The number of servers that are used, as in other resolvers.
 const SERVERS_MAX: usize = 3;
@@ -68,7 +65,7 @@ impl Resolver {
     pub fn parse(text: &str) -> Self {
         let (file, _ignored) = resolv_conf::Config::parse_with_errors(text.as_bytes());
         let servers = file.nameservers.iter().take(SERVERS_MAX);
-        let mut servers: Vec<_> = servers.map(|ip| SocketAddr::new(ip.into(), PORT)).collect();
+        let mut servers: Vec<_> = servers.map(server_address).collect();
         if servers.is_empty() {
             servers.push((Ipv4Addr::LOCALHOST, PORT).into());
         }
@@ -180,43 +177,39 @@ impl Resolver {
         query: Query,
         read: fn(&RData) -> Option<T>,
     ) -> Response<T> {
-        let mut config = if self.is_tcp_only {
-            NameServerConfig::tcp(server.ip())
-        } else {
-            NameServerConfig::udp_and_tcp(server.ip())
+        let exchanged = exchange(server, query, self.is_tcp_only);
+        let response = match tokio::time::timeout(self.timeout, exchanged).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
+                return Response::Failed(Failure::Misbehaving);
+            }
+            Ok(Err(error)) => return Response::Failed(error.into()),
+            Err(_elapsed) => return Response::Failed(Failure::Timeout),
         };
-        for connection in &mut config.connections {
-            connection.port = server.port();
-        }
-        let mut options = ResolverOpts::default();
-        // The kernel's choice keeps clear of the ports that members listen on.
-        (options.timeout, options.os_port_selection) = (self.timeout, true);
-        let Ok(tls) = TlsConfig::new() else { return Response::Failed(Failure::Misbehaving) };
-        let context = Arc::new(PoolContext::new(options, tls));
-        let pool = NameServerPool::from_config([config], context, TokioRuntimeProvider::new());
-        let mut responses = pool.lookup(query, DnsRequestOptions::default());
-        let response = tokio::time::timeout(self.timeout, responses.next()).await;
-        match response.ok().flatten().unwrap_or(Err(NetError::Timeout)) {
-            Ok(response) => {
-                // Owners are not checked, because the name may be an alias.
-                let records = response.answers.iter().filter_map(|record| read(&record.data));
-                let records: BTreeSet<T> = records.collect();
-                if records.is_empty() {
-                    return Response::Absent;
-                }
+        // Owners are not checked, because the name may be an alias.
+        let records = response.answers.iter().filter_map(|record| read(&record.data));
+        let records: BTreeSet<T> = records.collect();
+        let header = response.metadata;
+        match header.response_code {
+            ResponseCode::NoError if !records.is_empty() => {
                 Response::Records(records.into_iter().collect())
             }
-            Err(NetError::Dns(DnsError::NoRecordsFound(none))) => {
-                if none.response_code == ResponseCode::NXDomain || none.soa.is_some() {
-                    return Response::Absent;
-                }
-                // This may be a referral, so the next server is asked.
+            // This may be a referral, so the next server is asked.
+            ResponseCode::NoError if !header.authoritative && !header.recursion_available => {
                 Response::Failed(Failure::NoSuchHost)
             }
-            Err(NetError::Timeout) => Response::Failed(Failure::Timeout),
-            Err(NetError::Io(error)) => Response::Failed(Failure::Unreachable(error.kind())),
-            Err(_) => Response::Failed(Failure::Misbehaving),
+            ResponseCode::NoError | ResponseCode::NXDomain => Response::Absent,
+            _ => Response::Failed(Failure::Misbehaving),
         }
+    }
+}
+
+fn server_address(server: &ScopedIp) -> SocketAddr {
+    match server {
+        ScopedIp::V6(ip, Some(zone)) => {
+            SocketAddrV6::new(*ip, PORT, 0, interface(zone).unwrap_or(0)).into()
+        }
+        ip => SocketAddr::new(ip.into(), PORT),
     }
 }
 

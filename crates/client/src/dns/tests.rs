@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use hickory_resolver::proto::op::{Message, OpCode, Query, ResponseCode};
-use hickory_resolver::proto::rr::rdata::SRV;
-use hickory_resolver::proto::rr::{self, Name, RData, RecordType};
+use hickory_proto::op::{Message, OpCode, Query, ResponseCode};
+use hickory_proto::rr::rdata::SRV;
+use hickory_proto::rr::{self, Name, RData, RecordType};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, UdpSocket};
 
@@ -89,6 +89,22 @@ fn the_systems_file_says_whom_to_ask() {
     assert_eq!(found.search, ["example.com", "sub.example.com"]);
     assert_eq!((found.timeout, found.attempts), (Duration::from_secs(1), 3));
     assert_eq!(Resolver::parse("").servers, ["127.0.0.1:53".parse().unwrap()]);
+}
+
+#[test]
+fn a_link_local_server_keeps_its_zone() {
+    let servers = Resolver::parse("nameserver fe80::53%lo").servers;
+    assert_eq!(servers, ["[fe80::53%1]:53".parse().unwrap()]);
+}
+
+#[tokio::test]
+async fn a_stopped_server_is_not_waited_for() {
+    // A socket that is connected elsewhere refuses datagrams, and keeps its port from other tests.
+    let stopped = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    stopped.connect(stopped.local_addr().unwrap()).await.unwrap();
+    let resolver = Resolver::new(vec![stopped.local_addr().unwrap()]);
+    let error = resolver.srv("e", "example.").await.unwrap_err();
+    assert!(error.to_string().ends_with("connection refused"), "{error}");
 }
 
 #[tokio::test]

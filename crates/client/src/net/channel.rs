@@ -12,7 +12,7 @@ use crate::endpoint::{Endpoint, Security};
 /// Returns a channel without TLS that connects when it is used, and again after each failure. `timeout` bounds connections
 /// and calls. Must be called within a runtime.
 pub fn grpc_channel(address: &str, timeout: Duration) -> Result<Channel, Error> {
-    let endpoint = Endpoint::parse(address)?;
+    let endpoint = Endpoint::parse(address.trim_start_matches("dns:///"))?;
     if endpoint.security == Security::Always {
         return Err(Error::endpoint(address, &std::io::Error::other("TLS is not supported here")));
     }

@@ -106,7 +106,7 @@ pub fn local_addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Returns the index of the interface that a zone names.
-fn interface(zone: &str) -> io::Result<u32> {
+pub(crate) fn interface(zone: &str) -> io::Result<u32> {
     // URLs write the percent sign as `%25`.
     let zone = zone.strip_prefix("25").filter(|rest| !rest.is_empty()).unwrap_or(zone);
     zone.parse().or_else(|_name| {

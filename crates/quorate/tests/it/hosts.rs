@@ -20,6 +20,7 @@ async fn a_client_that_has_stopped_sending_gets_its_response_in_the_spelling_of_
         ("GET /health", ""),
         ("GET /metrics", ""),
         ("GET /v2/keys", ""),
+        ("GET /v2/keys?wait=false", ""),
         ("POST /v3/kv/put", r#"{"key":"YQ=="}"#),
     ] {
         for version in ["1.0", "1.1"].repeat(10) {

@@ -131,8 +131,10 @@ where
 /// Returns whether a request may wait for other clients without end.
 fn may_wait(uri: &::http::Uri) -> bool {
     match uri.path().split('/').collect::<Vec<_>>()[..] {
-        ["", "v3" | "v3beta", service, ..] => matches!(service, "watch" | "lock" | "election"),
-        _ => uri.query().is_some_and(|query| query.contains("wait=")),
+        ["", "v3" | "v3beta", .., call] => {
+            matches!(call, "watch" | "lock" | "campaign" | "observe")
+        }
+        _ => v2::waits(uri.query().unwrap_or_default()),
     }
 }
 

@@ -28,6 +28,11 @@ const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 /// A request outside of `/v2/keys` holds a few URLs, or a role.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 
+/// Returns whether a request with this query waits for a change.
+pub(super) fn waits(query: &str) -> bool {
+    form::Form::parse("", query).is_ok_and(|form| request::flag(&form, "wait").unwrap_or(false))
+}
+
 /// Answers a request below `/v2`; `path` is the rest. Returns the body if there is no such path.
 pub(super) async fn respond(
     serving: &Rc<Serving>,
