@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use rustls::sign::SingleCertAndKey;
-use rustls::{AlertDescription, CertificateError, ClientConfig, InvalidMessage, OtherError};
+use rustls::{AlertDescription, CertificateError, ClientConfig, InvalidMessage};
 
 use crate::x509::Reason;
 use crate::{Error, Tls};
@@ -68,7 +68,7 @@ pub fn explain(error: io::Error) -> io::Error {
 fn cause_text(error: &rustls::Error) -> Option<String> {
     use rustls::Error::{AlertReceived, InvalidCertificate, NoCertificatesPresented};
     Some(match error {
-        InvalidCertificate(CertificateError::Other(OtherError(refusal))) => refusal.to_string(),
+        InvalidCertificate(CertificateError::NotValidForNameContext { presented, .. }) => presented.concat(),
         InvalidCertificate(CertificateError::UnknownIssuer) => Reason::UnknownAuthority.to_string(),
         InvalidCertificate(CertificateError::ExpiredContext { time, not_after }) => {
             let [now, limit] = [time, not_after].map(|time| time.as_secs().cast_signed());

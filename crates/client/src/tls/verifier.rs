@@ -1,14 +1,13 @@
 //! Decides about the certificates of the other side, for listeners, members and clients alike: the chain, then names,
 //! then the revocation list.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, OtherError, SignatureScheme,
-};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::x509::{
@@ -105,8 +104,8 @@ fn refused_at(index: usize, reason: Reason) -> Refusal {
     Refusal { certificate, reason, is_leaf: index == 0 }
 }
 
-/// rustls chooses the alert for the other side by the variant, and only `Other` can carry a text. So its own variants
-/// are used where they lose nothing; [`super::explain`] has their texts.
+/// rustls chooses the alert for the other side by the variant, and Go's is `bad certificate`. The one variant with that alert
+/// and a text is the one for names, so it carries all refusals without an alert of their own; [`super::explain`] unpacks it.
 impl From<Refusal> for rustls::Error {
     fn from(refusal: Refusal) -> Self {
         let time =
@@ -116,7 +115,10 @@ impl From<Refusal> for rustls::Error {
             Reason::Expired { now, limit } if refusal.is_leaf && (0..now).contains(&limit) => {
                 CertificateError::ExpiredContext { time: time(now), not_after: time(limit) }
             }
-            _ => CertificateError::Other(OtherError(Arc::new(refusal))),
+            _ => CertificateError::NotValidForNameContext {
+                expected: ServerName::from(IpAddr::from([0; 4])),
+                presented: vec![refusal.to_string()],
+            },
         })
     }
 }

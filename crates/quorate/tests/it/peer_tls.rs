@@ -219,7 +219,7 @@ async fn both_sides_check_the_name_in_the_certificate() {
     }
     assert!(cluster.places[0].server.as_ref().expect("it runs").serves(), "two are enough");
     let third = cluster.places[2].server.as_ref().expect("it runs");
-    third.wait_for_line("remote error: tls: unknown certificate: the log of the other side");
+    third.wait_for_line("remote error: tls: bad certificate: the log of the other side");
     third.wait_for_line("own certificate will be refused");
     let first = cluster.places[0].server.as_ref().expect("it runs");
     first.wait_for_line("it has none of the allowed names");
