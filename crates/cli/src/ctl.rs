@@ -13,7 +13,7 @@ mod elect;
 mod endpoint;
 mod former;
 mod get;
-mod global;
+pub(crate) mod global;
 mod lease;
 mod lock;
 pub(crate) mod log;
@@ -25,7 +25,7 @@ mod prompt;
 mod put;
 mod race;
 mod role;
-mod signal;
+pub(crate) mod signal;
 mod snapshot;
 mod srv;
 mod txn;
@@ -156,6 +156,6 @@ pub(crate) fn print(text: &str) -> Result<(), Failure> {
 }
 
 /// Writes to standard error.
-fn complain(text: &str) -> Result<(), Failure> {
+pub(crate) fn complain(text: &str) -> Result<(), Failure> {
     Ok(std::io::stderr().lock().write_all(text.as_bytes())?)
 }

@@ -18,7 +18,7 @@ pub use endpoint::Health;
 pub use lease::{Revoked, TimeToLive};
 pub use member::{Downgraded, LeaderMoved, MemberAdded, MemberChanged};
 pub use service::go_values::si_bytes;
-pub(crate) use table::table_of;
+pub(crate) use table::{table_of, table_with};
 
 /// An output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

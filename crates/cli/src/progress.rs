@@ -16,14 +16,32 @@ pub(crate) fn progress(doing: &'static str) -> impl FnMut(u64, u64) {
 
 /// Shows for how long `work` has been under way: for what does not tell how far it is.
 pub(crate) async fn while_waiting<T>(doing: &str, work: impl Future<Output = T>) -> T {
-    let (mut line, start) = (Line::new(), Instant::now());
-    let mut seconds = tokio::time::interval(Duration::from_secs(1));
+    let start = Instant::now();
+    showing(|| format!("{doing}: {} s", start.elapsed().as_secs()), work).await
+}
+
+/// Shows a bar for the `percent` of `work` that are done.
+pub(crate) async fn with_bar<T>(
+    doing: &str,
+    percent: impl Fn() -> usize,
+    work: impl Future<Output = T>,
+) -> T {
+    let bar = || {
+        let percent = percent().min(100);
+        format!("{doing} [{:<25}] {percent} %", "=".repeat(percent / 4))
+    };
+    showing(bar, work).await
+}
+
+async fn showing<T>(text: impl Fn() -> String, work: impl Future<Output = T>) -> T {
+    let mut line = Line::new();
+    let mut ticks = tokio::time::interval(Duration::from_millis(200));
     let mut work = pin!(work);
     loop {
         tokio::select! {
             biased;
             outcome = &mut work => return outcome,
-            _ = seconds.tick() => line.show(format!("{doing}: {} s", start.elapsed().as_secs())),
+            _ = ticks.tick() => line.show(text()),
         }
     }
 }

@@ -12,9 +12,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 
-use crate::endpoint::Address;
+use crate::endpoint::{Address, Endpoint, Security};
 use crate::net::{Duplex, Route, Traffic};
-use crate::tls::explain;
+use crate::tls::{client_config, explain};
+use crate::{Config, Error, Tls};
 
 /// The parameters of a connection to one endpoint.
 #[derive(Debug, Clone)]
@@ -37,6 +38,24 @@ pub(crate) enum Greeting {
 }
 
 impl Connector {
+    /// Creates the connector of `endpoint`. `tls` has the files of `config`.
+    pub(crate) fn new(
+        config: &Config,
+        endpoint: &Endpoint,
+        tls: Option<&Arc<ClientConfig>>,
+    ) -> Result<Self, Error> {
+        let tls = match (endpoint.security, tls) {
+            (Security::Never, _) | (Security::Optional, None) => None,
+            (Security::Optional | Security::Always, Some(tls)) => Some(Arc::clone(tls)),
+            (Security::Always, None) => Some(client_config(&Tls::default())?),
+        };
+        let name = config.tls.as_ref().and_then(|tls| tls.server_name.clone());
+        let name = ServerName::try_from(name.unwrap_or_else(|| endpoint.server_name.clone()));
+        let tls = tls.map(|tls| name.map(|name| (tls, name))).transpose();
+        let tls = tls.map_err(|error| Error::endpoint(&endpoint.text, &error))?;
+        Ok(Self { address: endpoint.address.clone(), tls, greeting: watch::Sender::default() })
+    }
+
     pub(crate) async fn connect(self) -> io::Result<TokioIo<Box<dyn Duplex>>> {
         let route = self.address.route(Traffic::Opaque).await?;
         self.connect_by(&route).await

@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use rustls_pki_types::ServerName;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -19,7 +18,7 @@ use tonic::transport::Channel;
 pub(crate) use self::choice::{HEAD_START, Need};
 use self::preface::FirstByte;
 use crate::connector::{Connector, Greeting};
-use crate::endpoint::{Endpoint, Security};
+use crate::endpoint::Endpoint;
 use crate::error::innermost;
 use crate::{Config, Error, tls};
 
@@ -75,27 +74,8 @@ impl Links {
         let (mut tasks, mut greetings) = (JoinSet::new(), Vec::new());
         for (index, text) in config.endpoints.iter().enumerate() {
             let endpoint = Endpoint::parse(text)?;
-            let tls = match (endpoint.security, &tls) {
-                (Security::Never, _) | (Security::Optional, None) => None,
-                (Security::Optional | Security::Always, Some(tls)) => Some(Arc::clone(tls)),
-                (Security::Always, None) => Some(tls::client_config(&crate::Tls::default())?),
-            };
-            let secured = match tls {
-                None => None,
-                Some(tls) => {
-                    let name = config.tls.as_ref().and_then(|tls| tls.server_name.clone());
-                    let name = name.unwrap_or_else(|| endpoint.server_name.clone());
-                    let name = ServerName::try_from(name)
-                        .map_err(|error| Error::endpoint(text, &error))?;
-                    Some((tls, name))
-                }
-            };
-            let transport = transport(config, &endpoint, secured.is_some())?;
-            let connector = Connector {
-                address: endpoint.address,
-                tls: secured,
-                greeting: watch::Sender::default(),
-            };
+            let connector = Connector::new(config, &endpoint, tls.as_ref())?;
+            let transport = transport(config, &endpoint, connector.tls.is_some())?;
             greetings.push(connector.greeting.subscribe());
             tasks.spawn(keep_connected(index, transport, connector, Arc::clone(&slots)));
         }

@@ -6,6 +6,7 @@
 //! | `help …`, `version` | an answer |
 //! | `ctl …`; by the name `etcdctl` | the client |
 //! | `utl …`; by the name `etcdutl` | the tool for snapshots and data directories |
+//! | `bench …` | the load generator |
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -44,6 +45,7 @@ fn main() -> ExitCode {
     match arguments.get(1).and_then(|first| first.to_str()) {
         Some("ctl") => cli::ctl::main(arguments.into_iter().skip(2)),
         Some("utl") => cli::utl::main(arguments.into_iter().skip(2)),
+        Some("bench") => cli::bench::main(arguments.into_iter().skip(1)),
         Some("help") => help(&arguments[2..]),
         Some("version") => print(&server::config::own_version()),
         Some(word) if !word.starts_with('-') => {
@@ -62,6 +64,10 @@ fn help(topic: &[OsString]) -> ExitCode {
     match topic.to_string_lossy().as_ref() {
         "ctl" => cli::ctl::main(of_tool()),
         "utl" => cli::utl::main(of_tool()),
+        "bench" => {
+            let words = std::iter::once(topic).chain(rest).cloned();
+            cli::bench::main(words.chain(["--help".into()]))
+        }
         topic => match server::config::help_on(topic) {
             Some(text) => print(&text),
             None => refuse(&format!("no help on {topic:?}.")),

@@ -15,7 +15,7 @@ const FIRST_FAILURE_MAX: Duration = Duration::from_secs(1);
 
 impl Context {
     /// A client of all endpoints, without a deadline.
-    pub(super) async fn client(&self) -> Result<Client, Failure> {
+    pub(crate) async fn client(&self) -> Result<Client, Failure> {
         self.connect(self.config.clone()).await
     }
 

@@ -78,7 +78,7 @@ const DISCOVERY_SRV_NAME: Flag =
     Flag::text("discovery-srv-name", "service name to query when using DNS discovery");
 
 /// All global options, sorted by name.
-pub(super) const FLAGS: &[Flag] = &[
+pub(crate) const FLAGS: &[Flag] = &[
     AUTH_JWT_TOKEN,
     CACERT,
     CERT,
@@ -108,17 +108,17 @@ const WATCH_VARIABLES: &[&str] = &["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END
 
 /// The validated options and environment: what a command needs once its own arguments are understood.
 #[derive(Debug)]
-pub(super) struct Context {
+pub(crate) struct Context {
     pub(super) config: client::Config,
-    pub(super) printer: Printer,
-    pub(super) command_timeout: Duration,
+    pub(crate) printer: Printer,
+    pub(crate) command_timeout: Duration,
     /// Whether a timeout was given.
     pub(super) is_timeout_given: bool,
 }
 
 impl Context {
     /// Combines the options of `invocation` with the environment. May ask for a password.
-    pub(super) fn new(invocation: &Invocation) -> Result<Self, Failure> {
+    pub(crate) fn new(invocation: &Invocation) -> Result<Self, Failure> {
         let values = with_environment(invocation)?;
         log::start(values.bool(&DEBUG));
         if values.bool(&DEBUG) {

@@ -4,9 +4,14 @@ use std::io::{self, Write};
 
 /// Returns a table of one row.
 pub(crate) fn table_of(headings: &[&str], row: Vec<String>) -> String {
+    table_with(headings, &[row])
+}
+
+/// Returns a table.
+pub(crate) fn table_with(headings: &[&str], rows: &[Vec<String>]) -> String {
     let mut text = Vec::new();
     // Writing to a vector cannot fail.
-    drop(write(&mut text, headings, &[row]));
+    drop(write(&mut text, headings, rows));
     String::from_utf8_lossy(&text).into_owned()
 }
 

@@ -1,5 +1,6 @@
 //! `quorate ctl` against real members, also sick ones.
 
+mod bench;
 mod causes;
 mod failover;
 mod locks;

@@ -1,0 +1,215 @@
+//! The workloads and their flags.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use super::bench;
+use crate::command::{Command, Flag, Invocation, Kind};
+use crate::ctl::global;
+use crate::exit::Failure;
+
+/// What a run does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Workload {
+    Put,
+    Get,
+    Txn,
+    List,
+    Watch,
+    Lease,
+    Kubernetes,
+}
+
+const fn number(name: &'static str, default: &'static str, usage: &'static str) -> Flag {
+    Flag::with(name, Kind::Uint, default, usage)
+}
+
+const fn clients(default: &'static str) -> Flag {
+    number("clients", default, "requests in flight")
+}
+
+const fn keys(default: &'static str) -> Flag {
+    number("keys", default, "number of keys")
+}
+
+const fn value_bytes(default: &'static str) -> Flag {
+    number("value-bytes", default, "size of a value; values are random bytes")
+}
+
+const fn watchers(default: &'static str) -> Flag {
+    number("watchers", default, "watchers of all keys, spread over the connections")
+}
+
+const SERIALIZABLE: Flag = Flag::switch("serializable", "read without asking a quorum");
+const LIMIT: Flag = number("limit", "0", "keys per page; 0 lists all in one response");
+const READS: Flag = number("get-percent", "0", "percentage of gets among the operations");
+const COMPACT: Flag =
+    Flag::switch("compact", "compact the cluster's history even if it has other keys");
+const DURATION: Flag =
+    Flag::with("duration", Kind::Duration, "10s", "length of the run, unless --total is given");
+const TOTAL: Flag = number("total", "0", "number of operations after which the run ends");
+const RATE: Flag = number("rate", "0", "operations per second; 0 for as many as possible");
+const CONNECTIONS: Flag = number("connections", "8", "connections, spread over the endpoints");
+const THREADS: Flag = number("threads", "0", "threads of this process; 0 for half of the CPUs");
+const PREFIX: Flag = Flag::with(
+    "prefix",
+    Kind::String,
+    "/quorate-bench/",
+    "where the run creates a random prefix for its keys",
+);
+const KEEP: Flag = Flag::switch("keep", "leave the keys and leases in the cluster");
+const SERVER_PIDS: Flag = Flag::with(
+    "server-pids",
+    Kind::Strings,
+    "",
+    "ids of server processes on this machine, whose CPU time is reported",
+);
+
+macro_rules! workload {
+    ($kind:ident, $name:literal, $short:literal, [$($flag:expr),*]) => {
+        Command::leaf($name, $short, |invocation| Box::pin(bench(Workload::$kind, invocation)))
+            .flags(&[
+                $($flag,)* CONNECTIONS, DURATION, KEEP, PREFIX, RATE, SERVER_PIDS, THREADS, TOTAL
+            ])
+    };
+}
+
+pub(super) static ROOT: Command = Command {
+    usage: "quorate",
+    children: &[Command {
+        usage: "bench",
+        example: Some(
+            "  quorate bench put\n  quorate bench kubernetes --endpoints 10.0.0.1:2379 --rate 2000 -w json",
+        ),
+        inherited: global::FLAGS,
+        children: &[
+            workload!(
+                Get,
+                "get",
+                "Reads single keys",
+                [clients("256"), keys("10000"), SERIALIZABLE, value_bytes("256")]
+            ),
+            workload!(
+                Kubernetes,
+                "kubernetes",
+                "Updates, reads, lists, watches and compacts as Kubernetes' API servers do",
+                [clients("64"), COMPACT, keys("10000"), value_bytes("3000"), watchers("3")]
+            ),
+            workload!(
+                Lease,
+                "lease",
+                "Renews leases",
+                [clients("64"), number("keys", "5000", "number of leases, with one key each")]
+            ),
+            workload!(
+                List,
+                "list",
+                "Reads all keys",
+                [clients("1"), keys("10000"), LIMIT, SERIALIZABLE, value_bytes("1024")]
+            ),
+            workload!(
+                Put,
+                "put",
+                "Writes single keys",
+                [clients("256"), keys("10000"), value_bytes("256")]
+            ),
+            workload!(
+                Txn,
+                "txn",
+                "Writes single keys if their revision is the expected one",
+                [clients("64"), READS, keys("10000"), value_bytes("256")]
+            ),
+            workload!(
+                Watch,
+                "watch",
+                "Writes keys and measures the time until each watcher has the event",
+                [clients("1"), keys("100"), value_bytes("256"), watchers("1000")]
+            ),
+        ],
+        ..Command::NONE
+    }],
+    ..Command::NONE
+};
+
+/// The values of the flags. Numbers that the workload has no flag for are 0.
+#[derive(Debug)]
+pub(super) struct Options {
+    pub(super) workload: Workload,
+    pub(super) name: &'static str,
+    pub(super) load: Load,
+    pub(super) keys: usize,
+    pub(super) value_bytes: usize,
+    pub(super) watchers: usize,
+    pub(super) limit: usize,
+    pub(super) get_percent: usize,
+    pub(super) is_serializable: bool,
+    pub(super) compacts: bool,
+    pub(super) prefix: String,
+    pub(super) keeps_keys: bool,
+    pub(super) server_pids: Vec<u32>,
+}
+
+/// How many operations are made, and by whom.
+#[derive(Debug)]
+pub(super) struct Load {
+    pub(super) clients: usize,
+    pub(super) connections: usize,
+    pub(super) threads: usize,
+    pub(super) rate: Option<u32>,
+    pub(super) total: Option<usize>,
+    pub(super) duration: Option<Duration>,
+}
+
+impl Options {
+    pub(super) fn new(workload: Workload, invocation: &Invocation) -> Result<Self, Failure> {
+        let [] = invocation.texts("a workload takes only flags")?;
+        let (values, command) = (&invocation.values, invocation.path.command());
+        let number = |name: &str, range: RangeInclusive<usize>| {
+            let Some(flag) = command.flags.iter().find(|flag| flag.name == name) else {
+                return Ok(0);
+            };
+            let number = usize::try_from(values.unsigned(flag)).ok();
+            number.filter(|number| range.contains(number)).ok_or_else(|| {
+                let (least, most) = range.into_inner();
+                Failure::bad_arguments(format!("--{name} must be from {least} to {most}"))
+            })
+        };
+        let given = |number: usize| Some(number).filter(|number| *number > 0);
+        let clients = number("clients", 1..=100_000)?;
+        let total = given(number("total", 0..=1 << 40)?);
+        let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let load = Load {
+            clients,
+            connections: number("connections", 1..=100_000)?,
+            threads: given(number("threads", 0..=256)?).unwrap_or_else(|| (cpus / 2).max(1)),
+            rate: given(number("rate", 0..=100_000_000)?).and_then(|rate| rate.try_into().ok()),
+            total,
+            duration: (total.is_none() || values.is_set(DURATION.name))
+                .then(|| values.duration(&DURATION)),
+        };
+        if load.duration == Some(Duration::ZERO) {
+            return Err(Failure::bad_arguments("--duration must be positive"));
+        }
+        // A client compares revisions that only it changes, and a watched value begins with its time.
+        let compares = matches!(workload, Workload::Txn | Workload::Kubernetes);
+        let watchers = number("watchers", 0..=1_000_000)?;
+        let pids = values.text(&SERVER_PIDS).split(',').filter(|pid| !pid.is_empty());
+        let pids: Result<_, _> = pids.map(str::parse).collect();
+        Ok(Self {
+            workload,
+            name: command.name(),
+            load,
+            keys: number("keys", if compares { clients } else { 1 }..=100_000_000)?,
+            value_bytes: number("value-bytes", if watchers > 0 { 8 } else { 0 }..=16 << 20)?,
+            watchers,
+            limit: number("limit", 0..=100_000_000)?,
+            get_percent: number("get-percent", 0..=100)?,
+            is_serializable: values.bool(&SERIALIZABLE),
+            compacts: values.bool(&COMPACT),
+            prefix: values.text(&PREFIX).to_owned(),
+            keeps_keys: values.bool(&KEEP),
+            server_pids: pids
+                .map_err(|error| Failure::bad_arguments(format!("--server-pids: {error}")))?,
+        })
+    }
+}

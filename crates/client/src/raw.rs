@@ -1,0 +1,153 @@
+//! Calls straight on one HTTP/2 connection, for load generators: without retries, deadlines or a choice of members.
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use h2::client::{ResponseFuture, SendRequest};
+use h2::{RecvStream, SendStream};
+use http::header::{CONTENT_TYPE, TE};
+use http::uri::PathAndQuery;
+use http::{HeaderMap, HeaderValue, Method, Request, Uri};
+use prost::Message;
+use tonic::{Code, Status};
+
+use crate::connector::Connector;
+use crate::endpoint::Endpoint;
+use crate::{Client, Error, tls};
+
+/// Large enough that the windows limit no list on a fast network.
+const STREAM_WINDOW_BYTES: u32 = 8 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
+/// The flag and the length that precede a message.
+const PREFIX_LEN: usize = 5;
+
+/// One connection, which clones share. It is not opened again when it breaks.
+#[derive(Debug, Clone)]
+pub struct RawConnection {
+    sender: SendRequest<Bytes>,
+    origin: Uri,
+    token: Option<HeaderValue>,
+}
+
+/// A call with any number of messages in both directions.
+#[derive(Debug)]
+pub struct RawStream {
+    requests: SendStream<Bytes>,
+    head: ResponseFuture,
+    body: Option<RecvStream>,
+    buffer: BytesMut,
+}
+
+impl Client {
+    /// Opens another connection to `endpoint`, with this client's TLS files and current token. It runs on the caller's runtime.
+    pub async fn raw_connection(&self, endpoint: &str) -> Result<RawConnection, Error> {
+        let config = &self.shared.config;
+        let endpoint = Endpoint::parse(endpoint)?;
+        let tls = config.tls.as_ref().map(tls::client_config).transpose()?;
+        let connector = Connector::new(config, &endpoint, tls.as_ref())?;
+        let origin = endpoint.uri(connector.tls.is_some())?;
+        let stream = self.bound(connector.connect()).await?.map_err(unavailable)?;
+        let mut builder = h2::client::Builder::new();
+        builder
+            .initial_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .enable_push(false);
+        let (sender, connection) =
+            builder.handshake(stream.into_inner()).await.map_err(unavailable)?;
+        // It ends with the last sender, and calls report what is wrong with it.
+        tokio::spawn(connection);
+        let token = self.request((), crate::client::Leader::Optional).into_parts().0;
+        Ok(RawConnection { sender, origin, token: token.into_headers().remove("token") })
+    }
+}
+
+impl RawConnection {
+    /// Begins a call of the method at `path`, such as `/etcdserverpb.Watch/Watch`.
+    pub async fn stream(&self, path: &'static str) -> Result<RawStream, Error> {
+        let mut uri = self.origin.clone().into_parts();
+        uri.path_and_query = Some(PathAndQuery::from_static(path));
+        let mut request = Request::new(());
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = Uri::from_parts(uri).map_err(unavailable)?;
+        let headers = request.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        headers.insert(TE, HeaderValue::from_static("trailers"));
+        if let Some(token) = &self.token {
+            headers.insert("token", token.clone());
+        }
+        let mut sender = self.sender.clone().ready().await.map_err(unavailable)?;
+        let (head, requests) = sender.send_request(request, false).map_err(unavailable)?;
+        Ok(RawStream { requests, head, body: None, buffer: BytesMut::new() })
+    }
+
+    /// Makes a unary call.
+    pub async fn call<R: Message + Default>(
+        &self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<R, Error> {
+        let mut stream = self.stream(path).await?;
+        stream.requests.send_data(framed(request), true).map_err(unavailable)?;
+        let response = stream.receive().await?;
+        // Dropping the stream before its trailers would reset it.
+        while stream.next().await?.is_some() {}
+        Ok(response)
+    }
+}
+
+impl RawStream {
+    /// Queues a message, without a bound.
+    pub fn send(&mut self, request: &impl Message) -> Result<(), Error> {
+        self.requests.send_data(framed(request), false).map_err(unavailable)
+    }
+
+    /// Waits for the next message; the end of the stream is an error. Cancel-safe.
+    pub async fn receive<R: Message + Default>(&mut self) -> Result<R, Error> {
+        let message = self.next().await?.ok_or(Error::StreamEnded)?;
+        R::decode(message).map_err(|error| Error::refused(Code::Internal, &error.to_string()))
+    }
+
+    async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        let body = if let Some(body) = &mut self.body {
+            body
+        } else {
+            let (head, body) = (&mut self.head).await.map_err(unavailable)?.into_parts();
+            check(&head.headers)?;
+            self.body.insert(body)
+        };
+        loop {
+            if let Some(&[_flag, a, b, c, d]) = self.buffer.first_chunk() {
+                let len = u32::from_be_bytes([a, b, c, d]) as usize;
+                if self.buffer.len() >= PREFIX_LEN + len {
+                    self.buffer.advance(PREFIX_LEN);
+                    return Ok(Some(self.buffer.split_to(len).freeze()));
+                }
+            }
+            let Some(data) = body.data().await.transpose().map_err(unavailable)? else {
+                check(&body.trailers().await.map_err(unavailable)?.unwrap_or_default())?;
+                return Ok(None);
+            };
+            body.flow_control().release_capacity(data.len()).map_err(unavailable)?;
+            self.buffer.extend_from_slice(&data);
+        }
+    }
+}
+
+fn framed(message: &impl Message) -> Bytes {
+    let len = message.encoded_len();
+    let mut bytes = BytesMut::with_capacity(PREFIX_LEN + len);
+    bytes.put_u8(0);
+    bytes.put_u32(u32::try_from(len).unwrap_or(u32::MAX));
+    message.encode_raw(&mut bytes);
+    bytes.freeze()
+}
+
+/// Returns the error in headers or trailers, if they have one.
+fn check(headers: &HeaderMap) -> Result<(), Error> {
+    if headers.get("grpc-status").is_none_or(|code| code == "0") {
+        return Ok(());
+    }
+    Status::from_header_map(headers).map_or(Ok(()), |status| Err(status.into()))
+}
+
+fn unavailable(error: impl std::error::Error) -> Error {
+    Error::refused(Code::Unavailable, &error.to_string())
+}

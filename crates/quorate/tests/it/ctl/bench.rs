@@ -1,0 +1,119 @@
+//! `quorate bench` measures, and leaves the cluster as it found it.
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use super::Ctl;
+use crate::authority::Authority;
+use crate::harness::{Setup, eventually};
+
+impl Ctl {
+    /// `quorate bench` with the same options.
+    fn bench(&self) -> Self {
+        Self { first: [&["bench".to_owned()], &self.first[1..]].concat(), ..self.clone() }
+    }
+
+    fn keys(&self) -> Vec<String> {
+        self.ok("get --from-key --keys-only ").split_whitespace().map(str::to_owned).collect()
+    }
+}
+
+/// Returns the operations of a report with their counts.
+fn counts(json: &str) -> Vec<(String, u64)> {
+    let report: Value = serde_json::from_str(json).unwrap();
+    let count = |row: &Value| {
+        assert!(
+            row["p50_ms"].as_f64() > Some(0.0) && row["p50_ms"].as_f64() <= row["max_ms"].as_f64()
+        );
+        (row["name"].as_str().unwrap().to_owned(), row["count"].as_u64().unwrap())
+    };
+    report["operations"].as_array().unwrap().iter().map(count).collect()
+}
+
+#[test]
+fn each_workload_counts_its_operations_and_leaves_only_the_keys_of_others() {
+    let server = Setup::new().start();
+    let ctl = Ctl::at(server.url());
+    ctl.ok("put /quorate-bench/other kept");
+    for (workload, expected) in [
+        ("put --keys 6000", &[("put", 40)][..]),
+        ("get --keys 150 --serializable", &[("get", 40)]),
+        ("txn --keys 5 --threads 2", &[("txn", 40)]),
+        ("list --keys 150 --limit 60", &[("list", 40)]),
+        ("watch --watchers 11", &[("event", 440), ("put", 40)]),
+        ("lease --keys 7 --rate 500", &[("keep-alive", 40)]),
+    ] {
+        let counted =
+            counts(&ctl.bench().ok(&format!("{workload} --clients 4 --total 40 -w json")));
+        let counted: Vec<_> = counted.iter().map(|(name, count)| (&**name, *count)).collect();
+        assert_eq!(counted, expected);
+    }
+    assert_eq!(ctl.keys(), ["/quorate-bench/other"]);
+    assert_eq!(ctl.ok("lease list"), "found 0 leases\n");
+}
+
+#[test]
+fn the_kubernetes_workload_compacts_only_a_cluster_without_other_keys() {
+    let servers = [Setup::new().start(), Setup::new().start()];
+    let [empty, used] = servers.each_ref().map(|server| Ctl::at(server.url()));
+    used.ok("put other old");
+    used.ok("put other new");
+    let line = "kubernetes --keys 600 --rate 50 --duration 6s -w json";
+    let [of_empty, of_used] =
+        [&empty, &used].map(|ctl| ctl.bench().start(line)).map(|mut run| run.wait());
+    let names = |json: &str| counts(json).into_iter().map(|(name, _)| name).collect::<Vec<_>>();
+    assert_eq!(names(&of_empty.out), ["compaction", "event", "get", "lease update", "list", "txn"]);
+    assert_eq!(names(&of_used.out), names(&of_empty.out)[1..]);
+    assert!(of_used.err.contains("not compacted"), "{of_used:?}");
+    assert_eq!(used.ok("get other --rev 2"), "other\nold\n");
+}
+
+#[test]
+fn an_interrupted_run_removes_its_keys() {
+    let server = Setup::new().start();
+    let ctl = Ctl::at(server.url());
+    let mut run = ctl.bench().start("put --duration 1h");
+    eventually("a key", || !ctl.keys().is_empty());
+    kill_process(Pid::from_child(&run.child), Signal::INT).unwrap();
+    assert_eq!((run.wait().code, ctl.keys()), (Some(5), Vec::new()));
+}
+
+#[test]
+fn a_run_ends_before_the_database_is_full() {
+    let server = Setup::new().flag("--quota-backend-bytes=20000000").start();
+    let ctl = Ctl::at(server.url());
+    ctl.bench().fails("put --duration 1h --value-bytes 20000 --rate 200", "the database uses");
+    assert_eq!((ctl.ok("alarm list"), ctl.keys()), (String::new(), Vec::new()));
+}
+
+#[test]
+fn a_user_needs_only_the_prefix_over_tls() {
+    let authority = Authority::new();
+    let server = authority.setup(false).start();
+    let ctl =
+        Ctl::at(server.url()).with(&format!("--cacert={}", authority.path("ca.pem").display()));
+    for line in [
+        "user add load:secret",
+        "role add load",
+        "role grant-permission load readwrite --prefix /load/",
+        "user grant-role load load",
+    ] {
+        ctl.ok(line);
+    }
+    ctl.enable_auth();
+    let bench = ctl.with("--user=load:secret").bench();
+    bench.fails("put", "--prefix moves it");
+    assert!(
+        bench.ok("watch --prefix /load/ --watchers 3 --total 5").contains("│     event │    15 │")
+    );
+}
+
+#[test]
+fn failed_requests_and_wrong_flags_fail_the_run() {
+    let server = Setup::new().start();
+    let bench = Ctl::at(server.url()).bench();
+    bench.fails("put --total 2 --value-bytes 1900000", "put: 2 failed, the first with");
+    bench.fails("put --clients 0", "--clients must be from 1 to");
+    bench.fails("txn --keys 3", "--keys must be from 64 to");
+    bench.fails("puts", "unknown command");
+}
