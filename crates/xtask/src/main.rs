@@ -31,11 +31,7 @@ usage: cargo xtask <subcommand>
   migrate ...         turn a cluster of etcds into ours and back while clients write
   mixed ...           check a cluster of ours and real etcds under load and faults
   package ...         build everything that users install
-  perf ...            measure our binary beside the real etcd, or beside an earlier one of ours
-  perf-cluster ...    measure three members of ours beside three of etcd
-  perf-beside ...     measure gets beside heavy work
-  perf-deletions ...  measure three members while they delete very many keys
-  perf-waits ...      measure clients that wait over the v2 API
+  perf [GROUP...]     measure Quorate beside etcd, and update docs/performance.md
   snapshot ...        write a snapshot of any size
   tidy                check the rules of the project that the compiler does not know
 ";
@@ -57,10 +53,6 @@ fn main() -> ExitCode {
         ["mixed", arguments @ ..] => mixed::run(arguments),
         ["package", arguments @ ..] => package::run(arguments),
         ["perf", arguments @ ..] => perf::run(arguments),
-        ["perf-cluster", arguments @ ..] => perf::cluster::run(arguments),
-        ["perf-beside", arguments @ ..] => perf::beside::run(arguments),
-        ["perf-deletions", arguments @ ..] => perf::deletions::run(arguments),
-        ["perf-waits", arguments @ ..] => perf::waits::run(arguments),
         ["snapshot", arguments @ ..] => snapshot::run(arguments),
         ["tidy"] => tidy::run(),
         _ => Err(anyhow::anyhow!("{USAGE}")),

@@ -33,6 +33,7 @@ const MOVES_MAX: usize = 10;
 #[derive(Debug)]
 pub(crate) struct Software {
     binary: PathBuf,
+    pub(crate) version: String,
     /// Major and minor version.
     pub(crate) release: String,
     pub(crate) is_ours: bool,
@@ -54,12 +55,14 @@ impl Software {
 
     fn read(binary: &Path) -> Result<Self> {
         let text = workspace::output(Command::new(binary).arg("--version"))?;
-        let version = text.lines().find_map(|line| line.strip_prefix("etcd Version: "));
+        let version = text.lines().find_map(|line| {
+            line.strip_prefix("etcd Version: ").or_else(|| line.strip_prefix("etcd version "))
+        });
         let version = version.with_context(|| format!("{}: no version", binary.display()))?;
         let release: Vec<&str> = version.trim().split('.').take(2).collect();
         let is_ours = text.contains("quorate");
         let (binary, release) = (binary.to_path_buf(), release.join("."));
-        Ok(Self { binary, release, is_ours, is_former: false })
+        Ok(Self { binary, version: version.trim().to_owned(), release, is_ours, is_former: false })
     }
 
     pub(crate) fn binary(&self) -> &Path {
@@ -263,6 +266,11 @@ impl Cluster {
     /// The numbers of the members that should run.
     pub(crate) fn running(&self) -> Vec<usize> {
         (0..self.members.len()).filter(|number| self.members[*number].child.is_some()).collect()
+    }
+
+    /// The ids of the processes that should run.
+    pub(crate) fn pids(&self) -> impl Iterator<Item = u32> {
+        self.members.iter().filter_map(|member| Some(member.child.as_ref()?.id()))
     }
 
     /// Fails if a member has exited.

@@ -87,15 +87,22 @@ impl Platform {
         ];
         let mut cargo = workspace::cargo();
         cargo
-            .args(["build", "--release", "--locked", "--package=quorate", "--target", self.target])
+            .args([
+                "build",
+                "--profile=dist",
+                "--locked",
+                "--package=quorate",
+                "--target",
+                self.target,
+            ])
             .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"))
-            .env("CARGO_PROFILE_RELEASE_STRIP", "debuginfo")
+            .env("CARGO_PROFILE_DIST_STRIP", "debuginfo")
             .env(format!("CARGO_TARGET_{}_LINKER", suffix.to_uppercase()), self.linker)
             .env(format!("CC_{suffix}"), self.c_compiler)
             .env(format!("CFLAGS_{suffix}"), self.c_flags)
             .env("JEMALLOC_SYS_WITH_LG_PAGE", self.lg_page);
         let status = cargo.status().context("starting cargo")?;
         ensure!(status.success(), "building for {} failed", self.target);
-        Ok(target_dir.join(self.target).join("release/quorate"))
+        Ok(target_dir.join(self.target).join("dist/quorate"))
     }
 }

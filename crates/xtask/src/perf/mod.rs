@@ -1,213 +1,104 @@
-//! `perf`: the rows of `docs/performance.md` for one member. The reference is etcd, or an earlier Quorate.
+//! `perf`: measures etcd and Quorate in turn, and writes the tables of `docs/performance.md` and the README's chart.
 //!
-//! The load comes from the `lab` tool, which prints one line of JSON per run with the server's own CPU time and memory.
 //! On a machine that is busy with other things the results mean little.
 
-pub(crate) mod beside;
-pub(crate) mod cluster;
-pub(crate) mod deletions;
-mod pair;
+mod beside;
+mod chart;
+mod deletions;
+mod memory;
+mod page;
+mod requests;
 mod server;
-pub(crate) mod waits;
+mod table;
+mod waits;
 
-use std::path::Path;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::rc::Rc;
+use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
-use rustix::process::Signal;
-use serde_json::json;
+use anyhow::{Context as _, Result, bail, ensure};
+use tokio::task::LocalSet;
 
-use self::pair::{at_once, both, in_bursts};
-use self::server::Server;
+use self::table::Table;
+use crate::harness::cluster::Software;
 use crate::harness::options::Options;
 use crate::workspace;
 
-const USAGE: &str = "usage: cargo xtask perf|perf-cluster --lab PATH --reference PATH --subject PATH [--rounds N] [--only GROUP]";
-const CPU: &str = "server_cpu_us_per_op";
-const LOAD: &str = "load --batch 1 --key-space 1000000 --val-size 256 --connections 32 --clients 512 --settle 0 --max-s 600";
-/// A server listens before its start is complete, and a cluster has yet to elect its leader.
-const START_SETTLES: Duration = Duration::from_secs(3);
-/// Freed memory takes a second to go back to the system. The caches are still full then.
-const MEMORY_SETTLES: Duration = Duration::from_secs(2);
+const USAGE: &str = "\
+usage: cargo xtask perf [GROUP...] [--reference PATH] [--subject PATH]
 
-/// What was measured, and the values of the reference and of the subject.
-type Row = (String, [f64; 2]);
+Groups: one, three, memory, beside, deletions, v2. The reference is etcd or another build of Quorate; the subject is built with the
+profile `dist`. Without arguments, all groups are measured and the documents are updated.";
+const GROUPS: [&str; 6] = ["one", "three", "memory", "beside", "deletions", "v2"];
 
-/// A name, and a function that measures rows on freshly started servers.
-type Group = (&'static str, fn(&mut [Server; 2], &Path) -> Result<Vec<Row>>);
+/// The reference and the subject, whose `bench` loads both.
+type Pair = [Rc<Software>; 2];
 
-/// Measures all rows and prints them as a table.
+/// Measures the groups and prints their tables.
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    compare(
-        arguments,
-        1,
-        &[("requests", requests), ("streams", streams), ("idle", idle), ("large", large)],
-    )
-}
-
-fn requests(servers: &mut [Server; 2], lab: &Path) -> Result<Vec<Row>> {
-    let loads = [
-        (
-            "put, 512 in flight over 32 connections",
-            "put --clients 512 --connections 32 --key-space 10000 --total 10000",
-        ),
-        (
-            "linearizable get, 256 in flight over 32 connections",
-            "range --clients 256 --connections 32 --key-space 10000 --total 20000",
-        ),
-        (
-            "serializable get, 256 in flight over 32 connections",
-            "range --serializable --no-fill --clients 256 --connections 32 --key-space 10000 --total 20000",
-        ),
-        (
-            "get, 64 connections with one request each at a time",
-            "range --no-fill --clients 64 --connections 64 --key-space 10000 --total 10000",
-        ),
-        (
-            "txn compare-and-put, 64 in flight",
-            "txn-cas --clients 64 --connections 8 --key-space 10000 --total 6000",
-        ),
-    ];
-    cpu_rows(servers, lab, &loads)
-}
-
-fn streams(servers: &mut [Server; 2], lab: &Path) -> Result<Vec<Row>> {
-    let loads = [
-        (
-            "event to one of 1,000 watchers",
-            "watch-fanout --connections 10 --streams 10 --watchers 1000 --key-space 1 --total 200",
-        ),
-        (
-            "list 10,000 × 1 KiB",
-            "range-big --key-space 10000 --val-size 1024 --connections 4 --clients 1 --total 20",
-        ),
-        ("keepalive", "lease --leases 5000 --keys-per-lease 1 --clients 64 --total 20000"),
-    ];
-    cpu_rows(servers, lab, &loads)
-}
-
-fn cpu_rows(servers: &mut [Server; 2], lab: &Path, loads: &[(&str, &str)]) -> Result<Vec<Row>> {
-    let mut rows = Vec::new();
-    for (name, load) in loads {
-        let load = format!("{load} --settle 0");
-        let runs = in_bursts(servers, &load, |server, load| server.run(lab, load))?;
-        rows.push((format!("{name}, µs CPU"), runs.mean(CPU)?));
+    let named = arguments.iter().take_while(|argument| GROUPS.contains(argument)).count();
+    let (groups, flags) = arguments.split_at(named);
+    let groups = if groups.is_empty() { &GROUPS } else { groups };
+    let options = Options::parse(USAGE, &["--reference", "--subject"], flags)?;
+    let subject = options.path("--subject").or_else(|_absent| build_subject())?;
+    let subject = Software::of(&subject)?;
+    let mut pairs = Vec::new();
+    for group in groups {
+        let reference = match (options.path("--reference"), *group) {
+            (Ok(given), _) => given,
+            (Err(_), "v2") => etcd("etcd-2.0", "reference-2.0")?,
+            (Err(_), _) => etcd("etcd", "reference")?,
+        };
+        pairs.push([Software::of(&reference)?, Rc::clone(&subject)]);
     }
-    Ok(rows)
-}
+    let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
+    let raised = rustix::process::Rlimit { current: descriptors, maximum: descriptors };
+    rustix::process::setrlimit(rustix::process::Resource::Nofile, raised)?;
 
-fn idle(servers: &mut [Server; 2], lab: &Path) -> Result<Vec<Row>> {
-    let load = "watch-idle --connections 1000 --streams 100 --watchers 100000 --settle 6";
-    let runs = at_once(servers, lab, load)?;
-    Ok(vec![
-        ("memory of an idle connection, bytes".into(), runs.mean("rss_bytes_per_connection")?),
-        ("memory of an idle watch, bytes".into(), runs.mean("rss_bytes_per_watch")?),
-    ])
-}
-
-fn large(servers: &mut [Server; 2], lab: &Path) -> Result<Vec<Row>> {
-    at_once(servers, lab, LOAD)?;
-    std::thread::sleep(MEMORY_SETTLES);
-    let memory = both(servers, Server::anonymous_mib)?;
-    let mut rows = vec![("anonymous memory after 1 M keys × 256 B one by one, MiB".into(), memory)];
-    for (end, signal) in [("a kill", Signal::KILL), ("an orderly end", Signal::TERM)] {
-        let starts = in_bursts(servers, "wait", |server, wait| {
-            let started = server.restart(signal)?;
-            server.run(lab, wait)?;
-            Ok(json!({ "seconds": started.elapsed().as_secs_f64() }))
-        })?;
-        let name = format!("start with 1 M keys after {end}, to the first linearizable get, s");
-        rows.push((name, starts.mean("seconds")?));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (started, mut tables) = (Instant::now(), Vec::new());
+    for (group, pair) in groups.iter().zip(&pairs) {
+        workspace::warn(&format!("{group} (after {} s)", started.elapsed().as_secs()));
+        let table = LocalSet::new().block_on(&runtime, measure(group, pair));
+        let table = table.with_context(|| format!("group {group}"))?;
+        workspace::say(&format!("\n{}\n", table.markdown()));
+        tables.push((*group, table));
     }
-    Ok(rows)
-}
-
-fn compare(arguments: &[&str], members: usize, groups: &[Group]) -> Result<()> {
-    let known = ["--lab", "--reference", "--subject", "--rounds", "--only"];
-    let options = Options::parse(USAGE, &known, arguments)?;
-    let lab = options.path("--lab")?;
-    let binaries =
-        [("reference", options.path("--reference")?), ("subject", options.path("--subject")?)];
-    let is_chosen = |group: &&Group| options.text("--only").is_none_or(|only| only == group.0);
-    let names: Vec<&str> = groups.iter().map(|group| group.0).collect();
-    ensure!(groups.iter().any(|group| is_chosen(&group)), "the groups are {names:?}");
-    let mut rounds = Vec::new();
-    for round in 1..=options.number("--rounds", 5)? {
-        let mut rows = Vec::new();
-        for (_, measure) in groups.iter().filter(is_chosen) {
-            let directory = tempfile::tempdir()?;
-            let mut servers = both(&binaries, |(role, binary)| {
-                Server::start_members(binary, &directory.path().join(role), members)
-            })?;
-            std::thread::sleep(START_SETTLES);
-            for (name, values) in measure(&mut servers, &lab)? {
-                workspace::say(&format!("round {round}: {name}: {values:.3?}"));
-                rows.push((name, values));
-            }
-        }
-        rounds.push(rows);
+    if arguments.is_empty() {
+        page::write(&tables, &subject, started.elapsed())?;
     }
-    workspace::say(&table(&rounds).context(USAGE)?);
     Ok(())
 }
 
-/// Shows medians. Ratios are taken within a round, where both servers had the same conditions.
-fn table(rounds: &[Vec<Row>]) -> Option<String> {
-    let mut lines = vec![
-        "| work | reference | subject | subject / reference | lowest, highest |".to_owned(),
-        "|---|---|---|---|---|".to_owned(),
-    ];
-    for (place, (name, _)) in rounds.first()?.iter().enumerate() {
-        let pairs = || rounds.iter().map(|rows| rows[place].1);
-        let [reference, subject] =
-            [0, 1].map(|side| median(&pairs().map(|pair| pair[side]).collect::<Vec<_>>()));
-        let mut ratios: Vec<f64> =
-            pairs().map(|[reference, subject]| subject / reference).collect();
-        ratios.sort_by(f64::total_cmp);
-        let (ratio, lowest, highest) = (median(&ratios), ratios.first()?, ratios.last()?);
-        lines.push(format!(
-            "| {name} | {reference:.2} | {subject:.2} | {ratio:.3} | {lowest:.2}, {highest:.2} |"
-        ));
-    }
-    Some(lines.join("\n"))
-}
-
-/// Reverses the order in every other round, so that no binary always runs on what the other has left in the system's caches.
-fn in_turn<T>(round: usize, binaries: impl IntoIterator<Item = T>) -> Vec<T> {
-    let mut binaries = Vec::from_iter(binaries);
-    if round.is_multiple_of(2) {
-        binaries.reverse();
-    }
-    binaries
-}
-
-fn median(measurements: &[f64]) -> f64 {
-    let mut sorted = measurements.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    let middle = sorted.len() / 2;
-    if sorted.len() % 2 == 1 {
-        sorted[middle]
-    } else {
-        f64::midpoint(sorted[middle - 1], sorted[middle])
+async fn measure(group: &str, pair: &Pair) -> Result<Table> {
+    match group {
+        "one" => requests::measure(pair, 1, requests::ONE_MEMBER).await,
+        "three" => requests::measure(pair, 3, requests::THREE_MEMBERS).await,
+        "memory" => memory::measure(pair).await,
+        "beside" => beside::measure(pair).await,
+        "deletions" => deletions::measure(pair).await,
+        "v2" => waits::measure(pair).await,
+        _ => bail!("{USAGE}"),
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn build_subject() -> Result<PathBuf> {
+    let build = ["build", "--profile=dist", "--locked", "--package=quorate"];
+    ensure!(workspace::cargo().args(build).status()?.success(), "building Quorate failed");
+    let metadata = workspace::metadata()?;
+    let target = metadata["target_directory"].as_str().context("no target directory")?;
+    Ok(Path::new(target).join("dist/quorate"))
+}
 
-    #[test]
-    fn the_median_is_the_middle() {
-        let shown = [&[3.0, 1.0, 2.0][..], &[4.0, 1.0]]
-            .map(|measurements| format!("{:.1}", median(measurements)));
-        assert_eq!(shown, ["2.0", "2.5"]);
+/// Returns a release of etcd, which is built from its Go module if it is not there yet.
+fn etcd(name: &str, recipe: &str) -> Result<PathBuf> {
+    let interop = workspace::root().join("interop");
+    let binary = interop.join(".cache/bin").join(name);
+    if !binary.exists() {
+        workspace::warn(&format!("building {name}"));
+        workspace::output(&mut Command::new(interop.join(recipe).join("build")))
+            .context("building etcd needs Go; --reference names a binary instead")?;
     }
-
-    #[test]
-    fn a_table_has_the_median_of_the_ratios_of_each_round() {
-        let rounds =
-            [[10.0, 9.0], [20.0, 4.0], [40.0, 20.0]].map(|pair| vec![("put".into(), pair)]);
-        let table = table(&rounds).expect("three rounds");
-        assert!(table.ends_with("| put | 20.00 | 9.00 | 0.500 | 0.20, 0.90 |"), "{table}");
-    }
+    Ok(binary)
 }

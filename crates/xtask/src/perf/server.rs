@@ -1,209 +1,202 @@
-//! A server process of its own for a measurement, etcd or ours.
+//! A fresh cluster of etcd or Quorate, with what is measured of its processes.
 
-use std::fs::File;
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use bytes::Bytes;
+use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op};
+use rustix::process::Signal;
 use serde_json::Value;
 
+use super::Pair;
+use crate::harness::api::Api;
+use crate::harness::cluster::{Cluster, Directory, Software};
+use crate::harness::network::Network;
 use crate::workspace;
 
-const START_TIMEOUT: Duration = Duration::from_mins(1);
+/// Large enough for every load. Everything else has its default.
+const QUOTA: &str = "--quota-backend-bytes=8000000000";
+/// A member listens before its start is complete.
+const START_SETTLES: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_mins(5);
+const PUTS_PER_TXN: usize = 125;
 /// In which `/proc` counts time, on every Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// The members of one cluster; they are killed when it is dropped.
+/// The members are killed and their data is removed when it is dropped.
 pub(super) struct Server {
-    members: Vec<Member>,
+    pub(super) cluster: Cluster,
+    /// The binary whose `bench` makes the load.
+    generator: Rc<Software>,
+    _directory: Directory,
 }
 
-struct Member {
-    command: Command,
-    process: Child,
-    port: u16,
-    address: String,
-    log: PathBuf,
+/// Where `bench` connects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Target {
+    All,
+    Leader,
+    Follower,
+    /// The port with TLS of a single member.
+    Tls,
 }
 
 impl Server {
-    /// Starts `binary` as the only member and waits until it listens.
-    pub(super) fn start(binary: &Path, directory: &Path) -> Result<Self> {
-        Self::start_members(binary, directory, 1)
-    }
-
-    /// Like [`Self::start`], with the v2 API.
-    pub(super) fn start_v2(binary: &Path, directory: &Path) -> Result<Self> {
-        // As a variable: etcd 2 does not know the flag, and stops.
-        Self::start_with(binary, directory, 1, &[("ETCD_ENABLE_V2", "true")])
-    }
-
-    /// Starts `binary` as `count` members of a new cluster and waits until they listen.
-    pub(super) fn start_members(binary: &Path, directory: &Path, count: usize) -> Result<Self> {
-        Self::start_with(binary, directory, count, &[])
-    }
-
-    fn start_with(
-        binary: &Path,
-        directory: &Path,
-        count: usize,
-        variables: &[(&str, &str)],
-    ) -> Result<Self> {
-        let ports = workspace::free_ports(2 * count)?;
-        let (clients, peers) = ports.split_at(count);
-        let url = |port: u16| format!("http://127.0.0.1:{port}");
-        let name = |number: usize| format!("m{number}");
-        let cluster: Vec<String> = peers
-            .iter()
-            .enumerate()
-            .map(|(n, &peer)| format!("{}={}", name(n), url(peer)))
-            .collect();
-        std::fs::create_dir_all(directory)?;
-        let mut server = Self { members: Vec::new() };
-        for (number, (&client, &peer)) in clients.iter().zip(peers).enumerate() {
-            let (client_url, peer_url) = (url(client), url(peer));
-            let log = directory.join(name(number)).with_extension("log");
-            let mut command = Command::new(binary);
-            let process = command
-                .envs(variables.iter().copied())
-                .args(["--name", &name(number)])
-                .arg("--data-dir")
-                .arg(directory.join(name(number)))
-                .args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url])
-                .args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url])
-                .args(["--initial-cluster", &cluster.join(",")])
-                .stdout(Stdio::null())
-                .stderr(File::create(&log)?)
-                .spawn()
-                .with_context(|| format!("starting {}", binary.display()))?;
-            let address = format!("127.0.0.1:{client}");
-            server.members.push(Member { command, process, port: client, address, log });
+    fn new(pair: &Pair, side: usize, members: usize) -> Result<Self> {
+        let directory = Directory::new("perf")?;
+        // The place of one more member has the port for TLS.
+        let mut cluster = Cluster::new(Network::loopback(members + 1), directory.path(), None);
+        for _ in 0..members {
+            cluster.add(&pair[side])?;
         }
-        server.wait_for_listeners()?;
+        Ok(Self { cluster, generator: Rc::clone(&pair[1]), _directory: directory })
+    }
+
+    /// Starts `members` of one side of the pair, and waits until they serve `target`.
+    pub(super) async fn start(
+        pair: &Pair,
+        side: usize,
+        members: usize,
+        target: Target,
+    ) -> Result<Self> {
+        let mut server = Self::new(pair, side, members)?;
+        let cluster = &mut server.cluster;
+        cluster.flags.push(QUOTA.to_owned());
+        if target == Target::Tls {
+            let [plain, secured] = [0, 1].map(|number| cluster.network.place(number).client);
+            let urls = format!("--listen-client-urls=http://{plain},https://{secured}");
+            cluster.flags.extend([urls, "--auto-tls".to_owned()]);
+        }
+        cluster.start().await?;
+        tokio::time::sleep(START_SETTLES).await;
         Ok(server)
     }
 
-    fn wait_for_listeners(&self) -> Result<()> {
-        let deadline = Instant::now() + START_TIMEOUT;
-        for member in &self.members {
-            while TcpStream::connect(&member.address).is_err() {
-                ensure!(
-                    Instant::now() < deadline,
-                    "{} does not listen: {}",
-                    member.command.get_program().display(),
-                    workspace::end_of_log(&member.log)
-                );
-                std::thread::sleep(Duration::from_millis(1));
-            }
+    /// Starts one member with the v2 API.
+    pub(super) async fn start_v2(pair: &Pair, side: usize) -> Result<Self> {
+        let mut server = Self::new(pair, side, 1)?;
+        if pair[side].is_ours {
+            server.cluster.flags.push("--enable-v2".to_owned());
+        }
+        server.cluster.rerun(0)?;
+        server.wait_for_listener().await?;
+        tokio::time::sleep(3 * START_SETTLES).await;
+        Ok(server)
+    }
+
+    async fn wait_for_listener(&mut self) -> Result<()> {
+        let started = Instant::now();
+        while TcpStream::connect(self.cluster.network.place(0).client).is_err() {
+            self.cluster.check_processes()?;
+            ensure!(started.elapsed() < TIMEOUT, "the server does not listen");
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
         Ok(())
     }
 
-    /// Port of the first member's listener for clients.
-    pub(super) fn port(&self) -> Result<u16> {
-        self.ports().next().context("no member")
+    /// Returns the client port of a member.
+    pub(super) fn port(&self, number: usize) -> u16 {
+        self.cluster.network.place(number).client.port()
     }
 
-    /// Ports of all members' listeners for clients.
-    pub(super) fn ports(&self) -> impl Iterator<Item = u16> {
-        self.members.iter().map(|member| member.port)
+    /// Returns a new connection to a member, whose calls may take long.
+    pub(super) fn api(&self, number: usize) -> Result<Api> {
+        Api::new(self.cluster.network.place(number).client, TIMEOUT)
     }
 
-    /// Anonymous memory of all members that is resident, in MiB.
-    pub(super) fn anonymous_mib(&self) -> Result<f64> {
-        self.sum(|member| member.status_mib("RssAnon:"))
-    }
-
-    /// All memory of all members that is resident, mapped files included, in MiB.
-    pub(super) fn resident_mib(&self) -> Result<f64> {
-        self.sum(|member| member.status_mib("VmRSS:"))
-    }
-
-    /// Seconds of CPU that all members have taken.
-    pub(super) fn cpu_seconds(&self) -> Result<f64> {
-        self.sum(Member::cpu_seconds)
-    }
-
-    fn sum(&self, of: impl Fn(&Member) -> Result<f64>) -> Result<f64> {
-        self.members.iter().map(of).sum()
-    }
-
-    /// Ends all members with `signal` and starts them again; returns the time of the start.
-    pub(super) fn restart(&mut self, signal: Signal) -> Result<Instant> {
-        for member in &mut self.members {
-            kill_process(Pid::from_child(&member.process), signal)?;
-            member.process.wait()?;
-        }
+    /// Ends the only member with `signal` and starts it again. Returns the time from the start to a linearizable read.
+    pub(super) async fn restart(&mut self, signal: Signal) -> Result<Duration> {
+        self.cluster.signal(0, signal)?;
+        self.cluster.wait_for_end(0).await?;
         let started = Instant::now();
-        for member in &mut self.members {
-            member.process = member.command.spawn()?;
+        self.cluster.rerun(0)?;
+        self.wait_for_listener().await?;
+        while let Err(status) = self.api(0)?.get("any").await {
+            ensure!(started.elapsed() < TIMEOUT, "the server does not serve: {status}");
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        self.wait_for_listeners()?;
-        Ok(started)
+        Ok(started.elapsed())
     }
 
-    /// Runs the load generator against the members; returns what it printed.
-    pub(super) fn run(&self, lab: &Path, arguments: &str) -> Result<Value> {
-        let addresses: Vec<&str> = self.members.iter().map(|member| &*member.address).collect();
-        self.run_at(&addresses, lab, arguments)
+    /// Runs `quorate bench` and returns its report. The keys stay.
+    pub(super) async fn bench(&self, target: Target, arguments: &str) -> Result<Value> {
+        let (leader, count) = (self.cluster.wait_for_leader().await?, self.cluster.members.len());
+        let (scheme, members) = match target {
+            Target::All => ("http", (0..count).collect()),
+            Target::Leader => ("http", vec![leader]),
+            Target::Follower => ("http", vec![(leader + 1) % count]),
+            Target::Tls => ("https", vec![count]),
+        };
+        let endpoints =
+            members.iter().map(|number| format!("{scheme}://127.0.0.1:{}", self.port(*number)));
+        let mut bench = Command::new(self.generator.binary());
+        bench.arg("bench").args(arguments.split(' '));
+        bench.args([
+            "--keep",
+            "--write-out=json",
+            "--command-timeout=1m",
+            "--insecure-skip-tls-verify",
+        ]);
+        bench.args(endpoints.map(|endpoint| format!("--endpoints={endpoint}")));
+        bench.args(self.cluster.pids().map(|pid| format!("--server-pids={pid}")));
+        serde_json::from_str(&workspace::output(&mut bench)?).context("the report of bench")
     }
 
-    /// Runs the load generator with one connection, to the leader or to a follower.
-    pub(super) fn run_at_one(&self, is_leader: bool, lab: &Path, arguments: &str) -> Result<Value> {
-        let status = self.run(lab, "status")?;
-        let is_it = |member: &&Member| status[&*member.address]["leader"] == is_leader;
-        let member = self.members.iter().find(is_it).context("no such member")?;
-        self.run_at(&[&member.address], lab, arguments)
+    /// Writes `count` keys, numbered with twelve digits, in transactions.
+    pub(super) async fn fill(
+        &self,
+        prefix: &str,
+        count: usize,
+        value_bytes: usize,
+        lease: i64,
+    ) -> Result<()> {
+        let (api, value) = (self.api(0)?, Bytes::from(vec![b'v'; value_bytes]));
+        for first in (0..count).step_by(PUTS_PER_TXN) {
+            let puts = (first..count.min(first + PUTS_PER_TXN)).map(|number| {
+                let (key, value) = (format!("{prefix}{number:012}").into(), value.clone());
+                let put = PutRequest { key, value, lease, ..PutRequest::default() };
+                RequestOp { request: Some(request_op::Request::RequestPut(put)) }
+            });
+            let txn = TxnRequest { success: puts.collect(), ..TxnRequest::default() };
+            api.call(api.kv().txn(txn)).await?;
+        }
+        Ok(())
     }
 
-    fn run_at(&self, addresses: &[&str], lab: &Path, arguments: &str) -> Result<Value> {
-        let ids: Vec<String> =
-            self.members.iter().map(|member| member.process.id().to_string()).collect();
-        let output = Command::new(lab)
-            .args(arguments.split(' '))
-            .args(["--endpoints", &addresses.join(","), "--pid", &ids.join(",")])
-            .stderr(Stdio::inherit())
-            .output()
-            .with_context(|| format!("starting {}", lab.display()))?;
-        ensure!(output.status.success(), "{} {arguments:?} failed", lab.display());
-        let line: Value = serde_json::from_slice(&output.stdout)
-            .context("reading what the load generator printed")?;
-        let errors = line["errors"].as_u64().unwrap_or(0);
-        ensure!(errors == 0, "{arguments}: {errors} errors, the last: {}", line["last_error"]);
-        Ok(line)
+    /// Returns the memory of all members that no file backs, in MiB.
+    pub(super) fn anonymous_mib(&self) -> Result<f64> {
+        self.status_mib("RssAnon:")
     }
-}
 
-impl Member {
+    /// Returns the resident memory of all members, mapped files included, in MiB.
+    pub(super) fn resident_mib(&self) -> Result<f64> {
+        self.status_mib("VmRSS:")
+    }
+
     fn status_mib(&self, name: &str) -> Result<f64> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id()))?;
-        let line = status.lines().find_map(|line| line.strip_prefix(name));
-        let kib = line.and_then(|line| line.trim().strip_suffix("kB"));
-        let kib = kib.with_context(|| format!("no {name} in the process's status"))?;
-        Ok(kib.trim().parse::<f64>()? / 1024.0)
+        self.sum("status", |status| {
+            let line = status.lines().find_map(|line| line.strip_prefix(name))?;
+            Some(line.trim().strip_suffix(" kB")?.parse::<f64>().ok()? / 1024.0)
+        })
     }
 
-    fn cpu_seconds(&self) -> Result<f64> {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.process.id()))?;
-        // The name, in parentheses, may hold anything; user and system time are the 12th and 13th field behind it.
-        let (_, fields) = stat.rsplit_once(')').context("an odd /proc/PID/stat")?;
-        let ticks: Vec<f64> = fields
-            .split_whitespace()
-            .skip(11)
-            .take(2)
-            .map(str::parse)
-            .collect::<Result<_, std::num::ParseFloatError>>()?;
-        Ok(ticks.iter().sum::<f64>() / TICKS_PER_SECOND)
+    /// Returns the user and system time of all members.
+    pub(super) fn cpu_seconds(&self) -> Result<f64> {
+        self.sum("stat", |stat| {
+            // The name, in parentheses, may contain anything.
+            let ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
+            ticks.map(|ticks| Some(ticks.parse::<f64>().ok()? / TICKS_PER_SECOND)).sum()
+        })
     }
-}
 
-impl Drop for Member {
-    fn drop(&mut self) {
-        // One that has ended by itself has made its run fail already.
-        drop(self.process.kill());
-        drop(self.process.wait());
+    fn sum(&self, file: &str, read: impl Fn(&str) -> Option<f64>) -> Result<f64> {
+        let of = |pid| {
+            let path = format!("/proc/{pid}/{file}");
+            read(&std::fs::read_to_string(&path)?).with_context(|| format!("reading {path}"))
+        };
+        self.cluster.pids().map(of).sum()
     }
 }

@@ -1,0 +1,101 @@
+//! The cost, rate and latency of requests.
+//!
+//! The speed of a virtual machine changes by a third from one minute to the next. So both servers run side by side, and get
+//! each load in alternating bursts.
+
+use anyhow::{Context as _, Result};
+use serde_json::Value;
+
+use super::Pair;
+use super::server::{Server, Target};
+use super::table::Table;
+
+const BURSTS: usize = 3;
+
+/// The name of a row, where it connects, and the arguments of `bench` for one burst.
+type Load = (&'static str, Target, &'static str);
+
+pub(super) const ONE_MEMBER: &[Load] = &[
+    ("put, 512 in flight", Target::All, "put --clients=512 --connections=32 --total=30000"),
+    ("put, 512 in flight, TLS", Target::Tls, "put --clients=512 --connections=32 --total=20000"),
+    ("linearizable get, 256 in flight", Target::All, "get --connections=32 --total=50000"),
+    ("linearizable get, 256 in flight, TLS", Target::Tls, "get --connections=32 --total=30000"),
+    (
+        "serializable get, 256 in flight",
+        Target::All,
+        "get --serializable --connections=32 --total=50000",
+    ),
+    (
+        "get, one on each of 64 connections",
+        Target::All,
+        "get --clients=64 --connections=64 --total=30000",
+    ),
+    ("compare-and-put, 64 in flight", Target::All, "txn --total=15000"),
+    ("80 % gets, 20 % compare-and-put", Target::All, "txn --get-percent=80 --total=30000"),
+    ("list of 10,000 × 1 KiB", Target::All, "list --total=40"),
+    ("event for one of 1,000 watchers", Target::All, "watch --connections=10 --total=500"),
+    ("lease keep-alive, 64 in flight", Target::All, "lease --total=60000"),
+    ("Kubernetes, 64 in flight", Target::All, "kubernetes --compact --duration=9s"),
+];
+
+pub(super) const THREE_MEMBERS: &[Load] = &[
+    (
+        "put, one client, at the leader",
+        Target::Leader,
+        "put --clients=1 --connections=1 --total=1500",
+    ),
+    (
+        "put, one client, at a follower",
+        Target::Follower,
+        "put --clients=1 --connections=1 --total=1500",
+    ),
+    (
+        "get, one client, at the leader",
+        Target::Leader,
+        "get --clients=1 --connections=1 --keys=400 --total=4000",
+    ),
+    (
+        "get, one client, at a follower",
+        Target::Follower,
+        "get --clients=1 --connections=1 --keys=400 --total=4000",
+    ),
+    ("put, 256 in flight", Target::All, "put --connections=33 --total=20000"),
+    ("linearizable get, 256 in flight", Target::All, "get --connections=33 --total=50000"),
+    ("Kubernetes, 64 in flight", Target::All, "kubernetes --compact --connections=9 --duration=9s"),
+];
+
+/// Measures each load on fresh servers. Figures are medians of the bursts.
+pub(super) async fn measure(pair: &Pair, members: usize, loads: &[Load]) -> Result<Table> {
+    let mut table = Table::new(&["load", "CPU, µs", "per second", "p99, ms"], pair);
+    for &(name, target, arguments) in loads {
+        let start = async |side| Server::start(pair, side, members, target).await;
+        let servers = <[Server; 2]>::from(tokio::try_join!(start(0), start(1))?);
+        let mut bursts = [Vec::new(), Vec::new()];
+        for burst in 0..BURSTS {
+            for side in [burst % 2, 1 - burst % 2] {
+                let report = servers[side].bench(target, arguments).await?;
+                bursts[side].push(figures(&report).with_context(|| format!("{name}: {report}"))?);
+            }
+        }
+        let median = |bursts: &Vec<[f64; 3]>, figure: usize| {
+            let mut all: Vec<f64> = bursts.iter().map(|figures| figures[figure]).collect();
+            all.sort_by(f64::total_cmp);
+            all[BURSTS / 2]
+        };
+        let both = |figure| bursts.each_ref().map(|bursts| median(bursts, figure));
+        table.push(name.to_owned(), (0..3).map(both).collect());
+    }
+    Ok(table)
+}
+
+/// Returns CPU time, rate, and the p99 of the operation that the row is about: in a mix, that of the transactions.
+fn figures(report: &Value) -> Option<[f64; 3]> {
+    let operations = report["operations"].as_array()?;
+    let named = |name: &str| operations.iter().find(|operation| operation["name"] == name);
+    let main = named("txn").or_else(|| named("event")).or_else(|| operations.first())?;
+    Some([
+        report["server_cpu_us"].as_f64()?,
+        report["per_second"].as_f64()?,
+        main["p99_ms"].as_f64()?,
+    ])
+}

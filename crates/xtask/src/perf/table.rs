@@ -1,0 +1,107 @@
+//! Figures of the reference and the subject, side by side.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use super::Pair;
+
+/// A name, and the figures of one server for it.
+pub(super) type Row = (String, Vec<f64>);
+
+/// What the rows are, and what their figures are. The first figure also gets a ratio.
+pub(super) struct Table {
+    headings: &'static [&'static str],
+    pub(super) servers: [String; 2],
+    /// Names, with each figure for both servers.
+    rows: Vec<(String, Vec<[f64; 2]>)>,
+}
+
+impl Table {
+    pub(super) fn new(headings: &'static [&'static str], pair: &Pair) -> Self {
+        let reference =
+            if pair[0].is_ours { "reference" } else { &format!("etcd {}", pair[0].version) };
+        Self { headings, servers: [reference.to_owned(), "Quorate".to_owned()], rows: Vec::new() }
+    }
+
+    /// Adds the rows that `measure` returns for the reference (0), and then for the subject (1).
+    pub(super) async fn add(
+        &mut self,
+        mut measure: impl AsyncFnMut(usize) -> Result<Vec<Row>>,
+    ) -> Result<()> {
+        let (reference, subject) = (measure(0).await?, measure(1).await?);
+        ensure!(reference.len() == subject.len(), "the servers have different rows");
+        for ((name, reference), (_, subject)) in reference.into_iter().zip(subject) {
+            let figures = reference.into_iter().zip(subject).map(Into::into).collect();
+            self.push(name, figures);
+        }
+        Ok(())
+    }
+
+    pub(super) fn push(&mut self, name: String, figures: Vec<[f64; 2]>) {
+        crate::workspace::warn(&format!("  {name}: {figures:.2?}"));
+        self.rows.push((name, figures));
+    }
+
+    /// Returns the first figure of the first row whose name begins with `start`.
+    pub(super) fn figure(&self, start: &str) -> Option<[f64; 2]> {
+        self.rows.iter().find(|(name, _)| name.starts_with(start))?.1.first().copied()
+    }
+
+    pub(super) fn markdown(&self) -> String {
+        let line = |cells: Vec<String>| format!("| {} |", cells.join(" | "));
+        let [reference, subject] = &self.servers;
+        let mut headings = vec![self.headings[0].to_owned()];
+        for heading in &self.headings[1..] {
+            let separator = if heading.is_empty() { "" } else { ": " };
+            headings.extend([format!("{heading}{separator}{reference}"), subject.clone()]);
+        }
+        headings.insert(3, "ratio".to_owned());
+        let mut lines =
+            vec![line(headings.clone()), format!("|---|{}", "--:|".repeat(headings.len() - 1))];
+        for (name, figures) in &self.rows {
+            let mut cells = vec![name.clone()];
+            cells.extend(figures.iter().flatten().copied().map(rounded));
+            cells.insert(3, format!("**{:.2}**", figures[0][1] / figures[0][0]));
+            lines.push(line(cells));
+        }
+        lines.join("\n")
+    }
+}
+
+/// Formats a figure with about three significant digits, and commas between thousands.
+pub(super) fn rounded(figure: f64) -> String {
+    let size = figure.abs();
+    let decimals =
+        if size == 0.0 { 0 } else { usize::from(size < 10.0) + usize::from(size < 100.0) };
+    let mut text = format!("{figure:.decimals$}");
+    if decimals == 0 {
+        let digits = text.trim_start_matches('-').len();
+        let len = text.len();
+        (3..digits).step_by(3).for_each(|from_end| text.insert(len - from_end, ','));
+    }
+    text
+}
+
+/// Returns the latency in milliseconds that `permille` of a thousand do not exceed.
+pub(super) fn percentile_ms(latencies: &mut [Duration], permille: usize) -> f64 {
+    latencies.sort_unstable();
+    let at = latencies.get(latencies.len() * permille / 1000).or_else(|| latencies.last());
+    at.map_or(f64::NAN, |latency| latency.as_secs_f64() * 1e3)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_figure_has_a_ratio() {
+        let rows = vec![("put".to_owned(), vec![[200.0, 50.0], [1_234_567.0, 0.126]])];
+        let servers = ["etcd".to_owned(), "Quorate".to_owned()];
+        let expected = "\
+| load | µs: etcd | Quorate | ratio | rate: etcd | Quorate |
+|---|--:|--:|--:|--:|--:|
+| put | 200 | 50.0 | **0.25** | 1,234,567 | 0.13 |";
+        assert_eq!(Table { headings: &["load", "µs", "rate"], servers, rows }.markdown(), expected);
+    }
+}

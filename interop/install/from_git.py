@@ -1,0 +1,27 @@
+#!/usr/bin/env python3
+"""Installs the last commit with the README's `cargo install` command, from a git URL and outside the checkout, and serves a put."""
+
+import os
+import pathlib
+import re
+import subprocess
+import sys
+
+sys.path.insert(0, str(pathlib.Path(__file__).absolute().parent.parent))
+from clusters import WORK, Cluster, run  # noqa: E402
+
+ROOT = pathlib.Path(__file__).absolute().parents[2]
+
+(line,) = re.findall(r"^cargo install .*? quorate", (ROOT / "README.md").read_text(), re.M)
+command = [ROOT.as_uri() if word == "URL" else word for word in line.split()]
+# Only the toolchain is that of the checkout, since the machine's default may be older.
+toolchain = re.findall(r'channel = "(.*)"', (ROOT / "rust-toolchain.toml").read_text())[0]
+variables = {name: value for name, value in os.environ.items() if not name.startswith(("CARGO_PROFILE", "CARGO_TARGET"))}
+subprocess.run(command, cwd=WORK, env={**variables, "RUSTUP_TOOLCHAIN": toolchain, "CARGO_INSTALL_ROOT": str(WORK)}, check=True)
+
+installed = WORK / "bin/quorate"
+cluster = Cluster("installed", 1)
+cluster.start([installed])
+assert run(installed, "ctl", f"--endpoints={cluster.clients[0]}", "put", "greeting", "hello") == "OK\n"
+assert cluster.ctl("get", "greeting") == "greeting\nhello\n"
+cluster.remove()
