@@ -1,6 +1,6 @@
 //! Encodes responses that carry stored records, straight from the stored bytes.
 //!
-//! Field numbers are those of `docs/reference/grpc-api.md` §2.1; a test decodes each with the generated messages.
+//! Field numbers are those of `crates/proto/definitions/rpc.proto`; a test decodes each with the generated messages.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use machine::{RangeReply, Record, Reply, TxnReply};
