@@ -53,7 +53,7 @@ pub(super) fn catch_up(
 
 /// Returns whether `message` is a late rejection of entries that its sender is known to have, up to `matched`.
 /// Raft-rs 0.7.0 accepts it while it probes the sender, and then sends entries from an index that may not be in the
-/// log any more (`docs/decisions/0005-raft-rs-since-its-last-release.md`).
+/// log any more (`docs/decisions/0001-raft-rs-behind-one-module.md`).
 pub(super) fn is_stale_rejection(message: &raftpb::Message, matched: u64) -> bool {
     message.reject && message.index <= matched
 }
