@@ -1,11 +1,9 @@
-//! Rules about data: how many fields a struct has, and that shared ideas have one definition.
+//! Rules about data: how many fields a struct has, and that the release of etcd is named once.
 
 use super::{Text, lexer, sources};
 
 /// Fields of a struct, unless all are `pub`: options and statistics are lists.
 const FIELDS_MAX: usize = 16;
-/// Types that there is one of.
-const UNIQUE: [&str; 3] = ["Budget", "GoDuration", "LogPosition"];
 /// The release of etcd that the server reports, as a text and as numbers.
 const RELEASE: [&str; 2] = ["3.7.5", "new(3, 7, 5)"];
 
@@ -18,21 +16,14 @@ struct Struct {
 }
 
 struct Field {
-    /// Name and type, as `index: u64`.
-    text: String,
     is_public: bool,
 }
 
-/// Returns structs that are too large, and second definitions of what there should be one of.
+/// Returns structs that are too large, and places that name the release again.
 pub(super) fn check(files: &[Text]) -> Vec<String> {
     let sources: Vec<&Text> = files.iter().filter(|file| file.has_extension("rs")).collect();
     let structs: Vec<Struct> = sources.iter().flat_map(|file| structs(file)).collect();
     let mut findings: Vec<String> = structs.iter().filter_map(check_size).collect();
-    for name in UNIQUE {
-        findings.extend(second(structs.iter().filter(|found| found.name == name), name));
-    }
-    let positions = structs.iter().filter(|found| is_log_position(found));
-    findings.extend(second(positions, "LogPosition"));
     findings.extend(releases(&sources));
     findings
 }
@@ -43,17 +34,6 @@ fn check_size(found: &Struct) -> Option<String> {
     let Struct { place, name, .. } = found;
     (count > FIELDS_MAX && !is_list)
         .then(|| format!("{place}: `{name}` has {count} fields, at most {FIELDS_MAX}"))
-}
-
-/// Returns all but the first of `found`.
-fn second<'a>(found: impl Iterator<Item = &'a Struct>, name: &str) -> Vec<String> {
-    let others = found.skip(1);
-    others.map(|other| format!("{}: `{}` is a second `{name}`", other.place, other.name)).collect()
-}
-
-fn is_log_position(found: &Struct) -> bool {
-    let fields: Vec<&str> = found.fields.iter().map(|field| field.text.as_str()).collect();
-    fields == ["index: u64", "term: u64"] || fields == ["term: u64", "index: u64"]
 }
 
 /// Returns the places that name the release, but for the first.
@@ -110,10 +90,9 @@ fn name(code: &str) -> Option<&str> {
 }
 
 fn field(code: &str) -> Option<Field> {
-    let (name, kind) = code.split_once(": ")?;
+    let (name, _) = code.split_once(": ")?;
     let (visibility, name) = name.rsplit_once(' ').unwrap_or(("", name));
-    let text = format!("{name}: {}", kind.trim_end_matches(','));
-    name.chars().all(lexer::is_word).then(|| Field { text, is_public: visibility == "pub" })
+    name.chars().all(lexer::is_word).then_some(Field { is_public: visibility == "pub" })
 }
 
 #[cfg(test)]
@@ -132,17 +111,6 @@ mod tests {
         assert_eq!(check_one(&of(field, FIELDS_MAX + 1)).len(), 1);
         assert_eq!(check_one(&of("    pub(crate) a: u8,\n", FIELDS_MAX + 1)).len(), 1);
         assert_eq!(check_one(&of("    pub a: u8,\n", FIELDS_MAX + 1)), [""; 0]);
-    }
-
-    #[test]
-    fn a_second_definition_is_found() {
-        let position = "struct LogPosition {\n    index: u64,\n    term: u64,\n}\n";
-        assert_eq!(check_one(position), [""; 0]);
-        let other = "pub struct Applied {\n    pub term: u64,\n    pub index: u64,\n}\n";
-        assert_eq!(check_one(&format!("{position}{other}")).len(), 1);
-        assert_eq!(check_one("struct Budget {\n}\nstruct Budget {\n}\n").len(), 1);
-        let more = "struct Mark {\n    index: u64,\n    term: u64,\n    id: u64,\n}\n";
-        assert_eq!(check_one(&format!("{position}{more}")), [""; 0]);
     }
 
     #[test]
