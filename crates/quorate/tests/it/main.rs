@@ -38,6 +38,7 @@ mod lifecycle;
 mod listeners;
 mod lists;
 mod malicious_peer;
+mod manual;
 mod metrics;
 mod peer_port;
 mod peer_tls;

@@ -6,6 +6,7 @@ use std::io::Write as _;
 use super::*;
 
 mod as_saved;
+mod manual;
 
 fn arguments(line: &[&str]) -> Vec<String> {
     std::iter::once("etcd").chain(line.iter().copied()).map(str::to_owned).collect()
