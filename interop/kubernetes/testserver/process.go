@@ -1,0 +1,174 @@
+// Package testserver takes the place of k8s.io/apiserver/pkg/storage/etcd3/testserver. Instead of an embedded etcd, each
+// test gets a process of the binary that $SERVER names. Tests still describe their server with an embed.Config.
+package testserver
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net"
+	"net/url"
+	"os"
+	"os/exec"
+	"reflect"
+	"slices"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/kubernetes"
+	"go.etcd.io/etcd/server/v3/embed"
+	"go.uber.org/zap"
+	storagetesting "k8s.io/apiserver/pkg/storage/testing"
+)
+
+const (
+	startTimeout = 30 * time.Second
+	stopTimeout  = 10 * time.Second
+)
+
+// The fields of embed.Config that reach the server. A test that changes another one fails.
+var forwardedFields = []string{
+	"Dir", "ListenClientUrls", "AdvertiseClientUrls", "ListenPeerUrls", "ClientTLSInfo", "QuotaBackendBytes",
+	"WatchProgressNotifyInterval",
+}
+
+// Tests run in parallel, and the kernel may offer a port again before its server has bound it.
+var usedAddresses sync.Map
+
+// NewTestConfig returns etcd's defaults with a temporary directory and free loopback ports.
+func NewTestConfig(t testing.TB) *embed.Config {
+	config := embed.NewConfig()
+	config.Dir = t.TempDir() + "/data"
+	config.ListenPeerUrls = []url.URL{freeURL(t)}
+	config.ListenClientUrls = []url.URL{freeURL(t)}
+	config.AdvertiseClientUrls = slices.Clone(config.ListenClientUrls)
+	return config
+}
+
+// RunEtcd starts a server that lives as long as the test, and returns a client of it. A nil config means NewTestConfig.
+func RunEtcd(t testing.TB, config *embed.Config) *kubernetes.Client {
+	t.Helper()
+	if config == nil {
+		config = NewTestConfig(t)
+	}
+	checkFields(t, config)
+	start(t, flags(config), config.ListenClientUrls[0].Host)
+
+	options := clientv3.Config{Endpoints: []string{config.AdvertiseClientUrls[0].String()}, Logger: zap.NewNop()}
+	if !config.ClientTLSInfo.Empty() {
+		var err error
+		options.TLS, err = config.ClientTLSInfo.ClientConfig()
+		check(t, err)
+	}
+	client, err := kubernetes.New(options)
+	check(t, err)
+	t.Cleanup(func() { client.Close() })
+
+	// A read waits for the election, and leaves the revision as it is.
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
+	defer cancel()
+	_, err = client.KV.Get(ctx, "ready")
+	check(t, err)
+
+	// Tests that count requests assert that the client has these types.
+	lists := storagetesting.NewKubernetesRecorder(client.Kubernetes)
+	client.Kubernetes, client.KV = lists, storagetesting.NewKVRecorder(client.KV, lists)
+	return client
+}
+
+func checkFields(t testing.TB, config *embed.Config) {
+	given, defaults := reflect.ValueOf(config).Elem(), reflect.ValueOf(embed.NewConfig()).Elem()
+	for field, value := range given.Fields() {
+		if !field.IsExported() || slices.Contains(forwardedFields, field.Name) {
+			continue
+		}
+		// Two feature gates are never deeply equal, but they print their settings.
+		actual, expected := value.Interface(), defaults.FieldByIndex(field.Index).Interface()
+		if !reflect.DeepEqual(actual, expected) && fmt.Sprint(actual) != fmt.Sprint(expected) {
+			t.Fatalf("the test sets %s, which interop/kubernetes/testserver does not pass to the server", field.Name)
+		}
+	}
+}
+
+func flags(config *embed.Config) []string {
+	peer := config.ListenPeerUrls[0].String()
+	return []string{
+		"--log-level=warn",
+		// As in Kubernetes' own runs: no test restarts its server, and many have deadlines.
+		"--unsafe-no-fsync",
+		"--data-dir=" + config.Dir,
+		"--listen-client-urls=" + config.ListenClientUrls[0].String(),
+		"--advertise-client-urls=" + config.AdvertiseClientUrls[0].String(),
+		"--listen-peer-urls=" + peer,
+		"--initial-advertise-peer-urls=" + peer,
+		"--initial-cluster=default=" + peer,
+		"--cert-file=" + config.ClientTLSInfo.CertFile,
+		"--key-file=" + config.ClientTLSInfo.KeyFile,
+		"--trusted-ca-file=" + config.ClientTLSInfo.TrustedCAFile,
+		fmt.Sprint("--quota-backend-bytes=", config.QuotaBackendBytes),
+		fmt.Sprint("--watch-progress-notify-interval=", config.WatchProgressNotifyInterval),
+	}
+}
+
+// start returns when the server accepts connections at address. The test fails if the server ends before it.
+func start(t testing.TB, flags []string, address string) {
+	ctx, stop := context.WithCancel(context.Background())
+	var log bytes.Buffer
+	server := exec.CommandContext(ctx, os.Getenv("SERVER"), flags...)
+	server.Stdout, server.Stderr = &log, &log
+	server.Cancel = func() error { return server.Process.Signal(syscall.SIGTERM) }
+	server.WaitDelay = stopTimeout
+	// A test binary that panics or times out runs no cleanup.
+	server.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
+	t.Cleanup(stop)
+	check(t, server.Start())
+	// storage.py counts these lines, to be sure that the tests use this package.
+	t.Log("started the server under test")
+
+	ended := make(chan error, 1)
+	go func() { ended <- server.Wait() }()
+	t.Cleanup(func() {
+		if len(ended) > 0 {
+			t.Errorf("the server ended before the test: %s", server.ProcessState)
+		}
+		stop()
+		<-ended
+		if t.Failed() {
+			t.Logf("log of the server:\n%s", &log)
+		}
+	})
+
+	// gRPC would pause for a second after a refused connection.
+	for deadline := time.Now().Add(startTimeout); ; time.Sleep(5 * time.Millisecond) {
+		connection, err := net.Dial("tcp", address)
+		if err == nil {
+			connection.Close()
+			return
+		}
+		if len(ended) > 0 || time.Now().After(deadline) {
+			t.Fatalf("the server does not listen: %v", err)
+		}
+	}
+}
+
+func freeURL(t testing.TB) url.URL {
+	for {
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		check(t, err)
+		address := listener.Addr().String()
+		check(t, listener.Close())
+		if _, used := usedAddresses.LoadOrStore(address, true); !used {
+			return url.URL{Scheme: "http", Host: address}
+		}
+	}
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
