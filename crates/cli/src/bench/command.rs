@@ -176,11 +176,12 @@ impl Options {
         };
         let given = |number: usize| Some(number).filter(|number| *number > 0);
         let clients = number("clients", 1..=100_000)?;
+        let watchers = number("watchers", 0..=1_000_000)?;
         let total = given(number("total", 0..=1 << 40)?);
         let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let load = Load {
             clients,
-            connections: number("connections", 1..=100_000)?,
+            connections: number("connections", 1..=100_000)?.min(clients.max(watchers)),
             threads: given(number("threads", 0..=256)?).unwrap_or_else(|| (cpus / 2).max(1)),
             rate: given(number("rate", 0..=100_000_000)?).and_then(|rate| rate.try_into().ok()),
             total,
@@ -192,7 +193,6 @@ impl Options {
         }
         // A client compares revisions that only it changes, and a watched value begins with its time.
         let compares = matches!(workload, Workload::Txn | Workload::Kubernetes);
-        let watchers = number("watchers", 0..=1_000_000)?;
         let pids = values.text(&SERVER_PIDS).split(',').filter(|pid| !pid.is_empty());
         let pids: Result<_, _> = pids.map(str::parse).collect();
         Ok(Self {

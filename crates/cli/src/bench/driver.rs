@@ -38,6 +38,8 @@ pub(super) struct Run {
     pub(super) tally: Tally,
     /// The origin of the times in values.
     pub(super) epoch: Instant,
+    /// Whether a request has failed, which may still take effect.
+    pub(super) has_failures: AtomicBool,
     lanes: Vec<Lane>,
     is_stopped: AtomicBool,
     /// Each client holds it while it may have a request in flight.
@@ -84,9 +86,14 @@ impl Run {
             tally: Tally::default(),
             epoch: Instant::now(),
             lanes,
+            has_failures: AtomicBool::new(false),
             is_stopped: AtomicBool::new(false),
             working: RwLock::default(),
         })
+    }
+
+    pub(super) fn bytes_written(&self) -> u64 {
+        (self.keys.bytes_written() + self.heartbeats.bytes_written()) as u64
     }
 
     pub(super) fn lanes(&self) -> &[Lane] {
@@ -123,6 +130,7 @@ impl Run {
             while let Some(ended) = clients.0.join_next().await {
                 ended??;
             }
+            tokio::time::sleep_until(plan.end().into()).await;
             Ok::<_, Problem>(())
         };
         let ended = with_bar(doing, || plan.percent(), ended).await;
@@ -158,7 +166,9 @@ impl Run {
         operation: impl Future<Output = Result<T, Problem>>,
     ) -> Result<T, Problem> {
         let late = |_| format!("no response within {:?} (--command-timeout)", self.timeout);
-        tokio::time::timeout(self.timeout, operation).await.map_err(late)?
+        let outcome = tokio::time::timeout(self.timeout, operation).await.map_err(late);
+        let outcome = outcome.unwrap_or_else(|late| Err(late.into()));
+        outcome.inspect_err(|_| self.has_failures.store(true, Relaxed))
     }
 }
 
@@ -198,6 +208,13 @@ impl Plan {
         }
         tokio::time::sleep_until(due.into()).await;
         Some((number, Instant::now()))
+    }
+
+    /// Returns when the phase ends at the earliest: with a rate, its last operation has a whole interval, too.
+    fn end(&self) -> Instant {
+        let Some(rate) = self.rate else { return self.began };
+        let of_total = self.total.map(|total| Duration::from_secs(total as u64) / rate);
+        self.began + of_total.into_iter().chain(self.duration).min().unwrap_or_default()
     }
 
     fn percent(&self) -> usize {

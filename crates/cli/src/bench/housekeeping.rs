@@ -1,8 +1,7 @@
-//! What keeps a run from harming the cluster: it stays below the quota, and leaves no keys or leases.
+//! What keeps a run from harming the cluster: it touches no other keys, and leaves none of its own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::time::Duration;
 
 use bytes::Bytes;
 use client::{Client, Code, Error, prefix_end};
@@ -11,14 +10,8 @@ use tokio::task::JoinSet;
 
 use super::driver::Run;
 use crate::exit::{ERROR, Failure};
-use crate::printer::si_bytes;
 use crate::progress::with_bar;
 
-/// The part of the quota at which a run ends. A full database makes the cluster refuse everyone's writes.
-const QUOTA_PERCENT_MAX: i64 = 75;
-/// The default of etcd. Releases before 3.6 do not report their quota.
-const USUAL_QUOTA_BYTES: i64 = 2 << 30;
-const QUOTA_INTERVAL: Duration = Duration::from_millis(200);
 /// Other clients' writes wait for a deletion, so each is short.
 const KEYS_PER_DELETION: usize = 5000;
 const REVOCATIONS_IN_FLIGHT: usize = 64;
@@ -40,37 +33,16 @@ pub(super) async fn check_access(client: &Client, prefix: &str) -> Result<(), Fa
     client.delete_range(nothing).await.map(drop).map_err(explain)
 }
 
-/// Returns whether the cluster is known to have no keys.
-pub(super) async fn is_empty(client: &Client) -> bool {
-    is_range_empty(client, "\0".into(), "\0".into()).await.unwrap_or(false)
+/// Returns whether the cluster is known to have no keys but those of the run.
+pub(super) async fn is_alone(run: &Run) -> bool {
+    let (client, prefix) = (run.client.with_timeout(run.timeout), run.prefix.as_bytes());
+    is_range_empty(&client, "\0".into(), prefix.to_vec().into()).await.unwrap_or(false)
+        && is_range_empty(&client, prefix_end(prefix), "\0".into()).await.unwrap_or(false)
 }
 
 async fn is_range_empty(client: &Client, key: Bytes, range_end: Bytes) -> Result<bool, Error> {
     let count = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
     Ok(client.range(count).await?.count == 0)
-}
-
-/// Returns when the database is nearly full. Without the permission to ask for its size, it never returns.
-pub(super) async fn guard_quota(run: &Run) -> Failure {
-    loop {
-        let status = match run.client.with_timeout(run.timeout).status().await {
-            Ok(status) => status,
-            Err(error) if error.code() == Some(Code::PermissionDenied) => {
-                std::future::pending().await
-            }
-            Err(_unavailable) => proto::etcdserverpb::StatusResponse::default(),
-        };
-        let quota =
-            if status.db_size_quota == 0 { USUAL_QUOTA_BYTES } else { status.db_size_quota };
-        let used = status.db_size_in_use;
-        if quota > 0 && used > quota / 100 * QUOTA_PERCENT_MAX {
-            let [used, quota] = [used, quota].map(|bytes| si_bytes(bytes.unsigned_abs()));
-            let remedy = "Compact its history, or make the run shorter";
-            let text = format!("stopped, because the database uses {used} of {quota}. {remedy}");
-            return Failure::new(ERROR, text);
-        }
-        tokio::time::sleep(QUOTA_INTERVAL).await;
-    }
 }
 
 /// Stops the clients, and removes the keys and leases of the run unless they are to be kept.
@@ -79,10 +51,10 @@ pub(super) async fn clean_up(run: &Arc<Run>) -> Result<(), Error> {
     if run.options.keeps_keys {
         return Ok(());
     }
-    let deletions = run.keys.count.div_ceil(KEYS_PER_DELETION);
+    let deletions = run.keys.count.min(run.keys.puts()).div_ceil(KEYS_PER_DELETION).max(1);
     let (steps, done) = (deletions + run.leases.lock().len(), Arc::new(AtomicUsize::new(0)));
     let work = async {
-        let ends = (1..deletions).map(|step| run.keys.key(step * KEYS_PER_DELETION));
+        let ends = (1..deletions).map(|step| run.keys.key(step * (run.keys.count / deletions)));
         for range_end in ends.chain([prefix_end(run.prefix.as_bytes())]) {
             let range =
                 DeleteRangeRequest { key: run.prefix.clone().into(), range_end, prev_kv: false };

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -26,6 +26,8 @@ const STRIDE: u128 = 2_654_435_761;
 /// Keys and bytes of a transaction that fills the store: within etcd's default limits.
 const BATCH_KEYS_MAX: usize = 100;
 const BATCH_BYTES_MAX: usize = 500_000;
+/// What a record takes beyond its prefix and value.
+const RECORD_BYTES: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Keys {
@@ -33,6 +35,7 @@ pub(super) struct Keys {
     pub(super) count: usize,
     value_bytes: usize,
     noise: Bytes,
+    puts: AtomicUsize,
     /// The revision of each key's last change, for keys that were filled in.
     revisions: OnceLock<Vec<AtomicI64>>,
 }
@@ -49,7 +52,17 @@ impl Keys {
     pub(super) fn new(prefix: String, count: usize, value_bytes: usize) -> Self {
         let len = (count * value_bytes).min(NOISE_BYTES) + value_bytes + 8;
         let noise = (0..len.div_ceil(8)).flat_map(|index| random(index).to_le_bytes()).collect();
-        Self { prefix, count, value_bytes, noise, revisions: OnceLock::new() }
+        Self { prefix, count, value_bytes, noise, puts: 0.into(), revisions: OnceLock::new() }
+    }
+
+    /// Returns how many puts were made.
+    pub(super) fn puts(&self) -> usize {
+        self.puts.load(Relaxed)
+    }
+
+    /// Returns about how much these puts take in the database.
+    pub(super) fn bytes_written(&self) -> usize {
+        self.puts() * (self.prefix.len() + self.value_bytes + RECORD_BYTES)
     }
 
     pub(super) fn key(&self, index: usize) -> Bytes {
@@ -73,6 +86,7 @@ impl Keys {
         seed: usize,
         epoch: Option<Instant>,
     ) -> PutRequest {
+        self.puts.fetch_add(1, Relaxed);
         let begin = random(!seed) % (self.noise.len() - self.value_bytes);
         let mut value = self.noise.slice(begin..begin + self.value_bytes);
         if let Some(epoch) = epoch {

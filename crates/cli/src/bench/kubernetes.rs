@@ -7,8 +7,10 @@ use proto::etcdserverpb::{CompactionRequest, RangeRequest};
 
 use super::command::Options;
 use super::driver::Run;
+use super::housekeeping;
 use super::keys::random;
 use super::workloads::Operation;
+use crate::ctl::complain;
 
 /// The size of a `Lease` object, which each node updates as its heartbeat.
 pub(super) const LEASE_BYTES: usize = 450;
@@ -40,6 +42,11 @@ pub(super) async fn compact(run: Arc<Run>) {
         let probe = RangeRequest { key: run.prefix.clone().into(), ..RangeRequest::default() };
         let current = run.client.with_timeout(run.timeout).range(probe).await;
         tokio::time::sleep(COMPACTION_INTERVAL).await;
+        if !run.options.compacts && !housekeeping::is_alone(&run).await {
+            let notice =
+                "The cluster has other keys, so its history is not compacted. --compact does it.\n";
+            return drop(complain(notice));
+        }
         let Ok(Some(header)) = current.map(|response| response.header) else { continue };
         let request = CompactionRequest { revision: header.revision, physical: false };
         let began = Instant::now();

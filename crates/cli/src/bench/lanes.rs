@@ -10,6 +10,7 @@ use crate::exit::{BAD_CONNECTION, ERROR, Failure};
 /// A connection and the runtime of its thread.
 #[derive(Debug)]
 pub(super) struct Lane {
+    pub(super) endpoint: String,
     pub(super) connection: RawConnection,
     pub(super) runtime: Handle,
 }
@@ -37,7 +38,7 @@ pub(super) async fn open(
                 let number = lanes.len() + 1;
                 Failure::new(BAD_CONNECTION, format!("connection {number}, to {endpoint}: {error}"))
             })?;
-        lanes.push(Lane { connection, runtime: runtime.clone() });
+        lanes.push(Lane { endpoint: endpoint.clone(), connection, runtime: runtime.clone() });
     }
     Ok(lanes)
 }

@@ -9,6 +9,7 @@ mod keys;
 mod kubernetes;
 mod lanes;
 mod process;
+mod quota;
 mod report;
 mod tally;
 mod watchers;
@@ -18,6 +19,10 @@ use std::ffi::OsString;
 use std::hash::{BuildHasher as _, RandomState};
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tokio::signal::unix::{SignalKind, signal};
 
 use self::command::{Options, Workload};
 use self::driver::Run;
@@ -28,13 +33,16 @@ use crate::ctl::{complain, print, run_line};
 use crate::exit::{BAD_FEATURE, ERROR, Failure, INTERRUPTED};
 use crate::printer::Format;
 
+/// A second signal within this time does not end the clean-up: `timeout` sends its signal twice.
+const REPEATED_SIGNAL_TIME: Duration = Duration::from_secs(1);
+
 /// Runs a command line that begins with `bench`.
 pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     run_line(&command::ROOT, arguments)
 }
 
 async fn bench(workload: Workload, invocation: Invocation) -> Result<(), Failure> {
-    let mut options = Options::new(workload, &invocation)?;
+    let options = Options::new(workload, &invocation)?;
     let context = Context::new(&invocation)?;
     let format = context.printer.format;
     if matches!(format, Format::Fields | Format::Protobuf) {
@@ -44,20 +52,13 @@ async fn bench(workload: Workload, invocation: Invocation) -> Result<(), Failure
     let prefix = format!("{}{:016x}/", options.prefix, RandomState::new().hash_one(0));
     let timeout = context.command_timeout;
     housekeeping::check_access(&client.with_timeout(timeout), &prefix).await?;
-    if workload == Workload::Kubernetes && !options.compacts {
-        options.compacts = housekeeping::is_empty(&client.with_timeout(timeout)).await;
-        if !options.compacts {
-            complain(
-                "The cluster has other keys, so its history is not compacted. --compact does it.\n",
-            )?;
-        }
-    }
     let run = Arc::new(Run::new(options, client, prefix, timeout).await?);
-    let mut interruption = Interruption::catch()?;
+    let (mut interruption, mut hangup) = (Interruption::catch()?, signal(SignalKind::hangup())?);
     let measured = tokio::select! {
         biased;
-        full = housekeeping::guard_quota(&run) => Err(full),
+        full = quota::guard(&run, context.config.tls.as_ref()) => Err(full),
         () = interruption.wait() => Err(Failure::new(INTERRUPTED, "interrupted")),
+        _ = hangup.recv() => Err(Failure::silent(INTERRUPTED)),
         measured = workloads::measure(&run) => measured,
     };
     // A closed pipe must not keep the keys from being removed.
@@ -65,14 +66,44 @@ async fn bench(workload: Workload, invocation: Invocation) -> Result<(), Failure
         print(&if format == Format::Json { report.json() } else { report.text() })?;
         report.failure().map_or(Ok(()), |text| Err(Failure::new(ERROR, text)))
     });
-    let cleaned = tokio::select! {
-        cleaned = housekeeping::clean_up(&run) => cleaned.map_err(|error| error.to_string()),
-        () = interruption.wait() => Err("interrupted".to_owned()),
-    };
-    if let Err(error) = cleaned {
-        let remedy = format!("'quorate ctl del --prefix' removes {:?}", run.prefix);
-        complain(&format!("The keys of this run are left ({error}); {remedy}.\n"))?;
-        return shown.and_then(|()| Err(Failure::silent(ERROR)));
+    let cleaned = clean_up(&run, interruption).await;
+    if shown.is_err()
+        && cleaned.is_ok()
+        && let Ok(status) = run.client.with_timeout(timeout).status().await
+        && let Some(alarm) = quota::alarm(&status)
+    {
+        return Err(alarm);
     }
-    shown
+    shown.and(cleaned)
+}
+
+/// Removes the keys and leases, and says what may be left.
+async fn clean_up(run: &Arc<Run>, mut interruption: Interruption) -> Result<(), Failure> {
+    let interrupted = async {
+        let repeated = async {
+            loop {
+                interruption.wait().await;
+            }
+        };
+        let _elapsed = tokio::time::timeout(REPEATED_SIGNAL_TIME, repeated).await;
+        interruption.wait().await;
+    };
+    let cleaned = tokio::select! {
+        cleaned = housekeeping::clean_up(run) => cleaned.map_err(|error| error.to_string()),
+        () = interrupted => Err("interrupted".to_owned()),
+    };
+    let remedy = format!(
+        "'quorate ctl del --prefix' removes {:?}, and leases expire within an hour",
+        run.prefix
+    );
+    match cleaned {
+        Err(error) => {
+            complain(&format!("The clean-up failed ({error}): {remedy}.\n"))?;
+            Err(Failure::silent(ERROR))
+        }
+        Ok(()) if run.has_failures.load(Relaxed) => {
+            complain(&format!("A write that timed out may still take effect: {remedy}.\n"))
+        }
+        Ok(()) => Ok(()),
+    }
 }

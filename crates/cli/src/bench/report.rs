@@ -131,11 +131,14 @@ impl Report {
         let rows: Vec<_> = self.operations.iter().map(Row::cells).collect();
         let table = table_with(&HEADINGS, &rows);
         let server = self.server_cpu_us.map(|cpu| format!("servers {cpu:.1} µs, "));
+        let server = server.unwrap_or_default();
+        let cpu = format!("CPU per operation: {server}load generator {client_cpu_us:.1} µs\n");
         let saturated = "The load generator was the limit: raise --threads and --connections.\n";
         format!(
             "{workload}: {seconds:.1} s, {clients} in flight over {connections} connections, keys in {prefix:?}\n\
-             {table}CPU per operation: {}load generator {client_cpu_us:.1} µs\n{}",
-            server.unwrap_or_default(),
+             {table}{}{}",
+            // The kernel counts CPU time in steps of 10 ms.
+            if *seconds < 1.0 { "" } else { &cpu },
             if self.is_client_saturated { saturated } else { "" },
         )
     }

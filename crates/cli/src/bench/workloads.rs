@@ -84,13 +84,14 @@ pub(super) async fn measure(run: &Arc<Run>) -> Result<Report, Failure> {
     }
     let failed = |error: Problem| Failure::new(ERROR, error);
     for lane in run.lanes() {
-        run.in_time(catch_up(run, &lane.connection)).await.map_err(failed)?;
+        let caught_up = run.in_time(catch_up(run, &lane.connection)).await;
+        caught_up.map_err(|error| Failure::new(ERROR, format!("{}: {error}", lane.endpoint)))?;
     }
     let mut background = JoinSet::new();
     watchers::start(run, &mut background).await.map_err(failed)?;
     let commit_time = if options.server_pids.is_empty() { Duration::ZERO } else { COMMIT_TIME };
     tokio::time::sleep(commit_time).await;
-    if options.compacts {
+    if options.workload == Workload::Kubernetes {
         background.spawn(kubernetes::compact(Arc::clone(run)));
     }
 

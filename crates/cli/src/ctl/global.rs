@@ -109,7 +109,7 @@ const WATCH_VARIABLES: &[&str] = &["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END
 /// The validated options and environment: what a command needs once its own arguments are understood.
 #[derive(Debug)]
 pub(crate) struct Context {
-    pub(super) config: client::Config,
+    pub(crate) config: client::Config,
     pub(crate) printer: Printer,
     pub(crate) command_timeout: Duration,
     /// Whether a timeout was given.

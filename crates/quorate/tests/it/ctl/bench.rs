@@ -20,14 +20,17 @@ impl Ctl {
 
 /// Returns the operations of a report with their counts.
 fn counts(json: &str) -> Vec<(String, u64)> {
-    let report: Value = serde_json::from_str(json).unwrap();
+    let report: Value = serde_json::from_str(json).expect("a report has it");
     let count = |row: &Value| {
         assert!(
             row["p50_ms"].as_f64() > Some(0.0) && row["p50_ms"].as_f64() <= row["max_ms"].as_f64()
         );
-        (row["name"].as_str().unwrap().to_owned(), row["count"].as_u64().unwrap())
+        (
+            row["name"].as_str().expect("a report has it").to_owned(),
+            row["count"].as_u64().expect("a report has it"),
+        )
     };
-    report["operations"].as_array().unwrap().iter().map(count).collect()
+    report["operations"].as_array().expect("a report has it").iter().map(count).collect()
 }
 
 #[test]
@@ -56,26 +59,31 @@ fn each_workload_counts_its_operations_and_leaves_only_the_keys_of_others() {
 fn the_kubernetes_workload_compacts_only_a_cluster_without_other_keys() {
     let servers = [Setup::new().start(), Setup::new().start()];
     let [empty, used] = servers.each_ref().map(|server| Ctl::at(server.url()));
-    used.ok("put other old");
-    used.ok("put other new");
     let line = "kubernetes --keys 600 --rate 50 --duration 6s -w json";
-    let [of_empty, of_used] =
-        [&empty, &used].map(|ctl| ctl.bench().start(line)).map(|mut run| run.wait());
+    let runs = [&empty, &used].map(|ctl| ctl.bench().start(line));
+    eventually("the run begins", || !used.keys().is_empty());
+    used.ok("put other value");
+    let [of_empty, of_used] = runs.map(|mut run| run.wait());
     let names = |json: &str| counts(json).into_iter().map(|(name, _)| name).collect::<Vec<_>>();
     assert_eq!(names(&of_empty.out), ["compaction", "event", "get", "lease update", "list", "txn"]);
     assert_eq!(names(&of_used.out), names(&of_empty.out)[1..]);
     assert!(of_used.err.contains("not compacted"), "{of_used:?}");
-    assert_eq!(used.ok("get other --rev 2"), "other\nold\n");
+    assert_eq!(used.ok("get other --rev 1"), "");
 }
 
 #[test]
 fn an_interrupted_run_removes_its_keys() {
     let server = Setup::new().start();
     let ctl = Ctl::at(server.url());
-    let mut run = ctl.bench().start("put --duration 1h");
-    eventually("a key", || !ctl.keys().is_empty());
-    kill_process(Pid::from_child(&run.child), Signal::INT).unwrap();
-    assert_eq!((run.wait().code, ctl.keys()), (Some(5), Vec::new()));
+    // `timeout` sends its signal twice.
+    for signals in [&[Signal::INT][..], &[Signal::HUP], &[Signal::TERM, Signal::TERM]] {
+        let mut run = ctl.bench().start("put --duration 1h");
+        eventually("a key", || !ctl.keys().is_empty());
+        for signal in signals {
+            kill_process(Pid::from_child(&run.child), *signal).unwrap();
+        }
+        assert_eq!((run.wait().code, ctl.keys()), (Some(5), Vec::new()));
+    }
 }
 
 #[test]

@@ -1,0 +1,78 @@
+//! Ends a run before it fills the database, which would make the cluster refuse everyone's writes.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::{Code, HttpClient, Tls};
+use proto::etcdserverpb::StatusResponse;
+
+use super::driver::Run;
+use crate::exit::{ERROR, Failure};
+use crate::printer::si_bytes;
+
+const PERCENT_MAX: u64 = 75;
+/// The default of etcd.
+const USUAL_BYTES: u64 = 2 << 30;
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+const CHECKS_PER_STATUS: usize = 20;
+/// A server's size lacks what it has not committed yet, so the writes during so many status calls are added to it.
+const STATUSES_OF_LAG: usize = 4;
+
+/// Returns when the database is nearly full. Without the permission to ask for its size, it never returns.
+pub(super) async fn guard(run: &Run, tls: Option<&Tls>) -> Failure {
+    let (mut of_metrics, mut written) = (None, VecDeque::from([0; STATUSES_OF_LAG]));
+    loop {
+        written.pop_front();
+        written.push_back(run.bytes_written());
+        let status = match run.client.with_timeout(run.timeout).status().await {
+            Ok(status) => status,
+            Err(error) if error.code() == Some(Code::PermissionDenied) => {
+                std::future::pending().await
+            }
+            Err(_unavailable) => StatusResponse { db_size_quota: -1, ..StatusResponse::default() },
+        };
+        if let Some(alarm) = alarm(&status) {
+            return alarm;
+        }
+        let quota = match (status.db_size_quota, of_metrics) {
+            (0, Some(quota)) => quota,
+            (0, None) => {
+                let read = tokio::time::timeout(run.timeout, read_metric(run, tls)).await;
+                *of_metrics.insert(read.ok().flatten().unwrap_or(USUAL_BYTES))
+            }
+            (quota, _) => quota.try_into().unwrap_or(u64::MAX),
+        };
+        for _ in 0..CHECKS_PER_STATUS {
+            let used = status.db_size_in_use.unsigned_abs() + run.bytes_written() - written[0];
+            if used > quota / 100 * PERCENT_MAX {
+                let [used, quota] = [used, quota].map(si_bytes);
+                let remedy = "Compact its history, or make the run shorter";
+                let text = format!("stopped: the database uses up to {used} of {quota}. {remedy}");
+                return Failure::new(ERROR, text);
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns what to do if the database is full.
+pub(super) fn alarm(status: &StatusResponse) -> Option<Failure> {
+    let text = "the database is full (NOSPACE), and the cluster refuses all writes. Run 'quorate ctl compaction REVISION', \
+                'quorate ctl defrag --cluster' and 'quorate ctl alarm disarm'";
+    status.errors.iter().any(|error| error.contains("NOSPACE")).then(|| Failure::new(ERROR, text))
+}
+
+/// etcd before 3.6 reports its quota only as a metric.
+async fn read_metric(run: &Run, tls: Option<&Tls>) -> Option<u64> {
+    let endpoint = run.client.endpoints().first()?;
+    let scheme = if tls.is_some() && !endpoint.contains("://") { "https://" } else { "" };
+    let client = HttpClient::new(tls.cloned().unwrap_or_default()).ok()?;
+    let connection = client.connect(&format!("{scheme}{endpoint}")).await.ok()?;
+    let request = http::Request::get("/metrics").body(Bytes::new()).ok()?;
+    let (_, body) = connection.send(request).await.ok()?.whole().await.ok()?;
+    let mut lines = std::str::from_utf8(&body).ok()?.lines();
+    let value = lines.find_map(|line| line.strip_prefix("etcd_server_quota_backend_bytes "))?;
+    // Go writes large numbers with an exponent. A negative quota is none.
+    Some(format!("{:.0}", value.parse::<f64>().ok()?).parse().unwrap_or(u64::MAX))
+}
