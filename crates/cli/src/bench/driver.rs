@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use client::{Client, RawConnection};
+use client::Client;
 use parking_lot::Mutex;
 use tokio::sync::RwLock;
 use tokio::task::JoinSet;
@@ -13,6 +13,7 @@ use super::command::{Options, Workload};
 use super::keys::Keys;
 use super::kubernetes;
 use super::lanes::{self, Lane};
+use super::operations::{Operation, Worker};
 use super::tally::Tally;
 use crate::exit::{ERROR, Failure};
 use crate::progress::with_bar;
@@ -21,7 +22,7 @@ use crate::progress::with_bar;
 const ERROR_PAUSE: Duration = Duration::from_millis(10);
 
 /// Why an operation failed.
-pub(super) type Problem = Box<dyn std::error::Error + Send + Sync>;
+pub(super) type OperationError = Box<dyn std::error::Error + Send + Sync>;
 
 /// What all tasks of a run share.
 #[derive(Debug)]
@@ -32,13 +33,13 @@ pub(super) struct Run {
     pub(super) timeout: Duration,
     pub(super) prefix: String,
     pub(super) keys: Keys,
-    /// The small objects of the workload `kubernetes`.
-    pub(super) heartbeats: Keys,
+    /// The `Lease` objects of the workload `kubernetes`, which are ordinary keys.
+    pub(super) node_leases: Keys,
     pub(super) leases: Mutex<Vec<i64>>,
     pub(super) tally: Tally,
     /// The origin of the times in values.
     pub(super) epoch: Instant,
-    /// Whether a request has failed, which may still take effect.
+    /// Whether a request has failed. A failed write may still take effect.
     pub(super) has_failures: AtomicBool,
     lanes: Vec<Lane>,
     is_stopped: AtomicBool,
@@ -46,21 +47,11 @@ pub(super) struct Run {
     working: RwLock<()>,
 }
 
-/// One of the clients, with one request in flight.
-pub(super) trait Worker: Send + 'static {
-    /// Makes the operation with this number. Returns its name in the report, and its outcome.
-    fn operate(
-        &mut self,
-        run: &Run,
-        number: usize,
-    ) -> (&'static str, impl Future<Output = Result<(), Problem>> + Send);
-}
-
 /// Which operations a phase makes.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Phase {
-    /// So many, of which none may fail.
-    Setup(&'static str, usize),
+    /// So many of one operation, of which none may fail.
+    Setup(Operation, usize),
     /// Those of the options.
     Measured,
 }
@@ -73,11 +64,11 @@ impl Run {
         timeout: Duration,
     ) -> Result<Self, Failure> {
         let lanes = lanes::open(&client, &options.load, timeout).await?;
-        let has_heartbeats = options.workload == Workload::Kubernetes;
-        let heartbeats = if has_heartbeats { kubernetes::nodes(&options) } else { 0 };
+        let has_node_leases = options.workload == Workload::Kubernetes;
+        let node_leases = if has_node_leases { kubernetes::nodes(&options) } else { 0 };
         Ok(Self {
             keys: Keys::new(format!("{prefix}keys/"), options.keys, options.value_bytes),
-            heartbeats: Keys::new(format!("{prefix}nodes/"), heartbeats, kubernetes::LEASE_BYTES),
+            node_leases: Keys::new(format!("{prefix}nodes/"), node_leases, kubernetes::LEASE_BYTES),
             options,
             client,
             timeout,
@@ -93,7 +84,7 @@ impl Run {
     }
 
     pub(super) fn bytes_written(&self) -> u64 {
-        (self.keys.bytes_written() + self.heartbeats.bytes_written()) as u64
+        (self.keys.bytes_written() + self.node_leases.bytes_written()) as u64
     }
 
     pub(super) fn lanes(&self) -> &[Lane] {
@@ -106,22 +97,18 @@ impl Run {
         drop(self.working.write().await);
     }
 
-    /// Runs a phase to its end. `worker` creates the client with a number, on a connection.
-    pub(super) async fn drive<W: Worker>(
-        self: &Arc<Self>,
-        phase: Phase,
-        worker: impl Fn(usize, RawConnection) -> W,
-    ) -> Result<(), Failure> {
+    /// Runs a phase to its end.
+    pub(super) async fn drive(self: &Arc<Self>, phase: Phase) -> Result<(), Failure> {
         let load = &self.options.load;
         let (doing, total, duration, rate) = match phase {
-            Phase::Setup(doing, total) => (doing, Some(total), None, None),
+            Phase::Setup(operation, total) => (operation.name(), Some(total), None, None),
             Phase::Measured => (self.options.name, load.total, load.duration, load.rate),
         };
         let (next, began) = (AtomicUsize::new(0), Instant::now());
         let plan = Arc::new(Plan { next, began, total, duration, rate });
         let mut clients = JoinSet::new();
         for (number, lane) in self.lanes.iter().cycle().take(load.clients).enumerate() {
-            let worker = worker(number, lane.connection.clone());
+            let worker = Worker::new(number, lane.connection.clone());
             clients
                 .spawn_on(Arc::clone(self).work(worker, Arc::clone(&plan), phase), &lane.runtime);
         }
@@ -131,7 +118,7 @@ impl Run {
                 ended??;
             }
             tokio::time::sleep_until(plan.end().into()).await;
-            Ok::<_, Problem>(())
+            Ok::<_, OperationError>(())
         };
         let ended = with_bar(doing, || plan.percent(), ended).await;
         ended.map_err(|error| Failure::new(ERROR, format!("{doing}: {error}")))
@@ -139,17 +126,21 @@ impl Run {
 
     async fn work(
         self: Arc<Self>,
-        mut worker: impl Worker,
+        mut worker: Worker,
         plan: Arc<Plan>,
         phase: Phase,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), OperationError> {
         while let Some((number, began)) = plan.next().await {
             let _working = self.working.read().await;
             if self.is_stopped.load(Relaxed) {
                 break;
             }
-            let (name, operation) = worker.operate(&self, number);
-            match (self.in_time(operation).await, phase) {
+            let operation = match phase {
+                Phase::Setup(operation, _) => operation,
+                Phase::Measured => Operation::of(&self.options, number),
+            };
+            let name = operation.name();
+            match (self.in_time(worker.make(operation, &self, number)).await, phase) {
                 (outcome, Phase::Setup(..)) => outcome?,
                 (Ok(()), Phase::Measured) => self.tally.succeeded(name, began.elapsed()),
                 (Err(error), Phase::Measured) => {
@@ -163,8 +154,8 @@ impl Run {
 
     pub(super) async fn in_time<T>(
         &self,
-        operation: impl Future<Output = Result<T, Problem>>,
-    ) -> Result<T, Problem> {
+        operation: impl Future<Output = Result<T, OperationError>>,
+    ) -> Result<T, OperationError> {
         let late = |_| format!("no response within {:?} (--command-timeout)", self.timeout);
         let outcome = tokio::time::timeout(self.timeout, operation).await.map_err(late);
         let outcome = outcome.unwrap_or_else(|late| Err(late.into()));
@@ -173,7 +164,7 @@ impl Run {
 }
 
 /// Tasks that go on when this is dropped, until [`Run::stop`] ends them between two requests.
-struct Detached(JoinSet<Result<(), Problem>>);
+struct Detached(JoinSet<Result<(), OperationError>>);
 
 impl Drop for Detached {
     fn drop(&mut self) {

@@ -15,7 +15,7 @@ use proto::etcdserverpb::{
     TxnResponse,
 };
 
-use super::driver::Problem;
+use super::driver::OperationError;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const TXN: &str = "/etcdserverpb.KV/Txn";
@@ -109,7 +109,11 @@ impl Keys {
         self.count.div_ceil(self.batch_len())
     }
 
-    pub(super) async fn fill(&self, to: &RawConnection, batch: usize) -> Result<(), Problem> {
+    pub(super) async fn fill(
+        &self,
+        to: &RawConnection,
+        batch: usize,
+    ) -> Result<(), OperationError> {
         let keys: Range<usize> =
             batch * self.batch_len()..self.count.min((batch + 1) * self.batch_len());
         let puts =
@@ -126,7 +130,7 @@ impl Keys {
         to: &RawConnection,
         index: usize,
         serializable: bool,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), OperationError> {
         let get = RangeRequest { key: self.key(index), serializable, ..RangeRequest::default() };
         match &to.call::<RangeResponse>(RANGE, &get).await?.kvs[..] {
             [found] if found.key == get.key && found.value.len() == self.value_bytes => Ok(()),
@@ -140,7 +144,7 @@ impl Keys {
         to: &RawConnection,
         limit: usize,
         serializable: bool,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), OperationError> {
         let (key, range_end) = (self.key(0), prefix_end(self.prefix.as_bytes()));
         let limit = limit.try_into()?;
         let mut list = RangeRequest { key, range_end, limit, serializable, ..Default::default() };
@@ -165,7 +169,7 @@ impl Keys {
         to: &RawConnection,
         index: usize,
         put: PutRequest,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), OperationError> {
         let known = self.revision(index);
         let compare = Compare {
             key: put.key.clone(),
@@ -191,7 +195,7 @@ impl Keys {
     }
 }
 
-pub(super) async fn put(to: &RawConnection, put: &PutRequest) -> Result<(), Problem> {
+pub(super) async fn put(to: &RawConnection, put: &PutRequest) -> Result<(), OperationError> {
     to.call::<PutResponse>("/etcdserverpb.KV/Put", put).await?;
     Ok(())
 }

@@ -9,7 +9,7 @@ use super::command::Options;
 use super::driver::Run;
 use super::housekeeping;
 use super::keys::random;
-use super::workloads::Operation;
+use super::operations::Operation;
 use crate::ctl::complain;
 
 /// The size of a `Lease` object, which each node updates as its heartbeat.
@@ -31,7 +31,7 @@ pub(super) fn operation(number: usize) -> Operation {
     match random(number.reverse_bits()) % 10 {
         _ if number.is_multiple_of(OPERATIONS_PER_LIST) => Operation::List,
         0..4 => Operation::Update,
-        4..7 => Operation::Heartbeat,
+        4..7 => Operation::UpdateNodeLease,
         _ => Operation::Get,
     }
 }

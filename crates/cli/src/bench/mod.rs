@@ -8,6 +8,7 @@ mod housekeeping;
 mod keys;
 mod kubernetes;
 mod lanes;
+mod operations;
 mod process;
 mod quota;
 mod report;
@@ -101,9 +102,9 @@ async fn clean_up(run: &Arc<Run>, mut interruption: Interruption) -> Result<(), 
             complain(&format!("The clean-up failed ({error}): {remedy}.\n"))?;
             Err(Failure::silent(ERROR))
         }
-        Ok(()) if run.has_failures.load(Relaxed) => {
-            complain(&format!("A write that timed out may still take effect: {remedy}.\n"))
-        }
+        Ok(()) if run.has_failures.load(Relaxed) => complain(&format!(
+            "Requests have failed, and a failed write may still take effect: {remedy}.\n"
+        )),
         Ok(()) => Ok(()),
     }
 }

@@ -15,7 +15,7 @@ const PERCENT_MAX: u64 = 75;
 /// The default of etcd.
 const USUAL_BYTES: u64 = 2 << 30;
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-const CHECKS_PER_STATUS: usize = 20;
+const CHECKS_PER_STATUS: u32 = 20;
 /// A server's size lacks what it has not committed yet, so the writes during so many status calls are added to it.
 const STATUSES_OF_LAG: usize = 4;
 
@@ -30,7 +30,10 @@ pub(super) async fn guard(run: &Run, tls: Option<&Tls>) -> Failure {
             Err(error) if error.code() == Some(Code::PermissionDenied) => {
                 std::future::pending().await
             }
-            Err(_unavailable) => StatusResponse { db_size_quota: -1, ..StatusResponse::default() },
+            Err(_unavailable) => {
+                tokio::time::sleep(CHECK_INTERVAL * CHECKS_PER_STATUS).await;
+                continue;
+            }
         };
         if let Some(alarm) = alarm(&status) {
             return alarm;

@@ -9,12 +9,12 @@ use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use tokio::task::JoinSet;
 
 use super::command::Workload;
-use super::driver::{Problem, Run};
+use super::driver::{OperationError, Run};
 
 pub(super) const EVENT: &str = "event";
 
 /// Creates the watchers, on one stream per connection. They end when `tasks` is dropped.
-pub(super) async fn start(run: &Arc<Run>, tasks: &mut JoinSet<()>) -> Result<(), Problem> {
+pub(super) async fn start(run: &Arc<Run>, tasks: &mut JoinSet<()>) -> Result<(), OperationError> {
     let create = WatchCreateRequest {
         key: run.prefix.clone().into(),
         range_end: prefix_end(run.prefix.as_bytes()),
@@ -34,7 +34,7 @@ pub(super) async fn start(run: &Arc<Run>, tasks: &mut JoinSet<()>) -> Result<(),
     Ok(())
 }
 
-async fn next(stream: &mut RawStream) -> Result<WatchResponse, Problem> {
+async fn next(stream: &mut RawStream) -> Result<WatchResponse, OperationError> {
     let response: WatchResponse = stream.receive().await?;
     match response.compact_revision {
         _ if !response.canceled => Ok(response),
