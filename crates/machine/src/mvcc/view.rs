@@ -119,7 +119,7 @@ impl<'a> View<'a> {
 
     /// Like [`Self::record_of`], but does not cache the record.
     pub(crate) fn record_once(&mut self, item: Item) -> Result<Record, ReadError> {
-        match item.record {
+        match item.record.or_else(|| self.shared.cache.get(item.found.modified)) {
             Some(record) => Ok(record),
             None => self.values.fetch_once(item.found.modified, self.at),
         }
