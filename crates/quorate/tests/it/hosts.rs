@@ -45,6 +45,13 @@ async fn a_client_that_has_stopped_sending_gets_its_response_in_the_spelling_of_
 }
 
 #[test]
+fn a_tracing_address_that_cannot_be_used_does_not_stop_the_start() {
+    let setup = Setup::new().flag("--enable-distributed-tracing");
+    let server = setup.flag("--distributed-tracing-address=https://127.0.0.1:1").start();
+    server.wait_for_line("no spans are exported");
+}
+
+#[test]
 fn an_orderly_stop_removes_the_file_of_a_socket() {
     let directory = TempDir::new().unwrap();
     let path = directory.path().join("socket");
