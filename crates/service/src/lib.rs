@@ -48,3 +48,4 @@ pub use context::{HistoryBound, MemberHandles, Options};
 pub use machine::ETCD_VERSION;
 pub use maintenance::storage_version;
 pub use services::{Services, ThreadRole};
+pub use watch::encode::payload as watch_payload;

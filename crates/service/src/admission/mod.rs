@@ -96,7 +96,8 @@ pub(crate) async fn admit<'a>(
             }
             _ => {}
         }
-        context.known_clients.count(&context.stats.clients, method.kind(), caller.api_version());
+        let version = caller.api_version().unwrap_or("unknown");
+        context.known_clients.count(&context.stats.clients, method.kind(), version);
     }
     let mut permit =
         Permit { caller: Cow::Borrowed(caller), route, started: context.now(), login: None };

@@ -154,8 +154,8 @@ impl Caller {
         self.client.responses()
     }
 
-    /// The client's version, for the metric label.
-    pub(crate) fn api_version(&self) -> &str {
-        self.api_version.as_deref().unwrap_or("unknown")
+    /// The client's version, if it has sent one.
+    pub fn api_version(&self) -> Option<&str> {
+        self.api_version.as_deref()
     }
 }

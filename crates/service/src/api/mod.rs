@@ -13,10 +13,11 @@ pub mod status;
 pub mod streams;
 
 /// Decodes a request; the text of an error is grpc-go's up to the decoder's own words.
-pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
+pub fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message).map_err(|error| malformed(&error))
 }
 
-pub(crate) fn malformed(error: &DecodeError) -> Status {
+/// Returns the status of a request that does not decode.
+pub fn malformed(error: &DecodeError) -> Status {
     Status::new(Code::Internal, format!("grpc: error unmarshalling request: proto: {error}"))
 }

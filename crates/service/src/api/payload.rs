@@ -37,13 +37,13 @@ enum Source {
 }
 
 /// Produces a framed message piece by piece.
-pub(crate) trait Pieces: std::fmt::Debug {
+pub trait Pieces: std::fmt::Debug {
     /// Returns the next bytes, about [`PIECE_BYTES`] of them, or `None` at the end. After a failure the message is incomplete.
     fn next(&mut self) -> NextPiece<'_>;
 }
 
 /// The future of [`Pieces::next`].
-pub(crate) type NextPiece<'a> = Pin<Box<dyn Future<Output = Result<Option<Bytes>, Status>> + 'a>>;
+pub type NextPiece<'a> = Pin<Box<dyn Future<Output = Result<Option<Bytes>, Status>> + 'a>>;
 
 impl Payload {
     /// Encodes `message`.
@@ -54,7 +54,7 @@ impl Payload {
     }
 
     /// Takes a message that [`framed`] has encoded.
-    pub(crate) fn framed(message: Bytes) -> Self {
+    pub fn framed(message: Bytes) -> Self {
         let message_len = message.len() - FRAME_LEN;
         Self { source: Source::Whole(Some(message)), message_len }
     }
@@ -72,7 +72,7 @@ impl Payload {
     }
 
     /// Takes a framed message of `message_len` bytes that is produced in pieces.
-    pub(crate) fn pieces(message_len: usize, pieces: Box<dyn Pieces>) -> Self {
+    pub fn pieces(message_len: usize, pieces: Box<dyn Pieces>) -> Self {
         Self { source: Source::Pieces(pieces), message_len }
     }
 
@@ -140,7 +140,7 @@ impl Payload {
 }
 
 /// Encodes `message`, which is far below the size limit, with its frame.
-pub(crate) fn framed(message: &impl Message) -> Bytes {
+pub fn framed(message: &impl Message) -> Bytes {
     let len = message.encoded_len();
     let mut buffer = BytesMut::with_capacity(FRAME_LEN + len);
     put_frame(&mut buffer, len);

@@ -12,7 +12,7 @@ use crate::api::payload::{NextPiece, PIECE_BYTES, Payload, Pieces, put_frame};
 const SHARED_BYTES_MIN: usize = 16 << 10;
 
 /// Encodes `part`, whole or as the client reads it.
-pub(super) fn payload(part: &Part<'_>) -> Payload {
+pub fn payload(part: &Part<'_>) -> Payload {
     let len = part.encoded_len();
     if len <= PIECE_BYTES {
         return Payload::build(len, |buffer| part.encode(buffer));

@@ -31,7 +31,7 @@ use crate::fault_injection::{Planted, is_planted};
 use crate::pressure::Level;
 use crate::runtime::LocalFuture;
 
-mod encode;
+pub(crate) mod encode;
 mod rights;
 
 pub(crate) use rights::recheck;
