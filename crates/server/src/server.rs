@@ -293,9 +293,7 @@ impl Member {
         let disks = spawn_disk_threads(config, wal, (&disk, &data_dir), queues, &inbox, &metrics);
         let disk_threads =
             own.into_iter().chain(disks).collect::<Result<_, _>>().map_err(no_thread)?;
-        let connections = Connections::new(connections_max(config));
-        let (acceptor, serving_threads) =
-            serving_thread::spawn(&shared, serving, connections).map_err(no_thread)?;
+        let (acceptor, serving_threads) = spawn_serving_threads(config, shared.clone())?;
         Ok(Self {
             shared,
             acceptor,
@@ -400,11 +398,15 @@ impl Member {
     }
 }
 
-/// Returns how many client connections the limits on descriptors and on memory allow.
-fn connections_max(config: &Config) -> usize {
+fn spawn_serving_threads(
+    config: &Config,
+    shared: Shared,
+) -> Result<(Acceptor, Vec<JoinHandle<()>>), Exit> {
     let Memory { serving_threads, limit_bytes, .. } = config.memory;
-    descriptors::client_connections_max(descriptors::limit(), serving_threads)
-        .min(memory::connections_max(limit_bytes))
+    let connections = Connections::of_clients(serving_threads, limit_bytes);
+    let draining = shared.draining.clone();
+    serving_thread::spawn(serving_threads, connections, &draining, |number| shared.serving(number))
+        .map_err(no_thread)
 }
 
 /// Returns what threads need to have services, and the limits on their connections.
@@ -625,7 +627,7 @@ async fn ready(gate: &SharedStatus) {
 }
 
 /// Joins `threads`. Returns false if that takes longer than `timeout`.
-async fn joined(threads: Vec<JoinHandle<()>>, timeout: Duration) -> bool {
+pub async fn joined(threads: Vec<JoinHandle<()>>, timeout: Duration) -> bool {
     let done = Arc::new(AtomicBool::new(false));
     let (sender, receiver) = oneshot::channel();
     let flag = Arc::clone(&done);

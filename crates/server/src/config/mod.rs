@@ -50,11 +50,13 @@ pub use exit::Exit;
 pub use features::{Feature, FeatureGates, Stage};
 pub use help::{on as help_on, overview, own_version};
 pub use load::{Environment, Loaded, is_called_etcd, load};
+pub use resolve::default_serving_threads;
 pub use suggest::{question, similar};
+pub use validate::tls_versions;
 
 /// The maximum number of serving threads. Callers are identified by one byte for their thread, and one value is for the
 /// peer thread.
-pub(crate) const SERVING_THREADS_MAX: usize = 255;
+pub const SERVING_THREADS_MAX: usize = 255;
 
 /// The `Git SHA` in versions and log lines.
 pub const BUILD: &str = concat!("quorate-", env!("CARGO_PKG_VERSION"));

@@ -466,6 +466,13 @@ pub(super) fn least(name: &str, request_bytes_max: usize) -> usize {
     }
 }
 
+/// Returns one thread per CPU, as far as the limits on memory and descriptors allow.
+pub fn default_serving_threads(memory_bytes: usize) -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let affordable = memory::threads_max(memory_bytes).min(descriptors::threads_max());
+    cores.min(affordable).min(SERVING_THREADS_MAX)
+}
+
 fn memory(values: &Values) -> Memory {
     let request_bytes_max = values.count("max-request-bytes");
     let limit = Some(values.count("memory-limit-bytes")).filter(|limit| *limit > 0);
@@ -473,11 +480,6 @@ fn memory(values: &Values) -> Memory {
     let budget = |name: &str| match values.count(name) {
         given if values.is_given(name) => given,
         default => memory::fit(default, limit).max(least(name, request_bytes_max)),
-    };
-    let cores = || {
-        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let affordable = memory::threads_max(limit).min(descriptors::threads_max());
-        cores.min(affordable).min(SERVING_THREADS_MAX)
     };
     Memory {
         limit_bytes: limit,
@@ -489,7 +491,7 @@ fn memory(values: &Values) -> Memory {
         answer_memory_bytes: budget("answer-memory-bytes"),
         serving_threads: Some(values.count("serving-threads"))
             .filter(|threads| *threads > 0)
-            .unwrap_or_else(cores),
+            .unwrap_or_else(|| default_serving_threads(limit)),
         proposals_in_flight_max: budget("proposals-in-flight-max"),
         proposals_in_flight_bytes_max: budget("proposals-in-flight-bytes-max"),
     }

@@ -8,7 +8,7 @@ use proto::url::Url;
 use super::exit::Exit;
 use super::features::Feature;
 use super::values::Values;
-use super::{Config, SERVING_THREADS_MAX, resolve, table};
+use super::{Config, SERVING_THREADS_MAX, TlsVersion, resolve, table};
 use crate::logging::{Level, Notice, OptionsError};
 use crate::tls;
 
@@ -42,7 +42,8 @@ pub(super) fn check(
         return Err(Exit::invalid(ADVERTISE_CLIENT_URLS_UNSET));
     }
     features(values, notices).map_err(Exit::invalid)?;
-    tls_versions(values).map_err(Exit::invalid)?;
+    let (min, max) = (values.text("tls-min-version"), values.text("tls-max-version"));
+    tls_versions(&min, &max, &values.words("cipher-suites")).map_err(Exit::invalid)?;
     memory(values).map_err(Exit::invalid)
 }
 
@@ -172,18 +173,21 @@ fn features(values: &Values, notices: &mut Vec<Notice>) -> Result<(), String> {
     Ok(())
 }
 
-fn tls_versions(values: &Values) -> Result<(), String> {
-    let (min_text, max_text) = (values.text("tls-min-version"), values.text("tls-max-version"));
-    let (min, max) = (resolve::tls_version(&min_text)?, resolve::tls_version(&max_text)?);
-    if let (Some(min), Some(max)) = (min, max)
-        && min > max
-    {
+/// Returns the lowest and the highest version of TLS, if they suit each other and the cipher suites.
+pub fn tls_versions(
+    min_text: &str,
+    max_text: &str,
+    suites: &[String],
+) -> Result<(TlsVersion, TlsVersion), String> {
+    let min = resolve::tls_version(min_text)?.unwrap_or(TlsVersion::V12);
+    let max = resolve::tls_version(max_text)?.unwrap_or(TlsVersion::V13);
+    if min > max {
         return Err(format!("min version ({min_text}) is greater than max version ({max_text})"));
     }
-    if min == Some(super::TlsVersion::V13) && !values.words("cipher-suites").is_empty() {
+    if min == TlsVersion::V13 && !suites.is_empty() {
         return Err("cipher suites cannot be configured when only TLS1.3 is enabled".to_owned());
     }
-    Ok(())
+    Ok((min, max))
 }
 
 fn memory(values: &Values) -> Result<(), String> {

@@ -24,8 +24,9 @@ use super::encoding::Encoding;
 use super::message::{Ended, MessageReader, MessageWriter};
 use super::output::{Output, Piece, Respond};
 use crate::http::connection::{self, Connection};
-use crate::http::serving::Serving;
+use crate::http::handler::Handler;
 use crate::http::timeout;
+use crate::metrics::GrpcMetrics;
 use crate::spans::CallSpan;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -37,7 +38,7 @@ const CONTENT_TYPE_GRPC: HeaderValue = HeaderValue::from_static("application/grp
 /// Keeps only the parts of the request that the call needs. Each kind of call has its own future type, so that
 /// long-lived calls do not use the memory of more complex ones.
 pub fn begin(
-    serving: Rc<Serving>,
+    handler: Rc<impl Handler>,
     connection: Connection,
     request: Request<RecvStream>,
     mut respond: Respond,
@@ -59,10 +60,10 @@ pub fn begin(
             return None;
         }
     };
-    serving.metrics.grpc.started(method);
+    handler.grpc_metrics().started(method);
     let open = Open::read(&head.headers, &connection);
-    let span = serving.spans.as_ref().and_then(|spans| spans.begin(method, &head.headers));
-    let mut call = Call { serving, method, respond, output, started, span };
+    let span = handler.spans().and_then(|spans| spans.begin(method, &head.headers));
+    let mut call = Call { handler, method, respond, output, started, span };
     let Open { encoding, timeout, caller } = match open {
         Ok(open) => open,
         Err(status) => {
@@ -71,7 +72,7 @@ pub fn begin(
         }
     };
     let deadline = timeout.map(|timeout| started + timeout);
-    let bytes_max = call.serving.limits.message_bytes_max;
+    let bytes_max = call.handler.limits().message_bytes_max;
     let reader = MessageReader::new(body, encoding, bytes_max, connection);
     Some(match method.kind() {
         Kind::Unary => Box::pin(call.unary(deadline, caller, reader)),
@@ -93,8 +94,8 @@ async fn within(
     }
 }
 
-struct Call {
-    serving: Rc<Serving>,
+struct Call<H> {
+    handler: Rc<H>,
     method: Method,
     respond: Respond,
     output: Output,
@@ -104,7 +105,7 @@ struct Call {
 
 // Futures are pinned where they are created and passed by reference: each move into an `async fn` would double their
 // size.
-impl Call {
+impl<H: Handler> Call<H> {
     async fn unary(mut self, deadline: Option<Instant>, caller: Caller, reader: MessageReader) {
         let result = within(deadline, pin!(self.answer(&caller, reader))).await;
         self.end(result);
@@ -140,14 +141,14 @@ impl Call {
                 status.code
             }
         };
-        self.serving.metrics.grpc.handled(self.method, code, self.started.elapsed());
+        self.handler.grpc_metrics().handled(self.method, code, self.started.elapsed());
         if let Some(span) = &mut self.span {
             span.end(code);
         }
     }
 
     fn received(&mut self, message: &Bytes) {
-        self.serving.metrics.grpc.received(self.method, message.len());
+        self.handler.grpc_metrics().received(self.method, message.len());
         if let Some(span) = &mut self.span {
             span.received(self.method, message);
         }
@@ -156,9 +157,9 @@ impl Call {
     async fn answer(&mut self, caller: &Caller, mut reader: MessageReader) -> Result<Code, Status> {
         let message = reader.only_message().await?;
         self.received(&message);
-        let answer = pin!(self.serving.services.unary(self.method, caller, message));
+        let answer = pin!(self.handler.unary(self.method, caller, message));
         let payload = unless_reset(&mut self.respond, answer).await?;
-        self.serving.metrics.grpc.sent(self.method, payload.message_len());
+        self.handler.grpc_metrics().sent(self.method, payload.message_len());
         let stream = send_headers(&mut self.respond)?;
         let mut writer = MessageWriter::new(stream, self.output.clone());
         match writer.send_only(payload).await {
@@ -181,16 +182,16 @@ impl Call {
     ) -> Result<Code, Status> {
         let message = reader.only_message().await?;
         self.received(&message);
-        let Self { serving, method, respond, output, .. } = self;
-        let mut writer = LazyWriter::new(respond, serving, *method, output.clone());
-        let result = serving.services.server_stream(*method, caller, message, &mut writer).await;
+        let Self { handler, method, respond, output, .. } = self;
+        let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
+        let result = handler.server_stream(*method, caller, message, &mut writer).await;
         writer.end(result)
     }
 
     async fn converse(&mut self, caller: &Caller, reader: MessageReader) -> Result<Code, Status> {
-        let Self { serving, method, respond, output, .. } = self;
-        let mut writer = LazyWriter::new(respond, serving, *method, output.clone());
-        let result = serving.services.bidi_stream(*method, caller, reader, &mut writer).await;
+        let Self { handler, method, respond, output, .. } = self;
+        let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
+        let result = handler.bidi_stream(*method, caller, reader, &mut writer).await;
         writer.end(result)
     }
 }
@@ -215,7 +216,7 @@ async fn unless_reset<T>(
 pub struct LazyWriter<'a> {
     respond: &'a mut Respond,
     writer: Option<MessageWriter>,
-    serving: &'a Rc<Serving>,
+    metrics: &'a GrpcMetrics,
     method: Method,
     output: Output,
 }
@@ -223,11 +224,11 @@ pub struct LazyWriter<'a> {
 impl<'a> LazyWriter<'a> {
     fn new(
         respond: &'a mut Respond,
-        serving: &'a Rc<Serving>,
+        metrics: &'a GrpcMetrics,
         method: Method,
         output: Output,
     ) -> Self {
-        Self { respond, writer: None, serving, method, output }
+        Self { respond, writer: None, metrics, method, output }
     }
 
     fn begun(&mut self) -> Result<&mut MessageWriter, Disconnected> {
@@ -260,13 +261,13 @@ impl<'a> LazyWriter<'a> {
 
 impl ResponseStream for LazyWriter<'_> {
     async fn send(&mut self, payload: Payload) -> Result<(), Disconnected> {
-        self.serving.metrics.grpc.sent(self.method, payload.message_len());
+        self.metrics.sent(self.method, payload.message_len());
         self.begun()?.send(payload).await
     }
 
     async fn send_all(&mut self, payloads: &mut Vec<Payload>) -> Result<(), Disconnected> {
         for payload in &*payloads {
-            self.serving.metrics.grpc.sent(self.method, payload.message_len());
+            self.metrics.sent(self.method, payload.message_len());
         }
         self.begun()?.send_all(payloads).await
     }
@@ -354,10 +355,11 @@ fn trailers(failure: Option<&Status>) -> HeaderMap {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::http::serving::Serving;
 
     /// The size of the future of a kind of call.
     fn room<F: Future>(
-        _call: impl FnOnce(Call, Option<Instant>, Caller, MessageReader) -> F,
+        _call: impl FnOnce(Call<Serving>, Option<Instant>, Caller, MessageReader) -> F,
     ) -> usize {
         size_of::<F>()
     }

@@ -23,7 +23,7 @@ use super::output::{AcceptedRequest, Output, Piece, RequestAcceptor};
 use super::write_buffer::buffer_writes;
 use crate::http::HttpOptions;
 use crate::http::connection::Connection;
-use crate::http::serving::Serving;
+use crate::http::handler::Handler;
 use crate::system::connections::{Activity, Slot};
 use crate::system::drain::Draining;
 
@@ -66,7 +66,7 @@ pub struct Options {
 /// connection.
 pub async fn serve<T>(
     io: T,
-    serving: Rc<Serving>,
+    handler: Rc<impl Handler>,
     options: Options,
     draining: Draining,
     slot: &mut Slot,
@@ -74,10 +74,10 @@ pub async fn serve<T>(
     T: AsyncRead + AsyncWrite + Unpin + 'static,
 {
     let answered = Rc::new(Cell::new(false));
-    let guard = FloodGuard::new(serving.limits.ping_interval_min, Rc::clone(&answered));
+    let guard = FloodGuard::new(handler.limits().ping_interval_min, Rc::clone(&answered));
     let (io, flusher) = buffer_writes(io, guard);
     let connected = {
-        let handshake = builder(&serving).handshake::<_, Piece>(io);
+        let handshake = builder(&handler).handshake::<_, Piece>(io);
         let mut handshake = Box::pin(tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake));
         slot.unless_closed(handshake.as_mut()).await
     };
@@ -87,7 +87,7 @@ pub async fn serve<T>(
     };
     // Boxed, because the future would reserve space for it several times.
     let mut connection = Box::new(connection);
-    let limits = &serving.limits;
+    let limits = handler.limits();
     let pings = connection.ping_pong();
     let mut keepalive =
         pin!(keep_alive(pings, limits.keepalive_interval, limits.keepalive_timeout));
@@ -109,7 +109,7 @@ pub async fn serve<T>(
             match accepted {
                 Some(Ok(request)) => {
                     has_requests = true;
-                    dispatch(&serving, &options, request, &client, &output, slot.activity());
+                    dispatch(&handler, &options, request, &client, &output, slot.activity());
                 }
                 Some(Err(error)) => {
                     tracing::debug!(%error, "a client broke the HTTP/2 connection");
@@ -143,14 +143,14 @@ pub async fn serve<T>(
 }
 
 fn dispatch(
-    serving: &Rc<Serving>,
+    handler: &Rc<impl Handler>,
     options: &Options,
     (mut request, respond): AcceptedRequest,
     client: &Connection,
     output: &Output,
     activity: &Arc<Activity>,
 ) {
-    let serving = Rc::clone(serving);
+    let handler = Rc::clone(handler);
     let is_http = |_: &&Arc<HttpOptions>| !options.grpc || !call::is_grpc(request.headers());
     match options.http.as_ref().filter(is_http) {
         Some(served) => {
@@ -158,13 +158,13 @@ fn dispatch(
             request.extensions_mut().insert(client.clone());
             let (served, output) = (Arc::clone(served), output.clone());
             let answer = async move {
-                http_fallback::serve(serving, &served, request, respond, output).await
+                http_fallback::serve(handler, &served, request, respond, output).await
             };
             start_request(Box::pin(answer), activity);
         }
         None => {
             if let Some(call) =
-                call::begin(serving, client.clone(), request, respond, output.clone())
+                call::begin(handler, client.clone(), request, respond, output.clone())
             {
                 start_request(call, activity);
             }
@@ -172,7 +172,7 @@ fn dispatch(
     }
 }
 
-fn builder(serving: &Serving) -> Builder {
+fn builder(handler: &impl Handler) -> Builder {
     let mut builder = Builder::new();
     builder
         .initial_window_size(STREAM_WINDOW_BYTES)
@@ -181,7 +181,9 @@ fn builder(serving: &Serving) -> Builder {
         .max_send_buffer_size(SEND_BUFFER_BYTES_MAX)
         .max_concurrent_reset_streams(RESET_STREAMS_MAX)
         .max_pending_accept_reset_streams(UNSEEN_RESETS_MAX)
-        .max_concurrent_streams(serving.limits.concurrent_streams_max.min(CONCURRENT_STREAMS_MAX));
+        .max_concurrent_streams(
+            handler.limits().concurrent_streams_max.min(CONCURRENT_STREAMS_MAX),
+        );
     builder
 }
 

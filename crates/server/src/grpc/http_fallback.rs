@@ -12,13 +12,13 @@ use http_body_util::BodyExt as _;
 use super::body::Body;
 use super::output::{Output, Piece, Respond};
 use crate::http::body::{RequestBody, ResponseBody};
-use crate::http::serving::Serving;
-use crate::http::{HttpOptions, UNREAD_TIMEOUT, respond};
+use crate::http::handler::Handler;
+use crate::http::{HttpOptions, UNREAD_TIMEOUT};
 use crate::system::stall_timer::StallTimer;
 
 /// Answers one request on its stream. It is canceled when the client resets the stream or closes the connection.
 pub async fn serve(
-    serving: Rc<Serving>,
+    handler: Rc<impl Handler>,
     options: &HttpOptions,
     request: Request<RecvStream>,
     mut stream: Respond,
@@ -28,7 +28,7 @@ pub async fn serve(
     let is_head = head.method == Method::HEAD;
     let response = tokio::select! {
         biased;
-        response = respond(serving, options, head, RequestBody::new(Body::new(body))) => response,
+        response = handler.respond(options, head, RequestBody::new(Body::new(body))) => response,
         _gone = poll_fn(|context| stream.poll_reset(context)) => return,
     };
     let (head, mut answer) = response.into_parts();

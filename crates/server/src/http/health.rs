@@ -76,6 +76,11 @@ async fn probe(serving: &Serving, serializable: bool) -> Result<(), String> {
 pub(super) async fn health(serving: &Serving, query: &str) -> Response<ResponseBody> {
     let bad = is_unhealthy(serving, query).await;
     serving.metrics.health_checked(bad.is_none());
+    report(bad)
+}
+
+/// Creates the response of `/health`, from the reason why the process is not healthy.
+pub fn report(bad: Option<String>) -> Response<ResponseBody> {
     let Some(reason) = bad else {
         let body = r#"{"health":"true","reason":""}"#;
         return answer(StatusCode::OK, "text/plain; charset=utf-8", body);

@@ -10,15 +10,17 @@ use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap, HeaderValue};
 use http::{Response, StatusCode};
 
 use super::body::ResponseBody;
-use super::serving::Serving;
 use super::{answer, text};
 
 const TEXT_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
 
 /// Answers a scrape.
-pub(super) async fn metrics(serving: &Serving, headers: &HeaderMap) -> Response<ResponseBody> {
-    let shown = match serving.metrics.encode(&serving.services) {
+pub async fn metrics(
+    encoded: prometheus::Result<String>,
+    headers: &HeaderMap,
+) -> Response<ResponseBody> {
+    let shown = match encoded {
         Ok(shown) => shown,
         Err(error) => {
             tracing::error!(%error, "could not encode the metrics");
@@ -28,7 +30,7 @@ pub(super) async fn metrics(serving: &Serving, headers: &HeaderMap) -> Response<
     let is_gzip = takes_gzip(headers);
     let body = if is_gzip { compressed(shown).await } else { Some(shown.into()) };
     let Some(body) = body else {
-        return text(StatusCode::INTERNAL_SERVER_ERROR, "the member is ending\n");
+        return text(StatusCode::INTERNAL_SERVER_ERROR, "the process is ending\n");
     };
     let mut response = answer(StatusCode::OK, TEXT_FORMAT, body);
     if is_gzip {

@@ -22,6 +22,7 @@ use crate::config::AllowList;
 use crate::system::connections::Activity;
 use crate::system::drain::Draining;
 use body::{RequestBody, ResponseBody};
+use handler::Handler;
 use serving::Serving;
 use transport::{Owed, Transport};
 
@@ -31,10 +32,11 @@ mod boundary;
 pub mod connection;
 mod debug_vars;
 mod gateway;
-mod health;
+pub mod handler;
+pub mod health;
 pub mod json;
 mod list;
-mod metrics;
+pub mod metrics;
 pub mod partial_request;
 pub mod serving;
 pub mod timeout;
@@ -71,7 +73,7 @@ pub struct HttpOptions {
 pub async fn serve<T>(
     io: T,
     remote: Remote,
-    serving: Rc<Serving>,
+    handler: Rc<impl Handler>,
     options: Arc<HttpOptions>,
     draining: Draining,
     activity: Arc<Activity>,
@@ -79,7 +81,7 @@ pub async fn serve<T>(
 where
     T: AsyncRead + AsyncWrite + Unpin + 'static,
 {
-    let client = serving.limits.connection(remote);
+    let client = handler.limits().connection(remote);
     let owed = Owed::default();
     let own_activity = Arc::clone(&activity);
     let owing = Rc::downgrade(&owed);
@@ -88,7 +90,7 @@ where
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
         let upgrade = Rc::clone(&upgrade);
         let client = client.clone();
-        let serving = Rc::clone(&serving);
+        let handler = Rc::clone(&handler);
         let options = Arc::clone(&options);
         let open_request =
             (activity.open_request(), owing.upgrade().filter(|_| !may_wait(request.uri())));
@@ -96,8 +98,8 @@ where
             let (mut head, body) = request.into_parts();
             head.extensions.insert(client);
             let handshake = websocket::is_asked_for(&head)
-                .then(|| Box::new((head.clone(), Rc::clone(&serving))));
-            let response = respond(serving, &options, head, RequestBody::new(body)).await;
+                .then(|| Box::new((head.clone(), Rc::clone(&handler))));
+            let response = handler.respond(&options, head, RequestBody::new(body)).await;
             upgrade.set(handshake.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS));
             // The body holds the request, which counts as open until the response is complete.
             let hold = move |aborted| {
@@ -123,9 +125,9 @@ where
         return connection.await.map_err(io::Error::other);
     };
     served.map_err(io::Error::other)?;
-    let Some((head, serving)) = upgraded.take().map(|handshake| *handshake) else { return Ok(()) };
+    let Some((head, handler)) = upgraded.take().map(|handshake| *handshake) else { return Ok(()) };
     let (parts, _open) = (connection.into_parts(), own_activity.open_request());
-    Box::pin(websocket::serve(parts.io.into_inner(), parts.read_buf, head, serving)).await
+    Box::pin(handler.websocket(parts.io.into_inner(), parts.read_buf, head)).await
 }
 
 /// Returns whether a request may wait for other clients without end.
@@ -219,7 +221,7 @@ async fn page(
     let path = head.uri.path();
     let query = head.uri.query().unwrap_or_default();
     if path == "/metrics" {
-        return metrics::metrics(serving, &head.headers).await;
+        return metrics::metrics(serving.metrics.encode(&serving.services), &head.headers).await;
     }
     let known = matches!(path, "/health" | "/version" | "/debug/vars")
         || path.starts_with("/livez")

@@ -1,17 +1,30 @@
-//! What a serving thread has for its connections.
+//! What a serving thread of a member has for its connections.
 
+use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use http::Response;
+use http::request::Parts;
+use service::api::method::Method;
+use service::api::payload::Payload;
+use service::api::status::Status;
+use service::api::streams::{RequestStream, ResponseStream};
 use service::budget::Budget;
-use service::{Remote, Services};
+use service::{Caller, Remote, Services};
+use tokio::io::{AsyncRead, AsyncWrite};
 
+use super::HttpOptions;
+use super::body::{RequestBody, ResponseBody};
 use super::connection::Connection;
+use super::handler::Handler;
 use super::partial_request::PartialRequests;
-use crate::metrics::Metrics;
+use crate::metrics::{GrpcMetrics, Metrics};
 use crate::spans::Spans;
 
-/// What a serving thread has for its connections.
+/// What a serving thread of a member has for its connections.
 #[derive(Debug)]
 pub struct Serving {
     /// The calls.
@@ -22,6 +35,67 @@ pub struct Serving {
     pub limits: Arc<Limits>,
     /// Distributed tracing, if it is enabled.
     pub spans: Option<Spans>,
+}
+
+impl Handler for Serving {
+    fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
+    fn grpc_metrics(&self) -> &GrpcMetrics {
+        &self.metrics.grpc
+    }
+
+    fn spans(&self) -> Option<&Spans> {
+        self.spans.as_ref()
+    }
+
+    fn unary(
+        &self,
+        method: Method,
+        caller: &Caller,
+        message: Bytes,
+    ) -> impl Future<Output = Result<Payload, Status>> {
+        self.services.unary(method, caller, message)
+    }
+
+    fn server_stream(
+        &self,
+        method: Method,
+        caller: &Caller,
+        message: Bytes,
+        out: &mut impl ResponseStream,
+    ) -> impl Future<Output = Result<(), Status>> {
+        self.services.server_stream(method, caller, message, out)
+    }
+
+    fn bidi_stream(
+        &self,
+        method: Method,
+        caller: &Caller,
+        requests: impl RequestStream,
+        out: &mut impl ResponseStream,
+    ) -> impl Future<Output = Result<(), Status>> {
+        self.services.bidi_stream(method, caller, requests, out)
+    }
+
+    fn respond(
+        self: Rc<Self>,
+        options: &HttpOptions,
+        head: Parts,
+        body: RequestBody,
+    ) -> impl Future<Output = Response<ResponseBody>> {
+        super::respond(self, options, head, body)
+    }
+
+    fn websocket(
+        self: Rc<Self>,
+        io: impl AsyncRead + AsyncWrite + Unpin,
+        received: Bytes,
+        head: Parts,
+    ) -> impl Future<Output = io::Result<()>> {
+        super::websocket::serve(io, received, head, self)
+    }
 }
 
 /// Bounds on what a connection may do; nearly all are flags.

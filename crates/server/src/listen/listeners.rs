@@ -9,7 +9,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, UnixListener};
 
 use super::accept::{Listener, Protocols};
-use crate::config::{Config, Exit, Http, TlsInfo, Url};
+use crate::config::{Config, Exit, TlsInfo, Url};
 use crate::http::HttpOptions;
 use crate::logging::{self, io_text};
 use crate::tls::{self, Endpoint, ServerTls};
@@ -70,7 +70,7 @@ impl Listeners {
                 );
             }
             let protocols = Protocols { tls, grpc: false, http: None, plain: None };
-            peers.push(bind(url, protocols, &config.http)?);
+            peers.push(bind(url, protocols, config.http.reuse_port)?);
         }
         let mut clients = Vec::new();
         for (urls, grpc) in [(&urls.listen_client, true), (&urls.listen_client_http, false)] {
@@ -85,13 +85,17 @@ impl Listeners {
                     }
                     None => plain,
                 };
-                clients.push(bind(url, protocols, &config.http)?);
+                clients.push(bind(url, protocols, config.http.reuse_port)?);
             }
         }
         let mut metrics = Vec::new();
         for url in &urls.listen_metrics {
             let only = HttpOptions { metrics_only: true, ..http_options(config) };
-            metrics.push(bind(url, protocols(client_tls(url), false, Some(only)), &config.http)?);
+            metrics.push(bind(
+                url,
+                protocols(client_tls(url), false, Some(only)),
+                config.http.reuse_port,
+            )?);
         }
         Ok(Self { clients, metrics, peers })
     }
@@ -162,11 +166,12 @@ fn client_tls(config: &Config, urls: &[&Url]) -> Result<Option<Arc<ServerTls>>, 
     Ok(Some(Arc::new(tls)))
 }
 
-fn bind(url: &Url, protocols: Protocols, http: &Http) -> Result<Bound, Exit> {
+/// Binds one listener. Must be called within the runtime that will accept connections.
+pub fn bind(url: &Url, protocols: Protocols, reuses_port: bool) -> Result<Bound, Exit> {
     let bound = if url.is_unix() {
         bind_unix(&url.address()).map(|listener| Listener::Unix(listener, url.address().into()))
     } else {
-        bind_tcp(url, http).map(Listener::Tcp)
+        bind_tcp(url, reuses_port).map(Listener::Tcp)
     };
     let listener = bound.map_err(|error| {
         let network = if url.is_unix() { "unix" } else { "tcp" };
@@ -177,7 +182,7 @@ fn bind(url: &Url, protocols: Protocols, http: &Http) -> Result<Bound, Exit> {
 }
 
 /// Binds as Go does: a name on its IPv4 address if it has one, and a wildcard address of either family on both.
-fn bind_tcp(url: &Url, http: &Http) -> io::Result<TcpListener> {
+pub fn bind_tcp(url: &Url, reuses_port: bool) -> io::Result<TcpListener> {
     let mut addresses = client::net::local_addresses(url.host(), url.port())?;
     addresses.sort_by_key(SocketAddr::is_ipv6);
     if addresses.first().is_some_and(|address| address.ip().is_unspecified()) {
@@ -186,7 +191,7 @@ fn bind_tcp(url: &Url, http: &Http) -> io::Result<TcpListener> {
     }
     let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for address in addresses {
-        match listen(address, http) {
+        match listen(address, reuses_port) {
             // On another address, clients would reach the process that has this one.
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
             // The machine may lack the family.
@@ -197,11 +202,11 @@ fn bind_tcp(url: &Url, http: &Http) -> io::Result<TcpListener> {
     Err(last)
 }
 
-fn listen(address: SocketAddr, http: &Http) -> io::Result<TcpListener> {
+fn listen(address: SocketAddr, reuses_port: bool) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     // As Go does for every listener: allows a restart while old connections are in TIME_WAIT.
     socket.set_reuse_address(true)?;
-    if http.reuse_port {
+    if reuses_port {
         socket.set_reuse_port(true)?;
     }
     if address.is_ipv6() && address.ip().is_unspecified() {

@@ -17,7 +17,7 @@ use super::accept::{AcceptedSocket, Protocols};
 use super::authority::AuthorityFilter;
 use crate::grpc;
 use crate::http;
-use crate::http::serving::Serving;
+use crate::http::handler::Handler;
 use crate::system::connections::Slot;
 use crate::system::drain::Draining;
 
@@ -43,12 +43,12 @@ pub enum Socket {
 type ServeFuture<'a> = Pin<Box<dyn Future<Output = io::Result<()>> + 'a>>;
 
 /// Serves a connection until it ends, or until its slot is needed for another one.
-pub async fn serve(accepted: AcceptedSocket, serving: Rc<Serving>, draining: Draining) {
+pub async fn serve(accepted: AcceptedSocket, handler: Rc<impl Handler>, draining: Draining) {
     let AcceptedSocket { socket, protocols, mut slot } = accepted;
     // The slot is only borrowed, so it is freed after the socket is closed.
-    let begun = Box::pin(begin(socket, protocols, serving, draining, &mut slot)).await;
+    let begun = Box::pin(begin(socket, protocols, handler, draining, &mut slot)).await;
     let served = match begun {
-        Ok(serving) => serving.await,
+        Ok(served) => served.await,
         Err(error) => Err(error),
     };
     if let Err(error) = served {
@@ -59,17 +59,17 @@ pub async fn serve(accepted: AcceptedSocket, serving: Rc<Serving>, draining: Dra
 async fn begin(
     socket: Socket,
     protocols: Protocols,
-    serving: Rc<Serving>,
+    handler: Rc<impl Handler>,
     draining: Draining,
     slot: &mut Slot,
 ) -> io::Result<ServeFuture<'_>> {
     match socket {
         Socket::Tcp(stream, address) => {
-            tcp(stream, address, protocols, serving, draining, slot).await
+            tcp(stream, address, protocols, handler, draining, slot).await
         }
         Socket::Unix(stream) => {
             let stream = tokio::net::UnixStream::from_std(stream)?;
-            secured(stream, Remote::default(), protocols, serving, draining, slot).await
+            secured(stream, Remote::default(), protocols, handler, draining, slot).await
         }
     }
 }
@@ -78,7 +78,7 @@ async fn tcp(
     stream: std::net::TcpStream,
     address: SocketAddr,
     protocols: Protocols,
-    serving: Rc<Serving>,
+    handler: Rc<impl Handler>,
     draining: Draining,
     slot: &mut Slot,
 ) -> io::Result<ServeFuture<'_>> {
@@ -91,7 +91,7 @@ async fn tcp(
         }
         None => protocols,
     };
-    secured(stream, Remote::tcp(address), protocols, serving, draining, slot).await
+    secured(stream, Remote::tcp(address), protocols, handler, draining, slot).await
 }
 
 /// Returns whether the client starts a TLS handshake. Peeks at the first byte without consuming it.
@@ -117,7 +117,7 @@ async fn secured<T>(
     stream: T,
     remote: Remote,
     protocols: Protocols,
-    serving: Rc<Serving>,
+    handler: Rc<impl Handler>,
     draining: Draining,
     slot: &mut Slot,
 ) -> io::Result<ServeFuture<'_>>
@@ -125,14 +125,14 @@ where
     T: AsyncRead + AsyncWrite + Unpin + 'static,
 {
     let Some(tls) = &protocols.tls else {
-        return negotiated(stream, remote, &protocols, serving, draining, slot).await;
+        return negotiated(stream, remote, &protocols, handler, draining, slot).await;
     };
     let Some(stream) = slot.unless_closed(pin!(tls.accept(stream, &remote))).await? else {
         return Ok(ended());
     };
     let remote = remote.with_common_name(tls.user_of(&stream));
     let refusal = tls.refusal(&stream);
-    let served = negotiated(stream, remote.clone(), &protocols, serving, draining, slot).await?;
+    let served = negotiated(stream, remote.clone(), &protocols, handler, draining, slot).await?;
     let Some(refusal) = refusal else { return Ok(served) };
     Ok(Box::pin(async move {
         tokio::select! {
@@ -156,7 +156,7 @@ async fn negotiated<'a, T>(
     mut stream: T,
     remote: Remote,
     protocols: &Protocols,
-    serving: Rc<Serving>,
+    handler: Rc<impl Handler>,
     draining: Draining,
     slot: &'a mut Slot,
 ) -> io::Result<ServeFuture<'a>>
@@ -179,7 +179,7 @@ where
             let activity = Arc::clone(slot.activity());
             Box::pin(async move {
                 let served =
-                    pin!(http::serve(stream, remote, serving, options, draining, activity));
+                    pin!(http::serve(stream, remote, handler, options, draining, activity));
                 slot.unless_closed(served).await?
             })
         }
@@ -188,7 +188,7 @@ where
             let http = protocols.http.clone().filter(|_| protocols.tls.is_some());
             let options = grpc::connection::Options { grpc: protocols.grpc, http, remote };
             Box::pin(async move {
-                grpc::connection::serve(stream, serving, options, draining, slot).await;
+                grpc::connection::serve(stream, handler, options, draining, slot).await;
                 Ok(())
             })
         }

@@ -1,4 +1,4 @@
-//! Serving threads. Each has a runtime, its connections and its own services.
+//! Serving threads. Each has a runtime, its connections and its own handler.
 
 use std::io;
 use std::rc::Rc;
@@ -11,6 +11,7 @@ use tokio::task::{JoinSet, LocalSet};
 
 use super::accept::{AcceptedSocket, Acceptor};
 use super::negotiate;
+use crate::http::handler::Handler;
 use crate::http::serving::{Limits, Serving};
 use crate::metrics::Metrics;
 use crate::runtime::services::MemberAccess;
@@ -22,7 +23,7 @@ use crate::system::scheduling;
 /// Threads in one serving thread's pool for work that may touch the disk.
 pub const BLOCKING_THREADS_MAX: usize = 8;
 
-/// What serving threads share.
+/// What the serving threads of a member share.
 #[derive(Debug, Clone)]
 pub struct Shared {
     /// Handles to the node and its state.
@@ -37,16 +38,29 @@ pub struct Shared {
     pub draining: Draining,
 }
 
-/// Starts `count` serving threads, which together serve at most what `connections` admits. There is a mailbox for each.
-pub fn spawn(
-    shared: &Shared,
+impl Shared {
+    /// Creates the services of thread number `number`, and connects them with the node.
+    pub fn serving(self, number: u8) -> Serving {
+        let services = self.member.services(number);
+        self.member.connect(number, &services);
+        services.start_tasks(ThreadRole::Clients);
+        let Self { limits, metrics, spans, .. } = self;
+        Serving { services, metrics, limits, spans }
+    }
+}
+
+/// Starts `count` serving threads, which together serve at most what `connections` admits. Each calls `handler` with its number,
+/// within its runtime.
+pub fn spawn<H: Handler>(
     count: usize,
     connections: Arc<Connections>,
+    draining: &Draining,
+    handler: impl FnOnce(u8) -> H + Clone + Send + 'static,
 ) -> io::Result<(Acceptor, Vec<JoinHandle<()>>)> {
     let (acceptor, receivers) = Acceptor::new(count, connections);
     let mut threads = Vec::new();
     for (number, sockets) in receivers.into_iter().enumerate() {
-        let shared = shared.clone();
+        let (handler, draining) = (handler.clone(), draining.clone());
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .max_blocking_threads(BLOCKING_THREADS_MAX)
@@ -56,25 +70,24 @@ pub fn spawn(
         let thread = thread::Builder::new().name(format!("serve-{number}"));
         threads.push(thread.spawn(move || {
             scheduling::prefer_latency();
-            LocalSet::new().block_on(&runtime, run(number, shared, sockets));
+            let served = async { run(Rc::new(handler(number)), draining, sockets).await };
+            LocalSet::new().block_on(&runtime, served);
         })?);
     }
     Ok((acceptor, threads))
 }
 
 /// Serves connections until the acceptors have ended and all connections are closed.
-async fn run(number: u8, shared: Shared, mut sockets: mpsc::Receiver<AcceptedSocket>) {
-    let services = shared.member.services(number);
-    let [_sending, delivering] = shared.member.connect(number, &services);
-    services.start_tasks(ThreadRole::Clients);
-    let Shared { limits, metrics, spans, draining, .. } = shared;
-    let serving = Rc::new(Serving { services, metrics, limits, spans });
+async fn run(
+    handler: Rc<impl Handler>,
+    draining: Draining,
+    mut sockets: mpsc::Receiver<AcceptedSocket>,
+) {
     let mut connections = JoinSet::new();
     while let Some(accepted) = sockets.recv().await {
         while connections.try_join_next().is_some() {}
-        let serving = Rc::clone(&serving);
-        connections.spawn_local(negotiate::serve(accepted, serving, draining.clone()));
+        let handler = Rc::clone(&handler);
+        connections.spawn_local(negotiate::serve(accepted, handler, draining.clone()));
     }
     while connections.join_next().await.is_some() {}
-    delivering.abort();
 }

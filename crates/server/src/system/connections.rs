@@ -20,6 +20,8 @@ use parking_lot::Mutex;
 use slab::Slab;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
+use super::{descriptors, memory};
+
 /// Time in which a connection has to close for another one. Its thread may be busy.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// One connection in this many is closed at once, so that with many connections the search is not repeated for each new
@@ -84,6 +86,12 @@ impl Connections {
         let max = max.min(Semaphore::MAX_PERMITS);
         let free = Arc::new(Semaphore::new(max));
         Arc::new(Self { max, free, state: Mutex::default(), started: Instant::now() })
+    }
+
+    /// Creates a set of as many connections as the limits on descriptors and on memory allow beside `threads` serving threads.
+    pub fn of_clients(threads: usize, memory_bytes: usize) -> Arc<Self> {
+        let max = descriptors::client_connections_max(descriptors::limit(), threads);
+        Self::new(max.min(memory::connections_max(memory_bytes)))
     }
 
     /// For listeners whose connections are limited elsewhere.

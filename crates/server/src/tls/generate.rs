@@ -20,7 +20,7 @@ use super::{Error, own, suites};
 const YEARS_MAX: u32 = 1000;
 
 /// Returns the certificate and key files in `directory`. Generates them if they are missing or have expired.
-pub(super) fn self_signed(
+pub fn self_signed(
     directory: &Path,
     hosts: &[&str],
     years: u32,

@@ -27,6 +27,7 @@ use crate::logging::io_text;
 
 pub use client::ClientTls;
 pub use files::CHECK_INTERVAL;
+pub use generate::self_signed;
 pub use server::ServerTls;
 pub(crate) use suites::check as check_cipher_suites;
 

@@ -1,0 +1,79 @@
+//! What the client port needs of whatever answers its requests: a member, or a proxy.
+
+use std::io;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use http::Response;
+use http::request::Parts;
+use service::Caller;
+use service::api::method::Method;
+use service::api::payload::Payload;
+use service::api::status::Status;
+use service::api::streams::{RequestStream, ResponseStream};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::HttpOptions;
+use super::body::{RequestBody, ResponseBody};
+use super::serving::Limits;
+use crate::metrics::GrpcMetrics;
+use crate::spans::Spans;
+
+/// Answers the requests of one serving thread. A future is dropped when its client cancels the request.
+pub trait Handler: 'static {
+    /// Returns the limits of connections.
+    fn limits(&self) -> &Limits;
+
+    /// Returns the counters of calls.
+    fn grpc_metrics(&self) -> &GrpcMetrics;
+
+    /// Returns the exporter of spans, if calls are traced.
+    fn spans(&self) -> Option<&Spans> {
+        None
+    }
+
+    /// Serves a unary method.
+    fn unary(
+        &self,
+        method: Method,
+        caller: &Caller,
+        message: Bytes,
+    ) -> impl Future<Output = Result<Payload, Status>>;
+
+    /// Serves a method that answers one request with many messages.
+    fn server_stream(
+        &self,
+        method: Method,
+        caller: &Caller,
+        message: Bytes,
+        out: &mut impl ResponseStream,
+    ) -> impl Future<Output = Result<(), Status>>;
+
+    /// Serves a method with messages both ways.
+    fn bidi_stream(
+        &self,
+        method: Method,
+        caller: &Caller,
+        requests: impl RequestStream,
+        out: &mut impl ResponseStream,
+    ) -> impl Future<Output = Result<(), Status>>;
+
+    /// Answers a request that is not gRPC.
+    fn respond(
+        self: Rc<Self>,
+        options: &HttpOptions,
+        head: Parts,
+        body: RequestBody,
+    ) -> impl Future<Output = Response<ResponseBody>>;
+
+    /// Serves a WebSocket whose handshake [`Self::respond`] has accepted. `received` has arrived behind the handshake.
+    fn websocket(
+        self: Rc<Self>,
+        io: impl AsyncRead + AsyncWrite + Unpin,
+        received: Bytes,
+        head: Parts,
+    ) -> impl Future<Output = io::Result<()>> {
+        drop((io, received, head));
+        std::future::ready(Err(io::ErrorKind::Unsupported.into()))
+    }
+}
