@@ -75,7 +75,7 @@ pub async fn serve<T>(
 {
     let answered = Rc::new(Cell::new(false));
     let guard = FloodGuard::new(handler.limits().ping_interval_min, Rc::clone(&answered));
-    let (io, flusher) = buffer_writes(io, guard);
+    let (io, flusher) = buffer_writes(io, Some(guard));
     let connected = {
         let handshake = builder(&handler).handshake::<_, Piece>(io);
         let mut handshake = Box::pin(tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake));

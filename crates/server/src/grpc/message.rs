@@ -35,9 +35,6 @@ pub struct MessageReader {
     ended: bool,
 }
 
-/// A larger buffer is freed when it is empty, so idle streams take little memory.
-const BUFFER_BYTES_KEPT: usize = 4 << 10;
-
 impl MessageReader {
     /// Creates a reader of `body`, whose messages may be compressed with `encoding`. Longer messages than
     /// `message_bytes_max` are refused.
@@ -143,9 +140,8 @@ impl MessageReader {
             return self.partial.hold(&self.buffer);
         }
         self.partial.finish();
-        if self.buffer.capacity() > BUFFER_BYTES_KEPT {
-            self.buffer = BytesMut::new();
-        }
+        // Even without capacity it would keep the memory of the last message.
+        self.buffer = BytesMut::new();
         Ok(())
     }
 }

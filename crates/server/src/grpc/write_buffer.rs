@@ -10,15 +10,15 @@
 //! Reading is limited per turn too: the library parses everything it can read before any call sees it, and never
 //! shrinks its queue of frames, which for a burst of small messages takes many times their length.
 //!
-//! The buffer holds `TURN_WRITE_BYTES_MAX` and at most one further write.
+//! The buffer holds `TURN_WRITE_BYTES_MAX` and at most one further write. A connection has it only until the socket has taken
+//! its content; then the next connection of the thread uses it.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::flood_guard::FloodGuard;
@@ -28,8 +28,11 @@ const TURN_WRITE_BYTES_MAX: usize = 64 << 10;
 /// Bytes after which reading waits for the next turn, so that calls consume them first. The library reads about 8 KiB
 /// at once, so this allows one read per turn.
 const TURN_READ_BYTES_MAX: usize = 4 << 10;
-/// A larger buffer is freed when it is empty, so idle connections take little memory.
-const BUFFER_BYTES_KEPT: usize = 16 << 10;
+
+thread_local! {
+    /// The buffer that was emptied last.
+    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// The library's end, which buffers writes.
 #[derive(Debug)]
@@ -46,15 +49,18 @@ pub struct Flusher<T> {
 #[derive(Debug)]
 struct Shared<T> {
     io: T,
-    guard: FloodGuard,
-    out: BytesMut,
+    guard: Option<FloodGuard>,
+    out: Vec<u8>,
+    /// Whether the library waits for room in `out`.
+    is_waiting: bool,
     /// Bytes read in this turn.
     read: usize,
 }
 
 /// Splits `io` into both ends. `guard` sees what is read.
-pub fn buffer_writes<T>(io: T, guard: FloodGuard) -> (BufferedWrites<T>, Flusher<T>) {
-    let shared = Rc::new(RefCell::new(Shared { io, guard, out: BytesMut::new(), read: 0 }));
+pub fn buffer_writes<T>(io: T, guard: Option<FloodGuard>) -> (BufferedWrites<T>, Flusher<T>) {
+    let shared =
+        Rc::new(RefCell::new(Shared { io, guard, out: Vec::new(), is_waiting: false, read: 0 }));
     (BufferedWrites { shared: Rc::clone(&shared) }, Flusher { shared })
 }
 
@@ -62,7 +68,7 @@ impl<T> Flusher<T> {
     /// Adds the last frame for a client whose connection is closed by the guard. Returns false if there is none.
     pub fn push_last_frame(&self) -> bool {
         let shared = &mut *self.shared.borrow_mut();
-        let last_frame = shared.guard.last_frame();
+        let last_frame = shared.guard.as_ref().and_then(FloodGuard::last_frame);
         shared.out.extend_from_slice(last_frame.unwrap_or_default());
         last_frame.is_some()
     }
@@ -84,25 +90,26 @@ impl<T: AsyncWrite + Unpin> Shared<T> {
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.out.advance(written);
+            self.out.drain(..written);
         }
-        if self.out.capacity() > BUFFER_BYTES_KEPT {
-            self.out = BytesMut::new();
-        } else {
-            // The buffer is empty and starts at its beginning again.
-            self.out.clear();
+        if self.out.capacity() > 0 {
+            SPARE.set(std::mem::take(&mut self.out));
         }
-        Poll::Ready(Ok(()))
+        if std::mem::take(&mut self.is_waiting) {
+            // Wakes the connection after the runtime has polled all sockets.
+            let _pending = std::pin::pin!(tokio::task::yield_now()).poll(cx);
+        }
+        // TLS accepts more than a full socket does.
+        Pin::new(&mut self.io).poll_flush(cx)
     }
 
-    /// Ready if there is room in the buffer. Otherwise there is after the end of the turn.
-    fn poll_room(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.out.len() < TURN_WRITE_BYTES_MAX {
-            return Poll::Ready(Ok(()));
+    /// Ready if there is room in the buffer. Otherwise [`Self::poll_send`] wakes the task when there is.
+    fn poll_room(&mut self) -> Poll<()> {
+        if self.out.capacity() == 0 {
+            self.out = SPARE.take();
         }
-        // Wakes the connection after the runtime has polled all sockets.
-        let yielded = std::pin::pin!(tokio::task::yield_now());
-        yielded.poll(cx).map(Ok)
+        self.is_waiting = self.out.len() >= TURN_WRITE_BYTES_MAX;
+        if self.is_waiting { Poll::Pending } else { Poll::Ready(()) }
     }
 }
 
@@ -121,29 +128,29 @@ impl<T: AsyncRead + Unpin> AsyncRead for BufferedWrites<T> {
         ready!(Pin::new(&mut shared.io).poll_read(cx, buf))?;
         let read = &buf.filled()[before..];
         shared.read += read.len();
-        Poll::Ready(shared.guard.inspect(read))
+        Poll::Ready(shared.guard.as_mut().map_or(Ok(()), |guard| guard.inspect(read)))
     }
 }
 
 impl<T: AsyncWrite + Unpin> AsyncWrite for BufferedWrites<T> {
     fn poll_write(
         self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
+        _cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         let mut shared = self.shared.borrow_mut();
-        ready!(shared.poll_room(cx))?;
+        ready!(shared.poll_room());
         shared.out.extend_from_slice(buf);
         Poll::Ready(Ok(buf.len()))
     }
 
     fn poll_write_vectored(
         self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
+        _cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let mut shared = self.shared.borrow_mut();
-        ready!(shared.poll_room(cx))?;
+        ready!(shared.poll_room());
         for slice in bufs {
             shared.out.extend_from_slice(slice);
         }
@@ -171,7 +178,6 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::task::{Wake, Waker};
-    use std::time::Duration;
 
     use super::*;
 
@@ -229,7 +235,7 @@ mod tests {
     }
 
     fn buffered(socket: Socket) -> (BufferedWrites<Socket>, Flusher<Socket>) {
-        buffer_writes(socket, FloodGuard::new(Duration::ZERO, Rc::default()))
+        buffer_writes(socket, None)
     }
 
     #[test]
@@ -263,6 +269,17 @@ mod tests {
         assert!(flusher.poll_flush(&mut cx).is_ready());
         let shared = flusher.shared.borrow();
         assert_eq!((shared.io.calls, shared.io.written.len()), (1, 40));
+        assert_eq!(shared.out.capacity(), 0, "an idle connection has no buffer");
+    }
+
+    #[test]
+    fn a_turn_leaves_nothing_in_a_transport_that_buffers() {
+        let socket = tokio::io::BufWriter::new(Socket { room: usize::MAX, ..Socket::default() });
+        let (mut ours, flusher) = buffer_writes(socket, None);
+        let mut cx = Context::from_waker(Waker::noop());
+        assert!(Pin::new(&mut ours).poll_write(&mut cx, b"frame").is_ready());
+        assert!(flusher.poll_flush(&mut cx).is_ready());
+        assert_eq!(flusher.shared.borrow().io.get_ref().written, b"frame");
     }
 
     #[test]
@@ -273,8 +290,8 @@ mod tests {
         let mut cx = Context::from_waker(&waker);
         for turn in 1..4 {
             while Pin::new(&mut ours).poll_write(&mut cx, &[0; 4096]).is_ready() {}
-            assert!(woken.0.swap(false, Ordering::Relaxed), "no other task wakes it");
             assert!(flusher.poll_flush(&mut cx).is_ready());
+            assert!(woken.0.swap(false, Ordering::Relaxed), "no other task wakes it");
             let shared = flusher.shared.borrow();
             assert_eq!(shared.io.calls, turn);
             assert_eq!(shared.io.written.len(), turn * TURN_WRITE_BYTES_MAX);
@@ -284,7 +301,9 @@ mod tests {
     #[test]
     fn a_full_socket_blocks_the_library() {
         let (mut ours, flusher) = buffered(Socket::default());
-        let mut cx = Context::from_waker(Waker::noop());
+        let woken = Arc::new(Woken::default());
+        let waker = Waker::from(Arc::clone(&woken));
+        let mut cx = Context::from_waker(&waker);
         let data = [0; 4096];
         let mut accepted = 0;
         while Pin::new(&mut ours).poll_write(&mut cx, &data).is_ready() {
@@ -292,6 +311,7 @@ mod tests {
         }
         assert_eq!(accepted, TURN_WRITE_BYTES_MAX);
         assert!(flusher.poll_flush(&mut cx).is_pending());
+        assert!(!woken.0.load(Ordering::Relaxed), "the task sleeps until the socket has room");
         flusher.shared.borrow_mut().io.room = usize::MAX;
         assert!(flusher.poll_flush(&mut cx).is_ready());
         assert_eq!(flusher.shared.borrow().io.written.len(), accepted);
