@@ -6,6 +6,7 @@
 
 pub mod budget;
 pub mod context;
+pub mod fair_queue;
 pub mod histogram;
 pub mod node_client;
 pub mod peer_activity;

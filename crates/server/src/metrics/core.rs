@@ -88,7 +88,8 @@ fn store(services: &Services) -> Vec<Family> {
     }
 }
 
-fn process() -> Vec<Family> {
+/// Returns the metric families of the process: CPU time, memory and descriptors.
+pub fn process() -> Vec<Family> {
     let process = process::stats();
     families! {
         gauge "os_fd_used" = process.open_fds as f64, "The number of used file descriptors.";

@@ -6,10 +6,10 @@ use prometheus::proto;
 use service::histogram::Snapshot;
 
 /// All series of one name.
-pub(super) type Family = proto::MetricFamily;
+pub type Family = proto::MetricFamily;
 
 /// The labels of one series.
-pub(super) type Labels = Vec<proto::LabelPair>;
+pub type Labels = Vec<proto::LabelPair>;
 
 /// Lists families, each with the function of this module that builds it: `function "name" = value, "help";`.
 macro_rules! families {
@@ -20,16 +20,12 @@ macro_rules! families {
 pub(super) use families;
 
 /// One counter without labels.
-pub(super) fn counter(name: &str, help: &str, value: f64) -> Family {
+pub fn counter(name: &str, help: &str, value: f64) -> Family {
     counters(name, help, [(Vec::new(), value)])
 }
 
 /// A family of counters.
-pub(super) fn counters(
-    name: &str,
-    help: &str,
-    series: impl IntoIterator<Item = (Labels, f64)>,
-) -> Family {
+pub fn counters(name: &str, help: &str, series: impl IntoIterator<Item = (Labels, f64)>) -> Family {
     family(name, help, proto::MetricType::COUNTER, series, |metric, value| {
         let mut counter = proto::Counter::default();
         counter.set_value(*value);
@@ -38,16 +34,12 @@ pub(super) fn counters(
 }
 
 /// One gauge without labels.
-pub(super) fn gauge(name: &str, help: &str, value: f64) -> Family {
+pub fn gauge(name: &str, help: &str, value: f64) -> Family {
     gauges(name, help, [(Vec::new(), value)])
 }
 
 /// A family of gauges.
-pub(super) fn gauges(
-    name: &str,
-    help: &str,
-    series: impl IntoIterator<Item = (Labels, f64)>,
-) -> Family {
+pub fn gauges(name: &str, help: &str, series: impl IntoIterator<Item = (Labels, f64)>) -> Family {
     family(name, help, proto::MetricType::GAUGE, series, |metric, value| {
         let mut gauge = proto::Gauge::default();
         gauge.set_value(*value);
@@ -56,12 +48,12 @@ pub(super) fn gauges(
 }
 
 /// One histogram without labels.
-pub(super) fn histogram(name: &str, help: &str, snapshot: Snapshot) -> Family {
+pub fn histogram(name: &str, help: &str, snapshot: Snapshot) -> Family {
     family(name, help, proto::MetricType::HISTOGRAM, [(Vec::new(), snapshot)], set_histogram)
 }
 
 /// A family of histograms, without those that are empty.
-pub(super) fn histograms(
+pub fn histograms(
     name: &str,
     help: &str,
     series: impl IntoIterator<Item = (Labels, Snapshot)>,
@@ -85,7 +77,7 @@ fn set_histogram(metric: &mut proto::Metric, snapshot: &Snapshot) {
 }
 
 /// Creates labels of names and values.
-pub(super) fn labels(pairs: &[(&str, &str)]) -> Labels {
+pub fn labels(pairs: &[(&str, &str)]) -> Labels {
     let pairs = pairs.iter().map(|(name, value)| {
         let mut pair = proto::LabelPair::default();
         pair.set_name((*name).to_owned());
@@ -97,7 +89,7 @@ pub(super) fn labels(pairs: &[(&str, &str)]) -> Labels {
 
 /// Reads a counter.
 #[expect(clippy::cast_precision_loss, reason = "counters stay below 2^53")]
-pub(super) fn load(counter: &AtomicU64) -> f64 {
+pub fn load(counter: &AtomicU64) -> f64 {
     counter.load(Ordering::Relaxed) as f64
 }
 

@@ -19,16 +19,19 @@ use family::{Family, families, labels, load};
 mod apply;
 mod core;
 mod disk;
-mod family;
+pub mod family;
 mod grpc;
 mod latency;
 mod network;
+mod queues;
 mod requests;
 
 pub use apply::ApplyStats;
+pub use core::process as process_families;
 pub use disk::DiskStats;
 pub use grpc::GrpcMetrics;
 pub use network::{NetworkStats, PeerStats};
+pub use queues::queue_families;
 
 /// All metrics of the process.
 #[derive(Debug)]

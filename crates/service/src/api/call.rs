@@ -1,7 +1,7 @@
 //! A request's sender: its connection, and what the metadata says (`docs/reference/grpc-api.md` §3.2).
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use crate::budget::Budget;
@@ -27,6 +27,11 @@ impl Remote {
     /// Returns whether the client came over a Unix domain socket.
     pub fn is_unix(&self) -> bool {
         self.address.is_none()
+    }
+
+    /// Returns the client's IP address, the same on all listeners.
+    pub(crate) fn ip(&self) -> Option<IpAddr> {
+        self.address.map(|address| address.ip().to_canonical())
     }
 
     /// Adds the common name in the client's certificate, which was verified. It counts as the name of a user.
@@ -64,6 +69,15 @@ impl Client {
     pub fn new(remote: Remote, requests: Budget, responses: Budget) -> Self {
         let (passwords, password_queue) = (Budget::new(1), Budget::new(PASSWORDS_WAITING_MAX));
         Self(Arc::new(Shares { remote, requests, responses, passwords, password_queue }))
+    }
+
+    /// Distinguishes it from all other connections that exist now.
+    pub(crate) fn id(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
+    }
+
+    pub(crate) fn remote(&self) -> &Remote {
+        &self.0.remote
     }
 
     /// Memory for requests that have not arrived completely, or have to wait.

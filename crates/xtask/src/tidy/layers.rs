@@ -75,6 +75,7 @@ const LAYERS: [Crate; 4] = [
             &["budget"],
             &["api"],
             &["runtime", "stats"],
+            &["fair_queue"],
             &["node_client", "worker_pool"],
             // The context holds what single RPCs keep between calls.
             &[
