@@ -1,11 +1,12 @@
-//! The command line tools: `ctl` talks to a cluster as etcdctl does, `utl` works on files as etcdutl does, and
-//! `bench` generates load.
+//! The command line tools: `ctl` talks to a cluster as etcdctl does, `utl` works on files as etcdutl does,
+//! `bench` generates load, and `proxy` starts the gateway and the gRPC proxy.
 //!
 //! [`ctl::main`] and [`utl::main`] are the whole tools: they are given the arguments after the program's name and
 //! return the status to exit with. Options, texts and outputs are those of etcd's tools, so that scripts do not notice.
 
 pub mod bench;
 pub mod ctl;
+pub mod proxy;
 pub mod utl;
 
 mod command;

@@ -11,6 +11,7 @@ mod client;
 mod cluster;
 mod config;
 mod connector;
+mod dialer;
 pub mod dns;
 mod election;
 mod endpoint;
@@ -33,6 +34,7 @@ pub mod x509;
 
 pub use client::Client;
 pub use config::{Config, Credentials, Tls};
+pub use dialer::Dialer;
 pub use election::{Election, Observer};
 pub use endpoint::check_peer_urls;
 pub use error::Error;

@@ -9,9 +9,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Uri};
 use prost::Message;
 use tonic::{Code, Status};
 
-use crate::connector::Connector;
-use crate::endpoint::Endpoint;
-use crate::{Client, Error, tls};
+use crate::{Client, Dialer, Error};
 
 /// Large enough that the windows limit no list on a fast network.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
@@ -39,19 +37,15 @@ pub struct RawStream {
 impl Client {
     /// Opens another connection to `endpoint`, with this client's TLS files and current token. It runs on the caller's runtime.
     pub async fn raw_connection(&self, endpoint: &str) -> Result<RawConnection, Error> {
-        let config = &self.shared.config;
-        let endpoint = Endpoint::parse(endpoint)?;
-        let tls = config.tls.as_ref().map(tls::client_config).transpose()?;
-        let connector = Connector::new(config, &endpoint, tls.as_ref())?;
-        let origin = endpoint.uri(connector.tls.is_some())?;
-        let stream = self.bound(connector.connect()).await?.map_err(unavailable)?;
+        let dialer = Dialer::new(endpoint, self.shared.config.tls.clone())?;
+        let origin = dialer.origin().clone();
+        let stream = self.bound(dialer.connect()).await?.map_err(unavailable)?;
         let mut builder = h2::client::Builder::new();
         builder
             .initial_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .enable_push(false);
-        let (sender, connection) =
-            builder.handshake(stream.into_inner()).await.map_err(unavailable)?;
+        let (sender, connection) = builder.handshake(stream).await.map_err(unavailable)?;
         // It ends with the last sender, and calls report what is wrong with it.
         tokio::spawn(connection);
         let token = self.request((), crate::client::Leader::Optional).into_parts().0;

@@ -7,6 +7,7 @@
 //! | `ctl …`; by the name `etcdctl` | the client |
 //! | `utl …`; by the name `etcdutl` | the tool for snapshots and data directories |
 //! | `bench …` | the load generator |
+//! | `gateway …`, `grpc-proxy …`, also by the name `etcd` | a proxy for TCP or for gRPC |
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -34,10 +35,8 @@ fn main() -> ExitCode {
     match (name, arguments.get(1).and_then(|first| first.to_str())) {
         ("etcdctl", _) => return cli::ctl::main(arguments.into_iter().skip(1)),
         ("etcdutl", _) => return cli::utl::main(arguments.into_iter().skip(1)),
-        (_, Some(command @ ("gateway" | "grpc-proxy"))) => {
-            return refuse(&format!(
-                "{command} is not supported yet; etcd's works in front of Quorate."
-            ));
+        ("etcd", Some("gateway" | "grpc-proxy")) => {
+            return cli::proxy::main(arguments.into_iter().skip(1));
         }
         ("etcd", _) => return serve(&arguments),
         _ => cli::speak_as_quorate(),
@@ -46,6 +45,7 @@ fn main() -> ExitCode {
         Some("ctl") => cli::ctl::main(arguments.into_iter().skip(2)),
         Some("utl") => cli::utl::main(arguments.into_iter().skip(2)),
         Some("bench") => cli::bench::main(arguments.into_iter().skip(1)),
+        Some("gateway" | "grpc-proxy") => cli::proxy::main(arguments.into_iter().skip(1)),
         Some("help") => help(&arguments[2..]),
         Some("version") => print(&server::config::own_version()),
         Some(word) if !word.starts_with('-') => {
@@ -67,6 +67,9 @@ fn help(topic: &[OsString]) -> ExitCode {
         "bench" => {
             let words = std::iter::once(topic).chain(rest).cloned();
             cli::bench::main(words.chain(["--help".into()]))
+        }
+        "gateway" | "grpc-proxy" => {
+            cli::proxy::main([topic.clone(), "start".into(), "--help".into()].into_iter())
         }
         topic => match server::config::help_on(topic) {
             Some(text) => print(&text),

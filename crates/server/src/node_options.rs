@@ -77,18 +77,22 @@ fn seed() -> Seed {
 pub fn connections(config: &Config) -> Limits {
     let given = &config.limits;
     let message_bytes_max = given.request_bytes_max + MESSAGE_MARGIN_BYTES;
-    let fitted = memory::fit(PARTIAL_REQUEST_BYTES_MAX, config.memory.limit_bytes);
-    let partial_bytes = fitted
-        .max(PARTIAL_MESSAGES_MIN.saturating_mul(message_bytes_max).min(PARTIAL_REQUEST_BYTES_MAX));
     Limits {
         message_bytes_max,
         concurrent_streams_max: given.concurrent_streams_max,
         ping_interval_min: given.keepalive_interval_min.unwrap_or_default(),
         keepalive_interval: given.keepalive_interval.unwrap_or_default(),
         keepalive_timeout: given.keepalive_timeout.unwrap_or(Duration::MAX),
-        partial_requests: PartialRequests::new(partial_bytes),
+        partial_requests: partial_requests(message_bytes_max, config.memory.limit_bytes),
         responses: Budget::fair(config.memory.answer_memory_bytes),
     }
+}
+
+/// Returns the memory for incomplete requests in a process that may use `memory_bytes`.
+pub fn partial_requests(message_bytes_max: usize, memory_bytes: usize) -> PartialRequests {
+    let least =
+        PARTIAL_MESSAGES_MIN.saturating_mul(message_bytes_max).min(PARTIAL_REQUEST_BYTES_MAX);
+    PartialRequests::new(memory::fit(PARTIAL_REQUEST_BYTES_MAX, memory_bytes).max(least))
 }
 
 fn quota(config: &Config) -> i64 {

@@ -81,8 +81,22 @@ impl Resolver {
 
     /// Looks up the SRV records of `_service._tcp.domain`, by priority.
     pub async fn srv(&self, service: &str, domain: &str) -> Result<Vec<Srv>, LookupError> {
+        let weighted = self.weighted_srv(service, domain).await?;
+        Ok(weighted.into_iter().map(|(record, _weight)| record).collect())
+    }
+
+    /// Like [`Self::srv`], with the weight of each record.
+    pub async fn weighted_srv(
+        &self,
+        service: &str,
+        domain: &str,
+    ) -> Result<Vec<(Srv, u16)>, LookupError> {
         let name = format!("_{service}._tcp.{domain}");
-        self.search(&name, |name| self.records(name, RecordType::SRV, srv_of)).await
+        let read = |data: &RData| {
+            let RData::SRV(srv) = data else { return None };
+            Some((srv_of(data)?, srv.weight))
+        };
+        self.search(&name, |name| self.records(name, RecordType::SRV, read)).await
     }
 
     /// Returns the host names of an address: those in the system's file, or those that DNS knows.

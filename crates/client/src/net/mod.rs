@@ -115,7 +115,13 @@ pub(crate) fn interface(zone: &str) -> io::Result<u32> {
     })
 }
 
-async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+/// Connects to `host` whatever the proxy variables say. Has no timeout.
+pub async fn connect_directly(host: &str, port: u16) -> io::Result<TcpStream> {
+    connect_first(&resolve(host, port).await?, None).await
+}
+
+/// Returns the addresses of `host`, in the order in which to try them.
+pub async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let mut found = local_addresses(host, port)?;
     if found.is_empty() {
         let addresses = dns::addresses(host).await.map_err(io::Error::other)?;

@@ -31,7 +31,7 @@ pub struct Event {
     /// revision for a deletion.
     pub record: Record,
     /// The revision of the key's record as of the main revision before; `None` if there was none.
-    /// Always `None` for events read from history, where [`crate::watch::History::before`] finds
+    /// Always `None` for events read from the store, where [`crate::watch::History::before`] finds
     /// it.
     pub previous: Option<Revision>,
 }

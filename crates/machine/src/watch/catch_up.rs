@@ -176,6 +176,11 @@ impl Hub {
 }
 
 impl CatchUp {
+    /// Returns the first revision that [`Self::run`] will read, for a history that has to fetch it first.
+    pub fn first_needed(&self, compacted: i64) -> Option<i64> {
+        self.wants.iter().map(|want| want.next).filter(|next| *next >= compacted).min()
+    }
+
     /// Reads the history. Blocks, and may read the disk.
     pub fn run(self, history: &impl History) -> CatchUpDone {
         let Self { mut wants, bytes_max } = self;
@@ -301,6 +306,9 @@ impl Reading {
 fn previous(event: &Event, history: &impl History) -> Result<Option<Record>, ReadError> {
     if event.kind == EventKind::Create {
         return Ok(None);
+    }
+    if let Some(record) = event.previous.and_then(|revision| history.resident(revision)) {
+        return Ok(Some(record));
     }
     match history.before(&event.key, event.revision.main) {
         Err(ReadError::Refused(Refusal::Compacted)) => Ok(None),

@@ -12,8 +12,8 @@ pub struct HistoryBounds {
     pub bytes_max: usize,
 }
 
-/// The store as the watch hub uses it. Implemented by [`crate::Reader`], and in tests by a simple
-/// model.
+/// The store as the watch hub uses it. Implemented by [`crate::Reader`], by the proxy, and in tests
+/// by a simple model.
 pub trait History {
     /// Returns the current revision.
     fn current(&self) -> i64;

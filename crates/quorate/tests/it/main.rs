@@ -42,6 +42,7 @@ mod manual;
 mod metrics;
 mod peer_port;
 mod peer_tls;
+mod proxy;
 mod random;
 mod recipes;
 mod recovery;

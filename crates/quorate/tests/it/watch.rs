@@ -40,11 +40,24 @@ impl Watch {
 
 /// Opens a stream with one watcher and waits until that is created.
 pub(crate) async fn open_watch(client: &Client, request: WatchCreateRequest) -> Watch {
+    open_watch_with(client, request, &[]).await
+}
+
+/// The same with metadata.
+pub(crate) async fn open_watch_with(
+    client: &Client,
+    request: WatchCreateRequest,
+    metadata: &[(&'static str, &str)],
+) -> Watch {
     let (requests, receiver) = mpsc::channel(64);
     let request_union = Some(watch_request::RequestUnion::CreateRequest(request));
     requests.send(WatchRequest { request_union }).await.expect("room");
     let mut service = client.watch();
-    let opened = service.watch(ReceiverStream::new(receiver));
+    let mut call = tonic::Request::new(ReceiverStream::new(receiver));
+    for (name, value) in metadata {
+        call.metadata_mut().insert(*name, value.parse().expect("ASCII"));
+    }
+    let opened = service.watch(call);
     let responses = in_time("a watch stream", opened).await.expect("it opens").into_inner();
     let mut watch = Watch { requests, responses };
     let first = in_time("created", watch.message()).await.expect("open").expect("open");

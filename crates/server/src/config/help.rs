@@ -35,6 +35,7 @@ Quorate: a distributed key-value store that takes the place of etcd 3.7
   quorate ctl <command>   use a cluster, like etcdctl: put, get, watch, member
   quorate utl <command>   work on files, like etcdutl: snapshot restore, defrag
   quorate bench <load>    measure Quorate or etcd: put, get, watch, kubernetes
+  quorate grpc-proxy      serve many clients in front of a cluster; or: gateway
   quorate help <topic>    explain a group of flags, one flag, ctl, utl, or all
 
 Flags of the server are those of etcd; --log-level is also ETCD_LOG_LEVEL:

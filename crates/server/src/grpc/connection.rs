@@ -77,7 +77,7 @@ pub async fn serve<T>(
     let guard = FloodGuard::new(handler.limits().ping_interval_min, Rc::clone(&answered));
     let (io, flusher) = buffer_writes(io, Some(guard));
     let connected = {
-        let handshake = builder(&handler).handshake::<_, Piece>(io);
+        let handshake = builder(&*handler).handshake::<_, Piece>(io);
         let mut handshake = Box::pin(tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake));
         slot.unless_closed(handshake.as_mut()).await
     };

@@ -166,8 +166,7 @@ fn client_tls(config: &Config, urls: &[&Url]) -> Result<Option<Arc<ServerTls>>, 
     Ok(Some(Arc::new(tls)))
 }
 
-/// Binds one listener. Must be called within the runtime that will accept connections.
-pub fn bind(url: &Url, protocols: Protocols, reuses_port: bool) -> Result<Bound, Exit> {
+fn bind(url: &Url, protocols: Protocols, reuses_port: bool) -> Result<Bound, Exit> {
     let bound = if url.is_unix() {
         bind_unix(&url.address()).map(|listener| Listener::Unix(listener, url.address().into()))
     } else {

@@ -157,7 +157,7 @@ pub fn with_generated(
     }
     let directory = data_dir.join("fixtures").join(kind);
     let hosts: Vec<_> = listen.iter().map(|url| url.host()).collect();
-    let (cert, key) = generate::self_signed(&directory, &hosts, validity_years)?;
+    let (cert, key) = self_signed(&directory, &hosts, validity_years)?;
     // No restriction is lost here: the configuration refuses them with a generated certificate.
     Ok(TlsInfo {
         cert_file: Some(cert.clone()),

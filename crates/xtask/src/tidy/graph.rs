@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::workspace;
 
 /// Our crates, and which of them each may use.
-const EDGES: [(&str, &[&str]); 12] = [
+const EDGES: [(&str, &[&str]); 13] = [
     ("quorate-proto", &[]),
     ("quorate-storage", &["quorate-proto"]),
     ("quorate-machine", &["quorate-proto", "quorate-storage"]),
@@ -27,6 +27,17 @@ const EDGES: [(&str, &[&str]); 12] = [
         ],
     ),
     ("quorate-client", &["quorate-proto"]),
+    // The machine for its watch hub, the server for its client port.
+    (
+        "quorate-proxy",
+        &[
+            "quorate-proto",
+            "quorate-machine",
+            "quorate-service",
+            "quorate-server",
+            "quorate-client",
+        ],
+    ),
     // `utl` forms a new cluster of a snapshot, with the checks of a member's first start, and writes nodes of the v2 API.
     (
         "quorate-cli",
@@ -38,6 +49,7 @@ const EDGES: [(&str, &[&str]); 12] = [
             "quorate-node",
             "quorate-service",
             "quorate-server",
+            "quorate-proxy",
         ],
     ),
     (
@@ -72,8 +84,15 @@ const OWNERS: [(&str, &[&str]); 9] = [
     ("tokio-rustls", SHELL),
     ("anyhow", &["quorate-cli", "quorate", "quorate-sim", "xtask"]),
 ];
-const SHELL: &[&str] =
-    &["quorate-server", "quorate-client", "quorate-cli", "quorate", "quorate-fuzzing", "xtask"];
+const SHELL: &[&str] = &[
+    "quorate-server",
+    "quorate-proxy",
+    "quorate-client",
+    "quorate-cli",
+    "quorate",
+    "quorate-fuzzing",
+    "xtask",
+];
 
 /// Crates without a runtime for asynchronous code, including all their dependencies.
 const SYNCHRONOUS: [&str; 5] =

@@ -7,6 +7,7 @@ mod certificates;
 mod ending;
 mod hostile;
 mod members;
+mod proxy;
 mod raw;
 mod table;
 mod web_tokens;

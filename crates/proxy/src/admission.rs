@@ -1,0 +1,129 @@
+//! Keeps the proxy's clients apart, with the member's fair queues. To the member they are all one address.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use server::system::memory;
+use service::Caller;
+use service::api::method::Method;
+use service::api::status::{Code, Status};
+use service::fair_queue::{Bounds, ClientName, Cost, FairQueue, THREAD_UNITS, Units};
+use service::pressure::{Level, Pressure};
+use tokio::task::{spawn_local, yield_now};
+
+use crate::upstream::Lane;
+
+/// Units of each kind of call that are at the member at a time.
+const IN_FLIGHT_UNITS: usize = 512;
+/// A call takes one unit, and one more for so many bytes.
+const UNIT_BYTES: usize = 4 << 10;
+/// The member has a long list in work for much longer than a get.
+const LIST_UNITS: usize = 8;
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+const MEMORY_LOW: Status = Status::fixed(
+    Code::ResourceExhausted,
+    "the proxy is short of memory; try again later, raise its limit, or add proxies",
+);
+
+/// The queues of the process.
+#[derive(Debug)]
+pub(crate) struct Admission {
+    // Separate, so that writes without a quorum and long lists do not hold up gets.
+    gets: FairQueue,
+    lists: FairQueue,
+    writes: FairQueue,
+    threads: Vec<Turns>,
+    pressure: Arc<Pressure>,
+}
+
+/// The queues for the time of one serving thread.
+#[derive(Debug, Clone)]
+pub(crate) struct Turns {
+    calls: FairQueue,
+    keep_alives: FairQueue,
+}
+
+impl Admission {
+    pub(crate) fn new(threads: usize, memory_bytes: usize) -> io::Result<Self> {
+        let bounds = |units| {
+            let Bounds { calls_max, bytes_max, .. } = Bounds::of(units);
+            Bounds {
+                units,
+                calls_max: memory::fit(calls_max, memory_bytes),
+                bytes_max: memory::fit(bytes_max, memory_bytes),
+            }
+        };
+        let [gets, lists, writes] = [(); 3].map(|()| FairQueue::in_flight(bounds(IN_FLIGHT_UNITS)));
+        let per_turn = || FairQueue::per_turn(bounds(THREAD_UNITS));
+        let threads =
+            (0..threads).map(|_| Turns { calls: per_turn(), keep_alives: per_turn() }).collect();
+        Ok(Self { gets, lists, writes, threads, pressure: memory::watch(memory_bytes)? })
+    }
+
+    /// Returns the queues of the calling thread, which refills them from now on.
+    pub(crate) fn start_thread(&self, number: u8) -> Turns {
+        let turns = self.threads[usize::from(number)].clone();
+        for queue in [turns.calls.clone(), turns.keep_alives.clone()] {
+            spawn_local(async move { queue.refill(yield_now).await });
+        }
+        turns
+    }
+
+    /// Refuses what needs memory if the process has reached `level`.
+    pub(crate) fn check_memory(&self, level: Level) -> Result<(), Status> {
+        if self.pressure.level() >= level { Err(MEMORY_LOW) } else { Ok(()) }
+    }
+
+    /// Waits until a call may go to the member. Calls that may wait there for other clients are not counted.
+    pub(crate) async fn enter(
+        &self,
+        lane: Lane,
+        caller: &Caller,
+        bytes: usize,
+    ) -> Result<Option<Units>, Status> {
+        let (queue, units) = match lane {
+            Lane::Gets => (&self.gets, 1),
+            Lane::Lists => (&self.lists, LIST_UNITS),
+            Lane::Writes => (&self.writes, 1),
+            Lane::Urgent | Lane::Long => return Ok(None),
+        };
+        take(queue, caller, Cost { units: units + bytes / UNIT_BYTES, bytes }).await.map(Some)
+    }
+
+    /// Returns each queue with the name of its kind.
+    pub(crate) fn named(&self) -> impl Iterator<Item = (&str, &FairQueue)> {
+        let of_threads = self
+            .threads
+            .iter()
+            .flat_map(|turns| [("calls", &turns.calls), ("keep_alives", &turns.keep_alives)]);
+        of_threads.chain([("gets", &self.gets), ("lists", &self.lists), ("writes", &self.writes)])
+    }
+}
+
+impl Turns {
+    /// Waits until the thread has time for a message of so many bytes.
+    pub(crate) async fn take(
+        &self,
+        method: Method,
+        caller: &Caller,
+        bytes: usize,
+    ) -> Result<(), Status> {
+        let queue = if method == Method::LeaseKeepAlive { &self.keep_alives } else { &self.calls };
+        take(queue, caller, Cost::call(bytes)).await.map(drop)
+    }
+}
+
+async fn take(queue: &FairQueue, caller: &Caller, cost: Cost) -> Result<Units, Status> {
+    if let Some(units) = queue.try_take(cost.units) {
+        return Ok(units);
+    }
+    Ok(Box::pin(queue.take(
+        ClientName::of(caller),
+        caller.client(),
+        cost,
+        tokio::time::sleep(WAIT_MAX),
+    ))
+    .await?)
+}

@@ -1,0 +1,216 @@
+//! The TCP gateway: copies bytes between each client and one member, without reading them.
+
+use std::cell::Cell;
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use server::config::Url;
+use server::logging::{Level, List};
+use server::system::{descriptors, memory};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::upstream::CONNECT_TIMEOUT;
+use crate::{Discovery, process};
+
+/// Pause after an error of `accept`.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// The validated settings.
+#[derive(Debug)]
+pub struct Config {
+    /// Where clients connect.
+    pub listen: Url,
+    /// Used if discovery finds none. Their schemes do not matter.
+    pub endpoints: Vec<Url>,
+    /// SRV records to look up at the start.
+    pub discovery: Option<Discovery>,
+    /// Time for which an endpoint that has failed is tried only after all others.
+    pub retry_delay: Duration,
+}
+
+#[derive(Debug, Default)]
+struct Endpoint {
+    host: String,
+    port: u16,
+    priority: u16,
+    weight: u16,
+    /// Grows by the weight at each choice, and falls when this endpoint is chosen (smooth weighted round-robin).
+    credit: Cell<i64>,
+    failed_at: Cell<Option<Instant>>,
+}
+
+/// Runs the gateway until a signal ends the process. Returns why it could not start.
+pub async fn run(config: Config) -> Result<(), String> {
+    process::run(Level::Info, async |signals| {
+        let endpoints: Rc<[Endpoint]> = endpoints(&config).await?.into();
+        let listener = process::bind(&config.listen)?;
+        refuse_loop(listener.local_addr().map_err(|error| error.to_string())?, &endpoints).await?;
+        let addresses: Vec<String> = endpoints.iter().map(Endpoint::address).collect();
+        tracing::info!(endpoints = ?List(&addresses), "ready to proxy client requests");
+        spawn_local(accept(listener, endpoints, config.retry_delay));
+        Ok(process::until_stopped(signals).await)
+    })
+    .await
+}
+
+async fn endpoints(config: &Config) -> Result<Vec<Endpoint>, String> {
+    let found = match &config.discovery {
+        Some(discovery) => discovery.find().await?,
+        None => Vec::new(),
+    };
+    if found.is_empty() {
+        let given = |url: &Url| Endpoint {
+            host: url.host().to_owned(),
+            port: url.port(),
+            ..Endpoint::default()
+        };
+        return Ok(config.endpoints.iter().map(given).collect());
+    }
+    let found = found.into_iter().map(|found| Endpoint {
+        host: found.record.target,
+        port: found.record.port,
+        priority: found.record.priority,
+        weight: found.weight,
+        ..Endpoint::default()
+    });
+    Ok(found.collect())
+}
+
+/// With the gateway itself as an endpoint, one client would use up all descriptors.
+async fn refuse_loop(own: SocketAddr, endpoints: &[Endpoint]) -> Result<(), String> {
+    let is_own = |address: &SocketAddr| {
+        // Only an address of this machine can be bound.
+        address.ip() == own.ip()
+            || own.ip().is_unspecified() && std::net::UdpSocket::bind((address.ip(), 0)).is_ok()
+    };
+    for endpoint in endpoints.iter().filter(|endpoint| endpoint.port == own.port()) {
+        // A name that does not resolve yet is no reason to stop.
+        let addresses = client::net::resolve(&endpoint.host, endpoint.port).await;
+        if addresses.is_ok_and(|addresses| addresses.iter().any(is_own)) {
+            let address = endpoint.address();
+            return Err(format!(
+                "SRV or endpoint ({address}) should not resolve to the gateway listen addr ({own})"
+            ));
+        }
+    }
+    Ok(())
+}
+
+async fn accept(listener: TcpListener, endpoints: Rc<[Endpoint]>, retry_delay: Duration) {
+    // Each client takes two descriptors.
+    let connections_max = (descriptors::client_connections_max(descriptors::limit(), 1) / 2)
+        .min(memory::connections_max(memory::available()));
+    let slots = Arc::new(Semaphore::new(connections_max));
+    loop {
+        let client = match listener.accept().await {
+            Ok((client, _address)) => client,
+            Err(error) => {
+                tracing::warn!(%error, "could not accept a connection");
+                sleep(RETRY_PAUSE).await;
+                continue;
+            }
+        };
+        let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else {
+            tracing::warn!(
+                connections_max,
+                "refused a connection; raise the limits on file descriptors and memory"
+            );
+            continue;
+        };
+        let endpoints = Rc::clone(&endpoints);
+        spawn_local(async move {
+            if let Err(error) = forward(client, &endpoints, retry_delay).await {
+                tracing::debug!(%error, "a connection ended early");
+            }
+            drop(slot);
+        });
+    }
+}
+
+async fn forward(
+    mut client: TcpStream,
+    endpoints: &[Endpoint],
+    retry_delay: Duration,
+) -> io::Result<()> {
+    client::net::configure(&client)?;
+    let mut untried: Vec<&Endpoint> = endpoints.iter().collect();
+    while let Some(next) = choose(&untried, retry_delay) {
+        if let Some(mut member) = Box::pin(untried.remove(next).connect()).await {
+            return tokio::io::copy_bidirectional(&mut client, &mut member).await.map(drop);
+        }
+    }
+    Err(io::ErrorKind::HostUnreachable.into())
+}
+
+/// Returns the position of the endpoint to try next.
+fn choose(endpoints: &[&Endpoint], retry_delay: Duration) -> Option<usize> {
+    let now = Instant::now();
+    let rank = |endpoint: &Endpoint| {
+        (endpoint.failed_at.get().is_some_and(|at| now - at < retry_delay), endpoint.priority)
+    };
+    let best = endpoints.iter().map(|endpoint| rank(endpoint)).min()?;
+    let candidates = endpoints.iter().enumerate().filter(|(_, endpoint)| rank(endpoint) == best);
+    let mut total = 0;
+    for (_, endpoint) in candidates.clone() {
+        // Beside others, weight 0 has a very small chance (RFC 2782).
+        let weight = (100 * i64::from(endpoint.weight)).max(1);
+        endpoint.credit.update(|credit| credit + weight);
+        total += weight;
+    }
+    let (position, chosen) = candidates.min_by_key(|(_, endpoint)| -endpoint.credit.get())?;
+    chosen.credit.update(|credit| credit - total);
+    Some(position)
+}
+
+impl Endpoint {
+    fn address(&self) -> String {
+        let Self { host, port, .. } = self;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+
+    async fn connect(&self) -> Option<TcpStream> {
+        // Only one client waits to find out whether a failed endpoint is back.
+        self.failed_at.update(|at| at.map(|_| Instant::now()));
+        let connected =
+            timeout(CONNECT_TIMEOUT, client::net::connect_directly(&self.host, self.port)).await;
+        let connected = connected.map_err(io::Error::from).flatten();
+        match (&connected, self.failed_at.replace(connected.is_err().then(Instant::now))) {
+            (Ok(_), Some(_)) => tracing::info!(address = self.address(), "activated"),
+            (Err(error), None) => {
+                tracing::warn!(address = self.address(), %error, "deactivated endpoint")
+            }
+            _ => {}
+        }
+        connected.ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoints_are_chosen_by_health_then_priority_then_weight() {
+        let endpoints = [(0, 3), (0, 1), (1, 0), (1, 0)].map(|(priority, weight)| Endpoint {
+            priority,
+            weight,
+            ..Endpoint::default()
+        });
+        let next = |delay| [(); 4].map(|()| choose(&endpoints.each_ref(), delay).unwrap());
+        let fail = |numbers: [usize; 2]| {
+            numbers.map(|number| endpoints[number].failed_at.set(Some(Instant::now())))
+        };
+        assert_eq!(next(Duration::MAX), [0, 0, 1, 0]);
+        fail([0, 1]);
+        assert_eq!(next(Duration::MAX), [2, 3, 2, 3]);
+        assert_eq!(next(Duration::ZERO), [0, 0, 1, 0]);
+        fail([2, 3]);
+        assert_eq!(next(Duration::MAX), [0, 0, 1, 0]);
+    }
+}

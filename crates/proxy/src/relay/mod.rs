@@ -1,0 +1,194 @@
+//! Relayed calls: messages and statuses pass as bytes, and only a namespace changes them.
+
+mod response;
+
+use std::future::poll_fn;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt as _;
+use proto::etcdserverpb::RangeRequest;
+use service::Caller;
+use service::api::method::Method;
+use service::api::payload::{FRAME_LEN, PIECE_BYTES, Payload, put_frame};
+use service::api::status::Status;
+use service::api::streams::{RequestStream, ResponseStream};
+use service::api::{decode, errors};
+
+use crate::handler::Proxy;
+use crate::merge::Merger;
+use crate::namespace::Shape;
+use crate::upstream::{Call, Lane, Responses, Sender};
+use response::Relay;
+
+/// The gets of one thread, by request, token and whether they require a leader. The result is `None` if it was not read whole.
+pub(crate) type Gets = Merger<(Bytes, Option<Box<str>>, bool), Result<Option<Bytes>, Status>>;
+
+/// The response to a unary call.
+enum Answer {
+    Whole(Bytes),
+    /// With its length. The rest arrives only as fast as the client reads.
+    Begun(Box<Responses>, usize),
+}
+
+pub(crate) async fn unary(
+    proxy: &Proxy,
+    method: Method,
+    caller: &Caller,
+    message: Bytes,
+) -> Result<Payload, Status> {
+    let lane = match method {
+        Method::Range if decode::<RangeRequest>(message.clone())?.range_end.is_empty() => {
+            Lane::Gets
+        }
+        Method::Range => Lane::Lists,
+        Method::Put
+        | Method::DeleteRange
+        | Method::Txn
+        | Method::LeaseGrant
+        | Method::LeaseRevoke => Lane::Writes,
+        _ => Lane::Long,
+    };
+    let request = request(proxy, method, &message)?;
+    drop(message);
+    // Before a get is merged, or others would wait for this client's turn.
+    let units = proxy.shared.admission.enter(lane, caller, request.len()).await?;
+    let relay = Relay::new(proxy, method, caller);
+    let send = async || {
+        let mut responses = proxy
+            .upstream
+            .open(lane, method, Sender::Client(caller))
+            .await?
+            .send_only(request.clone());
+        let len = responses.next_len().await?;
+        Ok(match relay.read_if_room(&mut responses, len).await? {
+            Some(whole) => Answer::Whole(whole),
+            None => Answer::Begun(Box::new(responses), len),
+        })
+    };
+    let answer = if matches!(lane, Lane::Gets) {
+        merged_get(proxy, caller, &request, send).await
+    } else {
+        send().await
+    }?;
+    drop(units);
+    match answer {
+        Answer::Whole(response) => Ok(Payload::framed(response)),
+        Answer::Begun(responses, len) => Box::pin(relay.large_only(*responses, len)).await,
+    }
+}
+
+async fn merged_get(
+    proxy: &Proxy,
+    caller: &Caller,
+    request: &Bytes,
+    send: impl AsyncFn() -> Result<Answer, Status>,
+) -> Result<Answer, Status> {
+    let key = (request.clone(), caller.token().map(Box::from), caller.requires_leader());
+    let mut own = None;
+    let shared = proxy.gets.run(key, async || match own.insert(send().await?) {
+        Answer::Whole(response) => Ok(Some(response.clone())),
+        Answer::Begun(..) => Ok(None),
+    });
+    match shared.await?.map(Answer::Whole).or(own) {
+        Some(answer) => Ok(answer),
+        None => send().await,
+    }
+}
+
+pub(crate) async fn server_stream(
+    proxy: &Proxy,
+    method: Method,
+    caller: &Caller,
+    message: Bytes,
+    out: &mut impl ResponseStream,
+) -> Result<(), Status> {
+    let lane = if method == Method::RangeStream { Lane::Lists } else { Lane::Long };
+    let request = request(proxy, method, &message)?;
+    drop(message);
+    let begun = async {
+        let _units = proxy.shared.admission.enter(lane, caller, request.len()).await?;
+        let mut responses =
+            proxy.upstream.open(lane, method, Sender::Client(caller)).await?.send_only(request);
+        poll_fn(|task| responses.poll_len(task)).await.map(|_len| responses)
+    };
+    let responses = unless_gone(out, begun).await?;
+    forward(Relay::new(proxy, method, caller), responses, out).await
+}
+
+pub(crate) async fn bidi_stream(
+    proxy: &Proxy,
+    method: Method,
+    caller: &Caller,
+    from_client: &mut impl RequestStream,
+    out: &mut impl ResponseStream,
+) -> Result<(), Status> {
+    let lane = if method == Method::LeaseKeepAlive { Lane::Urgent } else { Lane::Long };
+    let Call { mut requests, responses } =
+        proxy.upstream.open(lane, method, Sender::Client(caller)).await?;
+    let sent = async {
+        while let Some(message) = from_client.message().await? {
+            proxy.turns.take(method, caller, message.len()).await?;
+            requests.send(request(proxy, method, &message)?).await;
+        }
+        requests.finish(Bytes::new());
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        ended = forward(Relay::new(proxy, method, caller), responses, out) => ended,
+        Err(status) = sent => Err(status),
+    }
+}
+
+/// Returns a client's message as the member gets it, with its frame.
+fn request(proxy: &Proxy, method: Method, message: &[u8]) -> Result<Bytes, Status> {
+    if let Some((namespace, shape)) = proxy.shared.namespace.as_ref().zip(Shape::of_request(method))
+    {
+        return namespace.rewrite(
+            shape,
+            message,
+            proxy.shared.config.listen.limits.message_bytes_max,
+        );
+    }
+    let mut framed = BytesMut::with_capacity(FRAME_LEN + message.len());
+    put_frame(&mut framed, message.len());
+    framed.extend_from_slice(message);
+    Ok(framed.freeze())
+}
+
+/// Sends the member's messages to the client until either ends the call.
+async fn forward(
+    relay: Relay<'_>,
+    mut responses: Responses,
+    out: &mut impl ResponseStream,
+) -> Result<(), Status> {
+    while let Some(len) = unless_gone(out, poll_fn(|task| responses.poll_len(task))).await? {
+        if len > PIECE_BYTES {
+            responses = Box::pin(relay.send_large(responses, len, out)).await?;
+            continue;
+        }
+        let (mut payloads, mut bytes) =
+            (vec![Payload::framed(relay.read(&mut responses, len).await?)], len);
+        // Messages that have arrived together leave together.
+        while let Some(Ok(len)) = responses.next_len().now_or_never()
+            && bytes + len <= PIECE_BYTES
+            && let Some(message) = relay.read(&mut responses, len).now_or_never()
+        {
+            payloads.push(Payload::framed(message?));
+            bytes += len;
+        }
+        out.send_all(&mut payloads).await.or(Err(errors::CANCELED))?;
+    }
+    Ok(())
+}
+
+async fn unless_gone<T>(
+    out: &mut impl ResponseStream,
+    work: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    tokio::select! {
+        biased;
+        done = work => done,
+        () = out.gone() => Err(errors::CANCELED),
+    }
+}

@@ -1,0 +1,124 @@
+//! Starts and stops the gRPC proxy.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::Dialer;
+use server::config::AllowList;
+use server::http::HttpOptions;
+use server::listen::accept::{Listener, Protocols};
+use server::listen::serving_thread;
+use server::logging::Level;
+use server::system::connections::Connections;
+use server::system::drain;
+use server::system::shutdown::{Signal, StopSignals};
+use server::tls::{self, ServerTls};
+use tokio::task::spawn_local;
+use tokio::time::timeout;
+
+use crate::handler::{Proxy, Shared};
+use crate::upstream::Upstream;
+use crate::{Config, Listen, Members, members, process};
+
+/// Time for open calls when the proxy stops. Watches end only with the process, and their clients move only then.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Runs the proxy until a signal ends the process. Returns why it could not start.
+pub async fn run(config: Config) -> Result<(), String> {
+    let level = if config.is_debug { Level::Debug } else { Level::Info };
+    process::run(level, async |signals| serve(config, signals).await).await
+}
+
+async fn serve(mut config: Config, signals: StopSignals) -> Result<Option<Signal>, String> {
+    for flag in &config.ignored {
+        tracing::warn!("--{flag} has no effect");
+    }
+    find_endpoints(&mut config.members).await?;
+    let listeners = listeners(&config.listen)?;
+    let (address, threads) = (config.listen.clients.address(), config.serving_threads);
+    tracing::info!(address, "listening for gRPC proxy client requests");
+
+    let connections = Connections::of_clients(threads, config.memory_bytes);
+    let shared = Arc::new(Shared::new(config)?);
+    let (drain, draining) = drain::channel();
+    let of_threads = Arc::clone(&shared);
+    let (acceptor, threads) = serving_thread::spawn(threads, connections, &draining, |number| {
+        Proxy::new(of_threads, number)
+    })
+    .map_err(|error| format!("cannot start a thread: {error}"))?;
+    for (listener, protocols) in listeners {
+        spawn_local(acceptor.clone().accept(listener, protocols, draining.clone()));
+    }
+    // Serving threads end when their acceptors are dropped and their connections are closed.
+    drop(acceptor);
+
+    let upstream = Upstream::new(Arc::clone(&shared.cluster));
+    spawn_local(Arc::clone(&shared.cluster).choose_members());
+    spawn_local(Arc::clone(&shared.feed).run(upstream.clone()));
+    spawn_local(members::sync_endpoints(upstream.clone()));
+    let registered = spawn_local(members::register(shared, upstream, draining));
+    tracing::info!(address, "started gRPC proxy");
+
+    let signal = process::until_stopped(signals).await;
+    drain.begin();
+    // What is late ends with the process, or with its lease.
+    let _late = tokio::join!(
+        server::server::joined(threads, STOP_TIMEOUT),
+        timeout(STOP_TIMEOUT, registered)
+    );
+    tracing::info!(address, "stop listening gRPC proxy client requests");
+    Ok(signal)
+}
+
+/// Discovers the endpoints, and refuses those that can never be reached.
+async fn find_endpoints(members: &mut Members) -> Result<(), String> {
+    if let Some(discovery) = &members.discovery {
+        let found = discovery.find().await?;
+        if !found.is_empty() {
+            members.endpoints = found.into_iter().map(|found| found.url).collect();
+        }
+    }
+    let mut may_name_user = false;
+    for endpoint in &members.endpoints {
+        let dialer =
+            Dialer::new(endpoint, members.tls.clone()).map_err(|error| error.to_string())?;
+        may_name_user |= dialer.may_name_user();
+    }
+    if may_name_user {
+        tracing::warn!(
+            "--cert has non empty Common Name; members ignore it in the calls of clients, and etcd logs each such call"
+        );
+    }
+    if members.tls.as_ref().is_some_and(|tls| tls.skip_verify) {
+        tracing::warn!("certificates of members are not verified with --insecure-skip-tls-verify");
+    }
+    Ok(())
+}
+
+fn listeners(listen: &Listen) -> Result<Vec<(Listener, Protocols)>, String> {
+    let tls = server_tls(listen).map_err(|error| error.to_string())?;
+    let bind = |url, tls: Option<Arc<ServerTls>>, grpc| {
+        let (origins, hosts) = (AllowList::Any, AllowList::Any);
+        let http =
+            HttpOptions { metrics_only: true, gateway: false, tls: tls.is_some(), origins, hosts };
+        let protocols = Protocols { tls, grpc, http: Some(Arc::new(http)), plain: None };
+        Ok((Listener::Tcp(process::bind(url)?), protocols))
+    };
+    let metrics =
+        listen.metrics.iter().map(|url| bind(url, tls.clone().filter(|_| url.is_secure()), false));
+    [bind(&listen.clients, tls.clone(), true)].into_iter().chain(metrics).collect()
+}
+
+fn server_tls(listen: &Listen) -> Result<Option<Arc<ServerTls>>, tls::Error> {
+    let mut info = listen.tls.client.clone();
+    if info.auto {
+        let (directory, years) =
+            (listen.data_dir.join("fixtures/proxy"), listen.tls.self_signed_validity_years);
+        let (cert, key) = tls::self_signed(&directory, &[listen.clients.host()], years)?;
+        (info.cert_file, info.key_file) = (Some(cert), Some(key));
+    }
+    if info.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(Arc::new(ServerTls::new(&info, &listen.tls, tls::Endpoint::Client)?)))
+}

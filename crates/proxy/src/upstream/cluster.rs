@@ -1,0 +1,243 @@
+//! Chooses the member that all calls go to, and checks it every second.
+//!
+//! With one member at a time, the proxy's clients see what that member's own clients see. The proxy prefers a member that has
+//! answered a linearizable get, because that one has everything that the former member has shown.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use service::api::errors;
+use service::api::method::Method;
+use service::api::status::{Code, Status};
+use tokio::sync::{Notify, SetOnce, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::connection::{Connection, Sender};
+use super::{Checked, Consistency, MEMBER_LOST, RETRY_PAUSE, check};
+use crate::Members;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time without an answer or a leader after which the proxy looks for another member.
+const FAILING_MAX: Duration = Duration::from_secs(3);
+/// Time without a leader after which streams that require one end. It leaves a second to find another member.
+const LEADERLESS_MAX: Duration = Duration::from_secs(4);
+/// Time for an endpoint to connect and answer. It covers an election.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Head start of an endpoint over the next one, so that proxies do not all choose the fastest member.
+const PROBE_DELAY: Duration = Duration::from_millis(100);
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
+
+/// What all threads know of the cluster.
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    pub(crate) settings: Members,
+    /// Invariant: not empty.
+    pub(crate) endpoints: Mutex<Vec<String>>,
+    member: watch::Sender<Option<Arc<Member>>>,
+    needs_user: AtomicBool,
+    leader_seen: Mutex<Instant>,
+    check_now: Notify,
+}
+
+/// A member, from when the proxy chooses it until it leaves it.
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(crate) endpoint: String,
+    left: SetOnce<()>,
+}
+
+impl Member {
+    pub(crate) fn is_left(&self) -> bool {
+        self.left.initialized()
+    }
+
+    pub(crate) async fn left(&self) {
+        self.left.wait().await;
+    }
+}
+
+impl Cluster {
+    pub(crate) fn new(settings: Members) -> Self {
+        Self {
+            endpoints: Mutex::new(settings.endpoints.clone()),
+            settings,
+            member: watch::Sender::new(None),
+            needs_user: AtomicBool::new(false),
+            leader_seen: Mutex::new(Instant::now()),
+            check_now: Notify::new(),
+        }
+    }
+
+    pub(crate) fn current(&self) -> Option<Arc<Member>> {
+        self.member.borrow().clone()
+    }
+
+    /// Waits until there is a member.
+    pub(crate) async fn member(&self) -> Arc<Member> {
+        let mut changes = self.member.subscribe();
+        let member = changes.wait_for(Option::is_some).await;
+        member.ok().and_then(|member| member.clone()).expect("the sender is borrowed")
+    }
+
+    /// Returns whether the last check has found authentication enabled.
+    pub(crate) fn needs_user(&self) -> bool {
+        self.needs_user.load(Relaxed)
+    }
+
+    /// Returns whether streams that require a leader have to end.
+    pub(crate) fn lacks_leader(&self) -> bool {
+        self.leader_seen.lock().elapsed() > LEADERLESS_MAX
+    }
+
+    pub(super) fn note(&self, checked: &Checked) {
+        self.needs_user.store(matches!(checked, Checked::NeedsUser), Relaxed);
+    }
+
+    pub(super) fn check_now(&self) {
+        self.check_now.notify_one();
+    }
+
+    /// Runs as long as the process.
+    pub(crate) async fn choose_members(self: Arc<Self>) {
+        let mut former = String::new();
+        loop {
+            let (connection, is_current) = self.choose(&former).await;
+            let member = &connection.member;
+            tracing::info!(endpoint = member.endpoint, has_quorum = is_current, "using a member");
+            self.member.send_replace(Some(Arc::clone(member)));
+            let reason = tokio::select! {
+                () = connection.closed() => MEMBER_LOST,
+                reason = self.follow(&connection, is_current) => reason,
+            };
+            tracing::warn!(endpoint = member.endpoint, reason = %reason.message, "leaving the member");
+            self.member.send_replace(None);
+            member.left.set(()).expect("a member is left once");
+            former.clone_from(&member.endpoint);
+        }
+    }
+
+    /// Waits for a member. Also returns whether it has answered a linearizable get.
+    async fn choose(&self, former: &str) -> (Rc<Connection>, bool) {
+        let (mut next_warning, mut pause) = (Instant::now(), RETRY_PAUSE);
+        loop {
+            let errors = match self.probe_all(former, Consistency::Linearizable).await {
+                Ok(connection) => return (connection, true),
+                Err(errors) => errors,
+            };
+            if !self.settings.keeps_order
+                && let Ok(connection) = self.probe_all(former, Consistency::Serializable).await
+            {
+                return (connection, false);
+            }
+            if Instant::now() >= next_warning {
+                next_warning = Instant::now() + WARNING_INTERVAL;
+                tracing::warn!(errors, "no member answers; only HTTP is served");
+            }
+            sleep(pause).await;
+            pause = CHECK_INTERVAL.min(2 * pause);
+        }
+    }
+
+    /// Checks a member until the proxy has to leave it, and returns why.
+    async fn follow(&self, connection: &Rc<Connection>, mut is_current: bool) -> Status {
+        let (mut passed, mut answered) = (Instant::now(), Instant::now());
+        loop {
+            // A learner passes serializable checks, too.
+            let consistency =
+                if is_current { Consistency::Serializable } else { Consistency::Linearizable };
+            let checked = timeout(CHECK_TIMEOUT, self.check(connection, consistency, true)).await;
+            if checked.is_ok() {
+                answered = Instant::now();
+            }
+            let checked = checked.unwrap_or(Err(errors::TIMEOUT));
+            // A member that refuses for lack of memory still sends events and renews leases.
+            if checked.as_ref().err().is_none_or(|status| status.code == Code::ResourceExhausted) {
+                *self.leader_seen.lock() = answered;
+            }
+            match checked {
+                Ok(()) => (passed, is_current) = (answered, true),
+                Err(status) if answered.elapsed() >= self.settings.silence_max => return status,
+                Err(status) if !is_current || passed.elapsed() >= FAILING_MAX => {
+                    let own = &connection.member.endpoint;
+                    let better = self.probe_all(own, Consistency::Linearizable).await;
+                    if better.is_ok_and(|better| better.member.endpoint != *own) {
+                        return status;
+                    }
+                }
+                Err(_) => {}
+            }
+            let _due = timeout(CHECK_INTERVAL, self.check_now.notified()).await;
+        }
+    }
+
+    /// Returns a connection to the first endpoint that answers, or all errors. The order is random, with `last` at the end.
+    async fn probe_all(
+        &self,
+        last: &str,
+        consistency: Consistency,
+    ) -> Result<Rc<Connection>, String> {
+        let (mut endpoints, random) = (self.endpoints.lock().clone(), RandomState::new());
+        endpoints.sort_by_key(|endpoint| (endpoint == last, random.hash_one(endpoint)));
+        let probes = (0..).zip(endpoints).map(async |(number, endpoint): (u32, String)| {
+            sleep(number * PROBE_DELAY).await;
+            let probed = timeout(PROBE_TIMEOUT, self.probe(&endpoint, consistency)).await;
+            let probed =
+                probed.unwrap_or_else(|_elapsed| Err("no answer, or no quorum".to_owned()));
+            probed.map_err(|error| format!("{endpoint}: {error}"))
+        });
+        let (mut probes, mut errors) = (probes.collect::<FuturesUnordered<_>>(), Vec::new());
+        while let Some(probed) = probes.next().await {
+            match probed {
+                Ok(connection) => return Ok(connection),
+                Err(error) => errors.push(error),
+            }
+        }
+        Err(errors.join("; "))
+    }
+
+    async fn probe(
+        &self,
+        endpoint: &str,
+        consistency: Consistency,
+    ) -> Result<Rc<Connection>, String> {
+        let member = Arc::new(Member { endpoint: endpoint.to_owned(), left: SetOnce::new() });
+        let connection =
+            Connection::new(&member, &self.settings).await.map_err(|error| error.to_string())?;
+        loop {
+            match self.check(&connection, consistency, false).await {
+                Err(status) if status == errors::LEADER_CHANGED || status == errors::NO_LEADER => {
+                    sleep(RETRY_PAUSE).await
+                }
+                // Only through a member that is short of memory can clients delete keys.
+                Err(status)
+                    if status == errors::MEMORY_LOW && consistency == Consistency::Serializable =>
+                {
+                    return Ok(connection);
+                }
+                checked => {
+                    return checked.map(|()| connection).map_err(|status| status.message.into());
+                }
+            }
+        }
+    }
+
+    async fn check(
+        &self,
+        connection: &Rc<Connection>,
+        consistency: Consistency,
+        requires_leader: bool,
+    ) -> Result<(), Status> {
+        let call = connection
+            .open(Method::Range, Sender::Anonymous { requires_leader })
+            .ok_or(MEMBER_LOST)?;
+        self.note(&check::send(call, consistency).await?);
+        Ok(())
+    }
+}

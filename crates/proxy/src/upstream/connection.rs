@@ -1,0 +1,250 @@
+//! One HTTP/2 connection to a member, and how many calls it takes.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::Dialer;
+use h2::Ping;
+use h2::client::{Builder, SendRequest};
+use http::header::{CONTENT_TYPE, TE};
+use http::uri::PathAndQuery;
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
+use server::grpc::flood_guard::RESETS_PER_SECOND_MAX;
+use server::grpc::write_buffer::buffer_writes;
+use service::Caller;
+use service::api::method::Method;
+use tokio::sync::SetOnce;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{CONNECT_TIMEOUT, Call, Member};
+use crate::Members;
+
+/// Open calls, with those that were canceled within [`CANCELED_FOR`]. All of them may be canceled at once, and a member
+/// closes a connection with too many resets.
+const LOAD_MAX: usize = RESETS_PER_SECOND_MAX as usize / 2;
+const CANCELED_FOR: Duration = Duration::from_secs(2);
+/// Unread bytes of one call.
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+const CONNECTION_WINDOW_BYTES: u32 = 256 << 20;
+const _: () = assert!(
+    LOAD_MAX < (CONNECTION_WINDOW_BYTES / STREAM_WINDOW_BYTES) as usize,
+    "slow readers block no others"
+);
+/// Time for open calls after the proxy has left a member. One that stops gracefully still answers them.
+const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time without a call after which an additional connection closes.
+const UNUSED_MAX: Duration = Duration::from_mins(1);
+
+const TOKEN: HeaderName = HeaderName::from_static("token");
+const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+const API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
+/// Makes members ignore the certificate of the connection.
+const FORWARDED: HeaderName = HeaderName::from_static("grpcgateway-accept");
+
+/// In whose name a call is made.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Sender<'a> {
+    /// A client, with its metadata.
+    Client(&'a Caller),
+    /// Any client without a token.
+    Anonymous { requires_leader: bool },
+    /// The user of the proxy's certificate. Never for a request that a client has written.
+    Proxy,
+}
+
+impl Sender<'_> {
+    pub(crate) const ANONYMOUS: Self = Self::Anonymous { requires_leader: false };
+}
+
+#[derive(Debug)]
+pub(super) struct Connection {
+    pub(super) member: Arc<Member>,
+    sender: SendRequest<Bytes>,
+    origin: Uri,
+    may_name_user: bool,
+    load: Cell<usize>,
+    /// Below [`LOAD_MAX`] if the member allows fewer streams.
+    load_max: usize,
+    canceled: RefCell<VecDeque<Instant>>,
+    /// When the load was first seen to be zero.
+    unused_since: Cell<Option<Instant>>,
+    /// Set when it takes no more calls.
+    closed: Rc<SetOnce<()>>,
+    /// Dropping it closes the socket.
+    _task: JoinSet<()>,
+}
+
+/// A call's part of the load of its connection.
+#[derive(Debug)]
+pub(super) struct Load {
+    connection: Rc<Connection>,
+    weight: usize,
+    /// Whether both sides have ended the call. Otherwise dropping it resets the stream.
+    pub(super) has_ended: bool,
+}
+
+impl Connection {
+    pub(super) async fn new(member: &Arc<Member>, settings: &Members) -> io::Result<Rc<Self>> {
+        timeout(CONNECT_TIMEOUT, Self::connect(member, settings))
+            .await
+            .map_err(|_elapsed| io::ErrorKind::TimedOut)?
+    }
+
+    async fn connect(member: &Arc<Member>, settings: &Members) -> io::Result<Rc<Self>> {
+        let dialer =
+            Dialer::new(&member.endpoint, settings.tls.clone()).map_err(io::Error::other)?;
+        let (io, flusher) = buffer_writes(dialer.connect().await?, None);
+        let (sender, mut connection) = builder().handshake(io).await.map_err(io::Error::other)?;
+        let mut pings = connection.ping_pong().expect("it is taken once");
+        let mut turns = poll_fn(move |task| {
+            let ended = Pin::new(&mut connection).poll(task).map_err(io::Error::other);
+            match flusher.poll_flush(task) {
+                Poll::Ready(Err(error)) if ended.is_pending() => Poll::Ready(Err(error)),
+                _ => ended,
+            }
+        });
+        // After the answer, the member has accepted the certificate and sent its settings.
+        tokio::select! {
+            biased;
+            Ok(_pong) = pings.ping(Ping::opaque()) => {}
+            ended = &mut turns => {
+                let cause = ended.map_or_else(|error| error.to_string(), |()| "closed".to_owned());
+                return Err(io::Error::other(format!("no answer in HTTP/2 ({cause}); check the port, the scheme, --cacert and --cert")));
+            }
+        }
+        let closed = Rc::new(SetOnce::new());
+        let (left, close) = (Arc::clone(member), Rc::clone(&closed));
+        // A late answer of the former member could be newer than the state of the next one.
+        let leave_timeout = if settings.keeps_order { Duration::ZERO } else { LEAVE_TIMEOUT };
+        let mut task = JoinSet::new();
+        task.spawn_local(async move {
+            tokio::select! {
+                biased;
+                () = async {
+                    left.left().await;
+                    if !leave_timeout.is_zero() { sleep(leave_timeout).await }
+                } => {}
+                ended = turns => tracing::debug!(?ended, "a connection to the member closed"),
+            }
+            let _already = close.set(());
+        });
+        Ok(Rc::new(Self {
+            member: Arc::clone(member),
+            load_max: sender.current_max_send_streams().clamp(1, LOAD_MAX),
+            sender,
+            origin: dialer.origin().clone(),
+            may_name_user: dialer.may_name_user(),
+            load: Cell::new(0),
+            canceled: RefCell::default(),
+            unused_since: Cell::new(None),
+            closed,
+            _task: task,
+        }))
+    }
+
+    pub(super) fn is_usable(&self) -> bool {
+        !self.closed.initialized() && !self.member.is_left()
+    }
+
+    pub(super) async fn closed(&self) {
+        self.closed.wait().await;
+    }
+
+    pub(super) fn is_unused(&self) -> bool {
+        let since =
+            (self.load.get() == 0).then(|| self.unused_since.get().unwrap_or_else(Instant::now));
+        self.unused_since.set(since);
+        since.is_some_and(|since| since.elapsed() > UNUSED_MAX)
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        let mut canceled = self.canceled.borrow_mut();
+        while canceled.pop_front_if(|at| at.elapsed() > CANCELED_FOR).is_some() {}
+        self.load.get() < self.load_max && self.load.get() + canceled.len() < LOAD_MAX
+    }
+
+    /// Begins a call. Returns `None`, having sent nothing, if the connection takes no more.
+    pub(super) fn open(self: &Rc<Self>, method: Method, sender: Sender<'_>) -> Option<Call> {
+        let mut uri = self.origin.clone().into_parts();
+        uri.path_and_query = Some(PathAndQuery::from_static(method.path()));
+        let mut request = Request::new(());
+        *request.method_mut() = http::Method::POST;
+        *request.uri_mut() = Uri::from_parts(uri).expect("the origin has scheme and authority");
+        *request.headers_mut() = self.metadata(sender);
+        let Ok((head, requests)) = self.sender.clone().send_request(request, false) else {
+            let _already = self.closed.set(());
+            return None;
+        };
+        self.load.update(|load| load + 1);
+        Some(Call::new(
+            requests,
+            head,
+            Load { connection: Rc::clone(self), weight: 1, has_ended: false },
+        ))
+    }
+
+    fn metadata(&self, sender: Sender<'_>) -> HeaderMap {
+        let mut headers = HeaderMap::with_capacity(6);
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        headers.insert(TE, HeaderValue::from_static("trailers"));
+        let requires_leader = match sender {
+            Sender::Proxy => return headers,
+            Sender::Anonymous { requires_leader } => requires_leader,
+            Sender::Client(caller) => {
+                for (name, text) in [(TOKEN, caller.token()), (API_VERSION, caller.api_version())] {
+                    // The texts come from headers, so they fit into headers.
+                    headers.extend(
+                        text.and_then(|text| Some((name, HeaderValue::from_str(text).ok()?))),
+                    );
+                }
+                caller.requires_leader()
+            }
+        };
+        if requires_leader {
+            headers.insert(HAS_LEADER, HeaderValue::from_static("true"));
+        }
+        if self.may_name_user {
+            headers.insert(FORWARDED, HeaderValue::from_static("application/grpc"));
+        }
+        headers
+    }
+}
+
+fn builder() -> Builder {
+    let mut builder = Builder::new();
+    builder
+        .initial_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .enable_push(false)
+        .max_concurrent_reset_streams(LOAD_MAX)
+        // With these defenses, clients that cancel calls or read no events would close the connection for all others.
+        .max_local_error_reset_streams(None)
+        .data_frame_budget(usize::MAX / 2);
+    builder
+}
+
+impl Load {
+    /// Counts the call as `weight` calls.
+    pub(super) fn set(&mut self, weight: usize) {
+        self.connection.load.update(|load| load - self.weight + weight);
+        self.weight = weight;
+    }
+}
+
+impl Drop for Load {
+    fn drop(&mut self) {
+        self.set(0);
+        if !self.has_ended {
+            self.connection.canceled.borrow_mut().push_back(Instant::now());
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! The feed: the one watch from which all shared streams get their events. It runs on the main thread while they exist.
+//!
+//! An *epoch* is an unbroken sequence of revisions of one cluster. It outlasts the loss of a member; when it ends, so do all
+//! shared streams.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use prometheus::IntGauge;
+use proto::etcdserverpb::ResponseHeader;
+use server::system::memory;
+use service::api::status::Status;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::changes::{Changes, Update};
+use super::history::{Chunk, History};
+use crate::upstream::{Checked, Consistency, MEMBER_LOST, Member, RETRY_PAUSE, Upstream};
+
+const HISTORY_BYTES_MAX: usize = 64 << 20;
+/// Bytes of history that are fetched at once. Other watchers of the thread that lag have to wait for that.
+const FETCH_BYTES_MAX: usize = 8 << 20;
+/// Time that the feed outlasts its last stream, and that it pauses after a revision that was too large.
+const LINGER: Duration = Duration::from_mins(1);
+/// Time without the feed after which new streams are relayed, and those that require a leader end.
+pub(super) const BROKEN_MAX: Duration = Duration::from_secs(3);
+/// Time after which a silent member is asked whether a revision has any event.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct Feed {
+    namespace: Bytes,
+    /// `None` between epochs.
+    pub(super) position: watch::Sender<Option<Position>>,
+    /// Open shared streams.
+    streams: IntGauge,
+    wanted: Notify,
+    /// Set by a revision that does not fit into memory. Clients get it through relayed streams.
+    is_suspended: AtomicBool,
+}
+
+/// How far the feed has come.
+#[derive(Debug, Clone)]
+pub(super) struct Position {
+    pub(super) epoch: u64,
+    /// With the last revision that has arrived.
+    pub(super) header: ResponseHeader,
+    /// Counts the member's progress intervals.
+    pub(super) ticks: u64,
+    pub(super) source: Arc<Source>,
+    broken_since: Option<Instant>,
+}
+
+/// A member, and the history that was read from it since the feed last broke. The cluster may have been restored before that.
+#[derive(Debug)]
+pub(super) struct Source {
+    member: Arc<Member>,
+    pub(super) history: Mutex<History>,
+    /// The queue of the threads that need more history. They often need the same.
+    fetching: tokio::sync::Mutex<()>,
+}
+
+impl Feed {
+    pub(crate) fn new(namespace: &str, streams: IntGauge) -> Self {
+        let namespace = Bytes::copy_from_slice(namespace.as_bytes());
+        Self {
+            namespace,
+            position: watch::Sender::new(None),
+            streams,
+            wanted: Notify::new(),
+            is_suspended: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns whether new streams must not count on the feed.
+    pub(super) fn is_down(&self) -> bool {
+        let broken_since =
+            self.position.borrow().as_ref().and_then(|position| position.broken_since);
+        broken_since.is_some_and(|since| since.elapsed() > BROKEN_MAX)
+    }
+
+    /// Starts the feed if it does not run, and waits for it. Returns false if it is suspended.
+    pub(super) async fn start(&self) -> bool {
+        if self.is_suspended.load(Relaxed) {
+            return false;
+        }
+        let is_running = |position: &Option<Position>| {
+            if position.is_none() {
+                self.wanted.notify_one();
+            }
+            position.is_some()
+        };
+        self.position.subscribe().wait_for(is_running).await.is_ok()
+    }
+
+    /// Makes shared watches refuse what a client has just compacted.
+    pub(crate) fn note_compaction(&self, revision: i64) {
+        if let Some(position) = &*self.position.borrow() {
+            position.source.history.lock().note_compaction(revision);
+        }
+    }
+
+    /// Runs as long as the process.
+    pub(crate) async fn run(self: Arc<Self>, upstream: Upstream) {
+        for epoch in 0..u64::MAX {
+            self.wanted.notified().await;
+            let reason = tokio::select! {
+                reason = self.follow_members(&upstream, epoch) => reason,
+                reason = self.unwanted(&upstream) => reason,
+            };
+            if self.position.send_replace(None).is_some() {
+                tracing::info!(reason, "stopped sharing watches");
+            }
+            sleep(if self.is_suspended.load(Relaxed) { LINGER } else { RETRY_PAUSE }).await;
+            self.is_suspended.store(false, Relaxed);
+        }
+    }
+
+    /// Waits until the epoch has to end although the feed could go on.
+    async fn unwanted(&self, upstream: &Upstream) -> &'static str {
+        let mut used = Instant::now();
+        loop {
+            sleep(RETRY_PAUSE).await;
+            if self.streams.get() > 0 {
+                used = Instant::now();
+            }
+            if upstream.cluster().needs_user() {
+                return "authentication is enabled";
+            } else if self.is_suspended.load(Relaxed) {
+                return "a revision is too large for the proxy's memory";
+            } else if used.elapsed() > LINGER {
+                return "no stream is left";
+            }
+        }
+    }
+
+    async fn follow_members(&self, upstream: &Upstream, epoch: u64) -> &'static str {
+        loop {
+            let member = upstream.cluster().member().await;
+            let followed = tokio::select! {
+                // First, so that nothing of the next member is taken for this one's.
+                biased;
+                () = member.left() => Err(MEMBER_LOST),
+                followed = self.follow(upstream, &member, epoch) => followed,
+            };
+            match followed {
+                Ok(reason) => return reason,
+                Err(status) => self.update(|position| {
+                    position.broken_since.get_or_insert_with(|| {
+                        tracing::warn!(error = %status.message, "the feed of shared watches broke; resuming it");
+                        Instant::now()
+                    });
+                }),
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Reads from one member until that fails. Returns a reason if the epoch has to end.
+    async fn follow(
+        &self,
+        upstream: &Upstream,
+        member: &Arc<Member>,
+        epoch: u64,
+    ) -> Result<&'static str, Status> {
+        let Checked::Open(now) = upstream.check(Consistency::Linearizable).await? else {
+            return Ok("authentication is enabled");
+        };
+        let (before, ticks) = self
+            .position
+            .borrow()
+            .as_ref()
+            .map_or((now, 0), |position| (position.header, position.ticks));
+        if now.cluster_id != before.cluster_id || now.revision < before.revision {
+            return Ok("the cluster was replaced or restored");
+        }
+        let open = async |from| {
+            let mut changes = Changes::open(upstream, &self.namespace, from, i64::MAX).await?;
+            changes.request_ticks();
+            Ok::<_, Status>(changes)
+        };
+        let mut changes = open(before.revision + 1).await?;
+        let history = Mutex::new(History::new(memory::fitted(HISTORY_BYTES_MAX)));
+        let source = Arc::new(Source {
+            member: Arc::clone(member),
+            history,
+            fetching: tokio::sync::Mutex::default(),
+        });
+        let header = ResponseHeader { revision: before.revision, ..now };
+        self.position.send_replace(Some(Position {
+            epoch,
+            header,
+            ticks,
+            source: Arc::clone(&source),
+            broken_since: None,
+        }));
+        tracing::info!(revision = before.revision, "sharing watches");
+        loop {
+            match changes.next().await? {
+                (header, Update::Chunk(chunk)) => {
+                    let revision = chunk.batch.last();
+                    source.history.lock().add(Arc::new(chunk));
+                    self.update(|position| position.header = ResponseHeader { revision, ..header });
+                }
+                (_, Update::Tick) => self.update(|position| position.ticks += 1),
+                // The hubs find a gap, and cancel the watchers that need it.
+                (_, Update::Compacted(compacted)) => {
+                    let revision = compacted.max(now.revision);
+                    source.history.lock().note_compaction(compacted);
+                    self.update(|position| position.header.revision = revision);
+                    changes = open(revision + 1).await?;
+                }
+                (_, Update::TooLarge) => self.suspend().await,
+            }
+        }
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Position)) {
+        self.position.send_if_modified(|position| position.as_mut().map(change).is_some());
+    }
+
+    /// Ends the epoch, and with it the caller.
+    async fn suspend(&self) {
+        self.is_suspended.store(true, Relaxed);
+        std::future::pending().await
+    }
+
+    /// Returns consecutive chunks from revision `from` on, and fetches them if necessary. The feed has passed `to`. There may
+    /// be none after a compaction.
+    pub(super) async fn read(
+        &self,
+        upstream: &Upstream,
+        source: &Source,
+        from: i64,
+        to: i64,
+    ) -> Result<Vec<Arc<Chunk>>, Status> {
+        let find = || source.history.lock().find(from, to);
+        if let Ok(chunks) = find() {
+            return Ok(chunks);
+        }
+        let _first = source.fetching.lock().await;
+        match find() {
+            Ok(chunks) => Ok(chunks),
+            Err(gap_end) => self.fetch(upstream, source, from, gap_end).await,
+        }
+    }
+
+    async fn fetch(
+        &self,
+        upstream: &Upstream,
+        source: &Source,
+        mut from: i64,
+        to: i64,
+    ) -> Result<Vec<Arc<Chunk>>, Status> {
+        // The revision of an empty store has no event.
+        if to == 1 {
+            return Ok(vec![Arc::new(Chunk::new(1, 1, Vec::new()))]);
+        }
+        let mut changes = Changes::open(upstream, &self.namespace, from, to).await?;
+        // The feed has not compared the next member's cluster and revision yet.
+        if source.member.is_left() {
+            return Err(MEMBER_LOST);
+        }
+        let (mut chunks, mut bytes) = (Vec::new(), 0);
+        while from <= to && bytes < memory::fitted(FETCH_BYTES_MAX) {
+            let Ok(update) = timeout(SILENCE_MAX, changes.next()).await else {
+                // Nor has the revision that a restore has jumped to. Asking only for that one is safer: in older releases of
+                // etcd, the answer can overtake events.
+                if from == to {
+                    changes.request_progress();
+                }
+                continue;
+            };
+            match update?.1 {
+                Update::Chunk(chunk) => {
+                    (from, bytes) = (chunk.batch.last() + 1, bytes + chunk.bytes);
+                    let chunk = Arc::new(chunk);
+                    source.history.lock().add(Arc::clone(&chunk));
+                    chunks.push(chunk);
+                }
+                Update::Compacted(revision) => {
+                    source.history.lock().note_compaction(revision);
+                    break;
+                }
+                Update::TooLarge => self.suspend().await,
+                Update::Tick => {}
+            }
+        }
+        Ok(chunks)
+    }
+}

@@ -1,0 +1,203 @@
+//! Shared watches: the member's watch hub on each serving thread, with the [`Feed`] in the place of the store.
+
+mod changes;
+mod feed;
+mod history;
+mod stream;
+
+#[cfg(test)]
+mod tests;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Waker;
+
+use machine::watch::{CatchUp, Hub, Options, StreamId};
+use proto::etcdserverpb::ResponseHeader;
+use server::system::memory;
+use service::Caller;
+use service::pressure::Level;
+use tokio::sync::Notify;
+use tokio::task::{spawn_local, yield_now};
+use tokio::time::{sleep, timeout};
+
+pub(crate) use feed::Feed;
+use feed::{BROKEN_MAX, Position};
+use history::View;
+pub(crate) use stream::serve;
+
+use crate::handler::{LEADER_POLL, Proxy, Shared};
+use crate::upstream::{Checked, Consistency, RETRY_PAUSE, Upstream};
+
+/// Unread events of a stream, as at a member. Beyond that, its watchers read history.
+const QUEUE_BYTES_MAX: usize = 1 << 20;
+
+/// The shared streams of one thread in one epoch of the feed.
+#[derive(Debug)]
+pub(crate) struct Watches {
+    shared: Arc<Shared>,
+    epoch: u64,
+    hub: RefCell<Hub>,
+    /// Open streams, with a waker if the stream waits for the hub.
+    streams: RefCell<BTreeMap<StreamId, Option<Waker>>>,
+    /// The member's IDs and term.
+    header: Cell<ResponseHeader>,
+    /// Notified when a watcher may need history.
+    lagging: Notify,
+    /// The watchers that are counted in the metrics.
+    watchers: Cell<i64>,
+    lacks_leader: Cell<bool>,
+    has_ended: Cell<bool>,
+}
+
+/// Returns the hub for a new stream, or `None` if the stream has to be relayed.
+pub(crate) async fn join(proxy: &Proxy, caller: &Caller) -> Option<Rc<Watches>> {
+    let Shared { config, metrics, feed, .. } = &*proxy.shared;
+    let streams =
+        usize::try_from(metrics.relayed_streams.get() + metrics.shared_streams.get()).unwrap_or(0);
+    if streams < config.shared_watch_streams_min || !proxy.may_share(caller) || feed.is_down() {
+        return None;
+    }
+    // Authentication may have been enabled since the last check.
+    let is_ready = async {
+        matches!(proxy.upstream.check(Consistency::Serializable).await, Ok(Checked::Open(_)))
+            && feed.start().await
+    };
+    timeout(BROKEN_MAX, is_ready).await.ok().filter(|is_ready| *is_ready)?;
+    let position = feed.position.borrow().clone()?;
+    let current =
+        proxy.watches.borrow().upgrade().filter(|watches| watches.epoch == position.epoch);
+    Some(current.unwrap_or_else(|| Watches::start(proxy, &position)))
+}
+
+fn hub_options() -> Options {
+    Options {
+        queue_bytes_max: memory::fitted(QUEUE_BYTES_MAX),
+        // History is read on the hub's own thread, so a watcher does not fall behind again while it catches up.
+        recent_bytes_max: 0,
+        // The clients of a lost proxy all arrive at once.
+        catch_up_watchers_max: 4096,
+        ..Options::default()
+    }
+}
+
+impl Watches {
+    fn start(proxy: &Proxy, position: &Position) -> Rc<Self> {
+        let watches = Rc::new(Self {
+            shared: Arc::clone(&proxy.shared),
+            epoch: position.epoch,
+            hub: RefCell::new(Hub::new(hub_options(), position.header.revision)),
+            streams: RefCell::default(),
+            header: Cell::new(position.header),
+            lagging: Notify::new(),
+            watchers: Cell::new(0),
+            lacks_leader: Cell::new(false),
+            has_ended: Cell::new(false),
+        });
+        proxy.watches.replace(Rc::downgrade(&watches));
+        let (own, upstream, ticks) = (Rc::clone(&watches), proxy.upstream.clone(), position.ticks);
+        spawn_local(async move {
+            tokio::select! {
+                () = own.follow_feed(ticks) => {}
+                () = own.read_history(&upstream) => {}
+            }
+            own.has_ended.set(true);
+            own.wake_all();
+        });
+        watches
+    }
+
+    /// Returns the feed's position until the epoch ends.
+    fn position(&self) -> Option<Position> {
+        self.shared.feed.position.borrow().clone().filter(|position| position.epoch == self.epoch)
+    }
+
+    async fn follow_feed(&self, mut ticks: u64) {
+        let mut positions = self.shared.feed.position.subscribe();
+        while let Some(position) = self.position() {
+            let next = self.hub.borrow().revision() + 1;
+            if next <= position.header.revision {
+                self.header.set(position.header);
+                let found = position.source.history.lock().find(next, position.header.revision);
+                self.change(|hub| View::publish(found, hub));
+            }
+            if std::mem::replace(&mut ticks, position.ticks) != ticks {
+                self.change(|hub| {
+                    self.streams.borrow().keys().for_each(|stream| hub.progress_tick(*stream))
+                });
+            }
+            let lacks_leader = self.shared.cluster.lacks_leader() || self.shared.feed.is_down();
+            if !self.lacks_leader.replace(lacks_leader) && lacks_leader {
+                self.wake_all();
+            }
+            if self.hub.borrow().revision() < position.header.revision {
+                yield_now().await;
+            } else {
+                let _due = timeout(LEADER_POLL, positions.changed()).await;
+            }
+        }
+    }
+
+    async fn read_history(&self, upstream: &Upstream) {
+        while let Some(position) = self.position() {
+            let Some(catch_up) = self.change(Hub::next_catch_up) else {
+                drop(position);
+                self.lagging.notified().await;
+                continue;
+            };
+            let view = self.view_for(&catch_up, upstream, &position).await;
+            self.change(|hub| hub.finish_catch_up(catch_up.run(&view), &view))
+                .expect("a view is in memory");
+            yield_now().await;
+        }
+    }
+
+    async fn view_for(&self, catch_up: &CatchUp, upstream: &Upstream, position: &Position) -> View {
+        let compacted = || position.source.history.lock().compacted();
+        let mut chunks = Vec::new();
+        if let Some(from) =
+            catch_up.first_needed(compacted()).filter(|from| *from <= position.header.revision)
+        {
+            // What is read stays in memory until the slowest client has taken it.
+            let read = async {
+                self.shared.admission.check_memory(Level::Critical)?;
+                self.shared
+                    .feed
+                    .read(upstream, &position.source, from, position.header.revision)
+                    .await
+            };
+            match read.await {
+                Ok(read) => chunks = read,
+                Err(status) => {
+                    tracing::debug!(error = %status.message, "could not read history; trying again");
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+        View { current: self.hub.borrow().revision(), compacted: compacted(), chunks }
+    }
+
+    /// Changes the hub, and wakes the tasks that have work then.
+    fn change<T>(&self, change: impl FnOnce(&mut Hub) -> T) -> T {
+        let (hub, mut ready) = (&mut *self.hub.borrow_mut(), Vec::new());
+        let result = change(hub);
+        hub.take_ready(&mut ready);
+        let mut streams = self.streams.borrow_mut();
+        ready.iter().filter_map(|stream| streams.get_mut(stream)?.take()).for_each(Waker::wake);
+        let stats = hub.stats();
+        if stats.slow_watchers > 0 {
+            self.lagging.notify_waiters();
+        }
+        let watchers = i64::try_from(stats.watchers).unwrap_or(i64::MAX);
+        if watchers != self.watchers.get() {
+            self.shared.metrics.shared_watchers.add(watchers - self.watchers.replace(watchers));
+        }
+        result
+    }
+
+    fn wake_all(&self) {
+        self.streams.borrow_mut().values_mut().filter_map(Option::take).for_each(Waker::wake);
+    }
+}

@@ -1,0 +1,165 @@
+//! One shared watch stream: passes its requests to the hub, and the hub's answers to the client.
+
+use std::future::poll_fn;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use machine::watch::{Header, Hub, Refused, StreamId};
+use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::etcdserverpb::{ResponseHeader, WatchRequest};
+use service::Caller;
+use service::api::method::Method;
+use service::api::payload::{PIECE_BYTES, Payload};
+use service::api::status::{Code, Status};
+use service::api::streams::{RequestStream, ResponseStream};
+use service::api::{decode, errors};
+use service::pressure::Level;
+use tokio::time::sleep;
+
+use super::Watches;
+use super::history::View;
+use crate::handler::Proxy;
+use crate::metrics::Counted;
+use crate::upstream::{Checked, Consistency, RETRY_PAUSE};
+
+const NOT_SHARED: Status = Status::fixed(
+    Code::Unavailable,
+    "the proxy has stopped sharing watches; open the stream again",
+);
+
+/// A stream of the hub; dropping it cancels its watchers.
+struct Stream<'a> {
+    watches: &'a Watches,
+    proxy: &'a Proxy,
+    caller: &'a Caller,
+    id: StreamId,
+}
+
+/// Serves a stream until its client is gone or the epoch ends. It does not end when the client has finished sending.
+pub(crate) async fn serve(
+    proxy: &Proxy,
+    watches: &Watches,
+    caller: &Caller,
+    requests: &mut impl RequestStream,
+    out: &mut impl ResponseStream,
+) -> Result<(), Status> {
+    let _counted = Counted::new(&proxy.shared.metrics.shared_streams);
+    let stream = Stream { watches, proxy, caller, id: watches.change(Hub::open_stream) };
+    // Events go on while a request waits for the member.
+    tokio::select! {
+        biased;
+        ended = stream.send(out) => ended,
+        ended = stream.receive(requests) => ended,
+    }
+}
+
+impl Stream<'_> {
+    async fn send(&self, out: &mut impl ResponseStream) -> Result<(), Status> {
+        loop {
+            let mut answers = tokio::select! {
+                biased;
+                answers = poll_fn(|task| self.poll_answers(task)) => answers?,
+                () = out.gone() => return Err(errors::WATCH_CANCELED),
+            };
+            out.send_all(&mut answers).await.or(Err(errors::WATCH_CANCELED))?;
+        }
+    }
+
+    /// Takes as many answers as are sent together.
+    fn poll_answers(&self, task: &Context<'_>) -> Poll<Result<Vec<Payload>, Status>> {
+        let Watches { shared, hub, streams, .. } = self.watches;
+        if self.watches.has_ended.get() {
+            return Poll::Ready(Err(NOT_SHARED));
+        }
+        if self.caller.requires_leader() && self.watches.lacks_leader.get() {
+            return Poll::Ready(Err(errors::NO_LEADER));
+        }
+        if !hub.borrow().has_answers(self.id) {
+            streams.borrow_mut().insert(self.id, Some(task.waker().clone()));
+            return Poll::Pending;
+        }
+        let ResponseHeader { cluster_id, member_id, raft_term, .. } = self.watches.header.get();
+        let header = Header { cluster_id, member_id, raft_term };
+        let (mut payloads, mut bytes, mut events) = (Vec::new(), 0, 0);
+        self.watches.change(|hub| {
+            while bytes < PIECE_BYTES
+                && let Some(answer) = hub.next_answer(self.id)
+            {
+                events += answer.events().len();
+                for part in answer.parts(&header, shared.config.listen.limits.message_bytes_max) {
+                    let payload = service::watch_payload(&part);
+                    bytes += payload.message_len();
+                    payloads.push(payload);
+                }
+            }
+        });
+        shared.metrics.shared_events.inc_by(events as u64);
+        Poll::Ready(Ok(payloads))
+    }
+
+    async fn receive(&self, requests: &mut impl RequestStream) -> Result<(), Status> {
+        while let Some(message) = requests.message().await.or(Err(errors::WATCH_CANCELED))? {
+            // Boxed: most streams are idle.
+            Box::pin(self.request(message)).await?;
+            // This needs no waker: only `send` makes room, and it is polled just before.
+            poll_fn(|_task| {
+                if self.watches.hub.borrow().has_room(self.id) {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
+            })
+            .await;
+        }
+        std::future::pending().await
+    }
+
+    async fn request(&self, message: Bytes) -> Result<(), Status> {
+        self.proxy.turns.take(Method::Watch, self.caller, message.len()).await?;
+        // A kind of a later release is ignored, as etcd does.
+        let Some(request) = decode::<WatchRequest>(message)?.request_union else { return Ok(()) };
+        let checked = if matches!(request, RequestUnion::CancelRequest(_)) {
+            0
+        } else {
+            self.member_revision().await?
+        };
+        self.watches.change(|hub| {
+            let now = View::at(checked.max(hub.revision()));
+            match request {
+                RequestUnion::CreateRequest(create) => {
+                    match self.proxy.shared.admission.check_memory(Level::Low) {
+                        Ok(()) => _ = hub.create(self.id, &create, &now),
+                        Err(status) => hub.refuse(self.id, Refused::Denied(status.message), &now),
+                    }
+                }
+                RequestUnion::CancelRequest(cancel) => hub.cancel(self.id, cancel.watch_id, &now),
+                RequestUnion::ProgressRequest(_) => hub.progress(self.id, &now),
+            }
+        });
+        Ok(())
+    }
+
+    /// Returns the member's revision, which the feed may not have reached. Proves that clients need no permissions.
+    async fn member_revision(&self) -> Result<i64, Status> {
+        loop {
+            match self.proxy.upstream.check(Consistency::Serializable).await {
+                Ok(Checked::Open(header))
+                    if header.cluster_id == self.watches.header.get().cluster_id =>
+                {
+                    self.watches.header.set(header);
+                    return Ok(header.revision);
+                }
+                Ok(_) => return Err(NOT_SHARED),
+                // The stream outlasts the member.
+                Err(_) => sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+}
+
+impl Drop for Stream<'_> {
+    fn drop(&mut self) {
+        self.watches.streams.borrow_mut().remove(&self.id);
+        self.watches.change(|hub| hub.close_stream(self.id));
+    }
+}

@@ -1,0 +1,160 @@
+//! Members that are absent, lost, silent, without a quorum, or replaced.
+
+use proto::etcdserverpb::{CompactionRequest, LeaseKeepAliveRequest, RangeRequest};
+use rustix::process::Signal;
+use tempfile::TempDir;
+use tonic::Code;
+
+use super::{
+    SHARED, expect_revisions, from, grant, keep_alive, next, proxy, shared_streams, start, until,
+};
+use crate::client::{Client, in_time};
+use crate::cluster::Cluster;
+use crate::harness::{Server, Setup, steady_port};
+use crate::http1;
+use crate::watch::{open_watch, open_watch_with};
+
+fn endpoints(cluster: &Cluster) -> String {
+    cluster.places.iter().map(|place| &*place.client).collect::<Vec<_>>().join(",")
+}
+
+async fn member_in_use(cluster: &Cluster, proxy: &Server) -> usize {
+    let text = http1::get(proxy.address(), "/proxy/metrics").await.body;
+    cluster.places.iter().position(|place| text.contains(&place.client)).expect("it has one")
+}
+
+async fn until_healthy(proxy: &Server) {
+    until("the proxy is healthy", async || {
+        http1::get(proxy.address(), "/health").await.status == 200
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn without_a_member_http_is_served_and_calls_are_unavailable() {
+    let url = format!("http://127.0.0.1:{}", steady_port());
+    let (proxy, client) = proxy(&url, &[]).await;
+    for (path, status) in [
+        ("/health", 503),
+        ("/proxy/health", 503),
+        ("/metrics", 500),
+        ("/proxy/metrics", 200),
+        ("/version", 404),
+    ] {
+        assert_eq!(http1::get(proxy.address(), path).await.status, status, "{path}");
+    }
+    assert_eq!(client.put("k", "v").await.unwrap_err().code(), Code::Unavailable);
+    let _member = Setup::new().client_url(url).start();
+    assert_eq!(client.put("k", "v").await.unwrap(), 2);
+}
+
+#[tokio::test]
+async fn shared_streams_outlast_their_member_and_relayed_calls_do_not() {
+    for is_killed in [true, false] {
+        let mut cluster = Cluster::start(3).await;
+        let (proxy, client) = proxy(&endpoints(&cluster), &["--shared-watch-streams-min=1"]).await;
+        let (mut relayed, mut shared) =
+            (open_watch(&client, from(0)).await, open_watch(&client, from(0)).await);
+        let id = grant(&client, 600).await;
+        let (requests, mut responses) = keep_alive(&client, id).await;
+        let lost = member_in_use(&cluster, &proxy).await;
+        if is_killed {
+            cluster.kill(lost);
+        } else {
+            cluster.places[lost].server.as_ref().unwrap().signal(Signal::STOP);
+            requests.send(LeaseKeepAliveRequest { id }).await.unwrap();
+            assert_eq!(
+                in_time("an end", responses.message()).await.unwrap_err().code(),
+                Code::Unavailable
+            );
+        }
+        assert_eq!(next(&mut relayed).await.unwrap_err().code(), Code::Unavailable);
+        until_healthy(&proxy).await;
+        expect_revisions(&mut shared, 2, client.put("k", "v").await.unwrap()).await;
+        keep_alive(&client, id).await;
+    }
+}
+
+#[tokio::test]
+async fn without_a_quorum_only_streams_that_require_a_leader_end() {
+    let mut cluster = Cluster::start(2).await;
+    let url = cluster.places[0].client.clone();
+    let (first, client) = proxy(&url, &[SHARED]).await;
+    let mut waiting = open_watch(&client, from(0)).await;
+    let mut ending = open_watch_with(&client, from(0), &[("hasleader", "true")]).await;
+    let (_requests, mut responses) = keep_alive(&client, grant(&client, 600).await).await;
+    cluster.kill(1);
+    assert_eq!(next(&mut ending).await.unwrap_err().message(), "etcdserver: no leader");
+    assert_eq!(
+        in_time("an end", responses.message()).await.unwrap_err().message(),
+        "etcdserver: no leader"
+    );
+
+    let get = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
+    let (_ordered, ordered) = proxy(&url, &["--experimental-serializable-ordering"]).await;
+    let (second, any) = proxy(&url, &[SHARED]).await;
+    assert_eq!(ordered.kv().range(get.clone()).await.unwrap_err().code(), Code::Unavailable);
+    any.kv().range(get).await.unwrap();
+    let _relayed = open_watch(&any, from(0)).await;
+    assert_eq!(shared_streams(&second).await, 0);
+
+    cluster.rerun(1);
+    until_healthy(&first).await;
+    expect_revisions(&mut waiting, 2, client.put("k", "v").await.unwrap()).await;
+}
+
+#[tokio::test]
+async fn the_feed_resumes_at_its_next_revision_unless_that_is_compacted() {
+    let directory = TempDir::new().unwrap();
+    let hidden = Setup::new().data_dir(directory.path());
+    let reachable = hidden.clone().client_url(format!("http://127.0.0.1:{}", steady_port()));
+    let mut member = reachable.start();
+    let (proxy, client) = proxy(member.url(), &[SHARED]).await;
+    let mut watch = open_watch(&client, from(0)).await;
+    for compacted in [2, 6] {
+        member.kill();
+        member = hidden.start();
+        let direct = Client::connect(&member).await;
+        for _ in 0..3 {
+            direct.put("k", "v").await.unwrap();
+        }
+        direct
+            .kv()
+            .compact(CompactionRequest { revision: compacted, physical: false })
+            .await
+            .unwrap();
+        member.kill();
+        member = reachable.start();
+        if compacted == 2 {
+            expect_revisions(&mut watch, 2, 4).await;
+        }
+    }
+    assert_eq!(next(&mut watch).await.unwrap().compact_revision, 6);
+    watch.create(from(6)).await;
+    expect_revisions(&mut watch, 6, client.put("k", "v").await.unwrap()).await;
+    assert_eq!(shared_streams(&proxy).await, 1);
+}
+
+#[tokio::test]
+async fn shared_streams_end_with_another_cluster_or_a_lower_revision() {
+    let mut cluster = Cluster::start(1).await;
+    let other = Setup::new().start();
+    let url = cluster.places[0].client.clone();
+    let (proxy, client) = proxy(&url, &[SHARED]).await;
+    let mut watch = open_watch(&client, from(0)).await;
+    expect_revisions(&mut watch, 2, client.put("k", "old").await.unwrap()).await;
+    cluster.kill(0);
+    std::fs::remove_dir_all(cluster.data(0)).unwrap();
+    cluster.rerun(0);
+    assert_eq!(next(&mut watch).await.unwrap_err().code(), Code::Unavailable);
+
+    let mut watch = open_watch(&client, from(2)).await;
+    Client::connect(&other).await.put("k", "other").await.unwrap();
+    cluster.kill(0);
+    let _gateway =
+        start("gateway", other.url(), &["--listen-addr", url.trim_start_matches("http://")]);
+    assert_eq!(next(&mut watch).await.unwrap_err().code(), Code::Unavailable);
+    let mut watch = open_watch(&client, from(2)).await;
+    assert_eq!(next(&mut watch).await.unwrap().events[0].kv.as_ref().unwrap().value, "other");
+    assert_eq!(shared_streams(&proxy).await, 1);
+}
