@@ -120,6 +120,8 @@ impl Proxy {
             Method::Watch | Method::Observe | Method::Lock | Method::Campaign => {
                 self.shared.admission.check_memory(Level::Low)?
             }
+            // As at a member: a refusal would let leases expire.
+            Method::LeaseKeepAlive => {}
             _ => self.shared.admission.check_memory(Level::Critical)?,
         }
         self.turns.take(method, caller, bytes).await
