@@ -125,9 +125,9 @@ impl<H: Handler> Call<H> {
         mut self,
         deadline: Option<Instant>,
         caller: Caller,
-        reader: MessageReader,
+        mut reader: MessageReader,
     ) {
-        let result = within(deadline, pin!(self.converse(&caller, reader))).await;
+        let result = within(deadline, pin!(self.converse(&caller, &mut reader))).await;
         self.end(result);
     }
 
@@ -188,7 +188,11 @@ impl<H: Handler> Call<H> {
         writer.end(result)
     }
 
-    async fn converse(&mut self, caller: &Caller, reader: MessageReader) -> Result<Code, Status> {
+    async fn converse(
+        &mut self,
+        caller: &Caller,
+        reader: &mut MessageReader,
+    ) -> Result<Code, Status> {
         let Self { handler, method, respond, output, .. } = self;
         let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
         let result = handler.bidi_stream(*method, caller, reader, &mut writer).await;
@@ -370,7 +374,7 @@ mod tests {
         let many = room(Call::server_stream);
         // Watches and keep-alives: thousands are open at the same time.
         let both = room(Call::bidi_stream);
-        assert!(unary <= 4300 && many <= 3800 && both <= 2600, "{unary}, {many}, {both}");
+        assert!(unary <= 4300 && many <= 3800 && both <= 2048, "{unary}, {many}, {both}");
     }
 
     #[test]

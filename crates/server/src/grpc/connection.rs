@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use futures_util::TryFutureExt as _;
 use h2::server::Builder;
 use h2::{Ping, PingPong, Reason};
 use service::Remote;
@@ -77,16 +78,17 @@ pub async fn serve<T>(
     let guard = FloodGuard::new(handler.limits().ping_interval_min, Rc::clone(&answered));
     let (io, flusher) = buffer_writes(io, Some(guard));
     let connected = {
-        let handshake = builder(&*handler).handshake::<_, Piece>(io);
-        let mut handshake = Box::pin(tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake));
+        // Boxed at once, because the future would reserve space for each variable that has held it.
+        let mut handshake = Box::pin(tokio::time::timeout(
+            HANDSHAKE_TIMEOUT,
+            builder(&*handler).handshake::<_, Piece>(io).map_ok(Box::new),
+        ));
         slot.unless_closed(handshake.as_mut()).await
     };
-    let Ok(Ok(Ok(connection))) = connected else {
+    let Ok(Ok(Ok(mut connection))) = connected else {
         tracing::debug!("a client did not complete the HTTP/2 handshake");
         return;
     };
-    // Boxed, because the future would reserve space for it several times.
-    let mut connection = Box::new(connection);
     let limits = handler.limits();
     let pings = connection.ping_pong();
     let mut keepalive =

@@ -60,7 +60,7 @@ impl MessageReader {
         if let Some(message) = self.whole_frame_message().await? {
             return Ok(message);
         }
-        let message = self.message().await?;
+        let message = (&mut *self).message().await?;
         // It shares its memory with the message, and would keep it until the end of the call.
         self.buffer = BytesMut::new();
         // As in grpc-go, for a body without a message.
@@ -146,7 +146,8 @@ impl MessageReader {
     }
 }
 
-impl RequestStream for MessageReader {
+// For a reference, because each future that takes the reader itself keeps space for it.
+impl RequestStream for &mut MessageReader {
     async fn message(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             let message = match &self.decompression {

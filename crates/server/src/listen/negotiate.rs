@@ -132,6 +132,8 @@ where
     };
     let remote = remote.with_common_name(tls.user_of(&stream));
     let refusal = tls.refusal(&stream);
+    // Each future that the stream passes through keeps space for it.
+    let stream = Box::new(stream);
     let served = negotiated(stream, remote.clone(), &protocols, handler, draining, slot).await?;
     let Some(refusal) = refusal else { return Ok(served) };
     Ok(Box::pin(async move {
