@@ -283,6 +283,7 @@ impl World {
 
     async fn turns(&mut self, work: impl Future<Output = ()> + 'static) {
         self.access.connect(0, &self.serving.services);
+        self.serving.services.start_queues();
         let mut work = tokio::task::spawn_local(work);
         let mut idle = 0;
         while idle < IDLE_TURNS_MAX {

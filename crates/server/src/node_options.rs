@@ -7,6 +7,8 @@ use machine::lease;
 use node::{AutoCompaction, Bootstrap, Identity, InitialMember, RaftConfig, SnapshotConfig};
 use rustix::rand::{GetRandomFlags, getrandom};
 use service::budget::Budget;
+use service::fair_queue::{Bounds, THREAD_UNITS};
+use service::queues::{Queues, Sizes};
 use service::{AuthOptions, HistoryBound, Seed, SignedTokens, corruption};
 
 use crate::config::{self, BootstrapError, Config, Feature, TokenKind, texts};
@@ -15,13 +17,17 @@ use crate::http::serving::Limits;
 use crate::jwt::{self, WebTokens};
 use crate::listen::serving_thread::BLOCKING_THREADS_MAX;
 use crate::runtime::parallel_recovery;
-use crate::system::memory;
+use crate::system::{descriptors, memory};
 
 /// A message may be this much longer than `--max-request-bytes`.
 const MESSAGE_MARGIN_BYTES: usize = 512 << 10;
 /// Longest messages for which incomplete requests have room: a connection gets half of it, and a form of v2 is three times
 /// as long, in a buffer that grows by doubling.
 const PARTIAL_MESSAGES_MIN: usize = 12;
+/// Units of the log's queue, unless `--proposals-in-flight-max` is very low or raised.
+const LOG_UNITS: usize = 512;
+/// Proposals that `--proposals-in-flight-max` has to allow for each further unit.
+const PROPOSALS_PER_LOG_UNIT: usize = 128;
 
 /// Returns the options of the services. `responses` bounds the memory for responses.
 pub fn services(config: &Config, responses: Budget) -> Result<service::Options, jwt::Error> {
@@ -44,6 +50,7 @@ pub fn services(config: &Config, responses: Budget) -> Result<service::Options, 
         election_timeout: config.raft.election_timeout,
         request_timeout: config.raft.request_timeout(),
         responses,
+        queues: Arc::new(queues(config)),
         blocking_threads_max: BLOCKING_THREADS_MAX,
         slow_apply: config.monitoring.warning_apply_duration,
         slow_call: config.monitoring.warning_unary_request_duration,
@@ -63,6 +70,26 @@ pub fn services(config: &Config, responses: Budget) -> Result<service::Options, 
             signed_tokens,
         },
     })
+}
+
+fn queues(config: &Config) -> Queues {
+    let given = &config.memory;
+    let calls_max = given.proposals_in_flight_max;
+    let bytes_max = given.proposals_in_flight_bytes_max;
+    let log = Bounds { units: log_units(calls_max), calls_max, bytes_max };
+    let usual = Bounds::of(THREAD_UNITS);
+    let [calls_max, bytes_max] =
+        [usual.calls_max, usual.bytes_max].map(|bound| memory::fit(bound, given.limit_bytes));
+    let thread = Bounds { calls_max, bytes_max, ..usual };
+    let units = descriptors::member_connections_max(descriptors::limit(), given.serving_threads);
+    let sizes = Sizes { log, thread, forwarded: Bounds { units, ..thread } };
+    // One more for the peer thread.
+    Queues::new(given.serving_threads.max(1) + 1, sizes)
+}
+
+fn log_units(proposals_max: usize) -> usize {
+    // Below the node's own bound, which refuses whoever comes next, also the member itself.
+    (proposals_max / PROPOSALS_PER_LOG_UNIT).max(LOG_UNITS).min(proposals_max.div_ceil(2))
 }
 
 /// Returns random bytes of the operating system.
@@ -203,5 +230,15 @@ pub fn backend(config: &Config) -> node::BackendConfig {
         compaction_pause: config.store.compaction_sleep_interval,
         defragment_pause: defaults.defragment_pause,
         defragment_at_start: config.store.bootstrap_defrag_threshold_bytes,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn more_proposals_raise_the_units_of_the_log_and_only_very_few_lower_them() {
+        assert_eq!([1, 100, 4096, 65_536, 1 << 20].map(log_units), [1, 50, 512, 512, 8192]);
     }
 }

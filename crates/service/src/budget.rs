@@ -87,7 +87,10 @@ impl Pool {
             let State { free, queue } = &mut *self.state.lock();
             change(free);
             let mut next = 0;
-            while let Some(waiting) = queue.get(next) {
+            // Thousands of connections may wait for a few threads.
+            while *free > 0
+                && let Some(waiting) = queue.get(next)
+            {
                 let is_open = !waiting.caller.is_canceled();
                 if is_open && !self.take(free, &waiting.share, waiting.units) {
                     next += 1;

@@ -78,7 +78,7 @@ pub(crate) async fn promote(
     context: &Context,
     request: MemberPromoteRequest,
 ) -> Result<Payload, Status> {
-    ask_leader(context, MemberRequest::Promote { member: request.id }).await?;
+    ask_leader(context, None, MemberRequest::Promote { member: request.id }).await?;
     Ok(members_payload(context))
 }
 

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use proto::etcdserverpb::ResponseHeader;
 use slab::Slab;
 
+use crate::api::call::Client;
 use crate::api::errors;
 use crate::api::status::{Code, Status};
 use crate::auth;
@@ -22,6 +23,7 @@ use crate::kv::disk_gets::DiskGets;
 use crate::node_client::NodeClient;
 use crate::peer_activity::PeerActivity;
 use crate::pressure::{Level, Pressure};
+use crate::queues::{Queues, ThreadQueues};
 use crate::recipes::Removals;
 use crate::runtime::{Runtime, unless};
 use crate::signal::Signal;
@@ -50,6 +52,8 @@ pub struct Options {
     /// Bytes of responses that are held until clients take them, of all connections together (`--answer-memory-bytes`). This
     /// is the member's own share.
     pub responses: Budget,
+    /// Where calls wait for their turn.
+    pub queues: Arc<Queues>,
     /// Threads of each serving thread's own pool for blocking work.
     pub blocking_threads_max: usize,
     /// An apply or a read that takes longer is logged (`--warning-apply-duration`).
@@ -121,6 +125,7 @@ pub struct Context {
     pub(crate) stats: Arc<Stats>,
     pub(crate) runtime: Rc<dyn Runtime>,
     pub(crate) workers: Workers,
+    pub(crate) queues: ThreadQueues,
     pub(crate) peers: Arc<PeerActivity>,
     pub(crate) hashes: Arc<Hashes>,
     pressure: Arc<Pressure>,
@@ -150,6 +155,7 @@ impl Context {
             disk_gets: DiskGets::new(reader.clone(), Rc::clone(&runtime), workers.short.clone()),
             node: NodeClient::new(thread, reader, status, ids),
             auth: auth::Local::new(&options.auth, thread),
+            queues: options.queues.threads[usize::from(thread)].clone(),
             options,
             stats,
             runtime,
@@ -247,6 +253,16 @@ impl Context {
         read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Status> {
         let result = self.workers.short.run(read).await?;
+        self.check_read(result)
+    }
+
+    /// Like [`Self::read_blocking`], taking turns with the reads of other connections.
+    pub(crate) async fn read_blocking_for<T: Send + 'static>(
+        &self,
+        client: &Client,
+        read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, Status> {
+        let result = self.workers.short.shared_by(client.short_reads()).run(read).await?;
         self.check_read(result)
     }
 

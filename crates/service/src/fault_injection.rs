@@ -30,6 +30,8 @@ pub enum Planted {
     StaleUsers,
     /// Clients of v3 see the keys of the v2 API, whatever its users may do.
     VisibleNodes,
+    /// Waiting calls pass in the order of their arrival, whoever has sent them.
+    UnfairQueues,
 }
 
 thread_local! {

@@ -5,9 +5,11 @@ use std::time::Duration;
 use node::Now;
 use proto::url::Url;
 
+use crate::admission::Permit;
 use crate::api::errors;
 use crate::api::status::Status;
 use crate::context::Context;
+use crate::fair_queue::Cost;
 use crate::runtime::{MemberError, MemberRequest, MemberResponse};
 use crate::{cluster, lease, maintenance};
 
@@ -39,20 +41,14 @@ pub(crate) async fn serve(
 /// Asks the leader, which may be this member, until there is an answer.
 pub(crate) async fn ask_leader(
     context: &Context,
+    permit: Option<&Permit<'_>>,
     request: MemberRequest,
 ) -> Result<MemberResponse, Status> {
     let deadline = Now(context.now().0 + context.options.request_timeout);
     loop {
         let response = match other_leader(context, deadline).await? {
             None => serve(context, request).await,
-            Some(leader) => match context.runtime.ask_member(leader, request, deadline).await {
-                Ok(response) => Ok(response),
-                Err(MemberError::Refused(status)) => Err(status),
-                Err(error @ (MemberError::ClusterMismatch | MemberError::NoAnswer(_))) => {
-                    tracing::debug!(%error, "could not ask the leader");
-                    Err(errors::NOT_LEADER)
-                }
-            },
+            Some(leader) => forward(context, permit, leader, request, deadline).await,
         };
         match response {
             // Another member may lead by now.
@@ -64,6 +60,32 @@ pub(crate) async fn ask_leader(
             return Err(errors::TIMEOUT);
         }
         context.sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Asks another member once. The thread has few connections to it, so requests with a permit take turns.
+async fn forward(
+    context: &Context,
+    permit: Option<&Permit<'_>>,
+    leader: u64,
+    request: MemberRequest,
+    deadline: Now,
+) -> Result<MemberResponse, Status> {
+    let queue = match request {
+        MemberRequest::KeepAlive { .. } => &context.queues.forwarded_keep_alives,
+        _ => &context.queues.forwarded_calls,
+    };
+    let _units = match permit {
+        Some(permit) => Some(permit.take(context, queue, Cost::call(0)).await?),
+        None => None,
+    };
+    match context.runtime.ask_member(leader, request, deadline).await {
+        Ok(response) => Ok(response),
+        Err(MemberError::Refused(status)) => Err(status),
+        Err(error @ (MemberError::ClusterMismatch | MemberError::NoAnswer(_))) => {
+            tracing::debug!(%error, "could not ask the leader");
+            Err(errors::NOT_LEADER)
+        }
     }
 }
 

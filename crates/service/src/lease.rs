@@ -18,6 +18,7 @@ use crate::api::payload::Payload;
 use crate::api::status::Status;
 use crate::api::streams::{Disconnected, RequestStream, ResponseStream};
 use crate::context::Context;
+use crate::fair_queue::Cost;
 use crate::kv::encode;
 use crate::leader_request::ask_leader;
 use crate::runtime::{MemberRequest, MemberResponse, unless};
@@ -67,7 +68,7 @@ pub(crate) async fn time_to_live(
         return Err(errors::RESERVED_LEASE);
     }
     let request = MemberRequest::TimeToLive { lease: request.id, keys: request.keys };
-    let response = ask_leader(context, request).await?;
+    let response = ask_leader(context, Some(permit), request).await?;
     let MemberResponse::TimeToLive(times) = response else {
         unreachable!("a time-to-live is answered by one, not {response:?}")
     };
@@ -161,6 +162,7 @@ async fn keep_alive(
 ) -> Result<Payload, Status> {
     let LeaseKeepAliveRequest { id } =
         decode(message).inspect_err(|status| context.thread_stats().keep_alive_broken(status))?;
+    permit.take(context, &context.queues.keep_alives, Cost::call(0)).await?;
     if needs_rights(context, permit)? {
         Box::pin(check_keys(context, permit, id, Access::Write)).await?;
     }
@@ -176,7 +178,7 @@ async fn keep_alive(
     let ttl = match renewed {
         // Boxed: streams are many, and few of them ever get here.
         Err(status) if status == errors::NOT_PRIMARY_LESSOR => {
-            Box::pin(renew_at_leader(context, id)).await?
+            Box::pin(renew_at_leader(context, permit, id)).await?
         }
         renewed => {
             let (ttl, renewed_at) = renewed?;
@@ -188,8 +190,12 @@ async fn keep_alive(
     Ok(Payload::of(&LeaseKeepAliveResponse { header, id, ttl }))
 }
 
-async fn renew_at_leader(context: &Context, lease: i64) -> Result<i64, Status> {
-    match ask_leader(context, MemberRequest::KeepAlive { lease }).await? {
+async fn renew_at_leader(
+    context: &Context,
+    permit: &Permit<'_>,
+    lease: i64,
+) -> Result<i64, Status> {
+    match ask_leader(context, Some(permit), MemberRequest::KeepAlive { lease }).await? {
         MemberResponse::KeepAlive { ttl } => Ok(ttl),
         other => unreachable!("a keep-alive is answered by one, not {other:?}"),
     }

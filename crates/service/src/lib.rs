@@ -10,6 +10,7 @@ pub mod fair_queue;
 pub mod histogram;
 pub mod node_client;
 pub mod peer_activity;
+pub mod queues;
 pub mod runtime;
 pub mod services;
 mod signal;

@@ -22,6 +22,8 @@ use node::{
 use proto::raftpb;
 use slab::Slab;
 
+use crate::fair_queue::Units;
+
 /// One serving thread's access to the node; clones share it.
 #[derive(Debug, Clone)]
 pub struct NodeClient {
@@ -48,6 +50,10 @@ struct Waiting {
     generation: u32,
     answer: Option<Answer>,
     waker: Option<Waker>,
+    /// A proposal's units of the log. They keep the slot until the node answers: else short deadlines would evade the bound.
+    units: Option<Units>,
+    /// Whether the caller has gone away.
+    is_abandoned: bool,
 }
 
 #[derive(Debug, Default)]
@@ -101,6 +107,7 @@ impl NodeClient {
         let mut wakers = Vec::new();
         for (_, entry) in self.inner.waiting.borrow_mut().iter_mut() {
             entry.answer.get_or_insert(Answer::Failed(Failure::Stopped));
+            entry.units = None;
             wakers.extend(entry.waker.take());
         }
         wakers.into_iter().for_each(Waker::wake);
@@ -118,10 +125,16 @@ impl NodeClient {
 
     /// Puts an encoded `InternalRaftRequest` with request ID `id` into the log and waits for it to be applied here. The
     /// reply may lack records: see [`machine::UnreadReply`].
-    pub(crate) async fn propose(&self, id: u64, data: Bytes) -> Result<Outcome, Failure> {
+    pub(crate) async fn propose(
+        &self,
+        id: u64,
+        data: Bytes,
+        units: Option<Units>,
+    ) -> Result<Outcome, Failure> {
         let wait = self.wait(|outgoing, token| {
             outgoing.proposals.push(Proposal { token, id, data });
         });
+        self.inner.waiting.borrow_mut()[wait.slot].units = units.filter(|_| !self.has_ended());
         match wait.await? {
             Answer::Applied(outcome) => Ok(outcome),
             other => unreachable!("a proposal is answered by an outcome, not {other:?}"),
@@ -214,7 +227,7 @@ impl NodeClient {
         // A node that has ended answers nothing.
         let answer = shared.has_ended.get().then_some(Answer::Failed(Failure::Stopped));
         let is_answered = answer.is_some();
-        let waiting = Waiting { generation, answer, waker: None };
+        let waiting = Waiting { generation, answer, waker: None, units: None, is_abandoned: false };
         let slot = shared.waiting.borrow_mut().insert(waiting);
         if is_answered {
             return Wait { shared: Rc::clone(shared), slot };
@@ -283,7 +296,10 @@ impl NodeClient {
             return;
         };
         entry.answer = Some(completion.answer);
-        let waker = entry.waker.take();
+        let (waker, _units) = (entry.waker.take(), entry.units.take());
+        if entry.is_abandoned {
+            waiting.remove(slot);
+        }
         drop(waiting);
         if let Some(waker) = waker {
             waker.wake();
@@ -316,7 +332,7 @@ fn slot_of(token: Token) -> (u32, usize) {
     (u32::from_be_bytes(generation), u32::from_be_bytes([0, a, b, c]) as usize)
 }
 
-/// Waits for one answer; dropping it gives the slot back.
+/// Waits for one answer; dropping it gives the slot back, unless that holds units.
 #[derive(Debug)]
 struct Wait {
     shared: Rc<Shared>,
@@ -344,7 +360,13 @@ impl Future for Wait {
 
 impl Drop for Wait {
     fn drop(&mut self) {
-        self.shared.waiting.borrow_mut().remove(self.slot);
+        let mut waiting = self.shared.waiting.borrow_mut();
+        let entry = &mut waiting[self.slot];
+        if entry.units.is_some() {
+            (entry.is_abandoned, entry.waker) = (true, None);
+        } else {
+            waiting.remove(self.slot);
+        }
     }
 }
 

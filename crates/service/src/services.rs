@@ -89,7 +89,7 @@ impl Services {
         message: Bytes,
     ) -> Result<Payload, Status> {
         let context = &self.context;
-        let permit = &admit(context, Route::Rpc(method), caller).await?;
+        let permit = &admit(context, Route::Rpc(method), caller, message.len()).await?;
         match method {
             Method::Range => kv::range(context, permit, range_request(context, message)?).await,
             Method::Put => kv::put(context, permit, decode(message)?).await,
@@ -119,7 +119,7 @@ impl Services {
         out: &mut impl ResponseStream,
     ) -> Result<(), Status> {
         let context = &self.context;
-        let permit = &admit(context, Route::Rpc(method), caller).await?;
+        let permit = &admit(context, Route::Rpc(method), caller, message.len()).await?;
         match method {
             Method::RangeStream => {
                 range_stream::stream(context, permit, decode(message)?, out).await
@@ -147,7 +147,7 @@ impl Services {
         out: &mut impl ResponseStream,
     ) -> Result<(), Status> {
         let context = &self.context;
-        let permit = &admit(context, Route::Rpc(method), caller).await?;
+        let permit = &admit(context, Route::Rpc(method), caller, 0).await?;
         match method {
             Method::Watch => watch::serve(context, permit, requests, out).await,
             Method::LeaseKeepAlive if caller.requires_leader() => {
@@ -173,7 +173,7 @@ impl Services {
 
     /// Admits a request of the v2 API.
     pub async fn v2(&self, caller: &Caller) -> Result<v2::Api, Status> {
-        let permit = admit(&self.context, Route::V2, caller).await?;
+        let permit = admit(&self.context, Route::V2, caller, 0).await?;
         Ok(v2::Api::new(&self.context, permit.to_owned()))
     }
 
@@ -271,6 +271,15 @@ impl Services {
         }
     }
 
+    /// Starts the part of [`Self::start_tasks`] without which only the first calls are served.
+    pub fn start_queues(&self) {
+        let Context { queues, runtime, .. } = &*self.context;
+        for queue in [queues.calls.clone(), queues.keep_alives.clone()] {
+            let own = Rc::clone(runtime);
+            runtime.spawn(Box::pin(async move { queue.refill(|| own.yield_now()).await }));
+        }
+    }
+
     /// Starts the tasks that run beside calls for as long as the thread does.
     pub fn start_tasks(&self, role: ThreadRole) {
         macro_rules! start {
@@ -283,6 +292,7 @@ impl Services {
         match role {
             ThreadRole::Peers(settings) => start!(corruption::run, settings),
             ThreadRole::Clients => {
+                self.start_queues();
                 start!(watch_leader);
                 start!(auth::enforce::end_waits);
                 // One thread does the rest for all of them.

@@ -7,6 +7,7 @@
 //! A step that finds no free thread waits with its caller, and is dropped with it.
 
 use std::rc::Rc;
+use std::sync::OnceLock;
 
 use futures_channel::oneshot;
 
@@ -49,7 +50,7 @@ pub struct Workers {
     pub short: WorkerPool,
     /// What other members wait for: snapshots for them, and comparisons with their data. Goes before all other long work.
     pub cluster: WorkerPool,
-    /// Pages of large lists.
+    /// Pages of large lists. Each connection has a share of its own.
     pub lists: WorkerPool,
     /// Snapshots for clients.
     pub snapshots: WorkerPool,
@@ -89,6 +90,12 @@ pub struct WorkerPool {
 }
 
 impl WorkerPool {
+    /// Returns the same threads for a connection, which keeps its share of them in `share`.
+    pub(crate) fn shared_by(&self, share: &OnceLock<Budget>) -> Self {
+        let threads = share.get_or_init(|| self.threads.share()).clone();
+        Self { runtime: Rc::clone(&self.runtime), pool: self.pool, threads }
+    }
+
     /// Runs one step when a thread is free. Once started, it is finished even if the caller goes away.
     pub async fn run<T: Send + 'static>(
         &self,

@@ -24,7 +24,8 @@ pub enum Fault {
 }
 
 /// All of them.
-pub const ALL: [Fault; 35] = [
+pub const ALL: [Fault; 36] = [
+    Fault::Service(in_service::Planted::UnfairQueues),
     Fault::Service(in_service::Planted::OldSignedToken),
     Fault::Service(in_service::Planted::LateRevocation),
     Fault::Service(in_service::Planted::StaleUsers),

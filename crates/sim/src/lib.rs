@@ -16,6 +16,7 @@ pub mod event_queue;
 pub mod fault_injection;
 pub mod history;
 pub mod model;
+pub mod noise;
 pub mod recovery;
 pub mod rng;
 mod rounds;

@@ -157,6 +157,8 @@ struct Total {
     damage_found: u64,
     /// In the clusters with authentication.
     auth: sim::auth::Counts,
+    /// In the clusters with a noisy client.
+    noise: sim::noise::Counts,
     /// Simulated time.
     hours: f64,
 }
@@ -176,6 +178,7 @@ impl Total {
                 self.damaged += u64::from(summary.damage_found.is_some());
                 self.damage_found += u64::from(summary.damage_found == Some(true));
                 self.auth.add(summary.auth);
+                self.noise.add(summary.noise);
                 self.hours += summary.time.as_secs_f64() / 3600.0;
                 Ok(())
             }

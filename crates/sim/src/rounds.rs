@@ -51,6 +51,8 @@ pub(crate) struct Rounds<'a, C> {
     messages: Vec<(usize, raftpb::Message)>,
     /// A member whose messages are lost.
     pub(crate) isolated: Option<(usize, Isolation)>,
+    /// Whether some other messages are lost, too.
+    pub(crate) loses_messages: bool,
     /// The members that were sent a snapshot.
     pub(crate) have_snapshot: BTreeSet<usize>,
     pub(crate) settings: Settings,
@@ -73,6 +75,7 @@ impl<'a, C: Clients> Rounds<'a, C> {
             clients,
             messages: Vec::new(),
             isolated: None,
+            loses_messages: true,
             have_snapshot: BTreeSet::new(),
             settings: serving,
             now: Duration::ZERO,
@@ -129,7 +132,7 @@ impl<'a, C: Clients> Rounds<'a, C> {
         for _ in 0..ROUNDS_PER_TICK {
             for (from, message) in std::mem::take(&mut self.messages) {
                 match self.rng.below(50) {
-                    0 if message.r#type() != MessageType::MsgSnap => {}
+                    0 if self.loses_messages && message.r#type() != MessageType::MsgSnap => {}
                     1..10 => self.messages.push((from, message)),
                     _ => self.deliver(from, message)?,
                 }

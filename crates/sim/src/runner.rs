@@ -8,10 +8,10 @@ use std::thread;
 
 use parking_lot::Mutex;
 
-use crate::auth;
 use crate::check::Violation;
 use crate::recovery::Drill;
 use crate::world::{Summary, World};
+use crate::{auth, noise};
 
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +35,7 @@ pub fn run_seed(seed: u64, keeps_trace: bool) -> Run {
         let mut summary = world.run()?;
         Drill::of(seed).map_or(Ok(()), |drill| drill.run(seed, &mut world.trace))?;
         summary.auth = auth::run(seed, &mut world.trace)?;
+        summary.noise = noise::run(seed, &mut world.trace)?;
         Ok(summary)
     };
     let result = catch_unwind(AssertUnwindSafe(run))

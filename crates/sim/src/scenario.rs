@@ -1,6 +1,7 @@
 //! The scenario of a seed: the configuration of the members, the load, and the faults.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use machine::watch;
@@ -10,6 +11,8 @@ use node::{
 };
 use service::budget::Budget;
 use service::corruption;
+use service::fair_queue::{Bounds, THREAD_UNITS};
+use service::queues::{Queues, Sizes};
 
 use crate::disk::Loss;
 use crate::rng::Rng;
@@ -147,7 +150,7 @@ impl Scenario {
                 doubled_permille: rng.pick(&[0, 0, 50]),
                 late_permille: rng.pick(&[0, 0, 10]),
             },
-            serving: serving(&mut rng, v2.clients > 0),
+            serving: serving(&mut rng, v2.clients > 0, queues(seed)),
             clients: rng.index(6) + 2,
             streams: rng.index(3) + 1,
             sessions: rng.pick(&[0, 0, 2, 3, 4, 5]),
@@ -331,7 +334,18 @@ fn config(seed: u64, rng: &mut Rng) -> Config {
     }
 }
 
-fn serving(rng: &mut Rng, v2: bool) -> Settings {
+/// Draws the sizes of queues: in most seeds so small that a few clients have to wait.
+fn queues(seed: u64) -> Sizes {
+    let mut rng = Rng::new(seed).fork(9);
+    let calls_max = rng.pick(&[4, 1 << 16, 1 << 16]);
+    Sizes {
+        log: Bounds { calls_max, ..Bounds::of(rng.pick(&[2, 4, 512, 512])) },
+        thread: Bounds::of(rng.pick(&[1, 4, THREAD_UNITS])),
+        forwarded: Bounds { calls_max, ..Bounds::of(rng.pick(&[1, 16])) },
+    }
+}
+
+fn serving(rng: &mut Rng, v2: bool, queues: Sizes) -> Settings {
     let raft = RaftConfig { tick: TICK, ..RaftConfig::default() };
     let corruption = corruption::Settings {
         all: Some(Duration::from_millis(rng.pick(&[200, 2_000]))),
@@ -346,8 +360,9 @@ fn serving(rng: &mut Rng, v2: bool) -> Settings {
             watch_progress_interval: Duration::from_millis(rng.pick(&[300, 1_000, 600_000])),
             election_timeout: raft.election_timeout(),
             request_timeout: raft.request_timeout(),
-            // Each process gets its own.
+            // Each process gets its own of these two.
             responses: Budget::new(0),
+            queues: Arc::new(Queues::new(0, queues)),
             blocking_threads_max: rng.pick(&[1, 4]),
             slow_apply: Duration::MAX,
             slow_call: Duration::MAX,
@@ -358,6 +373,7 @@ fn serving(rng: &mut Rng, v2: bool) -> Settings {
             quota_bytes: 0,
             auth: service::AuthOptions::default(),
         },
+        queues,
         batches_max: rng.pick(&[2, 8, 4096]),
         rejected_permille: rng.pick(&[0, 0, 0, 20]),
         corruption: rng.chance(20).then_some(corruption),

@@ -14,6 +14,7 @@ use service::api::method::{Kind, Method};
 use service::api::status::Status;
 use service::budget::Budget;
 use service::peer_activity::PeerActivity;
+use service::queues::{Queues, Sizes};
 use service::runtime::{MemberError, MemberRequest};
 use service::services::Delivery;
 use service::stats::Stats;
@@ -39,6 +40,8 @@ pub type Answer = Result<Bytes, Status>;
 pub struct Settings {
     /// Limits of the services.
     pub options: Options,
+    /// Sizes of their queues.
+    pub queues: Sizes,
     /// Maximum number of undelivered event batches. Further ones are dropped, and read from
     /// history.
     pub batches_max: usize,
@@ -113,7 +116,8 @@ impl ServingThread {
             pressure: Arc::default(),
         };
         let responses = Budget::fair(u32::MAX as usize);
-        let options = Arc::new(Options { responses, ..settings.options.clone() });
+        let queues = Arc::new(Queues::new(1, settings.queues));
+        let options = Arc::new(Options { responses, queues, ..settings.options.clone() });
         let runtime = SimRuntime::new(rng, unix_start);
         let stats = Arc::new(Stats::new(1));
         let services = Services::new(0, member, options, stats, Rc::new(runtime.clone()));
@@ -132,6 +136,11 @@ impl ServingThread {
             timer: None,
             peers,
         }
+    }
+
+    /// Returns the queues of the member.
+    pub fn queues(&self) -> &Queues {
+        &self.services.options().queues
     }
 
     /// Returns the reader of the store.
@@ -153,7 +162,7 @@ impl ServingThread {
     pub fn call(&self, call: u64, method: Method, message: Bytes) -> TaskId {
         let (services, answers) = (self.services.clone(), Rc::clone(&self.answers));
         let serving = async move {
-            let answer = serve(&services, method, message).await;
+            let answer = serve(&services, &Caller::default(), method, message).await;
             answers.borrow_mut().calls.push((call, answer));
         };
         self.runtime.start(Some(call), Box::pin(serving))
@@ -177,8 +186,8 @@ impl ServingThread {
         &self,
         call: u64,
         serve: impl FnOnce(Services) -> F,
-    ) {
-        self.runtime.start(Some(call), Box::pin(serve(self.services.clone())));
+    ) -> TaskId {
+        self.runtime.start(Some(call), Box::pin(serve(self.services.clone())))
     }
 
     /// Ends a call whose client has gone away.
@@ -301,19 +310,24 @@ impl Drop for ServingThread {
     }
 }
 
-async fn serve(services: &Services, method: Method, message: Bytes) -> Answer {
-    let caller = Caller::default();
+/// Serves a call with one request.
+pub(crate) async fn serve(
+    services: &Services,
+    caller: &Caller,
+    method: Method,
+    message: Bytes,
+) -> Answer {
     match method.kind() {
-        Kind::Unary => services.unary(method, &caller, message).await?.into_message().await,
+        Kind::Unary => services.unary(method, caller, message).await?.into_message().await,
         Kind::ServerStream => {
             let mut connection = Connection::default();
-            services.server_stream(method, &caller, message, &mut connection).await?;
+            services.server_stream(method, caller, message, &mut connection).await?;
             Ok(connection.merged())
         }
         Kind::BidiStream => {
             let mut connection = Connection::with_requests([message]);
             let requests = connection.clone();
-            services.bidi_stream(method, &caller, requests, &mut connection).await?;
+            services.bidi_stream(method, caller, requests, &mut connection).await?;
             Ok(connection.merged())
         }
     }

@@ -27,6 +27,7 @@ mod disk_full;
 mod distributions;
 mod downgrade;
 mod durability;
+mod fairness;
 mod floods;
 mod frames;
 mod harness;

@@ -350,7 +350,8 @@ const MEMORY: &[Flag] = flags! {
     "answer-memory-bytes": Uint = "268435456", Top,
         "Bytes of large answers held until clients take them, of all clients together.";
     "serving-threads": Uint = "0", Top, "Threads that serve clients; 0 for one per CPU, as far as memory and descriptors allow.";
-    "proposals-in-flight-max": Uint = "65536", Top, "Proposals that may be in flight.";
+    "proposals-in-flight-max": Uint = "65536", Top,
+        "Writes that may wait for the log. Above the default, 1/128 of it may be in the log at a time.";
     "proposals-in-flight-bytes-max": Uint = "67108864", Top,
         "Bytes of proposals in flight; as many of the log may wait for the disk, a majority, or to be applied.";
 };

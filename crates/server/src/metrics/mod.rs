@@ -92,6 +92,7 @@ impl Metrics {
         let own = format!("{:x}", services.status().member());
         families.extend(self.network.families(&own));
         families.extend(requests::families(&self.services, &self.apply));
+        families.extend(queue_families(services.options().queues.named()));
         families.extend(self.fixed.iter().cloned());
         families.extend(self.scrapes());
         // Names without series are omitted.

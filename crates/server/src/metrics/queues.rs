@@ -27,33 +27,31 @@ pub fn queue_families<'a>(
     };
     let clients = reports.iter().flat_map(|(queue, reports)| {
         busiest(reports).into_iter().map(move |(address, calls)| {
-            (labels(&[("address", &address.to_string()), ("queue", queue)]), calls as f64)
+            (labels(&[("address", &address), ("queue", queue)]), calls as f64)
         })
     });
-    let mut families = families! {
-        gauges "quorate_queue_waiting_calls" = total(|report| report.waiting as u64),
-            "Calls that wait for their turn.";
-        gauges "quorate_queue_client_waiting_calls" = clients,
-            "Waiting calls of the busiest clients, by address.";
+    families! {
+        gauges "quorate_queue_waiting_calls" = clients,
+            "Calls that wait for their turn, by the addresses of the busiest clients.";
         counters "quorate_queue_waits_total" = total(|report| report.waits),
             "Calls that had to wait for their turn.";
         counters "quorate_queue_refused_total" = total(|report| report.refused),
             "Calls that were refused because the queue was full.";
         counters "quorate_queue_timeouts_total" = total(|report| report.timed_out),
             "Calls that timed out in the queue.";
-    };
-    // The encoder refuses a family without series.
-    families.retain(|family| !family.get_metric().is_empty());
-    families
+    }
 }
 
-fn busiest(reports: &[Report]) -> Vec<(ClientName, usize)> {
+/// Returns the waiting calls of the busiest addresses, and those of all others.
+fn busiest(reports: &[Report]) -> Vec<(String, usize)> {
     let mut sums = BTreeMap::new();
     for (address, calls) in reports.iter().flat_map(|report| &report.clients) {
-        *sums.entry(ClientName::Address(*address)).or_default() += calls;
+        *sums.entry(ClientName::Address(*address).to_string()).or_default() += calls;
     }
     let mut shown: Vec<_> = sums.into_iter().filter(|(_, sum)| *sum >= SHOWN_CALLS_MIN).collect();
     shown.sort_by_key(|(_, calls)| Reverse(*calls));
     shown.truncate(REPORTED_CLIENTS_MAX);
+    let all: usize = reports.iter().map(|report| report.waiting).sum();
+    shown.push(("other".to_owned(), all - shown.iter().map(|(_, calls)| calls).sum::<usize>()));
     shown
 }

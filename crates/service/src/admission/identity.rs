@@ -13,6 +13,7 @@ use crate::api::method::Needs;
 use crate::api::status::Status;
 use crate::auth::v2::login::credentials;
 use crate::context::Context;
+use crate::fair_queue::ClientName;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
 
@@ -74,6 +75,19 @@ pub(super) fn user(context: &Context, auth: &Auth, permit: &Permit<'_>) -> Resul
             errors::INVALID_AUTH_TOKEN
         }
     })
+}
+
+/// Returns whose share of a queue a call uses. Only a valid token counts, or made-up ones would each get a share.
+pub(super) fn client_name(context: &Context, permit: &Permit<'_>) -> ClientName {
+    if let Some(login) = &permit.login {
+        return ClientName::User(login.name.clone().into());
+    }
+    let (auth, caller) = (context.reader().auth(), permit.caller());
+    let token = caller.token().filter(|_| auth.is_enabled() && permit.route != Route::V2);
+    match token.and_then(|token| token_user(context, auth, token).ok()) {
+        Some(author) => ClientName::User(author.username),
+        None => ClientName::of(caller),
+    }
 }
 
 /// etcd has one error for methods that check whether the user is an administrator, and one for the others.

@@ -3,15 +3,16 @@
 use std::borrow::Cow;
 
 use machine::ROOT;
-use node::Now;
+use node::{Failure, Now};
 
-use crate::api::call::Caller;
+use crate::api::call::{Caller, Client};
 use crate::api::errors;
 use crate::api::method::{Method, Needs};
 use crate::api::status::Status;
 use crate::auth::v2::store::Store;
 use crate::budget::Budget;
 use crate::context::Context;
+use crate::fair_queue::{Cost, FairQueue, Units};
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
 use crate::pressure::Level;
@@ -72,6 +73,43 @@ impl Permit<'_> {
         self.caller.responses()
     }
 
+    pub(crate) fn client(&self) -> &Client {
+        self.caller.client()
+    }
+
+    /// Takes units of `queue`, and waits for them for up to the request timeout.
+    pub(crate) async fn take(
+        &self,
+        context: &Context,
+        queue: &FairQueue,
+        cost: Cost,
+    ) -> Result<Units, Failure> {
+        if let Some(units) = queue.try_take(cost.units) {
+            return Ok(units);
+        }
+        self.wait_in(context, queue, cost).await
+    }
+
+    /// Boxed, so that calls that do not wait need no space for it.
+    fn wait_in(
+        &self,
+        context: &Context,
+        queue: &FairQueue,
+        cost: Cost,
+    ) -> impl Future<Output = Result<Units, Failure>> {
+        let (name, client) = (identity::client_name(context, self), self.client());
+        #[cfg(feature = "planted-faults")]
+        let (name, client) = if is_planted(Planted::UnfairQueues) {
+            static EVERYBODY: std::sync::LazyLock<Client> =
+                std::sync::LazyLock::new(Client::default);
+            (crate::fair_queue::ClientName::Address(None), &*EVERYBODY)
+        } else {
+            (name, client)
+        };
+        let deadline = Now(context.now().0 + context.options.request_timeout);
+        Box::pin(queue.take(name, client, cost, context.runtime.sleep_until(deadline)))
+    }
+
     /// Copies the permit for a task that may outlast the call.
     pub(crate) fn to_owned(&self) -> Permit<'static> {
         Permit { caller: Cow::Owned(self.caller().clone()), login: self.login.clone(), ..*self }
@@ -79,12 +117,23 @@ impl Permit<'_> {
 }
 
 /// The entrance of all clients' requests. Refuses what is not served now, not by a learner, or not to this caller, and counts
-/// the call for its client's version.
+/// the call for its client's version. On a busy thread, the call first waits for its turn with its request of so many `bytes`.
 pub(crate) async fn admit<'a>(
     context: &Context,
     route: Route,
     caller: &'a Caller,
+    bytes: usize,
 ) -> Result<Permit<'a>, Status> {
+    let mut permit =
+        Permit { caller: Cow::Borrowed(caller), route, started: context.now(), login: None };
+    let queue = match route {
+        Route::Rpc(Method::LeaseKeepAlive) => &context.queues.keep_alives,
+        Route::Rpc(_) | Route::V2 => &context.queues.calls,
+    };
+    if queue.try_take(1).is_none() {
+        permit.wait_in(context, queue, Cost::call(bytes)).await?;
+        permit.started = context.now();
+    }
     if let Route::Rpc(method) = route {
         if context.status().is_learner() && !is_served_by_learners(method) {
             return Err(errors::NOT_SUPPORTED_FOR_LEARNER);
@@ -99,8 +148,6 @@ pub(crate) async fn admit<'a>(
         let version = caller.api_version().unwrap_or("unknown");
         context.known_clients.count(&context.stats.clients, method.kind(), version);
     }
-    let mut permit =
-        Permit { caller: Cow::Borrowed(caller), route, started: context.now(), login: None };
     if lacks_leader(context, caller) || needs_current_users(context, &permit) {
         Box::pin(wait(context, &permit)).await?;
         permit.started = context.now();

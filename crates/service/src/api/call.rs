@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::budget::Budget;
 
@@ -53,22 +53,33 @@ impl fmt::Display for Remote {
 #[derive(Debug, Clone)]
 pub struct Client(Arc<Shares>);
 
+/// What few connections need is created at its first use.
 #[derive(Debug)]
 struct Shares {
     remote: Remote,
     requests: Budget,
     responses: Budget,
     /// Reserved while a password of this client is hashed: the clients of a busy member take turns.
-    passwords: Budget,
+    passwords: OnceLock<Budget>,
     /// The places of this client's requests that wait for their turn.
-    password_queue: Budget,
+    password_queue: OnceLock<Budget>,
+    short_reads: OnceLock<Budget>,
+    lists: OnceLock<Budget>,
 }
 
 impl Client {
     /// Creates the client at `remote`, with memory for its requests and for responses to it.
     pub fn new(remote: Remote, requests: Budget, responses: Budget) -> Self {
-        let (passwords, password_queue) = (Budget::new(1), Budget::new(PASSWORDS_WAITING_MAX));
-        Self(Arc::new(Shares { remote, requests, responses, passwords, password_queue }))
+        let (passwords, password_queue, short_reads, lists) = Default::default();
+        Self(Arc::new(Shares {
+            remote,
+            requests,
+            responses,
+            passwords,
+            password_queue,
+            short_reads,
+            lists,
+        }))
     }
 
     /// Distinguishes it from all other connections that exist now.
@@ -92,12 +103,22 @@ impl Client {
 
     /// Reserved by the request whose password is being hashed.
     pub(crate) fn passwords(&self) -> &Budget {
-        &self.0.passwords
+        self.0.passwords.get_or_init(|| Budget::new(1))
     }
 
     /// Reserved by each request that waits for [`Self::passwords`].
     pub(crate) fn password_queue(&self) -> &Budget {
-        &self.0.password_queue
+        self.0.password_queue.get_or_init(|| Budget::new(PASSWORDS_WAITING_MAX))
+    }
+
+    /// Its share of the blocking threads of its serving thread.
+    pub(crate) fn short_reads(&self) -> &OnceLock<Budget> {
+        &self.0.short_reads
+    }
+
+    /// Its share of the threads for long work.
+    pub(crate) fn lists(&self) -> &OnceLock<Budget> {
+        &self.0.lists
     }
 }
 

@@ -22,6 +22,8 @@ use crate::api::call::{Caller, Client};
 use crate::runtime::unless;
 use turns::Turns;
 
+#[cfg(test)]
+mod tests;
 mod turns;
 
 /// Units of a serving thread's queues: about a millisecond of work.

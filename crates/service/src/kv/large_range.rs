@@ -11,18 +11,23 @@ use bytes::{Bytes, BytesMut};
 use machine::{Page, RangePager, RangeReply, Reader, Record};
 use proto::etcdserverpb::{RangeRequest, ResponseHeader};
 
+use crate::admission::Permit;
 use crate::api::errors;
 use crate::api::payload::{NextPiece, PIECE_BYTES, Payload, Pieces, field_len};
 use crate::api::status::Status;
 use crate::budget::{Account, Budget, Reservation};
 use crate::context::Context;
+use crate::fair_queue::Cost;
 use crate::kv::encode::{RangeEnd, piece, put_range_end, put_record, range_head, range_len};
 use crate::kv::{self, Ranged};
+use crate::worker_pool::{WorkerPool, Workers};
 
 /// A list is held whole up to so many bytes of records.
 const HELD_BYTES_MAX: usize = 12 << 20;
 /// Keys of a page. The serving thread looks them up, and has other calls to serve.
 const PAGE_KEYS: usize = 256;
+/// What a page takes of the thread's queue.
+pub(crate) const PAGE_COST: Cost = Cost { units: 16, bytes: 0 };
 /// Pages of a list that are read like a get; those of a longer one are read by threads with a lower priority.
 const SHORT_PAGES_MAX: usize = 4;
 /// Memory that reading a page takes: a mebibyte, and a record of the usual size beyond it.
@@ -45,11 +50,11 @@ pub(crate) async fn read(
     context: &Rc<Context>,
     reader: &Reader,
     request: &RangeRequest,
-    budget: &Budget,
+    permit: Option<&Permit<'_>>,
 ) -> Result<Ranged, Status> {
     let mut attempts = 1;
     loop {
-        match read_once(context, reader, request, budget).await {
+        match read_once(context, reader, request, permit).await {
             Err(refused)
                 if refused == errors::COMPACTED
                     && request.revision <= 0
@@ -67,13 +72,14 @@ async fn read_once(
     context: &Rc<Context>,
     reader: &Reader,
     request: &RangeRequest,
-    budget: &Budget,
+    permit: Option<&Permit<'_>>,
 ) -> Result<Ranged, Status> {
-    let (pager, mut account) = open_pager(context, reader, request, budget).await?;
+    let budget = permit.map_or(&context.options.responses, Permit::responses);
+    let (pager, mut account) = open_pager(context, reader, request, permit).await?;
     let pager_bytes = pager.bytes_held();
     account.shrink_to(pager_bytes);
     let header_revision = pager.header_revision();
-    let mut pages = PageReader::new(pager, context);
+    let mut pages = PageReader::new(pager, context, permit);
     let mut kvs = Vec::new();
     let (mut records, mut records_len) = (0, 0);
     let mut is_held = true;
@@ -111,19 +117,22 @@ pub(crate) async fn open_pager(
     context: &Rc<Context>,
     reader: &Reader,
     request: &RangeRequest,
-    budget: &Budget,
+    permit: Option<&Permit<'_>>,
 ) -> Result<(RangePager, Account), Status> {
+    let budget = permit.map_or(&context.options.responses, Permit::responses);
     let mut account = budget.account();
     if RangePager::can_page(request) {
         return Ok((reader.pager(request)?, account));
     }
     let (reader, request) = (reader.clone(), request.clone());
-    context
-        .read_blocking(move || {
-            let pager = reader.pager_within(&request, &mut |bytes| account.take(bytes))?;
-            Ok((pager, account))
-        })
-        .await
+    let sort = move || {
+        let pager = reader.pager_within(&request, &mut |bytes| account.take(bytes))?;
+        Ok((pager, account))
+    };
+    match permit {
+        Some(permit) => context.read_blocking_for(permit.client(), sort).await,
+        None => context.read_blocking(sort).await,
+    }
 }
 
 async fn send_in_pages(
@@ -150,14 +159,21 @@ async fn send_in_pages(
 #[derive(Debug)]
 pub(crate) struct PageReader {
     context: Rc<Context>,
+    /// `None` if the member reads for itself.
+    permit: Option<Box<Permit<'static>>>,
     /// Lent to other threads while they read the disk.
     pager: Option<RangePager>,
     pages_read: usize,
 }
 
 impl PageReader {
-    pub(crate) fn new(pager: RangePager, context: &Rc<Context>) -> Self {
-        Self { context: Rc::clone(context), pager: Some(pager), pages_read: 0 }
+    pub(crate) fn new(
+        pager: RangePager,
+        context: &Rc<Context>,
+        permit: Option<&Permit<'_>>,
+    ) -> Self {
+        let permit = permit.map(|permit| Box::new(permit.to_owned()));
+        Self { context: Rc::clone(context), permit, pager: Some(pager), pages_read: 0 }
     }
 
     /// Returns to the first page.
@@ -168,6 +184,9 @@ impl PageReader {
     /// Reads the next page. A compaction may have removed it, and the disk may fail.
     pub(crate) async fn next(&mut self) -> Result<Page, Status> {
         self.context.runtime.yield_now().await;
+        if let Some(permit) = &self.permit {
+            permit.take(&self.context, &self.context.queues.calls, PAGE_COST).await?;
+        }
         let mut pager = self.pager.take().ok_or(errors::STOPPED)?;
         let collected = pager.collect(PAGE_KEYS)?;
         let (pager, page) = if collected.is_resident() {
@@ -178,14 +197,21 @@ impl PageReader {
                 let page = pager.read(collected);
                 (pager, page)
             };
-            let is_short = self.pages_read < SHORT_PAGES_MAX;
-            let workers = &self.context.workers;
-            let workers = if is_short { &workers.short } else { &workers.lists };
-            workers.run(read).await?
+            self.workers().run(read).await?
         };
         self.pager = Some(pager);
         self.pages_read += 1;
         self.context.check_read(page)
+    }
+
+    fn workers(&self) -> WorkerPool {
+        let Workers { short, lists, .. } = &self.context.workers;
+        match (&self.permit, self.pages_read < SHORT_PAGES_MAX) {
+            (Some(permit), true) => short.shared_by(permit.client().short_reads()),
+            (Some(permit), false) => lists.shared_by(permit.client().lists()),
+            (None, true) => short.clone(),
+            (None, false) => lists.clone(),
+        }
     }
 }
 

@@ -81,8 +81,7 @@ async fn timed_range(
                 Box::pin(read_with_v2(context, permit, right, request)).await
             }
             _ => {
-                let budget = permit.map_or(&context.options.responses, Permit::responses);
-                let answer = read_range(context, request, budget).await;
+                let answer = read_range(context, request, permit).await;
                 right.confirm(context).and(answer)
             }
         },
@@ -142,8 +141,9 @@ fn log_slow_read(
 async fn read_range(
     context: &Rc<Context>,
     request: &RangeRequest,
-    budget: &Budget,
+    permit: Option<&Permit<'_>>,
 ) -> Result<Ranged, Status> {
+    let budget = permit.map_or(&context.options.responses, Permit::responses);
     if let Some(found) = context.reader().range_resident(request) {
         let (revision, reply) = found?;
         if let Some(ranged) = resident(context, revision, reply, budget) {
@@ -155,7 +155,7 @@ async fn read_range(
             return Ok(ranged);
         }
     }
-    Box::pin(large_range::read(context, context.reader(), request, budget)).await
+    Box::pin(large_range::read(context, context.reader(), request, permit)).await
 }
 
 /// Reads a range that includes keys of the v2 API, as far as the client may see them.
@@ -166,7 +166,7 @@ async fn read_with_v2(
     request: &RangeRequest,
 ) -> Result<Ranged, Status> {
     let reader = right.reader_of_v2(context, permit).await?;
-    let answer = large_range::read(context, &reader, request, permit.responses()).await;
+    let answer = large_range::read(context, &reader, request, Some(permit)).await;
     right.confirm(context).and(answer)
 }
 
@@ -333,7 +333,7 @@ async fn read_only_txn(
     let mut account = permit.responses().account();
     let request = Arc::clone(request);
     let answer = context
-        .read_blocking(move || {
+        .read_blocking_for(permit.client(), move || {
             // Twice: as records, and as the message.
             let (revision, reply) = reader.txn(&request, &mut |bytes| account.take(2 * bytes))?;
             Ok((revision, reply, account.close()))

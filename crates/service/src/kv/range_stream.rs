@@ -19,7 +19,7 @@ use crate::api::streams::{Disconnected, ResponseStream};
 use crate::budget::{Budget, FREE_BYTES, Reservation};
 use crate::context::Context;
 use crate::kv::encode;
-use crate::kv::large_range::{PageReader, open_pager};
+use crate::kv::large_range::{PAGE_COST, PageReader, open_pager};
 
 /// How often a chunk is in memory until it is sent: as records, as `RangeResponse`, and wrapped.
 const COPIES: usize = 3;
@@ -42,13 +42,12 @@ pub(crate) async fn stream(
     } else {
         Cow::Borrowed(context.reader())
     };
-    let budget = permit.responses();
     if !request.count_only && !RangePager::can_page(&request) {
-        return stream_sorted(context, &reader, &request, budget, right, out).await;
+        return stream_sorted(context, &reader, &request, permit, right, out).await;
     }
     let mut chunks = Chunks::new(request, context.options.request_bytes_max);
     loop {
-        let (revision, reply, held) = read_chunk(context, &reader, &chunks, budget).await?;
+        let (revision, reply, held) = read_chunk(context, &reader, &chunks, permit).await?;
         right.confirm(context)?;
         let header_revision = chunks.pin(revision);
         match chunks.take(reply) {
@@ -58,6 +57,7 @@ pub(crate) async fn stream(
                 return send(out, encode::range(&header, reply, None), held).await;
             }
         }
+        permit.take(context, &context.queues.calls, PAGE_COST).await?;
     }
 }
 
@@ -69,19 +69,19 @@ async fn stream_sorted(
     context: &Rc<Context>,
     reader: &Reader,
     request: &RangeRequest,
-    budget: &Budget,
+    permit: &Permit<'_>,
     right: ReadRight,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
-    let (pager, mut account) = open_pager(context, reader, request, budget).await?;
+    let (pager, mut account) = open_pager(context, reader, request, Some(permit)).await?;
     account.shrink_to(pager.bytes_held());
     let _pager_held = account.close();
     let header_revision = pager.header_revision();
-    let mut pages = PageReader::new(pager, context);
+    let mut pages = PageReader::new(pager, context, Some(permit));
     loop {
         let Page { kvs, end } = pages.next().await?;
         let bytes = COPIES * kvs.iter().map(|record| record.len()).sum::<usize>();
-        let held = hold_chunk(context, budget, bytes).await?;
+        let held = hold_chunk(context, permit.responses(), bytes).await?;
         right.confirm(context)?;
         let (more, count) = end.unwrap_or_default();
         let reply = RangeReply { kvs, more, count };
@@ -98,9 +98,9 @@ async fn read_chunk(
     context: &Rc<Context>,
     reader: &Reader,
     chunks: &Chunks,
-    budget: &Budget,
+    permit: &Permit<'_>,
 ) -> Result<(i64, RangeReply, Option<Reservation>), Status> {
-    let request = chunks.next_request();
+    let (request, budget) = (chunks.next_request(), permit.responses());
     if let Some(resident) = reader.range_resident(&request) {
         let (revision, reply) = resident?;
         let bytes = COPIES * reply.kvs.iter().map(|record| record.len()).sum::<usize>();
@@ -109,7 +109,7 @@ async fn read_chunk(
     let reader = reader.clone();
     let mut account = budget.account();
     context
-        .read_blocking(move || {
+        .read_blocking_for(permit.client(), move || {
             let mut take = |bytes: usize| account.take(COPIES * bytes);
             let (revision, reply) = reader.range_within(&request, &mut take)?;
             Ok((revision, reply, account.close()))

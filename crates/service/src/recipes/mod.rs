@@ -170,7 +170,7 @@ async fn enter(
         failure: vec![op(request_op::Request::RequestRange(get))],
     };
     let entry = Entry::new(&context, Some(&permit), request_of(txn)).map_err(as_recipe_error)?;
-    let outcome = match entry.outcome(&context).await {
+    let outcome = match entry.outcome(&context, Some(&permit)).await {
         Ok(outcome) => outcome,
         Err(failure) => {
             // A lease of its own takes the key with it, and refuses a transaction that is applied later.
@@ -372,7 +372,7 @@ async fn outcome_of_all(
     while !context.node.has_ended() {
         // Encoded each time, since the auth revision may have changed.
         let entry = Entry::with_id(context, None, id, request.clone()).ok()?;
-        match entry.outcome(context).await {
+        match entry.outcome(context, None).await {
             Ok(Outcome { result: Err(Refusal::Auth(AuthRefusal::RevisionOld)), .. }) => {}
             Ok(outcome) => return Some(outcome),
             Err(_failure) => context.sleep(RETRY_PAUSE).await,

@@ -95,7 +95,7 @@ async fn for_each<T: DeserializeOwned>(
     mut visit: impl FnMut(T) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
     let prefix = kind.key("");
-    let mut pages = Tree::current(context).pages(prefix.clone(), prefix_end(&prefix))?;
+    let mut pages = Tree::current(context).pages(None, prefix.clone(), prefix_end(&prefix))?;
     loop {
         let page = pages.next().await?;
         for record in &page.kvs {

@@ -124,7 +124,7 @@ async fn revoke_inherited(context: &Rc<Context>, term: u64) -> Result<(), Status
 /// Returns the expirations and leases of a directory and all in it, the earliest first.
 async fn leases_below(tree: &Tree, directory: &Path) -> Result<Vec<(Duration, i64)>, Status> {
     let (start, end) = Area::Nodes.subtree(directory);
-    let mut pages = tree.pages(start, end)?;
+    let mut pages = tree.pages(None, start, end)?;
     let mut leases = Vec::new();
     loop {
         let page = pages.next().await?;

@@ -35,7 +35,7 @@ pub(super) async fn transact(
         return Err(errors::PERMISSION_DENIED);
     }
     let entry = Entry::new(context, permit, request_of(txn))?;
-    let Outcome { revision, result } = entry.outcome(context).await?;
+    let Outcome { revision, result } = entry.outcome(context, permit).await?;
     match result.map_err(Status::from) {
         Ok(Reply::Txn(txn)) if !txn.succeeded => Ok(None),
         Ok(reply) => Ok(Some(Applied { entry, revision, reply })),

@@ -94,10 +94,15 @@ impl Tree {
         List { tree, permit, directory, is_recursive, end, position, pages: None }
     }
 
-    pub(super) fn pages(&self, key: Bytes, range_end: Bytes) -> Result<PageReader, Status> {
+    pub(super) fn pages(
+        &self,
+        permit: Option<&Permit<'_>>,
+        key: Bytes,
+        range_end: Bytes,
+    ) -> Result<PageReader, Status> {
         let revision = self.revision;
         let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
-        Ok(PageReader::new(self.context.reader().pager(&request)?, &self.context))
+        Ok(PageReader::new(self.context.reader().pager(&request)?, &self.context, permit))
     }
 
     /// Returns up to `limit` records of a range.
@@ -180,7 +185,7 @@ impl List {
         let Position { innermost, next, is_complete } = &mut self.position;
         let mut pages = match self.pages.take() {
             Some(pages) => pages,
-            None => self.tree.pages(next.clone(), self.end.clone())?,
+            None => self.tree.pages(Some(&self.permit), next.clone(), self.end.clone())?,
         };
         let page = pages.next().await?;
         let (mut nodes, mut last) = (Vec::new(), None);

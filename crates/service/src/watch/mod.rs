@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use machine::watch::{self, Answer, Body, CatchUp, Header, Hub, Refused, StreamId};
 use machine::{EventBatch, Reader};
-use node::Now;
+use node::{Failure, Now};
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request};
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
@@ -26,6 +26,7 @@ use crate::api::errors;
 use crate::api::status::Status;
 use crate::api::streams::{Disconnected, RequestStream, ResponseStream};
 use crate::context::{Context, Options};
+use crate::fair_queue::Cost;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
 use crate::pressure::Level;
@@ -197,7 +198,11 @@ pub(crate) async fn serve(
             Turn::Send => {
                 stream.send_answers(permit, &mut v2_sight, out).await?;
             }
-            Turn::Request(Ok(Some(message))) => stream.request(permit, message, &mut progress)?,
+            Turn::Request(Ok(Some(message))) => {
+                let taken =
+                    permit.take(context, &context.queues.calls, Cost::call(message.len())).await;
+                stream.request(permit, message, taken.err(), &mut progress)?;
+            }
             Turn::Request(Ok(None)) => has_requests = false,
             Turn::Request(Err(broken)) => {
                 context.thread_stats().watch_broken(&broken);
@@ -267,10 +272,12 @@ impl OpenStream {
         Poll::Pending
     }
 
+    /// Serves a request. If the thread's queue has `refused` it, a creation fails, and the stream's other watchers stay.
     fn request(
         &self,
         permit: &Permit<'_>,
         message: Bytes,
+        refused: Option<Failure>,
         progress: &mut ProgressTimer<'_>,
     ) -> Result<(), Status> {
         let request: WatchRequest = decode(message)
@@ -280,7 +287,10 @@ impl OpenStream {
                 if create.progress_notify {
                     progress.start();
                 }
-                let room = self.context.check_memory(Level::Low);
+                let room = match refused {
+                    Some(failure) => Err(failure.into()),
+                    None => self.context.check_memory(Level::Low),
+                };
                 let subscriber = room
                     .map_err(|status| Refused::Denied(status.message))
                     .and_then(|()| rights::check(&self.context, permit, &create));

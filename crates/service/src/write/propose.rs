@@ -4,7 +4,7 @@ use bytes::Bytes;
 use machine::{Author, Outcome, ReadError, Reply, RequestKind};
 use node::{Failure, Now};
 use prost::Message;
-use proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
+use proto::etcdserverpb::{InternalRaftRequest, RequestHeader, TxnRequest, request_op};
 
 use crate::admission::access::ReadRight;
 use crate::admission::identity::author;
@@ -13,6 +13,12 @@ use crate::api::errors;
 use crate::api::status::Status;
 use crate::budget::{Account, Reservation};
 use crate::context::Context;
+use crate::fair_queue::Cost;
+
+/// Bytes of an entry that cost as much as a small put.
+const BYTES_PER_UNIT: usize = 4 << 10;
+/// Operations of a transaction likewise.
+const OPS_PER_UNIT: usize = 4;
 
 /// Wraps a request in an `InternalRaftRequest`: `log_request!(put, request)`.
 macro_rules! log_request {
@@ -50,6 +56,8 @@ pub(crate) struct Entry {
     pub(crate) data: Bytes,
     /// Whether a client of v3 reads keys of the v2 API with it.
     reads_v2: bool,
+    /// Operations of its transaction.
+    ops: u32,
 }
 
 impl Entry {
@@ -97,7 +105,8 @@ impl Entry {
             // a forbidden range would be executed there, and refused elsewhere.
             ReadRight::to_execute(context, permit, txn)?.confirm(context)?;
         }
-        Ok(Self { kind: kind(&request), id, data: request.encode_to_vec().into(), reads_v2 })
+        let ops = request.txn.as_ref().map_or(0, ops);
+        Ok(Self { kind: kind(&request), id, data: request.encode_to_vec().into(), reads_v2, ops })
     }
 
     /// Waits until the entry is applied here. Returns the revision, the reply, and the memory that is reserved for it.
@@ -106,7 +115,7 @@ impl Entry {
         context: &Context,
         permit: Option<&Permit<'_>>,
     ) -> Result<(i64, Reply, Option<Reservation>), Status> {
-        let Outcome { revision, result } = self.outcome(context).await?;
+        let Outcome { revision, result } = self.outcome(context, permit).await?;
         let reply = result?;
         if reply.is_complete() {
             return Ok((revision, reply, None));
@@ -118,11 +127,31 @@ impl Entry {
     }
 
     /// Waits for the outcome, whose reply may lack records. After most failures the request may still be applied.
-    pub(crate) async fn outcome(&self, context: &Context) -> Result<Outcome, Failure> {
+    ///
+    /// A client's request waits for its turn in the log. The member's own requests, without a permit, do not.
+    pub(crate) async fn outcome(
+        &self,
+        context: &Context,
+        permit: Option<&Permit<'_>>,
+    ) -> Result<Outcome, Failure> {
         let in_flight = InFlight::new(context, self.kind);
-        let proposed = context.node.propose(self.id, self.data.clone()).await;
+        let units = match permit {
+            Some(permit) => {
+                permit.take(context, &context.options.queues.log, self.cost()).await.map(Some)
+            }
+            None => Ok(None),
+        };
+        let proposed = match units {
+            Ok(units) => context.node.propose(self.id, self.data.clone(), units).await,
+            Err(failure) => Err(failure),
+        };
         in_flight.end(proposed.as_ref().err().copied());
         proposed
+    }
+
+    fn cost(&self) -> Cost {
+        let bytes = self.data.len();
+        Cost { units: 1 + bytes / BYTES_PER_UNIT + self.ops as usize / OPS_PER_UNIT, bytes }
     }
 
     /// Reads the records that the reply of the outcome lacks.
@@ -151,6 +180,15 @@ impl Entry {
             read => context.check_read(read),
         }
     }
+}
+
+/// Counts the operations of both branches, on all levels.
+fn ops(txn: &TxnRequest) -> u32 {
+    let counts = txn.success.iter().chain(&txn.failure).map(|op| match &op.request {
+        Some(request_op::Request::RequestTxn(nested)) => 1 + ops(nested),
+        _ => 1,
+    });
+    counts.sum()
 }
 
 /// Returns whether permissions of transactions have to be checked before they get into the log.

@@ -169,6 +169,8 @@ pub struct Summary {
     pub damage_found: Option<bool>,
     /// What came of the calls in the cluster with authentication.
     pub auth: crate::auth::Counts,
+    /// What came of the calls in the cluster with a noisy client.
+    pub noise: crate::noise::Counts,
 }
 
 /// Clients that send requests.

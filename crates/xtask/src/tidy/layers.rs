@@ -76,7 +76,7 @@ const LAYERS: [Crate; 4] = [
             &["api"],
             &["runtime", "stats"],
             &["fair_queue"],
-            &["node_client", "worker_pool"],
+            &["node_client", "queues", "worker_pool"],
             // The context holds what single RPCs keep between calls.
             &[
                 "admission",
