@@ -14,6 +14,7 @@ use server::http::body::{RequestBody, ResponseBody};
 use server::http::handler::Handler;
 use server::http::serving::Limits;
 use server::metrics::GrpcMetrics;
+use server::system::connections::Connections;
 use service::Caller;
 use service::api::decode;
 use service::api::method::Method;
@@ -42,6 +43,7 @@ pub(crate) struct Shared {
     pub(crate) namespace: Option<Namespace>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) feed: Arc<Feed>,
+    pub(crate) connections: Arc<Connections>,
     pub(crate) admission: Admission,
     pub(crate) metrics: Metrics,
 }
@@ -70,6 +72,7 @@ impl Shared {
             feed: Arc::new(Feed::new(&config.namespace, metrics.shared_streams.clone())),
             admission: Admission::new(config.serving_threads, config.memory_bytes)
                 .map_err(|error| format!("cannot start a thread: {error}"))?,
+            connections: Connections::of_clients(config.serving_threads, config.memory_bytes),
             metrics,
             config,
         })

@@ -10,6 +10,7 @@ use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use server::http::body::ResponseBody;
 use server::http::{health, method_not_allowed, metrics, text};
+use service::pressure::Level;
 use tokio::time::timeout;
 
 use crate::handler::Proxy;
@@ -42,6 +43,12 @@ pub(crate) async fn respond(proxy: &Proxy, head: &Parts) -> Response<ResponseBod
             metrics::metrics(crate::metrics::encode(&proxy.shared), &head.headers).await
         }
         "/health" | "/proxy/health" if head.method != Method::GET => method_not_allowed("GET"),
+        "/proxy/health"
+            if proxy.shared.connections.is_full()
+                || proxy.shared.admission.check_memory(Level::Low).is_err() =>
+        {
+            health::report(Some("no room for more clients; add proxies".to_owned()))
+        }
         "/health" | "/proxy/health" => {
             let checked =
                 timeout(HEALTH_TIMEOUT, proxy.upstream.check(Consistency::Linearizable)).await;

@@ -9,7 +9,6 @@ use server::http::HttpOptions;
 use server::listen::accept::{Listener, Protocols};
 use server::listen::serving_thread;
 use server::logging::Level;
-use server::system::connections::Connections;
 use server::system::drain;
 use server::system::shutdown::{Signal, StopSignals};
 use server::tls::{self, ServerTls};
@@ -38,10 +37,9 @@ async fn serve(mut config: Config, signals: StopSignals) -> Result<Option<Signal
     let (address, threads) = (config.listen.clients.address(), config.serving_threads);
     tracing::info!(address, "listening for gRPC proxy client requests");
 
-    let connections = Connections::of_clients(threads, config.memory_bytes);
     let shared = Arc::new(Shared::new(config)?);
     let (drain, draining) = drain::channel();
-    let of_threads = Arc::clone(&shared);
+    let (of_threads, connections) = (Arc::clone(&shared), Arc::clone(&shared.connections));
     let (acceptor, threads) = serving_thread::spawn(threads, connections, &draining, |number| {
         Proxy::new(of_threads, number)
     })

@@ -17,6 +17,10 @@ use crate::tls::ServerTls;
 /// Accepted sockets that may wait for one thread. When it is full the acceptor waits, and the kernel's backlog holds the rest.
 const SOCKETS_WAITING_MAX: usize = 1024;
 
+/// Connections to listeners of metrics that are accepted when clients have taken all others. A failed liveness probe would
+/// restart the process, and its clients would fill the next one.
+const PROBES_MAX: usize = 8;
+
 /// Pause after an error of `accept`.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -69,6 +73,7 @@ pub struct AcceptedSocket {
 pub struct Acceptor {
     threads: Arc<[mpsc::Sender<AcceptedSocket>]>,
     connections: Arc<Connections>,
+    probes: Arc<Connections>,
 }
 
 impl Acceptor {
@@ -80,7 +85,10 @@ impl Acceptor {
     ) -> (Self, Vec<mpsc::Receiver<AcceptedSocket>>) {
         let channels = (0..count).map(|_| mpsc::channel(SOCKETS_WAITING_MAX));
         let (threads, receivers): (Vec<_>, Vec<_>) = channels.unzip();
-        (Self { threads: threads.into(), connections }, receivers)
+        (
+            Self { threads: threads.into(), connections, probes: Connections::new(PROBES_MAX) },
+            receivers,
+        )
     }
 
     /// Accepts connections until draining begins.
@@ -104,8 +112,14 @@ impl Acceptor {
     }
 
     async fn distribute(&self, next: &mut usize, socket: Socket, protocols: &Protocols) {
+        let is_probe =
+            !protocols.grpc && protocols.http.as_ref().is_some_and(|http| http.metrics_only);
+        let slot = match self.connections.admit().await {
+            None if is_probe => self.probes.admit().await,
+            slot => slot,
+        };
         // Without a slot the socket is closed, which refuses the connection.
-        let Some(slot) = self.connections.admit().await else { return };
+        let Some(slot) = slot else { return };
         *next = (*next + 1) % self.threads.len();
         let accepted = AcceptedSocket { socket, protocols: protocols.clone(), slot };
         // Fails only when the thread has ended because the member drains; the socket is closed then.

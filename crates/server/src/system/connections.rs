@@ -125,6 +125,12 @@ impl Connections {
         Some(Slot { connections: Arc::clone(self), key, activity, close, _permit: permit })
     }
 
+    /// Returns whether a new connection would be refused.
+    pub fn is_full(&self) -> bool {
+        self.free.available_permits() == 0
+            && self.state.lock().open.iter().find_map(Entry::idle).is_none()
+    }
+
     /// Closes the connections that have been idle for longest. Returns false if none is idle.
     fn close_idle(&self) -> bool {
         let mut state = self.state.lock();

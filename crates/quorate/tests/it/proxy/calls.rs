@@ -32,7 +32,7 @@ async fn equal_gets_share_calls_and_are_never_stale() {
 #[tokio::test]
 async fn lists_larger_than_the_memory_for_responses_pass_unless_they_have_to_be_rewritten() {
     let member = Setup::new().start();
-    let small = "--answer-memory-bytes=16777216";
+    let small = "--answer-memory-bytes=25165824";
     let (_plain, plain) = proxy(member.url(), &[small]).await;
     let (_inside, inside) = proxy(member.url(), &[small, "--namespace=n/"]).await;
     for number in 10..35 {
@@ -112,7 +112,12 @@ async fn a_put_passes_the_waiting_puts_of_another_connection() {
     let (proxy, noisy) = proxy(member.url(), &["--serving-threads=1"]).await;
     noisy.put("k", "v").await.unwrap();
     let waiting = async || {
-        metric(&proxy, "/proxy/metrics", "quorate_queue_waiting_calls{queue=\"writes\"}").await
+        metric(
+            &proxy,
+            "/proxy/metrics",
+            "quorate_queue_waiting_calls{address=\"127.0.0.1\",queue=\"writes\"}",
+        )
+        .await
     };
     member.signal(Signal::STOP);
     // Each takes four units.

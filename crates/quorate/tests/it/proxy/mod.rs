@@ -39,10 +39,11 @@ pub(crate) async fn proxy(endpoints: &str, flags: &[&str]) -> (Server, Client) {
     (process, client)
 }
 
-/// Returns the value of the first series that begins with `series`.
+/// Returns the value of the first series that begins with `series`, or 0 if none has these labels.
 async fn metric(proxy: &Server, path: &str, series: &str) -> usize {
     let text = http1::get(proxy.address(), path).await.body;
-    let line = text.lines().find(|line| line.starts_with(series)).expect("the series exists");
+    assert!(text.contains(series.split('{').next().unwrap_or_default()), "no {series}");
+    let Some(line) = text.lines().find(|line| line.starts_with(series)) else { return 0 };
     line.rsplit(' ').next().and_then(|value| value.parse().ok()).expect("a count")
 }
 

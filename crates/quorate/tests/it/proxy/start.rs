@@ -3,10 +3,11 @@
 use proto::etcdserverpb::MemberListRequest;
 use rustix::process::Signal;
 
-use super::{proxy, start, until};
+use super::{from, proxy, start, until};
 use crate::client::Client;
 use crate::harness::{Setup, binary, run_to_end, steady_port};
 use crate::http1;
+use crate::watch::open_watch;
 
 #[test]
 fn settings_that_cannot_work_stop_the_start() {
@@ -63,6 +64,28 @@ async fn the_member_list_names_the_running_proxies_and_has_the_id_of_the_cluster
     until("both are registered", async || list(&client).await == ["a:1", "b:1"]).await;
     second.signal(Signal::TERM);
     until("one has left", async || list(&client).await == ["a:1"]).await;
+}
+
+#[tokio::test]
+async fn a_full_proxy_answers_probes_and_is_not_ready() {
+    let member = Setup::new().start();
+    let [clients, probes] = [(); 2].map(|()| format!("127.0.0.1:{}", steady_port()));
+    let line = format!(
+        "grpc-proxy start --endpoints={} --listen-addr={clients} --metrics-addr=http://{probes}",
+        member.url()
+    );
+    let setup =
+        Setup::exact(line.split(' ').map(str::to_owned).collect()).after_shell("ulimit -n 80");
+    let proxy = setup.client_url(format!("http://{clients}")).spawn();
+    proxy.wait_for_line("started gRPC proxy");
+    let status = async |path| http1::get(probes.parse().unwrap(), path).await.status;
+    let mut watches = Vec::new();
+    for _ in 0..16 {
+        watches.push(open_watch(&Client::connect(&proxy).await, from(0)).await);
+    }
+    assert_eq!([status("/proxy/metrics").await, status("/proxy/health").await], [200, 503]);
+    watches.clear();
+    until("it is ready", async || status("/proxy/health").await == 200).await;
 }
 
 #[tokio::test]
