@@ -499,13 +499,13 @@ fn errors_about_keys_name_the_file_and_the_cause() {
 #[test]
 fn an_expired_generated_certificate_is_replaced() {
     let directory = tempfile::tempdir().unwrap();
-    let (cert, key) = generate::self_signed(directory.path(), &["localhost"], 1).unwrap();
+    let (cert, key) = self_signed(directory.path(), &["localhost"], 1).unwrap();
     let mut params = CertificateParams::default();
     params.not_after = rcgen::date_time_ymd(2021, 1, 1);
     let key = KeyPair::from_pem(&fs::read_to_string(key).unwrap()).unwrap();
     let expired = params.self_signed(&key).unwrap().pem();
     fs::write(&cert, &expired).unwrap();
-    generate::self_signed(directory.path(), &["localhost"], 1).unwrap();
+    self_signed(directory.path(), &["localhost"], 1).unwrap();
     assert_ne!(fs::read_to_string(&cert).unwrap(), expired);
 }
 

@@ -27,15 +27,13 @@ async fn users_share_neither_watches_nor_gets() {
     let (first, second, third) = tokio::join!(get(&place.root), get(&place.root), get(&guest));
     assert!(first.is_ok() && second.is_ok());
     assert_refused(third, "permission denied");
-    let mut watches = Vec::new();
     for (token, is_refused) in [(Some(&place.root), false), (Some(&guest), true), (None, true)] {
         let metadata = token.map(|token| ("token", token.to_str().unwrap()));
         let mut watch = open_watch_with(&client, from(0), metadata.as_slice()).await;
         watch.create(from(0)).await;
         assert_eq!(next(&mut watch).await.unwrap().canceled, is_refused);
-        watches.push(watch);
+        assert_eq!(shared_streams(&proxy).await, 0);
     }
-    assert_eq!(shared_streams(&proxy).await, 0);
 }
 
 #[tokio::test]

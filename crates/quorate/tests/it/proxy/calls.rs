@@ -70,6 +70,7 @@ async fn renewals_share_streams_and_end_with_the_last_request_of_a_client() {
             .await
             <= 64
     );
+    drop(streams);
     let id = grant(&client, 3).await;
     client.kv().put(PutRequest { key: "k".into(), lease: id, ..Default::default() }).await.unwrap();
     let (requests, mut responses) = keep_alive(&client, id).await;

@@ -86,7 +86,7 @@ async fn expect_revisions(watch: &mut Watch, first: i64, last: i64) {
             response.events.iter().flat_map(|event| &event.kv).map(|record| record.mod_revision),
         );
     }
-    assert_eq!(seen, Vec::from_iter(first..=last));
+    assert_eq!(seen, (first..=last).collect::<Vec<_>>());
 }
 
 async fn grant(client: &Client, ttl: i64) -> i64 {

@@ -84,7 +84,7 @@ async fn a_full_proxy_answers_probes_and_is_not_ready() {
         watches.push(open_watch(&Client::connect(&proxy).await, from(0)).await);
     }
     assert_eq!([status("/proxy/metrics").await, status("/proxy/health").await], [200, 503]);
-    watches.clear();
+    drop(watches);
     until("it is ready", async || status("/proxy/health").await == 200).await;
 }
 
