@@ -16,10 +16,19 @@ use crate::upstream::Lane;
 
 /// Units of each kind of call that are at the member at a time.
 const IN_FLIGHT_UNITS: usize = 512;
-/// A call takes one unit, and one more for so many bytes.
+/// A call takes one more unit for so many bytes.
 const UNIT_BYTES: usize = 4 << 10;
-/// The member has a long list in work for much longer than a get.
-const LIST_UNITS: usize = 8;
+/// The lanes that have a queue, with its name and the units of a call. They are separate, so that what is slow or lacks a
+/// quorum does not hold up the rest. A member works on a list for much longer than on a get, and hashes one password of a
+/// connection at a time.
+const QUEUES: [(Lane, &str, usize); 6] = [
+    (Lane::Gets, "gets", 1),
+    (Lane::SerializableGets, "serializable_gets", 1),
+    (Lane::Lists, "lists", 8),
+    (Lane::SerializableLists, "serializable_lists", 8),
+    (Lane::Writes, "writes", 1),
+    (Lane::Logins, "logins", 128),
+];
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 const MEMORY_LOW: Status = Status::fixed(
@@ -30,10 +39,8 @@ const MEMORY_LOW: Status = Status::fixed(
 /// The queues of the process.
 #[derive(Debug)]
 pub(crate) struct Admission {
-    // Separate, so that writes without a quorum and long lists do not hold up gets.
-    gets: FairQueue,
-    lists: FairQueue,
-    writes: FairQueue,
+    /// In the order of [`QUEUES`].
+    in_flight: [FairQueue; QUEUES.len()],
     threads: Vec<Turns>,
     pressure: Arc<Pressure>,
 }
@@ -55,11 +62,11 @@ impl Admission {
                 bytes_max: memory::fit(bytes_max, memory_bytes),
             }
         };
-        let [gets, lists, writes] = [(); 3].map(|()| FairQueue::in_flight(bounds(IN_FLIGHT_UNITS)));
+        let in_flight = QUEUES.map(|_| FairQueue::in_flight(bounds(IN_FLIGHT_UNITS)));
         let per_turn = || FairQueue::per_turn(bounds(THREAD_UNITS));
         let threads =
             (0..threads).map(|_| Turns { calls: per_turn(), keep_alives: per_turn() }).collect();
-        Ok(Self { gets, lists, writes, threads, pressure: memory::watch(memory_bytes)? })
+        Ok(Self { in_flight, threads, pressure: memory::watch(memory_bytes)? })
     }
 
     /// Returns the queues of the calling thread, which refills them from now on.
@@ -83,11 +90,9 @@ impl Admission {
         caller: &Caller,
         bytes: usize,
     ) -> Result<Option<Units>, Status> {
-        let (queue, units) = match lane {
-            Lane::Gets => (&self.gets, 1),
-            Lane::Lists => (&self.lists, LIST_UNITS),
-            Lane::Writes => (&self.writes, 1),
-            Lane::Urgent | Lane::Long => return Ok(None),
+        let mut queues = self.in_flight.iter().zip(&QUEUES);
+        let Some((queue, (.., units))) = queues.find(|(_, (of, ..))| *of == lane) else {
+            return Ok(None);
         };
         take(queue, caller, Cost { units: units + bytes / UNIT_BYTES, bytes }).await.map(Some)
     }
@@ -98,7 +103,7 @@ impl Admission {
             .threads
             .iter()
             .flat_map(|turns| [("calls", &turns.calls), ("keep_alives", &turns.keep_alives)]);
-        of_threads.chain([("gets", &self.gets), ("lists", &self.lists), ("writes", &self.writes)])
+        of_threads.chain(QUEUES.iter().map(|(_, name, _)| *name).zip(&self.in_flight))
     }
 }
 

@@ -79,6 +79,14 @@ fn member(name: &str, url: &str) -> Member {
     Member { name: name.to_owned(), client_urls: vec![url.to_owned()], ..Member::default() }
 }
 
+fn hint(upstream: &Upstream) -> &'static str {
+    if upstream.cluster().needs_user() {
+        "; --cert has to name a user with that permission"
+    } else {
+        ""
+    }
+}
+
 fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
@@ -106,7 +114,7 @@ pub(crate) async fn register(shared: Arc<Shared>, upstream: Upstream, draining: 
     let stay = async {
         loop {
             if let Err(status) = stay_registered(&upstream, &put, registration.ttl, &lease).await {
-                tracing::warn!(error = %status.message, "could not register; with authentication, the user of --cert has to read and write below --resolver-prefix");
+                tracing::warn!(error = %status.message, "could not register below --resolver-prefix{}", hint(&upstream));
             }
             sleep(REGISTER_PAUSE).await;
         }
@@ -170,7 +178,7 @@ pub(crate) async fn sync_endpoints(upstream: Upstream) {
                 }
             }
             Err(status) => {
-                tracing::warn!(error = %status.message, "could not update the endpoints; with authentication, --cert has to name a user")
+                tracing::warn!(error = %status.message, "could not update the endpoints{}", hint(&upstream))
             }
         }
     }

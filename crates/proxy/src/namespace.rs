@@ -212,7 +212,9 @@ impl Pass<'_> {
 }
 
 /// Reads a field. Returns its number, and its content if it has a length.
-fn next_field<'a>(rest: &mut &'a [u8]) -> Result<(u32, Option<&'a [u8]>), prost::DecodeError> {
+pub(crate) fn next_field<'a>(
+    rest: &mut &'a [u8],
+) -> Result<(u32, Option<&'a [u8]>), prost::DecodeError> {
     let (tag, wire_type) = decode_key(rest)?;
     let mut value = *rest;
     skip_field(wire_type, tag, rest, DecodeContext::default())?;

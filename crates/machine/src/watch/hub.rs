@@ -211,6 +211,18 @@ impl Hub {
         watchers.filter_map(|(id, slot)| is_active(*slot).then_some(*id)).collect()
     }
 
+    /// Returns the streams and ids of the watchers that have to read `revision` from history.
+    pub fn lagging_at(&self, revision: i64) -> Vec<(StreamId, i64)> {
+        let watchers = self.watchers.iter().map(|(_, watcher)| watcher);
+        watchers
+            .filter(|watcher| {
+                watcher.next <= revision
+                    && !matches!(watcher.state, State::Synced | State::Compacted)
+            })
+            .map(|watcher| (StreamId(watcher.stream), watcher.id))
+            .collect()
+    }
+
     fn end(&mut self, stream: StreamId, watch_id: i64, history: &impl History, how: Body) {
         let Some(found) = self.streams.get_mut(stream.0 as usize) else { return };
         let Some(watcher) = found.watchers.remove(&watch_id) else { return };

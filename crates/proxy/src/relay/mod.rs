@@ -1,7 +1,9 @@
 //! Relayed calls: messages and statuses pass as bytes, and only a namespace changes them.
 
+mod pace;
 mod response;
 
+use std::cell::Cell;
 use std::future::poll_fn;
 
 use bytes::{Bytes, BytesMut};
@@ -13,11 +15,13 @@ use service::api::payload::{FRAME_LEN, PIECE_BYTES, Payload, put_frame};
 use service::api::status::Status;
 use service::api::streams::{RequestStream, ResponseStream};
 use service::api::{decode, errors};
+use service::fair_queue::Units;
 
 use crate::handler::Proxy;
 use crate::merge::Merger;
 use crate::namespace::Shape;
 use crate::upstream::{Call, Lane, Responses, Sender};
+use pace::{BATCH_BYTES, Pace};
 use response::Relay;
 
 /// The gets of one thread, by request, token and whether they require a leader. The result is `None` if it was not read whole.
@@ -30,28 +34,64 @@ enum Answer {
     Begun(Box<Responses>, usize),
 }
 
+/// A call that the member works on even if it is canceled. It keeps its units until the answer, or short deadlines would evade
+/// the bound.
+struct Uncancelable(Option<(Responses, Option<Units>)>);
+
+impl Uncancelable {
+    async fn answered(mut self) -> Responses {
+        if let Some((responses, _)) = &mut self.0 {
+            let _read_again = responses.next_len().await;
+        }
+        self.0.take().expect("it is taken once").0
+    }
+}
+
+impl Drop for Uncancelable {
+    fn drop(&mut self) {
+        if let Some((mut responses, units)) = self.0.take() {
+            tokio::task::spawn_local(async move {
+                if let Ok(len @ ..=PIECE_BYTES) = responses.next_len().await {
+                    let _unwanted = (responses.take(len).await, responses.end().await);
+                }
+                drop(units);
+            });
+        }
+    }
+}
+
+fn lane(method: Method, message: &Bytes) -> Result<Lane, Status> {
+    Ok(match method {
+        Method::Range | Method::RangeStream => {
+            let RangeRequest { range_end, serializable, .. } = decode(message.clone())?;
+            match (range_end.is_empty(), serializable) {
+                (true, false) => Lane::Gets,
+                (true, true) => Lane::SerializableGets,
+                (false, false) => Lane::Lists,
+                (false, true) => Lane::SerializableLists,
+            }
+        }
+        Method::Put
+        | Method::DeleteRange
+        | Method::Txn
+        | Method::LeaseGrant
+        | Method::LeaseRevoke => Lane::Writes,
+        Method::Authenticate | Method::UserAdd | Method::UserChangePassword => Lane::Logins,
+        _ => Lane::Other,
+    })
+}
+
 pub(crate) async fn unary(
     proxy: &Proxy,
     method: Method,
     caller: &Caller,
     message: Bytes,
 ) -> Result<Payload, Status> {
-    let lane = match method {
-        Method::Range if decode::<RangeRequest>(message.clone())?.range_end.is_empty() => {
-            Lane::Gets
-        }
-        Method::Range => Lane::Lists,
-        Method::Put
-        | Method::DeleteRange
-        | Method::Txn
-        | Method::LeaseGrant
-        | Method::LeaseRevoke => Lane::Writes,
-        _ => Lane::Long,
-    };
+    let lane = lane(method, &message)?;
     let request = request(proxy, method, &message)?;
     drop(message);
     // Before a get is merged, or others would wait for this client's turn.
-    let units = proxy.shared.admission.enter(lane, caller, request.len()).await?;
+    let units = Cell::new(proxy.shared.admission.enter(lane, caller, request.len()).await?);
     let relay = Relay::new(proxy, method, caller);
     let send = async || {
         let mut responses = proxy
@@ -59,13 +99,16 @@ pub(crate) async fn unary(
             .open(lane, method, Sender::Client(caller))
             .await?
             .send_only(request.clone());
+        if matches!(lane, Lane::Writes | Lane::Logins) {
+            responses = Uncancelable(Some((responses, units.take()))).answered().await;
+        }
         let len = responses.next_len().await?;
         Ok(match relay.read_if_room(&mut responses, len).await? {
             Some(whole) => Answer::Whole(whole),
             None => Answer::Begun(Box::new(responses), len),
         })
     };
-    let answer = if matches!(lane, Lane::Gets) {
+    let answer = if matches!(lane, Lane::Gets | Lane::SerializableGets) {
         merged_get(proxy, caller, &request, send).await
     } else {
         send().await
@@ -102,7 +145,7 @@ pub(crate) async fn server_stream(
     message: Bytes,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
-    let lane = if method == Method::RangeStream { Lane::Lists } else { Lane::Long };
+    let lane = lane(method, &message)?;
     let request = request(proxy, method, &message)?;
     drop(message);
     let begun = async {
@@ -112,7 +155,7 @@ pub(crate) async fn server_stream(
         poll_fn(|task| responses.poll_len(task)).await.map(|_len| responses)
     };
     let responses = unless_gone(out, begun).await?;
-    forward(Relay::new(proxy, method, caller), responses, out).await
+    forward(Relay::new(proxy, method, caller), responses, &Pace::default(), out).await
 }
 
 pub(crate) async fn bidi_stream(
@@ -122,20 +165,31 @@ pub(crate) async fn bidi_stream(
     from_client: &mut impl RequestStream,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
-    let lane = if method == Method::LeaseKeepAlive { Lane::Urgent } else { Lane::Long };
+    let lane = if method == Method::LeaseKeepAlive { Lane::Urgent } else { Lane::Watches };
     let Call { mut requests, responses } =
         proxy.upstream.open(lane, method, Sender::Client(caller)).await?;
+    let pace = Pace::default();
     let sent = async {
         while let Some(message) = from_client.message().await? {
             proxy.turns.take(method, caller, message.len()).await?;
-            requests.send(request(proxy, method, &message)?).await;
+            let takes_more = pace.ready(method).await;
+            let (mut batch, mut count) = (BytesMut::from(request(proxy, method, &message)?), 1);
+            while takes_more
+                && batch.len() < BATCH_BYTES
+                && let Some(message) = from_client.message().now_or_never().transpose()?.flatten()
+            {
+                batch.extend_from_slice(&request(proxy, method, &message)?);
+                count += 1;
+            }
+            pace.sent(count);
+            requests.send(batch.freeze()).await;
         }
         requests.finish(Bytes::new());
         Ok(())
     };
     tokio::select! {
         biased;
-        ended = forward(Relay::new(proxy, method, caller), responses, out) => ended,
+        ended = forward(Relay::new(proxy, method, caller), responses, &pace, out) => ended,
         Err(status) = sent => Err(status),
     }
 }
@@ -160,11 +214,14 @@ fn request(proxy: &Proxy, method: Method, message: &[u8]) -> Result<Bytes, Statu
 async fn forward(
     relay: Relay<'_>,
     mut responses: Responses,
+    pace: &Pace,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
     while let Some(len) = unless_gone(out, poll_fn(|task| responses.poll_len(task))).await? {
         if len > PIECE_BYTES {
+            pace.received(1, len);
             responses = Box::pin(relay.send_large(responses, len, out)).await?;
+            pace.forwarded();
             continue;
         }
         let (mut payloads, mut bytes) =
@@ -177,7 +234,9 @@ async fn forward(
             payloads.push(Payload::framed(message?));
             bytes += len;
         }
+        pace.received(payloads.len(), bytes);
         out.send_all(&mut payloads).await.or(Err(errors::CANCELED))?;
+        pace.forwarded();
     }
     Ok(())
 }

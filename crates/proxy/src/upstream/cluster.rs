@@ -4,9 +4,10 @@
 //! answered a linearizable get, because that one has everything that the former member has shown.
 
 use std::hash::{BuildHasher as _, RandomState};
+use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -24,14 +25,18 @@ use crate::Members;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for a failing member to answer once another one has.
+const RECHECK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time without an answer or a leader after which the proxy looks for another member.
 const FAILING_MAX: Duration = Duration::from_secs(3);
-/// Time without a leader after which streams that require one end. It leaves a second to find another member.
-const LEADERLESS_MAX: Duration = Duration::from_secs(4);
+/// Time without a leader after which streams that require one end. It leaves time to find another member.
+const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// Time for an endpoint to connect and answer. It covers an election.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Head start of an endpoint over the next one, so that proxies do not all choose the fastest member.
 const PROBE_DELAY: Duration = Duration::from_millis(100);
+/// Connections to an endpoint that may lead to other members before the proxy chooses again.
+const REDIALS_MAX: usize = 32;
 const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
 /// What all threads know of the cluster.
@@ -47,13 +52,20 @@ pub(crate) struct Cluster {
 }
 
 /// A member, from when the proxy chooses it until it leaves it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Member {
     pub(crate) endpoint: String,
+    /// 0 if unknown: with authentication, checks get no header.
+    id: AtomicU64,
+    refuses_connections: AtomicBool,
     left: SetOnce<()>,
 }
 
 impl Member {
+    fn leave(&self) {
+        let _already = self.left.set(());
+    }
+
     pub(crate) fn is_left(&self) -> bool {
         self.left.initialized()
     }
@@ -82,7 +94,9 @@ impl Cluster {
     /// Waits until there is a member.
     pub(crate) async fn member(&self) -> Arc<Member> {
         let mut changes = self.member.subscribe();
-        let member = changes.wait_for(Option::is_some).await;
+        let member = changes
+            .wait_for(|member| member.as_ref().is_some_and(|member| !member.is_left()))
+            .await;
         member.ok().and_then(|member| member.clone()).expect("the sender is borrowed")
     }
 
@@ -100,8 +114,35 @@ impl Cluster {
         self.needs_user.store(matches!(checked, Checked::NeedsUser), Relaxed);
     }
 
-    pub(super) fn check_now(&self) {
-        self.check_now.notify_one();
+    /// Opens another connection to `member`.
+    pub(super) async fn connect(&self, member: &Arc<Member>) -> io::Result<Rc<Connection>> {
+        let connected = self.connect_to_same(member).await;
+        member.refuses_connections.store(connected.is_err(), Relaxed);
+        connected.inspect_err(|_| self.check_now.notify_one())
+    }
+
+    /// The endpoint may be a load balancer, or a name of several members.
+    async fn connect_to_same(&self, member: &Arc<Member>) -> io::Result<Rc<Connection>> {
+        let id = member.id.load(Relaxed);
+        // They stay open for a balancer that counts connections.
+        let mut others = Vec::new();
+        while id != 0 && others.len() < REDIALS_MAX {
+            let connection = Connection::new(member, &self.settings).await?;
+            match timeout(CHECK_TIMEOUT, self.check(&connection, Consistency::Serializable, false))
+                .await?
+            {
+                Ok(Checked::Open(header)) if header.member_id != id => others.push(connection),
+                _ => return Ok(connection),
+            }
+        }
+        if id != 0 {
+            tracing::warn!(
+                endpoint = member.endpoint,
+                "the endpoint now leads to other members; list each member in --endpoints"
+            );
+            member.leave();
+        }
+        Connection::new(member, &self.settings).await
     }
 
     /// Runs as long as the process.
@@ -114,11 +155,13 @@ impl Cluster {
             self.member.send_replace(Some(Arc::clone(member)));
             let reason = tokio::select! {
                 () = connection.closed() => MEMBER_LOST,
-                reason = self.follow(&connection, is_current) => reason,
+                () = member.left() => MEMBER_LOST,
+                reason = self.until_silent(&connection) => reason,
+                reason = self.until_another_is_better(&connection) => reason,
             };
             tracing::warn!(endpoint = member.endpoint, reason = %reason.message, "leaving the member");
             self.member.send_replace(None);
-            member.left.set(()).expect("a member is left once");
+            member.leave();
             former.clone_from(&member.endpoint);
         }
     }
@@ -145,35 +188,58 @@ impl Cluster {
         }
     }
 
-    /// Checks a member until the proxy has to leave it, and returns why.
-    async fn follow(&self, connection: &Rc<Connection>, mut is_current: bool) -> Status {
-        let (mut passed, mut answered) = (Instant::now(), Instant::now());
-        loop {
-            // A learner passes serializable checks, too.
-            let consistency =
-                if is_current { Consistency::Serializable } else { Consistency::Linearizable };
-            let checked = timeout(CHECK_TIMEOUT, self.check(connection, consistency, true)).await;
-            if checked.is_ok() {
-                answered = Instant::now();
-            }
-            let checked = checked.unwrap_or(Err(errors::TIMEOUT));
+    /// Notes whether the member has a leader, for as long as it answers.
+    async fn until_silent(&self, connection: &Rc<Connection>) -> Status {
+        let silence_max = self.settings.silence_max.max(FAILING_MAX);
+        while let Ok(checked) =
+            timeout(silence_max, self.check(connection, Consistency::Serializable, true)).await
+        {
             // A member that refuses for lack of memory still sends events and renews leases.
-            if checked.as_ref().err().is_none_or(|status| status.code == Code::ResourceExhausted) {
-                *self.leader_seen.lock() = answered;
-            }
-            match checked {
-                Ok(()) => (passed, is_current) = (answered, true),
-                Err(status) if answered.elapsed() >= self.settings.silence_max => return status,
-                Err(status) if !is_current || passed.elapsed() >= FAILING_MAX => {
-                    let own = &connection.member.endpoint;
-                    let better = self.probe_all(own, Consistency::Linearizable).await;
-                    if better.is_ok_and(|better| better.member.endpoint != *own) {
-                        return status;
-                    }
-                }
-                Err(_) => {}
+            if checked.err().is_none_or(|status| status.code == Code::ResourceExhausted) {
+                *self.leader_seen.lock() = Instant::now();
             }
             let _due = timeout(CHECK_INTERVAL, self.check_now.notified()).await;
+        }
+        errors::TIMEOUT
+    }
+
+    /// Returns what is wrong with the member. A learner, and a follower that applies nothing, fail only linearizable checks.
+    async fn until_another_is_better(&self, connection: &Rc<Connection>) -> Status {
+        let (own, mut passed) = (&connection.member, Instant::now());
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let failure = match timeout(
+                CHECK_TIMEOUT,
+                self.check(connection, Consistency::Linearizable, true),
+            )
+            .await
+            {
+                Ok(Ok(_)) if own.refuses_connections.load(Relaxed) => {
+                    Status::fixed(Code::Unavailable, "it accepts no connections")
+                }
+                Ok(Ok(_)) => {
+                    passed = Instant::now();
+                    continue;
+                }
+                Ok(Err(status)) => status,
+                Err(_elapsed) => errors::TIMEOUT,
+            };
+            if passed.elapsed() >= FAILING_MAX
+                && let Ok(better) = self.probe_all(&own.endpoint, Consistency::Linearizable).await
+            {
+                // The member may have recovered meanwhile, together with the others.
+                let again = timeout(
+                    RECHECK_TIMEOUT,
+                    self.check(connection, Consistency::Linearizable, true),
+                )
+                .await;
+                let is_elsewhere = better.member.endpoint != own.endpoint;
+                if !matches!(again, Ok(Ok(_)))
+                    || is_elsewhere && own.refuses_connections.load(Relaxed)
+                {
+                    return failure;
+                }
+            }
         }
     }
 
@@ -207,7 +273,7 @@ impl Cluster {
         endpoint: &str,
         consistency: Consistency,
     ) -> Result<Rc<Connection>, String> {
-        let member = Arc::new(Member { endpoint: endpoint.to_owned(), left: SetOnce::new() });
+        let member = Arc::new(Member { endpoint: endpoint.to_owned(), ..Member::default() });
         let connection =
             Connection::new(&member, &self.settings).await.map_err(|error| error.to_string())?;
         loop {
@@ -221,8 +287,11 @@ impl Cluster {
                 {
                     return Ok(connection);
                 }
-                checked => {
-                    return checked.map(|()| connection).map_err(|status| status.message.into());
+                Err(status) => return Err(status.message.into()),
+                Ok(Checked::NeedsUser) => return Ok(connection),
+                Ok(Checked::Open(header)) => {
+                    member.id.store(header.member_id, Relaxed);
+                    return Ok(connection);
                 }
             }
         }
@@ -233,11 +302,10 @@ impl Cluster {
         connection: &Rc<Connection>,
         consistency: Consistency,
         requires_leader: bool,
-    ) -> Result<(), Status> {
+    ) -> Result<Checked, Status> {
         let call = connection
             .open(Method::Range, Sender::Anonymous { requires_leader })
             .ok_or(MEMBER_LOST)?;
-        self.note(&check::send(call, consistency).await?);
-        Ok(())
+        check::send(call, consistency).await.inspect(|checked| self.note(checked))
     }
 }

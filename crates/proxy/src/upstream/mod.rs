@@ -37,15 +37,27 @@ pub(crate) const MEMBER_LOST: Status =
     Status::fixed(Code::Unavailable, "the proxy has lost its connection to the member");
 
 /// Traffic that has its own connections, so that it does not wait behind the bytes of the others.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
     /// Renewals and checks.
     Urgent,
+    Feed,
     Gets,
     Lists,
+    /// Reads that are served without a quorum.
+    SerializableGets,
+    SerializableLists,
     Writes,
-    /// Streams, and calls that may take long.
-    Long,
+    /// Calls that hash a password.
+    Logins,
+    /// Relayed watch streams.
+    Watches,
+    /// All other calls. Some wait for other clients.
+    Other,
+}
+
+impl Lane {
+    const COUNT: usize = Self::Other as usize + 1;
 }
 
 /// One thread's connections. Clones share them.
@@ -55,7 +67,7 @@ pub(crate) struct Upstream(Rc<Pools>);
 #[derive(Debug)]
 struct Pools {
     cluster: Arc<Cluster>,
-    by_lane: [Pool; 5],
+    by_lane: [Pool; Lane::COUNT],
     checks: Merger<Consistency, Result<Checked, Status>>,
 }
 
@@ -119,11 +131,10 @@ impl Upstream {
     async fn add_connection(&self, pool: &Pool) {
         let member = self.cluster().member().await;
         // Boxed, so that the calls that only wait take little memory.
-        match Box::pin(Connection::new(&member, &self.cluster().settings)).await {
+        match Box::pin(self.cluster().connect(&member)).await {
             Ok(connection) => pool.connections.borrow_mut().push(connection),
             Err(error) => {
                 tracing::warn!(endpoint = member.endpoint, %error, "could not open another connection to the member");
-                self.cluster().check_now();
                 sleep(RETRY_PAUSE).await;
             }
         }

@@ -1,8 +1,9 @@
 //! A watch on all keys at the member, read as chunks of whole revisions.
 //!
-//! Every revision has an event, so the last event shows exactly how far the watch has come.
+//! Every revision has an event, so the last event shows exactly how far the watch has come. Large responses are split
+//! into fragments here: etcd's time for that is quadratic in the events, half a minute for 25,000.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -11,15 +12,19 @@ use proto::etcdserverpb::{
 };
 use proto::mvccpb::KeyValue;
 use server::system::memory;
+use service::api::decode;
 use service::api::method::Method;
-use service::api::payload::framed;
+use service::api::payload::{FRAME_LEN, framed};
 use service::api::status::{Code, Status};
 
 use super::history::{Change, Chunk};
+use crate::namespace::next_field;
 use crate::upstream::{Call, Lane, Sender, Upstream};
 
 /// Memory for one revision. A deletion comes with all previous values, and can be as large as the store.
 const REVISION_BYTES_MAX: usize = 256 << 20;
+/// Bytes of a response that are read at once.
+const FRAGMENT_BYTES: usize = 256 << 10;
 /// The second watcher of the stream.
 const TICKER: i64 = 1;
 
@@ -38,6 +43,10 @@ pub(super) enum Update {
 #[derive(Debug)]
 pub(super) struct Changes {
     call: Call,
+    /// Bytes of the current response that have not been read, and those that have not been decoded.
+    unread: usize,
+    undecoded: BytesMut,
+    header: ResponseHeader,
     assembly: Assembly,
 }
 
@@ -49,14 +58,19 @@ impl Changes {
         from: i64,
         to: i64,
     ) -> Result<Self, Status> {
-        let call = upstream.open(Lane::Long, Method::Watch, Sender::ANONYMOUS).await?;
-        let mut changes = Self { call, assembly: Assembly::new(namespace.clone(), from, to) };
+        let call = upstream.open(Lane::Feed, Method::Watch, Sender::ANONYMOUS).await?;
+        let mut changes = Self {
+            call,
+            unread: 0,
+            undecoded: BytesMut::new(),
+            header: ResponseHeader::default(),
+            assembly: Assembly::new(namespace.clone(), from, to),
+        };
         changes.send(RequestUnion::CreateRequest(WatchCreateRequest {
             key: Bytes::from_static(b"\0"),
             range_end: Bytes::from_static(b"\0"),
             start_revision: from,
             prev_kv: true,
-            fragment: true,
             ..WatchCreateRequest::default()
         }));
         // The member may refuse the watcher.
@@ -83,12 +97,35 @@ impl Changes {
     /// Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<(ResponseHeader, Update), Status> {
         loop {
-            let response: WatchResponse = self.call.responses.next().await?;
-            let header = response.header.unwrap_or_default();
-            if let Some(update) = self.assembly.add(response)? {
-                return Ok((header, update));
+            let update = match self.next_fragment().await {
+                // Beyond what gRPC can send.
+                Err(status) if status.code == Code::ResourceExhausted => Some(Update::TooLarge),
+                fragment => self.assembly.add(fragment?)?,
+            };
+            if let Some(update) = update {
+                return Ok((self.header, update));
             }
         }
+    }
+
+    /// Returns the next fields of a response. Any sequence of whole fields is a message, and events come last.
+    async fn next_fragment(&mut self) -> Result<WatchResponse, Status> {
+        let responses = &mut self.call.responses;
+        if self.unread == 0 {
+            self.unread = responses.next_len().await? - FRAME_LEN;
+            responses.take(FRAME_LEN).await?;
+        }
+        let piece = responses.take(self.unread.min(FRAGMENT_BYTES)).await?;
+        self.unread -= piece.len();
+        self.undecoded.extend_from_slice(&piece);
+        let (mut rest, fragment) = (&self.undecoded[..], self.unread > 0);
+        let mut whole = if fragment { 0 } else { rest.len() };
+        while fragment && next_field(&mut rest).is_ok() {
+            whole = self.undecoded.len() - rest.len();
+        }
+        let response: WatchResponse = decode(self.undecoded.split_to(whole).freeze())?;
+        self.header = response.header.unwrap_or(self.header);
+        Ok(WatchResponse { fragment, ..response })
     }
 
     fn send(&mut self, request: RequestUnion) {
@@ -122,7 +159,7 @@ impl Assembly {
         if response.created || response.watch_id == TICKER {
             return Ok((!response.created).then_some(Update::Tick));
         }
-        let mut last = if response.events.is_empty() {
+        let mut last = if response.events.is_empty() && !response.fragment {
             response.header.unwrap_or_default().revision
         } else {
             0

@@ -4,7 +4,6 @@
 //! shared streams.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,7 +11,7 @@ use parking_lot::Mutex;
 use prometheus::IntGauge;
 use proto::etcdserverpb::ResponseHeader;
 use server::system::memory;
-use service::api::status::Status;
+use service::api::status::{Code, Status};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -23,12 +22,18 @@ use crate::upstream::{Checked, Consistency, MEMBER_LOST, Member, RETRY_PAUSE, Up
 const HISTORY_BYTES_MAX: usize = 64 << 20;
 /// Bytes of history that are fetched at once. Other watchers of the thread that lag have to wait for that.
 const FETCH_BYTES_MAX: usize = 8 << 20;
-/// Time that the feed outlasts its last stream, and that it pauses after a revision that was too large.
+/// Time that the feed outlasts its last stream, and that new streams are relayed after a revision that was too large.
 const LINGER: Duration = Duration::from_mins(1);
 /// Time without the feed after which new streams are relayed, and those that require a leader end.
 pub(super) const BROKEN_MAX: Duration = Duration::from_secs(3);
 /// Time after which a silent member is asked whether a revision has any event.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+/// The first revision that was asked of [`Feed::read`] does not fit into memory.
+pub(super) const TOO_LARGE: Status = Status::fixed(
+    Code::Unavailable,
+    "a revision is too large for the proxy to share; open the stream again",
+);
 
 #[derive(Debug)]
 pub(crate) struct Feed {
@@ -39,7 +44,7 @@ pub(crate) struct Feed {
     streams: IntGauge,
     wanted: Notify,
     /// Set by a revision that does not fit into memory. Clients get it through relayed streams.
-    is_suspended: AtomicBool,
+    relayed_until: Mutex<Instant>,
 }
 
 /// How far the feed has come.
@@ -71,7 +76,7 @@ impl Feed {
             position: watch::Sender::new(None),
             streams,
             wanted: Notify::new(),
-            is_suspended: AtomicBool::new(false),
+            relayed_until: Mutex::new(Instant::now()),
         }
     }
 
@@ -82,9 +87,9 @@ impl Feed {
         broken_since.is_some_and(|since| since.elapsed() > BROKEN_MAX)
     }
 
-    /// Starts the feed if it does not run, and waits for it. Returns false if it is suspended.
+    /// Starts the feed if it does not run, and waits for it. Returns false if new streams have to be relayed.
     pub(super) async fn start(&self) -> bool {
-        if self.is_suspended.load(Relaxed) {
+        if Instant::now() < *self.relayed_until.lock() {
             return false;
         }
         let is_running = |position: &Option<Position>| {
@@ -114,8 +119,7 @@ impl Feed {
             if self.position.send_replace(None).is_some() {
                 tracing::info!(reason, "stopped sharing watches");
             }
-            sleep(if self.is_suspended.load(Relaxed) { LINGER } else { RETRY_PAUSE }).await;
-            self.is_suspended.store(false, Relaxed);
+            sleep(RETRY_PAUSE).await;
         }
     }
 
@@ -129,8 +133,6 @@ impl Feed {
             }
             if upstream.cluster().needs_user() {
                 return "authentication is enabled";
-            } else if self.is_suspended.load(Relaxed) {
-                return "a revision is too large for the proxy's memory";
             } else if used.elapsed() > LINGER {
                 return "no stream is left";
             }
@@ -213,7 +215,10 @@ impl Feed {
                     self.update(|position| position.header.revision = revision);
                     changes = open(revision + 1).await?;
                 }
-                (_, Update::TooLarge) => self.suspend().await,
+                (_, Update::TooLarge) => {
+                    self.relay_new_streams();
+                    return Ok("a revision is too large");
+                }
             }
         }
     }
@@ -222,10 +227,11 @@ impl Feed {
         self.position.send_if_modified(|position| position.as_mut().map(change).is_some());
     }
 
-    /// Ends the epoch, and with it the caller.
-    async fn suspend(&self) {
-        self.is_suspended.store(true, Relaxed);
-        std::future::pending().await
+    fn relay_new_streams(&self) {
+        tracing::warn!(
+            "a revision is too large for the proxy's memory; relaying the watch streams of the next minute"
+        );
+        *self.relayed_until.lock() = Instant::now() + LINGER;
     }
 
     /// Returns consecutive chunks from revision `from` on, and fetches them if necessary. The feed has passed `to`. There may
@@ -285,7 +291,11 @@ impl Feed {
                     source.history.lock().note_compaction(revision);
                     break;
                 }
-                Update::TooLarge => self.suspend().await,
+                Update::TooLarge if chunks.is_empty() => {
+                    self.relay_new_streams();
+                    return Err(TOO_LARGE);
+                }
+                Update::TooLarge => break,
                 Update::Tick => {}
             }
         }

@@ -9,7 +9,7 @@ mod stream;
 mod tests;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
@@ -24,7 +24,7 @@ use tokio::task::{spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 
 pub(crate) use feed::Feed;
-use feed::{BROKEN_MAX, Position};
+use feed::{BROKEN_MAX, Position, TOO_LARGE};
 use history::View;
 pub(crate) use stream::serve;
 
@@ -42,6 +42,8 @@ pub(crate) struct Watches {
     hub: RefCell<Hub>,
     /// Open streams, with a waker if the stream waits for the hub.
     streams: RefCell<BTreeMap<StreamId, Option<Waker>>>,
+    /// Streams that have to end, because they need a revision that is too large.
+    evicted: RefCell<BTreeSet<StreamId>>,
     /// The member's IDs and term.
     header: Cell<ResponseHeader>,
     /// Notified when a watcher may need history.
@@ -90,6 +92,7 @@ impl Watches {
             epoch: position.epoch,
             hub: RefCell::new(Hub::new(hub_options(), position.header.revision)),
             streams: RefCell::default(),
+            evicted: RefCell::default(),
             header: Cell::new(position.header),
             lagging: Notify::new(),
             watchers: Cell::new(0),
@@ -170,6 +173,7 @@ impl Watches {
             };
             match read.await {
                 Ok(read) => chunks = read,
+                Err(status) if status == TOO_LARGE => self.change(|hub| self.evict(hub, from)),
                 Err(status) => {
                     tracing::debug!(error = %status.message, "could not read history; trying again");
                     sleep(RETRY_PAUSE).await;
@@ -177,6 +181,14 @@ impl Watches {
             }
         }
         View { current: self.hub.borrow().revision(), compacted: compacted(), chunks }
+    }
+
+    fn evict(&self, hub: &mut Hub, revision: i64) {
+        for (stream, watcher) in hub.lagging_at(revision) {
+            // This wakes the stream, which ends before it sends the cancellation.
+            hub.cancel(stream, watcher, &View::at(revision));
+            self.evicted.borrow_mut().insert(stream);
+        }
     }
 
     /// Changes the hub, and wakes the tasks that have work then.

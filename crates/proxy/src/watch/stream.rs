@@ -17,6 +17,7 @@ use service::pressure::Level;
 use tokio::time::sleep;
 
 use super::Watches;
+use super::feed::TOO_LARGE;
 use super::history::View;
 use crate::handler::Proxy;
 use crate::metrics::Counted;
@@ -70,6 +71,9 @@ impl Stream<'_> {
         let Watches { shared, hub, streams, .. } = self.watches;
         if self.watches.has_ended.get() {
             return Poll::Ready(Err(NOT_SHARED));
+        }
+        if self.watches.evicted.borrow().contains(&self.id) {
+            return Poll::Ready(Err(TOO_LARGE));
         }
         if self.caller.requires_leader() && self.watches.lacks_leader.get() {
             return Poll::Ready(Err(errors::NO_LEADER));
@@ -160,6 +164,7 @@ impl Stream<'_> {
 impl Drop for Stream<'_> {
     fn drop(&mut self) {
         self.watches.streams.borrow_mut().remove(&self.id);
+        self.watches.evicted.borrow_mut().remove(&self.id);
         self.watches.change(|hub| hub.close_stream(self.id));
     }
 }

@@ -1,11 +1,13 @@
 //! Relayed and merged calls.
 
-use proto::etcdserverpb::{LeaseKeepAliveRequest, PutRequest, RangeRequest};
+use proto::etcdserverpb::{AuthenticateRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest};
 use rustix::process::Signal;
 use tokio::task::JoinSet;
 use tonic::Code;
 
-use super::{RELAYED, expect_revisions, from, grant, keep_alive, metric, proxy, until};
+use super::{
+    RELAYED, expect_revisions, from, grant, keep_alive, metric, proxy, until, waiting_calls,
+};
 use crate::client::Client;
 use crate::harness::Setup;
 use crate::watch::open_watch;
@@ -112,14 +114,7 @@ async fn a_put_passes_the_waiting_puts_of_another_connection() {
     let member = Setup::new().start();
     let (proxy, noisy) = proxy(member.url(), &["--serving-threads=1"]).await;
     noisy.put("k", "v").await.unwrap();
-    let waiting = async || {
-        metric(
-            &proxy,
-            "/proxy/metrics",
-            "quorate_queue_waiting_calls{address=\"127.0.0.1\",queue=\"writes\"}",
-        )
-        .await
-    };
+    let waiting = async || waiting_calls(&proxy, "writes").await;
     member.signal(Signal::STOP);
     // Each takes four units.
     let puts = vec![noisy; 528]
@@ -132,4 +127,23 @@ async fn a_put_passes_the_waiting_puts_of_another_connection() {
     until("the put waits", async || waiting().await == 401).await;
     member.signal(Signal::CONT);
     assert!(put.await.unwrap().unwrap() < 300);
+}
+
+#[tokio::test]
+async fn few_logins_are_at_the_member_even_if_their_callers_go_away() {
+    let member = Setup::new().start();
+    let (proxy, client) = proxy(member.url(), &[]).await;
+    let log_in = |client: Client| async move {
+        client.auth().authenticate(AuthenticateRequest::default()).await
+    };
+    assert_eq!(log_in(client.clone()).await.unwrap_err().code(), Code::FailedPrecondition);
+    member.signal(Signal::STOP);
+    for waiting in [46, 50] {
+        let logins: JoinSet<_> = vec![client.clone(); 50].into_iter().map(log_in).collect();
+        until("they wait", async || waiting_calls(&proxy, "logins").await == waiting).await;
+        drop(logins);
+        until("they are gone", async || waiting_calls(&proxy, "logins").await == 0).await;
+    }
+    member.signal(Signal::CONT);
+    assert_eq!(log_in(client).await.unwrap_err().code(), Code::FailedPrecondition);
 }

@@ -1,12 +1,14 @@
 //! Members that are absent, lost, silent, without a quorum, or replaced.
 
-use proto::etcdserverpb::{CompactionRequest, LeaseKeepAliveRequest, RangeRequest};
+use proto::etcdserverpb::{CompactionRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest};
 use rustix::process::Signal;
 use tempfile::TempDir;
+use tokio::task::JoinSet;
 use tonic::Code;
 
 use super::{
     SHARED, expect_revisions, from, grant, keep_alive, next, proxy, shared_streams, start, until,
+    waiting_calls,
 };
 use crate::client::{Client, in_time};
 use crate::cluster::Cluster;
@@ -94,7 +96,12 @@ async fn without_a_quorum_only_streams_that_require_a_leader_end() {
     let (_ordered, ordered) = proxy(&url, &["--experimental-serializable-ordering"]).await;
     let (second, any) = proxy(&url, &[SHARED]).await;
     assert_eq!(ordered.kv().range(get.clone()).await.unwrap_err().code(), Code::Unavailable);
+    let gets =
+        vec![any.clone(); 600].into_iter().map(|client| async move { client.get("k").await });
+    let mut linearizable: JoinSet<_> = gets.collect();
+    until("they fill their queue", async || waiting_calls(&second, "gets").await > 0).await;
     any.kv().range(get).await.unwrap();
+    assert!(linearizable.try_join_next().is_none());
     let _relayed = open_watch(&any, from(0)).await;
     assert_eq!(shared_streams(&second).await, 0);
 
@@ -157,4 +164,21 @@ async fn shared_streams_end_with_another_cluster_or_a_lower_revision() {
     let mut watch = open_watch(&client, from(2)).await;
     assert_eq!(next(&mut watch).await.unwrap().events[0].kv.as_ref().unwrap().value, "other");
     assert_eq!(shared_streams(&proxy).await, 1);
+}
+
+#[tokio::test]
+async fn behind_a_load_balancer_all_calls_go_to_one_member() {
+    let cluster = Cluster::start(3).await;
+    let balancer = start("gateway", &endpoints(&cluster), &[]);
+    let (_proxy, client) = proxy(balancer.url(), &[SHARED]).await;
+    let mut watch = open_watch(&client, from(0)).await;
+    let put = client
+        .kv()
+        .put(PutRequest { key: "k".into(), ..Default::default() })
+        .await
+        .unwrap()
+        .into_inner();
+    for header in [client.list("k").await.unwrap().header, next(&mut watch).await.unwrap().header] {
+        assert_eq!(header.unwrap().member_id, put.header.unwrap().member_id);
+    }
 }

@@ -51,6 +51,11 @@ pub(crate) async fn shared_streams(proxy: &Server) -> usize {
     metric(proxy, "/proxy/metrics", "quorate_proxy_watch_streams{mode=\"shared\"}").await
 }
 
+async fn waiting_calls(proxy: &Server, queue: &str) -> usize {
+    let series = format!("quorate_queue_waiting_calls{{address=\"127.0.0.1\",queue=\"{queue}\"}}");
+    metric(proxy, "/proxy/metrics", &series).await
+}
+
 async fn until(what: &str, is_so: impl AsyncFn() -> bool) {
     in_time(what, async {
         while !is_so().await {

@@ -115,4 +115,41 @@ async fn a_revision_that_is_too_large_to_share_is_relayed() {
         (next(&mut watch).await.unwrap().events.len(), shared_streams(&proxy).await),
         (24, 0)
     );
+
+    // In history, it concerns only those who need it.
+    let (_later, client) =
+        super::proxy(member.url(), &[SHARED, "--memory-limit-bytes=134217728"]).await;
+    let mut other = open_watch(&client, from(0)).await;
+    assert_eq!(
+        next(&mut open_watch(&client, from(26)).await).await.unwrap_err().code(),
+        Code::Unavailable
+    );
+    assert_eq!(next(&mut open_watch(&client, from(26)).await).await.unwrap().events.len(), 24);
+    expect_revisions(&mut other, 27, client.put("k", "v").await.unwrap()).await;
+}
+
+#[tokio::test]
+async fn relayed_streams_that_send_and_never_read_harm_no_others() {
+    let member = Setup::new().start();
+    let (proxy, client) = proxy(member.url(), &[RELAYED, "--serving-threads=1"]).await;
+    let mut other =
+        open_watch(&client, WatchCreateRequest { key: "other".into(), ..Default::default() }).await;
+    let mut stalled = Vec::new();
+    for _ in 0..6 {
+        stalled.push(open_watch(&Client::connect(&proxy).await, from(0)).await);
+    }
+    for _ in 0..8 {
+        client.put("k", vec![7; 1 << 20]).await.unwrap();
+    }
+    for watch in &stalled {
+        for _ in 0..900 {
+            watch
+                .create(WatchCreateRequest { key: vec![b'x'; 1000].into(), ..Default::default() })
+                .await;
+        }
+    }
+    for _ in 0..50 {
+        other.create(from(0)).await;
+        assert!(next(&mut other).await.unwrap().created);
+    }
 }
