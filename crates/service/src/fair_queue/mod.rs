@@ -200,7 +200,7 @@ impl FairQueue {
             self.0.state.lock().counts.timed_out += 1;
             return Err(Failure::TimedOut);
         };
-        // It has left already.
+        #[expect(clippy::mem_forget, reason = "the call has left already, and this saves a lock")]
         std::mem::forget(leave);
         answer.map_err(|_refused| Failure::TooManyRequests)
     }

@@ -1,3 +1,5 @@
+//! Shares, bounds, cancellation and wake-ups of a queue.
+
 use std::cell::Cell;
 use std::future::{pending, ready};
 use std::pin::{Pin, pin};
