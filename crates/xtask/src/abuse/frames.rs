@@ -1,30 +1,33 @@
 //! HTTP/2 by hand (RFC 9113), for clients that send what no library would.
 
-pub(super) const DATA: u8 = 0;
-pub(super) const HEADERS: u8 = 1;
-pub(super) const PRIORITY: u8 = 2;
-pub(super) const RST_STREAM: u8 = 3;
-pub(super) const SETTINGS: u8 = 4;
-pub(super) const PING: u8 = 6;
-pub(super) const WINDOW_UPDATE: u8 = 8;
-pub(super) const CONTINUATION: u8 = 9;
+pub(crate) const DATA: u8 = 0;
+pub(crate) const HEADERS: u8 = 1;
+pub(crate) const PRIORITY: u8 = 2;
+pub(crate) const RST_STREAM: u8 = 3;
+pub(crate) const SETTINGS: u8 = 4;
+pub(crate) const PING: u8 = 6;
+pub(crate) const GOAWAY: u8 = 7;
+pub(crate) const WINDOW_UPDATE: u8 = 8;
+pub(crate) const CONTINUATION: u8 = 9;
 /// A kind that no specification defines.
-pub(super) const UNKNOWN: u8 = 0xbb;
+pub(crate) const UNKNOWN: u8 = 0xbb;
 
-pub(super) const END_STREAM: u8 = 1;
-pub(super) const END_HEADERS: u8 = 4;
-const ACK: u8 = 1;
+pub(crate) const END_STREAM: u8 = 1;
+pub(crate) const END_HEADERS: u8 = 4;
+pub(crate) const ACK: u8 = 1;
+
+pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// What a client sends first: preface, settings, and the answer to the server's.
-pub(super) fn opening() -> Vec<u8> {
-    let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+pub(crate) fn opening() -> Vec<u8> {
+    let mut bytes = PREFACE.to_vec();
     bytes.extend(frame(SETTINGS, 0, 0, &[]));
     bytes.extend(frame(SETTINGS, ACK, 0, &[]));
     bytes
 }
 
 /// A frame with its header.
-pub(super) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+pub(crate) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let [_, length @ ..] = u32::try_from(payload.len()).unwrap_or(0).to_be_bytes();
     let mut bytes = length.to_vec();
     bytes.extend([kind, flags]);
@@ -34,7 +37,16 @@ pub(super) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8>
 }
 
 /// The header block of a gRPC call (RFC 7541, literals without indexing).
-pub(super) fn call(path: &str) -> Vec<u8> {
+pub(crate) fn call(path: &str) -> Vec<u8> {
+    literals(path, 0)
+}
+
+/// Like [`call`], and adds the headers to the compression table.
+pub(crate) fn indexed_call(path: &str) -> Vec<u8> {
+    literals(path, 0x40)
+}
+
+fn literals(path: &str, kind: u8) -> Vec<u8> {
     let headers = [
         (":method", "POST"),
         (":scheme", "http"),
@@ -45,7 +57,7 @@ pub(super) fn call(path: &str) -> Vec<u8> {
     ];
     let mut bytes = Vec::new();
     for (name, value) in headers {
-        bytes.push(0);
+        bytes.push(kind);
         for text in [name, value] {
             // All are shorter than the 127 bytes for which one byte of length is enough.
             bytes.push(u8::try_from(text.len()).unwrap_or(0));
@@ -56,7 +68,7 @@ pub(super) fn call(path: &str) -> Vec<u8> {
 }
 
 /// A gRPC message with its frame of five bytes.
-pub(super) fn message(body: &[u8]) -> Vec<u8> {
+pub(crate) fn message(body: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0];
     bytes.extend(u32::try_from(body.len()).unwrap_or(0).to_be_bytes());
     bytes.extend(body);

@@ -7,7 +7,7 @@
 
 mod attacks;
 mod clients;
-mod frames;
+pub(crate) mod frames;
 mod hostile;
 mod v2;
 

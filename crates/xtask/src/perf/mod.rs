@@ -5,6 +5,8 @@
 mod beside;
 mod chart;
 mod deletions;
+mod flood_sender;
+mod floods;
 mod memory;
 mod page;
 mod requests;
@@ -28,9 +30,9 @@ use crate::workspace;
 const USAGE: &str = "\
 usage: cargo xtask perf [GROUP...] [--reference PATH] [--subject PATH]
 
-Groups: one, three, memory, beside, deletions, v2. The reference is etcd or another build of Quorate; the subject is built with the
+Groups: one, three, memory, beside, deletions, floods, v2. The reference is etcd or another build of Quorate; the subject is built with the
 profile `dist`. Without arguments, all groups are measured and the documents are updated.";
-const GROUPS: [&str; 6] = ["one", "three", "memory", "beside", "deletions", "v2"];
+const GROUPS: [&str; 7] = ["one", "three", "memory", "beside", "deletions", "floods", "v2"];
 
 /// The reference and the subject, whose `bench` loads both.
 type Pair = [Rc<Software>; 2];
@@ -78,6 +80,7 @@ async fn measure(group: &str, pair: &Pair) -> Result<Table> {
         "memory" => memory::measure(pair).await,
         "beside" => beside::measure(pair).await,
         "deletions" => deletions::measure(pair).await,
+        "floods" => floods::measure(pair).await,
         "v2" => waits::measure(pair).await,
         _ => bail!("{USAGE}"),
     }
