@@ -46,6 +46,18 @@ tests:
         alertname: QuorateQuorumAtRisk
         exp_alerts: []
 
+  - name: one of two proxies is down
+    interval: 1m
+    input_series:
+      - series: up{job="quorate-proxy", instance="a"}
+        values: 1x10
+      - series: up{job="quorate-proxy", instance="b"}
+        values: 0x10
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: QuorateQuorumAtRisk
+        exp_alerts: []
+
   - name: no leader, and an election that took a moment
     interval: 1m
     input_series:
