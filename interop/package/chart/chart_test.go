@@ -3,6 +3,8 @@
 package main
 
 import (
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,6 +14,7 @@ import (
 	core "k8s.io/api/core/v1"
 	networking "k8s.io/api/networking/v1"
 	policy "k8s.io/api/policy/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"sigs.k8s.io/yaml"
 )
 
@@ -47,6 +50,7 @@ func (found objects) add(t *testing.T, document string) {
 	object, known := map[string]any{
 		"v1 ConfigMap":                       &core.ConfigMap{},
 		"v1 Service":                         &core.Service{},
+		"apps/v1 Deployment":                 &apps.Deployment{},
 		"apps/v1 StatefulSet":                &apps.StatefulSet{},
 		"policy/v1 PodDisruptionBudget":      &policy.PodDisruptionBudget{},
 		"networking.k8s.io/v1 NetworkPolicy": &networking.NetworkPolicy{},
@@ -61,7 +65,7 @@ func (found objects) add(t *testing.T, document string) {
 }
 
 func TestTheChartHasNoLint(t *testing.T) {
-	linter := lint.All(path, values{}, "data", true)
+	linter := lint.All(path, values{"proxy": values{"replicas": 2}}, "data", true)
 	for _, message := range linter.Messages {
 		if message.Severity > support.InfoSev {
 			t.Error(message)
@@ -97,24 +101,80 @@ func TestAllSettingsRenderValidObjects(t *testing.T) {
 	}
 }
 
-func TestSelectorsFindThePods(t *testing.T) {
-	found := render(t, nil)
-	set := found["StatefulSet kv"].(*apps.StatefulSet)
-	selectors := map[string]map[string]string{
-		"set":     set.Spec.Selector.MatchLabels,
-		"clients": found["Service kv"].(*core.Service).Spec.Selector,
-		"peers":   found["Service "+set.Spec.ServiceName].(*core.Service).Spec.Selector,
-		"budget":  found["PodDisruptionBudget kv"].(*policy.PodDisruptionBudget).Spec.Selector.MatchLabels,
-		"network": found["NetworkPolicy kv"].(*networking.NetworkPolicy).Spec.PodSelector.MatchLabels,
-	}
-	for name, selector := range selectors {
-		if len(selector) == 0 {
-			t.Errorf("%s selects everything", name)
-		}
-		for key, value := range selector {
-			if set.Spec.Template.Labels[key] != value {
-				t.Errorf("%s: %s=%s", name, key, value)
+func TestSelectorsFindOnlyTheirPods(t *testing.T) {
+	found := render(t, values{"proxy": values{"replicas": 2}})
+	set, deployment := found["StatefulSet kv"].(*apps.StatefulSet).Spec, found["Deployment kv-proxy"].(*apps.Deployment).Spec
+	check := func(name string, own, other core.PodTemplateSpec, selectors map[string]labels.Set) {
+		selectors["clients"] = found["Service "+name].(*core.Service).Spec.Selector
+		selectors["budget"] = found["PodDisruptionBudget "+name].(*policy.PodDisruptionBudget).Spec.Selector.MatchLabels
+		selectors["network"] = found["NetworkPolicy "+name].(*networking.NetworkPolicy).Spec.PodSelector.MatchLabels
+		selectors["spread"] = own.Spec.TopologySpreadConstraints[0].LabelSelector.MatchLabels
+		for purpose, selector := range selectors {
+			if matches := selector.AsSelector().Matches; !matches(labels.Set(own.Labels)) || matches(labels.Set(other.Labels)) {
+				t.Errorf("%s of %s: %v", purpose, name, selector)
 			}
+		}
+	}
+	check("kv", set.Template, deployment.Template, map[string]labels.Set{
+		"set":       set.Selector.MatchLabels,
+		"peers":     found["Service "+set.ServiceName].(*core.Service).Spec.Selector,
+		"peer port": found["NetworkPolicy kv"].(*networking.NetworkPolicy).Spec.Ingress[1].From[0].PodSelector.MatchLabels,
+	})
+	check("kv-proxy", deployment.Template, set.Template, map[string]labels.Set{"deployment": deployment.Selector.MatchLabels})
+
+	if selector := labels.FormatLabels(set.Selector.MatchLabels); selector != "app.kubernetes.io/instance=kv,app.kubernetes.io/name=quorate" {
+		t.Errorf("installed releases cannot change their selector to %s", selector)
+	}
+}
+
+func TestProxiesChangeNoOtherObject(t *testing.T) {
+	// nil removes the defaults, as --reuse-values does for a release of an older chart.
+	for _, proxy := range []any{values{"replicas": 2}, nil} {
+		found := render(t, values{"proxy": proxy})
+		for name, object := range render(t, nil) {
+			if !reflect.DeepEqual(object, found[name]) {
+				t.Errorf("%s differs with %v", name, proxy)
+			}
+		}
+	}
+}
+
+func TestAllSettingsOfProxiesReachTheirPods(t *testing.T) {
+	found := render(t, values{"networkPolicy": false, "imagePullSecrets": []any{values{"name": "registry"}}, "tls": values{"secretName": "members"},
+		"proxy": values{
+			"replicas": 4, "tlsSecretName": "proxies", "extraArgs": []any{"--namespace=team/"}, "podAnnotations": values{"a": "b"},
+			"nodeSelector": values{"pool": "edge"}, "tolerations": []any{values{"key": "edge", "operator": "Exists"}},
+			"affinity": values{"nodeAffinity": values{}}, "priorityClassName": "high", "resources": values{"limits": values{"memory": "4Gi"}},
+		},
+	})
+	deployment := found["Deployment kv-proxy"].(*apps.Deployment).Spec
+	pod := deployment.Template.Spec
+	for setting, applied := range map[string]bool{
+		"networkPolicy":     found["NetworkPolicy kv-proxy"] == nil,
+		"imagePullSecrets":  len(pod.ImagePullSecrets) == 1,
+		"replicas":          *deployment.Replicas == 4,
+		"tlsSecretName":     pod.Volumes[0].Secret.SecretName == "proxies",
+		"extraArgs":         slices.Contains(pod.Containers[0].Args, "--namespace=team/"),
+		"podAnnotations":    deployment.Template.Annotations["a"] == "b",
+		"nodeSelector":      pod.NodeSelector["pool"] == "edge",
+		"tolerations":       len(pod.Tolerations) == 1,
+		"affinity":          pod.Affinity != nil,
+		"priorityClassName": pod.PriorityClassName == "high",
+		"resources":         pod.Containers[0].Resources.Limits.Memory().String() == "4Gi",
+	} {
+		if !applied {
+			t.Errorf("%s has no effect", setting)
+		}
+	}
+}
+
+func TestTLSOnOneSideOfProxiesIsRefused(t *testing.T) {
+	for _, set := range []values{
+		{"proxy": values{"replicas": 1}, "tls": values{"secretName": "members"}},
+		{"proxy": values{"replicas": 1, "tlsSecretName": "proxies"}},
+	} {
+		if _, err := manifests(path, set); err == nil || !strings.Contains(err.Error(), "or neither") {
+			t.Errorf("%v: %v", set, err)
 		}
 	}
 }

@@ -45,3 +45,26 @@ nodeSelector: {}
 tolerations: []
 affinity: {}
 priorityClassName: ""
+
+# Stateless gRPC proxies that hold the connections of many clients, behind the service RELEASE-proxy.
+proxy:
+  # 0: no proxies. Otherwise one more than the clients need.
+  replicas: 0
+  # A proxy accepts one connection per 96 KiB of its memory limit: about 10,900 per GiB.
+  resources:
+    requests:
+      cpu: 250m
+    limits:
+      memory: 1Gi
+  # Required with `tls`: a secret with tls.crt, tls.key and ca.crt. ca.crt verifies the members, and with `clientCertAuth` the clients.
+  # The certificate names RELEASE-proxy.NAMESPACE.svc. With `clientCertAuth` it is also the proxy's client certificate, so members
+  # must trust it. It needs no common name.
+  tlsSecretName: ""
+  # Further flags of `grpc-proxy start`: ["--namespace=team/"]
+  extraArgs: []
+  # Proxies inherit none of these from the members.
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""
