@@ -3,8 +3,9 @@
 
     storage.py build                      compiles the tests, with testserver/ in the place of their embedded etcd
     storage.py run SERVER [PACKAGE...]    PACKAGE: etcd3, cacher, registry or factory; all by default
+    storage.py run --through MODE ...     with SERVER's gRPC proxy before each server; MODE of its watches: relayed or shared
 
-The test binaries and their complete output are in interop/.cache/kubernetes. To repeat one test:
+The test binaries and their complete output are in interop/.cache/kubernetes. To repeat one test (THROUGH=MODE adds the proxy):
 
     SERVER=$PWD/target/release/quorate interop/.cache/kubernetes/etcd3.test -test.v -test.run '^TestList$'
 """
@@ -26,22 +27,28 @@ CACHE = HERE.parent / ".cache" / "kubernetes"
 MODULE = "k8s.io/apiserver"
 SOURCE = CACHE / "apiserver"
 SERVER_STARTED = "started the server under test"
+PROXY_STARTED = "started the proxy under test"
+MODES = ("relayed", "shared")
 
 
 @dataclasses.dataclass(frozen=True)
 class Package:
-    """A package of the module, and a little less than a complete run has of passed tests (with subtests) and of servers."""
+    """A package of the module, and a little less than a complete run has of passed tests (with subtests) and of servers.
+
+    `watched_min` is far less than the servers that have watches: the samples of a proxy's metrics miss short ones.
+    """
 
     path: str
     passed_min: int
     servers_min: int
+    watched_min: int
 
 
 PACKAGES = {
-    "etcd3": Package("pkg/storage/etcd3", 500, 95),
-    "cacher": Package("pkg/storage/cacher", 630, 60),
-    "registry": Package("pkg/registry/generic/registry", 95, 60),
-    "factory": Package("pkg/storage/storagebackend/factory", 15, 5),
+    "etcd3": Package("pkg/storage/etcd3", 500, 95, 10),
+    "cacher": Package("pkg/storage/cacher", 630, 60, 30),
+    "registry": Package("pkg/registry/generic/registry", 95, 60, 0),
+    "factory": Package("pkg/storage/storagebackend/factory", 15, 5, 0),
 }
 
 # We leave out no test, and a skipped one is a failure, except for these. Kubernetes skips them in the package cacher with any
@@ -75,12 +82,12 @@ def build() -> None:
         go("test", "-c", "-vet=off", modfile, f"-overlay={overlay}", "-o", f"{CACHE / name}.test", f"{MODULE}/{package.path}")
 
 
-def run(name: str, server: str) -> bool:
+def run(name: str, server: str, through: str) -> bool:
     """Runs the tests of one package, prints their counts and problems, and returns whether there was no problem."""
     package, started = PACKAGES[name], time.monotonic()
     tests = subprocess.run(
         ["go", "tool", "test2json", f"{CACHE / name}.test", "-test.v=test2json", "-test.timeout=10m"],
-        cwd=SOURCE / package.path, env={**os.environ, "SERVER": server}, stdout=subprocess.PIPE, check=False,
+        cwd=SOURCE / package.path, env={**os.environ, "SERVER": server, "THROUGH": through}, stdout=subprocess.PIPE, check=False,
     )
     events = [json.loads(line) for line in tests.stdout.splitlines()]
     output = "".join(event.get("Output", "") for event in events)
@@ -100,6 +107,13 @@ def run(name: str, server: str) -> bool:
     if len(passed) < package.passed_min or servers < package.servers_min:
         problems.append(f"expected at least {package.passed_min} passed tests and {package.servers_min} servers")
     counts = f"{len(passed)} passed, {len(failed)} failed, {len(skipped)} skipped"
+    if through:
+        watched = {mode: output.count(f"the proxy had {mode} watch streams") for mode in MODES}
+        counts += "".join(f", {count} proxies seen with {mode} watches" for mode, count in watched.items())
+        if output.count(PROXY_STARTED) != servers:
+            problems.append("not every server had a proxy")
+        if watched.pop(through) < package.watched_min or any(watched.values()):
+            problems.append(f"expected only {through} watches, at {package.watched_min} proxies or more")
     print(f"{package.path}: {counts} ({servers} servers, {time.monotonic() - started:.0f}s)", *problems, sep="\n  ", flush=True)
     return not problems
 
@@ -109,6 +123,7 @@ def main() -> int:
     commands = parser.add_subparsers(dest="command", required=True)
     commands.add_parser("build")
     runner = commands.add_parser("run")
+    runner.add_argument("--through", choices=MODES, default="")
     runner.add_argument("server")
     runner.add_argument("packages", nargs="*")
     arguments = parser.parse_args()
@@ -125,7 +140,7 @@ def main() -> int:
             parser.error(f"no package {name}: choose from {', '.join(PACKAGES)}")
         if not (CACHE / f"{name}.test").exists():
             parser.error(f"the tests of {name} are missing: run `storage.py build` first")
-    results = [run(name, os.path.abspath(server)) for name in names]
+    results = [run(name, os.path.abspath(server), arguments.through) for name in names]
     return 0 if all(results) else 1
 
 

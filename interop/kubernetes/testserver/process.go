@@ -1,16 +1,20 @@
 // Package testserver takes the place of k8s.io/apiserver/pkg/storage/etcd3/testserver. Instead of an embedded etcd, each
 // test gets a process of the binary that $SERVER names. Tests still describe their server with an embed.Config.
+// If $THROUGH is relayed or shared, clients reach the server through a gRPC proxy of the same binary.
 package testserver
 
 import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"net"
+	"net/http"
 	"net/url"
 	"os"
 	"os/exec"
 	"reflect"
+	"regexp"
 	"slices"
 	"sync"
 	"syscall"
@@ -35,6 +39,8 @@ var forwardedFields = []string{
 	"WatchProgressNotifyInterval",
 }
 
+var openWatchStreams = regexp.MustCompile(`quorate_proxy_watch_streams\{mode="(\w+)"\} [1-9]`)
+
 // Tests run in parallel, and the kernel may offer a port again before its server has bound it.
 var usedAddresses sync.Map
 
@@ -55,9 +61,13 @@ func RunEtcd(t testing.TB, config *embed.Config) *kubernetes.Client {
 		config = NewTestConfig(t)
 	}
 	checkFields(t, config)
-	start(t, flags(config), config.ListenClientUrls[0].Host)
+	start(t, "server", flags(config), config.ListenClientUrls[0].Host)
+	endpoint := config.AdvertiseClientUrls[0]
+	if mode := os.Getenv("THROUGH"); mode != "" {
+		endpoint = startProxy(t, config, mode)
+	}
 
-	options := clientv3.Config{Endpoints: []string{config.AdvertiseClientUrls[0].String()}, Logger: zap.NewNop()}
+	options := clientv3.Config{Endpoints: []string{endpoint.String()}, Logger: zap.NewNop()}
 	if !config.ClientTLSInfo.Empty() {
 		var err error
 		options.TLS, err = config.ClientTLSInfo.ClientConfig()
@@ -113,8 +123,53 @@ func flags(config *embed.Config) []string {
 	}
 }
 
-// start returns when the server accepts connections at address. The test fails if the server ends before it.
-func start(t testing.TB, flags []string, address string) {
+// startProxy returns the URL of a new proxy. It has the server's TLS settings on both sides.
+func startProxy(t testing.TB, config *embed.Config, mode string) url.URL {
+	server, proxy, metrics, tls := config.AdvertiseClientUrls[0], freeURL(t), freeURL(t), config.ClientTLSInfo
+	proxy.Scheme = server.Scheme
+	start(t, "proxy", []string{
+		"grpc-proxy", "start",
+		"--endpoints=" + server.String(),
+		"--listen-addr=" + proxy.Host,
+		"--advertise-client-url=",
+		"--metrics-addr=" + metrics.String(),
+		"--shared-watch-streams-min=" + map[string]string{"shared": "0", "relayed": "1000000"}[mode],
+		"--cert-file=" + tls.CertFile, "--key-file=" + tls.KeyFile, "--trusted-ca-file=" + tls.TrustedCAFile,
+		"--cert=" + tls.CertFile, "--key=" + tls.KeyFile, "--cacert=" + tls.TrustedCAFile,
+	}, proxy.Host)
+
+	// The metric counts open streams, so it is sampled while the test runs. storage.py counts the lines.
+	var sampling sync.WaitGroup
+	t.Cleanup(sampling.Wait)
+	ctx := t.Context()
+	sampling.Go(func() {
+		seen := map[string]bool{}
+		for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+			for _, match := range openWatchStreams.FindAllStringSubmatch(page(ctx, metrics.String()+"/proxy/metrics"), -1) {
+				seen[match[1]] = true
+			}
+		}
+		for mode := range seen {
+			t.Logf("the proxy had %s watch streams", mode)
+		}
+	})
+	return proxy
+}
+
+// page returns as much of a page as it can get.
+func page(ctx context.Context, url string) string {
+	request, _ := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return ""
+	}
+	defer response.Body.Close()
+	text, _ := io.ReadAll(response.Body)
+	return string(text)
+}
+
+// start returns when the process accepts connections at address. The test fails if the process ends before it.
+func start(t testing.TB, role string, flags []string, address string) {
 	ctx, stop := context.WithCancel(context.Background())
 	var log bytes.Buffer
 	server := exec.CommandContext(ctx, os.Getenv("SERVER"), flags...)
@@ -126,18 +181,18 @@ func start(t testing.TB, flags []string, address string) {
 	t.Cleanup(stop)
 	check(t, server.Start())
 	// storage.py counts these lines, to be sure that the tests use this package.
-	t.Log("started the server under test")
+	t.Logf("started the %s under test", role)
 
 	ended := make(chan error, 1)
 	go func() { ended <- server.Wait() }()
 	t.Cleanup(func() {
 		if len(ended) > 0 {
-			t.Errorf("the server ended before the test: %s", server.ProcessState)
+			t.Errorf("the %s ended before the test: %s", role, server.ProcessState)
 		}
 		stop()
 		<-ended
 		if t.Failed() {
-			t.Logf("log of the server:\n%s", &log)
+			t.Logf("log of the %s:\n%s", role, &log)
 		}
 	})
 
@@ -149,7 +204,7 @@ func start(t testing.TB, flags []string, address string) {
 			return
 		}
 		if len(ended) > 0 || time.Now().After(deadline) {
-			t.Fatalf("the server does not listen: %v", err)
+			t.Fatalf("the %s does not listen: %v", role, err)
 		}
 	}
 }
