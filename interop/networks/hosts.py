@@ -36,7 +36,7 @@ def set_up() -> None:
     for family in BOTH:
         for number in (BRIDGE, NAME_SERVER, OTHER_NAME_SERVER):
             add_address([], f"{family}{number}")
-        add_silent_address([], family)
+        silence([], f"{family}{SILENT}")
 
 
 def configure(name: str, text: str) -> None:
@@ -48,9 +48,9 @@ def add_address(enter: list[str], address: str) -> None:
     run(*enter, "ip", "address", "add", "dev", "lan", *([f"{address}/64", "nodad"] if ":" in address else [f"{address}/24"]))
 
 
-def add_silent_address(enter: list[str], family: str) -> None:
+def silence(enter: list[str], address: str) -> None:
     """Packets to it vanish without an error, as behind a firewall."""
-    run(*enter, "ip", "neighbor", "replace", f"{family}{SILENT}", "lladdr", "02:00:00:00:00:02", "dev", "lan")
+    run(*enter, "ip", "neighbor", "replace", address, "lladdr", "02:00:00:00:00:02", "dev", "lan")
 
 
 def with_port(address: str, port: int) -> str:
@@ -88,7 +88,7 @@ class Host:
         run(*self.enter, "ip", "address", "flush", "dev", "lan", "scope", "global")
         for family, address in zip(self.families, self.addresses):
             add_address(self.enter, address)
-            add_silent_address(self.enter, family)
+            silence(self.enter, f"{family}{SILENT}")
 
     def set_link(self, state: str) -> None:
         run("ip", "link", "set", self.link, state)

@@ -1,4 +1,4 @@
-"""What Helm and Kubernetes do with the chart, as far as members notice: each pod has a host, a name, volumes and a process."""
+"""What Helm and Kubernetes do with the chart, as far as members and proxies notice: each pod has a host, a name, volumes and a process."""
 
 import json
 import os
@@ -27,6 +27,7 @@ class Release:
         self.family = family
         self.values: dict[str, object] = {}
         self.pods: dict[str, Pod] = {}
+        self.proxies: list[Pod] = []
         self.names = NameServer(f"{family}{NAME_SERVER}")
         search = f"{DOMAIN} svc.cluster.local cluster.local"
         configure("resolv.conf", f"nameserver {family}{NAME_SERVER}\nsearch {search}\noptions ndots:5\n")
@@ -41,10 +42,15 @@ class Release:
         for number in range(self.set["replicas"]):
             if f"kv-{number}" not in self.pods:
                 self.create(f"kv-{number}").start()
+        if deployment := self.objects.get(("Deployment", "kv-proxy")):
+            for number in range(len(self.proxies), deployment["spec"]["replicas"]):
+                self.proxies.append(Pod(self, f"kv-proxy-{number}", deployment["spec"]))
+                self.names.publish(f"kv-proxy.{DOMAIN}", *(each.address for each in self.proxies))
+                self.proxies[-1].start()
 
     def create(self, name: str) -> "Pod":
         """Creates a pod with a new address, and does not start it."""
-        pod = self.pods[name] = Pod(self, name)
+        pod = self.pods[name] = Pod(self, name, self.set)
         own = f"{name}.{self.set['serviceName']}.{DOMAIN}"
         self.names.publish(own, pod.address)
         # There is no virtual address here: the service's name leads to the pods directly.
@@ -64,16 +70,17 @@ class Release:
         return self.create(name)
 
     def wait(self) -> None:
-        eventually("the probes of all pods succeed", lambda: all(pod.is_ready() for pod in self.pods.values()), TIMEOUT)
+        pods = [*self.pods.values(), *self.proxies]
+        eventually("the probes of all pods succeed", lambda: all(pod.is_ready() for pod in pods), TIMEOUT)
 
 
 class Pod:
-    def __init__(self, release: Release, name: str) -> None:
+    def __init__(self, release: Release, name: str, owner: dict[str, Any]) -> None:
         self.release, self.name = release, name
         self.host = Host((release.family,))
         self.address = self.host.addresses[0]
         self.root, self.log = WORK / name, WORK / f"{name}.log"
-        spec = release.set["template"]["spec"]
+        spec = owner["template"]["spec"]
         [self.container] = spec["containers"]
         # The programs of the image. It has no shell.
         programs = self.root / "usr/local/bin"
@@ -81,9 +88,9 @@ class Pod:
         (programs / "etcd").symlink_to(OURS)
         (programs / "etcdctl").symlink_to(CTL[0])
         self.mounts = ["/usr/local/bin"]
-        claims = [claim["metadata"]["name"] for claim in release.set["volumeClaimTemplates"]]
+        claims = [claim["metadata"]["name"] for claim in owner.get("volumeClaimTemplates", [])]
         secrets = {volume["name"]: volume["secret"]["secretName"] for volume in spec.get("volumes", [])}
-        for mount in self.container["volumeMounts"]:
+        for mount in self.container.get("volumeMounts", []):
             self.mounts.append(mount["mountPath"])
             path = self.root / mount["mountPath"].lstrip("/")
             if mount["name"] in claims:
@@ -105,7 +112,7 @@ class Pod:
 
     def start(self) -> None:
         """Starts the container. As the kubelet does, it reads config maps at each start."""
-        self.variables = {each["name"]: self.variable(each["valueFrom"]) for each in self.container["env"]}
+        self.variables = {each["name"]: self.variable(each["valueFrom"]) for each in self.container.get("env", [])}
         with open(self.log, "w") as log:
             command = self.command(self.container["command"] + self.container["args"])
             self.process = subprocess.Popen(command, env=os.environ | self.variables, stderr=log)
@@ -115,12 +122,14 @@ class Pod:
         return subprocess.run(command, env=os.environ | self.variables, capture_output=True, text=True)
 
     def is_ready(self) -> bool:
+        return all(self.passes(kind) for kind in self.container if kind.endswith("Probe"))
+
+    def passes(self, kind: str) -> bool:
         assert self.process.poll() is None, f"{self.name} has ended"
         ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
+        probe = self.container[kind]["httpGet"]
         try:
-            for kind in ("startupProbe", "livenessProbe", "readinessProbe"):
-                probe = self.container[kind]["httpGet"]
-                urllib.request.urlopen(f"http://{with_port(self.address, ports[probe['port']])}{probe['path']}", timeout=5).close()
+            urllib.request.urlopen(f"http://{with_port(self.address, ports[probe['port']])}{probe['path']}", timeout=5).close()
         except OSError:
             return False
         return True

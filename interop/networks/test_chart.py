@@ -1,9 +1,13 @@
-"""Members that are started from the rendered Helm chart, with the certificates and steps that the chart describes."""
+"""Members and proxies that are started from the rendered Helm chart, with the certificates and steps that the chart describes."""
 
+import contextlib
 import json
 import re
 
-from clusters import WORK, eventually, run
+import grpc
+
+from authority import issue
+from clusters import eventually, run
 from hosts import IPV4, IPV6
 from members import TIMEOUT, ours_only
 from release import CHART, Release
@@ -12,17 +16,12 @@ README = (CHART / "README.md").read_text().replace("NAMESPACE", "data")
 TLS_FLAGS = re.search(r"^--endpoints=.*", README, re.MULTILINE)[0].split()
 
 
-def secret(value):
-    """Creates a secret with an authority of its own, for the names in the comment on `value`. Returns the value."""
-    comment = re.search(rf"(?:#.*\n)+{value}:", (CHART / "values.yaml").read_text())[0]
+def secret(value, authority=None, subject="/CN=kv"):
+    """Creates a secret for the names in the comment on `value`, by default with an authority of its own. Returns the value."""
+    comment = re.search(rf"(?: *#.*\n)+ *{value}:", (CHART / "values.yaml").read_text())[0]
     names = re.findall(r"\S*RELEASE\S*\w", comment)
     names = ",".join(f"DNS:{name}" for name in names).replace("RELEASE", "kv").replace("NAMESPACE", "data")
-    path = WORK / value
-    path.mkdir()
-    new = ["openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
-    run(*new, "-subj", "/CN=ca", "-keyout", WORK / "ca.key", "-out", path / "ca.crt")
-    run(*new, "-subj", "/CN=kv", "-keyout", path / "tls.key", "-out", path / "tls.crt", "-CA", path / "ca.crt", "-CAkey", WORK / "ca.key",
-        "-addext", f"subjectAltName={names}", "-addext", "basicConstraints=CA:FALSE", "-addext", "extendedKeyUsage=serverAuth,clientAuth")
+    issue(value, authority or value, names, subject)
     return {"secretName": value}
 
 
@@ -124,3 +123,63 @@ def test_one_more_member():
     release.upgrade(replicas=4, initialClusterState="existing")
     release.wait()
     assert ctl(release.pods["kv-3"], "get", "key", "--consistency=s") == "key\nvalue\n"
+
+
+def add_proxies(release, scheme, *flags, **values):
+    """Checks that clients can use their service, and stay with it. Returns the flag that names it."""
+    release.upgrade(proxy={"replicas": 2, **values})
+    release.wait()
+    url = f"{scheme}://kv-proxy.data.svc:2379"
+    client = [release.pods["kv-0"], f"--endpoints={url}", *flags]
+    assert ctl(*client, "get", "key") == "key\nvalue\n"
+    assert [member["clientURLs"] for member in json.loads(ctl(*client, "member", "list", "-w", "json"))["members"]] == [[url]]
+    return client[1]
+
+
+def proxy_secret():
+    return secret("tlsSecretName", authority="tls", subject="/O=proxies")["secretName"]
+
+
+def test_proxies_without_members_are_live_but_not_ready():
+    release = installed()
+    add_proxies(release, "http")
+    for pod in release.pods.values():
+        pod.process.kill()
+        pod.process.wait()
+    assert not release.proxies[0].passes("readinessProbe")
+    assert release.proxies[0].passes("livenessProbe")
+    del release.pods["kv-0"]
+    for pod in release.pods.values():
+        pod.start()
+    release.wait()
+
+
+@ours_only
+def test_full_proxy_is_live_but_not_ready():
+    release = installed(replicas=1)
+    add_proxies(release, "http", extraArgs=[f"--memory-limit-bytes={64 << 20}"])
+    proxy, watchers = release.proxies[0], []
+    with contextlib.suppress(grpc.RpcError):
+        while len(watchers) < 800:
+            channel = grpc.insecure_channel(f"{proxy.address}:2379", [("grpc.use_local_subchannel_pool", 1)])
+            # A request that creates a watcher of "key".
+            responses = channel.unary_stream("/etcdserverpb.Watch/Watch")(b"\x0a\x05\x0a\x03key", timeout=TIMEOUT)
+            next(responses)
+            watchers.append((channel, responses))
+    assert 600 < len(watchers) <= (64 << 20) // (96 << 10), len(watchers)
+    assert proxy.passes("livenessProbe")
+    assert not proxy.passes("readinessProbe")
+    watchers[0][0].close()
+    release.wait()
+
+
+@ours_only
+def test_proxies_with_tls():
+    release = installed(flags=TLS_FLAGS[:2], tls=secret("tls"))
+    add_proxies(release, "https", TLS_FLAGS[1], tlsSecretName=proxy_secret())
+
+
+def test_proxies_with_client_certificates_on_ipv6():
+    release = installed(IPV6, TLS_FLAGS, **all_tls())
+    endpoints = add_proxies(release, "https", *TLS_FLAGS[1:], tlsSecretName=proxy_secret())
+    assert release.pods["kv-0"].etcdctl(endpoints, TLS_FLAGS[1], "--command-timeout=2s", "get", "key").returncode != 0
