@@ -2,6 +2,8 @@
 //!
 //! Built on h2 alone, so that malformed bytes can be sent and every byte of an answer can be seen.
 
+use std::fmt;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -9,7 +11,9 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::{HeaderMap, Request};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 
 /// How long an answer may take before it counts as none.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,6 +37,12 @@ impl Answer {
     }
 }
 
+impl fmt::Display for Answer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "code {} {:?}", self.code, self.text)
+    }
+}
+
 /// One connection to one server. Cloning shares the connection.
 #[derive(Clone)]
 pub(crate) struct Connection {
@@ -44,8 +54,22 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) async fn open(port: u16) -> Result<Self> {
-        let socket = TcpStream::connect(("127.0.0.1", port)).await?;
+        Self::open_at((Ipv4Addr::LOCALHOST, port).into(), None).await
+    }
+
+    pub(crate) async fn open_at(address: SocketAddr, tls: Option<&TlsConnector>) -> Result<Self> {
+        let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
+        match tls {
+            Some(tls) => Self::over(tls.connect(address.ip().into(), socket).await?, address).await,
+            None => Self::over(socket, address).await,
+        }
+    }
+
+    async fn over(
+        socket: impl AsyncRead + AsyncWrite + Unpin + 'static,
+        address: SocketAddr,
+    ) -> Result<Self> {
         let (sender, connection) = h2::client::Builder::new()
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
@@ -53,7 +77,7 @@ impl Connection {
             .await?;
         // Ends when the server or the last sender goes; who still waits for an answer gets the error.
         tokio::task::spawn_local(connection);
-        Ok(Self { sender, authority: format!("127.0.0.1:{port}"), token: None })
+        Ok(Self { sender, authority: address.to_string(), token: None })
     }
 
     /// Returns the same connection for calls with another token, or without one.
@@ -187,7 +211,7 @@ impl Frames {
     }
 
     /// Returns the status that ended the stream.
-    pub(crate) async fn status(mut self) -> Result<Answer> {
+    pub(crate) async fn status(&mut self) -> Result<Answer> {
         let trailers = self.body.trailers().await?.context("no trailers")?;
         status(&trailers, Vec::new())
     }
@@ -212,7 +236,8 @@ fn is_canceled(error: &anyhow::Error) -> bool {
     reason == Some(h2::Reason::CANCEL)
 }
 
-fn frame(message: &[u8]) -> Bytes {
+/// Returns a message with its prefix of five bytes.
+pub(crate) fn frame(message: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(message.len() + 5);
     frame.put_u8(0);
     frame.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
@@ -220,7 +245,8 @@ fn frame(message: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-fn status(headers: &HeaderMap, messages: Vec<Bytes>) -> Result<Answer> {
+/// Reads the status in trailers, or in the headers of a response without a body.
+pub(crate) fn status(headers: &HeaderMap, messages: Vec<Bytes>) -> Result<Answer> {
     let code = headers.get("grpc-status").context("no grpc-status")?.to_str()?.to_owned();
     let text = headers.get("grpc-message").map_or(&b""[..], |text| text.as_bytes());
     Ok(Answer { code, text: String::from_utf8_lossy(&unescape(text)).into_owned(), messages })

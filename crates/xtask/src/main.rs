@@ -15,6 +15,7 @@ mod perf;
 mod random;
 mod snapshot;
 mod tidy;
+mod watchers;
 mod workspace;
 
 use std::process::ExitCode;
@@ -34,6 +35,7 @@ usage: cargo xtask <subcommand>
   perf [GROUP...]     measure Quorate beside etcd, and update docs/performance.md
   snapshot ...        write a snapshot of any size
   tidy                check the rules of the project that the compiler does not know
+  watchers ...        watch with 100,000 connections through proxies, while the leader and a proxy are killed
 ";
 
 fn main() -> ExitCode {
@@ -55,6 +57,8 @@ fn main() -> ExitCode {
         ["perf", arguments @ ..] => perf::run(arguments),
         ["snapshot", arguments @ ..] => snapshot::run(arguments),
         ["tidy"] => tidy::run(),
+        ["watchers", arguments @ ..] => watchers::run(arguments),
+        [watchers::CLIENTS, arguments @ ..] => watchers::run_clients(arguments),
         _ => Err(anyhow::anyhow!("{USAGE}")),
     };
     match result {

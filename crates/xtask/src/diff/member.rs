@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 use super::gateway::Gateway;
 use crate::grpc::Connection;
+use crate::harness::proxy::{Proxy, Through};
 use crate::workspace;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,16 +29,22 @@ enum Api {
 pub(crate) struct Member {
     child: Child,
     pub(crate) port: u16,
+    /// If there is one, gRPC goes through it.
+    pub(crate) proxy: Option<Proxy>,
     /// Also holds the log, `log`.
     dir: TempDir,
 }
 
 impl Member {
     /// Starts `binary` and waits until it serves.
-    pub(crate) async fn start(binary: &Path) -> Result<Self> {
+    pub(crate) async fn start(binary: &Path, through: Option<&Through>) -> Result<Self> {
         let mut member =
             Self::spawn(binary, &["--unsafe-no-fsync", "--bcrypt-cost=4", "--log-level=error"])?;
         member.wait_until_serving(Api::V3).await?;
+        if let Some(through) = through {
+            let address = ([127, 0, 0, 1], member.port).into();
+            member.proxy = through.start(binary, &[address], member.dir.path()).await?.pop();
+        }
         Ok(member)
     }
 
@@ -71,7 +78,7 @@ impl Member {
             .stderr(log)
             .spawn()
             .with_context(|| format!("starting {}", binary.display()))?;
-        Ok(Self { child, port, dir })
+        Ok(Self { child, port, proxy: None, dir })
     }
 
     /// A linearizable read has to succeed, and the versions have to be decided.
@@ -104,7 +111,7 @@ impl Member {
     }
 
     pub(crate) async fn connect(&self) -> Result<Connection> {
-        Connection::open(self.port).await
+        Connection::open(self.proxy.as_ref().map_or(self.port, |proxy| proxy.address.port())).await
     }
 
     /// Returns the end of what the server wrote.
@@ -114,6 +121,9 @@ impl Member {
 
     /// Returns how the process ended, if it did.
     pub(crate) fn ended(&mut self) -> Option<String> {
+        if let Some(Err(error)) = self.proxy.as_mut().map(Proxy::check_process) {
+            return Some(error.to_string());
+        }
         let status = self.child.try_wait().ok()??;
         Some(format!("{status}: {}", self.log()))
     }

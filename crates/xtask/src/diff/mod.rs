@@ -10,6 +10,7 @@ mod known;
 mod lock_again;
 mod member;
 mod method;
+mod namespace;
 mod rephrase;
 mod seed;
 mod users;
@@ -24,11 +25,15 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail};
 
+use crate::harness::proxy::Through;
 use crate::workspace;
 use seed::{Plan, Tally};
 
 const USAGE: &str = "\
-usage: cargo xtask diff --reference PATH --subject PATH [--seeds A..B] [--steps N] [--gateway-every K] [--jobs J] [--users yes | --v2 yes]";
+usage: cargo xtask diff --reference PATH --subject PATH [--seeds A..B] [--steps N] [--gateway-every K] [--jobs J] [--users yes | --v2 yes]
+                        [--through relayed|shared [--namespace PREFIX]]
+
+--through puts the subject's proxy in front of it. A proxy has no v2 API. With users, it has to be `relayed` without a namespace.";
 
 /// What a seed has counted and whether it found a difference, unless it could not be run.
 type Outcome = Result<(Tally, Result<()>)>;
@@ -45,6 +50,7 @@ struct Options {
     users: bool,
     /// The v2 API. The reference is an etcd 2.0 or 3.5.
     v2: bool,
+    through: Option<Through>,
 }
 
 /// Compares, says what it found, and fails when anything differed.
@@ -109,6 +115,7 @@ fn run_seed(options: &Options, seed: u64) -> Outcome {
         subject: &options.subject,
         steps: options.steps,
         gateway_every: options.gateway_every,
+        through: options.through.as_ref(),
     };
     let mut tally = Tally::default();
     let local = tokio::task::LocalSet::new();
@@ -136,6 +143,7 @@ impl Options {
         let (mut reference, mut subject) = (None, None);
         let (mut seeds, mut steps, mut gateway_every, mut jobs) = (0..10, 10_000, 10, 3);
         let (mut users, mut v2) = (false, false);
+        let (mut mode, mut namespace) = (None, None);
         for pair in arguments.chunks(2) {
             let [name, value] = pair else { bail!("{USAGE}") };
             match *name {
@@ -150,6 +158,8 @@ impl Options {
                 "--jobs" => jobs = value.parse()?,
                 "--users" => users = *value == "yes",
                 "--v2" => v2 = *value == "yes",
+                "--through" => mode = Some(*value),
+                "--namespace" => namespace = Some(*value),
                 _ => bail!("{USAGE}"),
             }
         }
@@ -157,7 +167,15 @@ impl Options {
         if seeds.is_empty() || jobs == 0 {
             bail!("{USAGE}");
         }
-        Ok(Self { seeds, steps, reference, subject, gateway_every, jobs, users, v2 })
+        let through = Through::parse(mode, namespace)?;
+        if let Some(through) = &through {
+            // Users share no watches, and their permissions name keys with the prefix.
+            if v2 || (users && (through.is_shared || namespace.is_some())) {
+                bail!("{USAGE}");
+            }
+            gateway_every = 0;
+        }
+        Ok(Self { seeds, steps, reference, subject, gateway_every, jobs, users, v2, through })
     }
 }
 

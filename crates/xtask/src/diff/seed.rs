@@ -20,9 +20,11 @@ use super::known;
 use super::lock_again;
 use super::member::Member;
 use super::method::{self, Descriptors};
+use super::namespace::{Namespace, without_hash};
 use super::rephrase;
 use super::watches::Stream;
 use crate::grpc::{Answer, Connection};
+use crate::harness::proxy::Through;
 
 /// So many steps from one look at the whole store to the next.
 const CHECKPOINT_STEPS: usize = 1000;
@@ -54,13 +56,14 @@ pub(crate) struct Plan<'a> {
     pub(crate) steps: usize,
     /// Every so many steps one goes through the gateway, if it can. 0: never.
     pub(crate) gateway_every: usize,
+    pub(crate) through: Option<&'a Through>,
 }
 
 /// Runs one seed; a difference is the error.
 pub(crate) async fn run(plan: Plan<'_>, seed: u64, tally: &mut Tally) -> Result<()> {
-    let mut reference = Member::start(plan.reference).await.context("reference")?;
-    let mut subject = Member::start(plan.subject).await.context("subject")?;
-    let mut pair = Pair::open(&reference, &subject, plan.gateway_every).await?;
+    let mut reference = Member::start(plan.reference, None).await.context("reference")?;
+    let mut subject = Member::start(plan.subject, plan.through).await.context("subject")?;
+    let mut pair = Pair::open(&reference, &subject, plan).await?;
     let mut generator = Generator::new(seed);
     let result = pair.play(&mut generator, plan.steps, tally).await.with_context(|| pair.recent());
     let at = format!("seed {seed}, step {}", tally.steps);
@@ -70,7 +73,11 @@ pub(crate) async fn run(plan: Plan<'_>, seed: u64, tally: &mut Tally) -> Result<
             .iter()
             .filter_map(|(name, end)| Some(format!("\n{name} ended with {}", end.as_deref()?)));
         format!("{at}{}", died.collect::<String>())
-    })
+    })?;
+    if let Some((proxy, through)) = subject.proxy.as_mut().zip(plan.through) {
+        proxy.check_sharing(through.is_shared).await.context(at)?;
+    }
+    Ok(())
 }
 
 /// Connections to both servers.
@@ -79,6 +86,7 @@ struct Pair {
     subject: Connection,
     gateways: (Gateway, Gateway),
     gateway_every: usize,
+    namespace: Option<Namespace>,
     streams: Vec<Stream>,
     descriptors: Descriptors,
     view: View,
@@ -87,7 +95,12 @@ struct Pair {
 }
 
 impl Pair {
-    async fn open(reference: &Member, subject: &Member, gateway_every: usize) -> Result<Self> {
+    async fn open(reference: &Member, subject: &Member, plan: Plan<'_>) -> Result<Self> {
+        let mut namespace = None;
+        if let Some(through) = plan.through.filter(|through| !through.namespace.is_empty()) {
+            let member = Connection::open(subject.port).await?;
+            namespace = Some(Namespace { prefix: through.namespace.clone(), member });
+        }
         let gateways = (Gateway::open(reference.port).await?, Gateway::open(subject.port).await?);
         let (reference, subject) = (reference.connect().await?, subject.connect().await?);
         let mut streams = Vec::new();
@@ -98,7 +111,17 @@ impl Pair {
         let descriptors = Descriptors::load()?;
         let view = View { revision: 1, ..View::default() };
         let recent = VecDeque::new();
-        Ok(Self { reference, subject, gateways, gateway_every, streams, descriptors, view, recent })
+        Ok(Self {
+            reference,
+            subject,
+            gateways,
+            gateway_every: plan.gateway_every,
+            namespace,
+            streams,
+            descriptors,
+            view,
+            recent,
+        })
     }
 
     async fn play(
@@ -114,6 +137,9 @@ impl Pair {
             let mut step = generator.next(self.view);
             if let Step::Call(call) = &mut step {
                 rephrase::unify_large(call);
+                if self.namespace.as_ref().is_some_and(|namespace| !namespace.is_comparable(call)) {
+                    continue;
+                }
             }
             let through_gateway = self.gateway_every > 0 && index % self.gateway_every == 0;
             if let Step::Call(call) = &step
@@ -181,6 +207,7 @@ impl Pair {
                 Ok(())
             }
             Step::AnonymousLease { ttl } => self.anonymous_lease(ttl, tally).await,
+            Step::BadJson { .. } if self.gateway_every == 0 => Ok(()),
             Step::BadJson { route, body } => {
                 let reference = self.gateways.0.post(route, body).await.context("reference")?;
                 let subject = self.gateways.1.post(route, body).await.context("subject")?;
@@ -255,7 +282,11 @@ impl Pair {
     ) -> Result<()> {
         tally.count(call.method.name, &reference.code);
         let exchange = Exchange::Grpc { call, reference, subject };
-        if !exchange.is_equal() {
+        let is_equal = match call.method.name {
+            "HashKV" => self.is_same_hash(reference, subject)?,
+            _ => exchange.is_equal(),
+        };
+        if !is_equal {
             tally.excuse(&exchange, &self.descriptors)?;
         }
         // Nearly every answer begins with the header.
@@ -268,6 +299,11 @@ impl Pair {
             self.view.revision = header.revision;
         }
         Ok(())
+    }
+
+    fn is_same_hash(&self, reference: &Answer, subject: &Answer) -> Result<bool> {
+        Ok(reference == subject
+            || (self.namespace.is_some() && without_hash(reference)? == without_hash(subject)?))
     }
 
     async fn post(&mut self, route: &str, call: &Call, tally: &mut Tally) -> Result<()> {
@@ -326,7 +362,7 @@ impl Pair {
                 self.subject.call(&path, &message, None),
             );
             let (reference, subject) = (reference?, subject?);
-            if reference == subject && !reference.messages.is_empty() {
+            if self.is_same_hash(&reference, &subject)? && !reference.messages.is_empty() {
                 let hash = HashKvResponse::decode(reference.messages[0].as_ref())?;
                 // What the compaction stored has the compacted revision of before.
                 if hash.compact_revision < revision {
@@ -395,6 +431,9 @@ impl Pair {
 
     /// Looks at everything: watches, all keys, hashes at several revisions, leases, status.
     async fn checkpoint(&mut self, tally: &mut Tally) -> Result<()> {
+        if let Some(namespace) = &self.namespace {
+            namespace.surround(&self.reference).await?;
+        }
         let View { revision, compacted, .. } = self.view;
         let everything = RangeRequest {
             key: (&b"\0"[..]).into(),

@@ -45,8 +45,8 @@ struct Pair {
 
 /// Runs one seed; a difference is the error.
 pub(super) async fn run(plan: Plan<'_>, seed: u64, tally: &mut Tally) -> Result<()> {
-    let reference = Member::start(plan.reference).await.context("reference")?;
-    let subject = Member::start(plan.subject).await.context("subject")?;
+    let reference = Member::start(plan.reference, None).await.context("reference")?;
+    let subject = Member::start(plan.subject, plan.through).await.context("subject")?;
     let mut tokens: [[Option<String>; 2]; CALLERS + 1] = Default::default();
     tokens[2] = [Some(FORGED.to_owned()), Some(FORGED.to_owned())];
     let mut pair = Pair {

@@ -22,8 +22,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::grpc::{Connection, Frames, Sender};
+use crate::harness::watch::PATH;
 
-const PATH: &str = "/etcdserverpb.Watch/Watch";
 /// A watcher that never gets an event keeps progress answers coming.
 const ANCHOR: i64 = 1_000_000;
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -298,8 +298,7 @@ async fn read(response: ResponseFuture, log: &RefCell<Log>, changed: &Notify) ->
         log.borrow_mut().take(response);
         changed.notify_one();
     }
-    let status = frames.status().await?;
-    Ok(format!("code {} {:?}", status.code, status.text))
+    Ok(frames.status().await?.to_string())
 }
 
 /// Watchers of one stream are not ordered among each other.

@@ -3,10 +3,14 @@
 //! Each fault has a round of its own with registers of its own: clients put, get and compare-and-put, the fault comes and
 //! goes, and at the end every register's history has to be linearizable and all members equal. Beside them a prober writes
 //! all the time through each member in turn, without waiting for earlier answers: what it sees is how long a client is
-//! without an acknowledged write that tries every endpoint.
+//! without an acknowledged write that tries every endpoint. Watchers must get every event of the round once and in order.
+//!
+//! With `--through`, all of these clients use three proxies instead of the members, and proxies are killed too.
 
 mod client;
 mod probe;
+mod users;
+mod watchers;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -19,16 +23,20 @@ use tokio::task::LocalSet;
 
 use self::client::Clients;
 use self::probe::Probe;
+use self::watchers::Watchers;
 use crate::harness::cluster::{Cluster, Directory, Software};
 use crate::harness::hashes::{self, Named};
 use crate::harness::network::{Link, Network};
 use crate::harness::options::Options;
+use crate::harness::proxy::{Proxy, Through};
 use crate::harness::registers::Operation;
 use crate::harness::{logs, registers};
 use crate::random::Random;
 use crate::workspace;
 
-const USAGE: &str = "usage: cargo xtask faults --server BINARY [--duration 5m] [--seed N]
+const USAGE: &str =
+    "usage: cargo xtask faults --server BINARY [--duration 5m] [--seed N] [--users yes]
+                          [--through relayed|shared [--namespace PREFIX] [--proxy BINARY]]
        cargo xtask faults --check yes    succeeds if this machine and this user can run it
 ";
 
@@ -41,42 +49,66 @@ const JITTER: Duration = Duration::from_millis(200);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let known = ["--server", "--duration", "--seed", "--check"];
+    let known = [
+        "--server",
+        "--duration",
+        "--seed",
+        "--check",
+        "--users",
+        "--through",
+        "--namespace",
+        "--proxy",
+    ];
     let options = Options::parse(USAGE, &known, arguments)?;
     if options.text("--check").is_some() {
         return crate::harness::network::check();
     }
-    let server = options.path("--server")?;
-    let duration = options.duration("--duration", Duration::from_mins(5))?;
-    let seed = options.number("--seed", 1)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    LocalSet::new().block_on(&runtime, check(server, duration, seed))
-}
-
-async fn check(server: PathBuf, duration: Duration, seed: u64) -> Result<()> {
     let directory = Directory::new("faults")?;
-    let result = check_in(&server, duration, seed, directory.path()).await;
-    if result.is_err() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let result = LocalSet::new().block_on(&runtime, check(&options, directory.path()));
+    if result.is_err() && directory.path().read_dir()?.next().is_some() {
         directory.keep();
     }
     result
 }
 
-async fn check_in(server: &Path, duration: Duration, seed: u64, directory: &Path) -> Result<()> {
-    let software = Software::of(server)?;
+async fn check(options: &Options<'_>, directory: &Path) -> Result<()> {
+    let software = Software::of(&options.path("--server")?)?;
+    let proxy = options.text("--proxy").map_or_else(|| software.binary(), Path::new);
+    let duration = options.duration("--duration", Duration::from_mins(5))?;
+    let seed = options.number("--seed", 1)?;
+    let through = Through::parse(options.text("--through"), options.text("--namespace"))?;
+    let has_users = options.text("--users") == Some("yes");
     let mut cluster = Cluster::new(Network::switched(MEMBERS)?, directory, None);
     for _ in 0..MEMBERS {
         cluster.add(&software)?;
     }
+    cluster.flags.extend(has_users.then(|| users::flag(directory)).transpose()?);
     cluster.start().await?;
+    let (mut proxies, mut faults) = (Vec::new(), Fault::OF_MEMBERS.to_vec());
+    if let Some(through) = &through {
+        proxies = through.start(proxy, &cluster.addresses(), directory).await?;
+        faults.extend(Fault::OF_PROXIES);
+    }
+    if has_users {
+        let token = users::enable(&cluster.endpoints(&proxies)[0]).await?;
+        let members = cluster.members.iter_mut().map(|member| &mut member.api);
+        for api in members.chain(proxies.iter_mut().map(|proxy| &mut proxy.api)) {
+            api.token.0 = Some(token.clone());
+        }
+    }
     let mut run = Run {
+        proxies,
+        is_shared: !has_users && through.as_ref().is_some_and(|through| through.is_shared),
+        namespace: through.map(|through| through.namespace).unwrap_or_default(),
         cluster,
         directory: directory.to_path_buf(),
         random: Random::new(seed),
-        measurements: Fault::ALL.map(|fault| (fault, Vec::new())).into(),
+        measurements: faults.into_iter().map(|fault| (fault, Vec::new())).collect(),
         rounds: 0,
         operations: 0,
         unknown: 0,
+        events: 0,
     };
     let started = Instant::now();
     let mut outcome = Ok(());
@@ -102,10 +134,13 @@ enum Fault {
     /// What the leader sends to one follower is lost.
     FollowerDeaf,
     Jitter,
+    ProxyKilled,
+    ProxyAndLeaderKilled,
 }
 
 impl Fault {
-    const ALL: [Self; 8] = [
+    const OF_PROXIES: [Self; 2] = [Self::ProxyKilled, Self::ProxyAndLeaderKilled];
+    const OF_MEMBERS: [Self; 8] = [
         Self::LeaderKilled,
         Self::LeaderPaused,
         Self::LeaderIsolated,
@@ -128,6 +163,8 @@ impl fmt::Display for Fault {
             Self::LeaderDeaf => "all to the leader lost",
             Self::FollowerDeaf => "leader to one follower lost",
             Self::Jitter => "200 ms jitter",
+            Self::ProxyKilled => "proxy killed",
+            Self::ProxyAndLeaderKilled => "proxy and leader killed",
         })
     }
 }
@@ -141,6 +178,11 @@ struct Gaps {
 
 /// One run and its measurements.
 struct Run {
+    /// One for each member, or none.
+    proxies: Vec<Proxy>,
+    /// Whether the proxies must share all watch streams, or none.
+    is_shared: bool,
+    namespace: String,
     cluster: Cluster,
     directory: PathBuf,
     random: Random,
@@ -148,6 +190,7 @@ struct Run {
     rounds: u64,
     operations: u64,
     unknown: u64,
+    events: usize,
 }
 
 impl Run {
@@ -173,10 +216,16 @@ impl Run {
 
     async fn round(&mut self, fault: Fault) -> Result<Gaps> {
         self.rounds += 1;
-        let apis: Vec<_> = self.cluster.members.iter().map(|member| member.api.clone()).collect();
+        let (apis, members) = (self.cluster.endpoints(&self.proxies), self.cluster.endpoints(&[]));
+        let watchers = Watchers::start(&apis, &members[0]).await?;
+        // Writes outside the namespace, which no watcher may see.
+        let outside = (!self.namespace.is_empty()).then(|| Probe::start(&members, self.rounds));
         let mut clients = Clients::start(&apis, self.rounds, self.random.next());
         let probe = Probe::start(&apis, self.rounds);
         tokio::time::sleep(CALM).await;
+        for proxy in &mut self.proxies {
+            proxy.check_sharing(self.is_shared).await?;
+        }
         let leader = self.cluster.wait_for_leader().await?;
         let others: Vec<usize> = (0..MEMBERS).filter(|number| *number != leader).collect();
         let follower = self.random.pick(&others);
@@ -186,10 +235,16 @@ impl Run {
         let first = first.with_context(|| format!("no write within {FAULT_TIMEOUT:?}"))?;
         tokio::time::sleep(CALM.mul_f64(f64::from(u32::try_from(self.random.below(20))?) / 10.0))
             .await;
-        self.end(fault, leader)?;
+        self.end(fault, leader, follower)?;
         self.cluster.wait_until_healthy().await?;
+        for proxy in &mut self.proxies {
+            proxy.wait_until_healthy().await?;
+        }
         tokio::time::sleep(CALM).await;
         let longest = probe.stop(began);
+        if let Some(outside) = outside {
+            outside.stop(began);
+        }
         let histories = clients.stop().await;
         let is_open = |operation: &&Operation| operation.end.is_none();
         self.unknown += histories.iter().flatten().filter(is_open).count() as u64;
@@ -200,10 +255,15 @@ impl Run {
             std::fs::write(&file, format!("{history:#?}"))?;
             bail!("register {key} is not linearizable: {problem}; see {}", file.display());
         }
+        let seen = watchers.stop(&self.namespace).await?;
+        let may_break = !self.is_shared || Fault::OF_PROXIES.contains(&fault);
+        ensure!(may_break || seen.breaks == 0, "{} shared watch streams ended", seen.breaks);
+        self.events += seen.events;
         self.compare_all().await?;
         Ok(Gaps { first, longest })
     }
 
+    /// Begins a fault. A proxy that fails has the number of `follower`, which is random.
     async fn begin(&mut self, fault: Fault, leader: usize, follower: usize) -> Result<()> {
         let others = (0..MEMBERS).filter(|number| *number != leader);
         let network = &self.cluster.network;
@@ -215,6 +275,11 @@ impl Run {
             Fault::LeaderMute => others.for_each(|other| network.set(leader, other, Link::Cut)),
             Fault::LeaderDeaf => others.for_each(|other| network.set(other, leader, Link::Cut)),
             Fault::FollowerDeaf => network.set(leader, follower, Link::Cut),
+            Fault::ProxyKilled => self.proxies[follower].kill()?,
+            Fault::ProxyAndLeaderKilled => {
+                self.proxies[follower].kill()?;
+                self.cluster.kill(leader).await?;
+            }
             Fault::Jitter => {
                 for from in 0..MEMBERS {
                     (0..MEMBERS).for_each(|to| network.set(from, to, Link::Late(JITTER)));
@@ -224,11 +289,16 @@ impl Run {
         Ok(())
     }
 
-    fn end(&mut self, fault: Fault, leader: usize) -> Result<()> {
+    fn end(&mut self, fault: Fault, leader: usize, follower: usize) -> Result<()> {
         self.cluster.network.heal();
         match fault {
             Fault::LeaderKilled => self.cluster.rerun(leader)?,
             Fault::LeaderPaused => self.cluster.signal(leader, Signal::CONT)?,
+            Fault::ProxyKilled => self.proxies[follower].rerun()?,
+            Fault::ProxyAndLeaderKilled => {
+                self.proxies[follower].rerun()?;
+                self.cluster.rerun(leader)?;
+            }
             Fault::LeaderIsolated
             | Fault::FollowerIsolated
             | Fault::LeaderMute
@@ -269,13 +339,14 @@ impl Run {
 
     fn print(&self, software: &Rc<Software>, took: Duration, seed: u64) {
         workspace::say(&format!(
-            "\n{} ×3, {} rounds in {} s, seed {seed}: {} operations on registers, {} of them open\n\n\
+            "\n{} ×3, {} rounds in {} s, seed {seed}: {} operations on registers, {} of them open; {} events at watchers\n\n\
              | fault | rounds | first write, median | max | longest gap, median | max |\n|---|---|---|---|---|---|",
             software.name(),
             self.rounds,
             took.as_secs(),
             self.operations,
-            self.unknown
+            self.unknown,
+            self.events
         ));
         for (fault, gaps) in &self.measurements {
             let firsts = Summary::of(gaps.iter().map(|gaps| gaps.first));

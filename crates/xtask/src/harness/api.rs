@@ -13,8 +13,10 @@ use proto::etcdserverpb::{
     HashKvRequest, HashKvResponse, MemberAddRequest, MemberAddResponse, MoveLeaderRequest,
     PutRequest, RangeRequest, RangeResponse, StatusRequest, StatusResponse,
 };
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const LIST_BYTES_MAX: usize = 64 << 20;
@@ -22,24 +24,42 @@ const LIST_BYTES_MAX: usize = 64 << 20;
 /// Calls to one member. Clones share the connection, which is opened again when it is lost.
 #[derive(Clone, Debug)]
 pub(crate) struct Api {
+    pub(crate) address: SocketAddr,
+    /// For the services KV and Maintenance.
+    pub(crate) token: Token,
     channel: Channel,
     timeout: Duration,
+}
+
+/// An auth token, or none.
+#[derive(Clone, Debug)]
+pub(crate) struct Token(pub(crate) Option<String>);
+
+impl Interceptor for Token {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(token) = &self.0 {
+            let token = token.parse().map_err(|error| Status::from_error(Box::new(error)))?;
+            request.metadata_mut().insert("token", token);
+        }
+        Ok(request)
+    }
 }
 
 impl Api {
     pub(crate) fn new(address: SocketAddr, timeout: Duration) -> Result<Self> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
         let channel = endpoint.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true).connect_lazy();
-        Ok(Self { channel, timeout })
+        Ok(Self { address, token: Token(None), channel, timeout })
     }
 
     /// The same member, with another bound.
     pub(crate) fn within(&self, timeout: Duration) -> Self {
-        Self { channel: self.channel.clone(), timeout }
+        Self { timeout, ..self.clone() }
     }
 
-    pub(crate) fn kv(&self) -> KvClient<Channel> {
-        KvClient::new(self.channel.clone()).max_decoding_message_size(LIST_BYTES_MAX)
+    pub(crate) fn kv(&self) -> KvClient<InterceptedService<Channel, Token>> {
+        KvClient::with_interceptor(self.channel.clone(), self.token.clone())
+            .max_decoding_message_size(LIST_BYTES_MAX)
     }
 
     pub(crate) fn lease(&self) -> LeaseClient<Channel> {
@@ -54,8 +74,8 @@ impl Api {
         AuthClient::new(self.channel.clone())
     }
 
-    pub(crate) fn maintenance(&self) -> MaintenanceClient<Channel> {
-        MaintenanceClient::new(self.channel.clone())
+    pub(crate) fn maintenance(&self) -> MaintenanceClient<InterceptedService<Channel, Token>> {
+        MaintenanceClient::with_interceptor(self.channel.clone(), self.token.clone())
     }
 
     /// Awaits `call` for as long as a call may take.

@@ -1,20 +1,25 @@
-//! Certificates for TLS between members: one authority, and one certificate for all members.
+//! Certificates for TLS: one authority, and one certificate for all servers and clients.
 
 use std::net::IpAddr;
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::Result;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType,
 };
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 const CA: &str = "ca.pem";
 const CERTIFICATE: &str = "peer.pem";
 const KEY: &str = "peer.key";
 
 /// Writes the files into a new directory.
-pub(super) fn write(directory: &Path, addresses: impl Iterator<Item = IpAddr>) -> Result<()> {
+pub(crate) fn write(directory: &Path, addresses: impl Iterator<Item = IpAddr>) -> Result<()> {
     std::fs::create_dir(directory)?;
     let mut ca = CertificateParams::default();
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -33,13 +38,22 @@ pub(super) fn write(directory: &Path, addresses: impl Iterator<Item = IpAddr>) -
     Ok(())
 }
 
-/// Returns the flags of a member that uses the files.
-pub(super) fn flags(directory: &Path) -> [String; 4] {
-    let file = |flag: &str, name: &str| format!("--peer-{flag}={}", directory.join(name).display());
-    [
-        "--peer-client-cert-auth".to_owned(),
-        file("cert-file", CERTIFICATE),
-        file("key-file", KEY),
-        file("trusted-ca-file", CA),
-    ]
+/// Returns the flags of a listener that uses the files. Their names begin with `prefix`.
+pub(crate) fn flags(directory: &Path, prefix: &str) -> [String; 3] {
+    [("cert-file", CERTIFICATE), ("key-file", KEY), ("trusted-ca-file", CA)]
+        .map(|(flag, name)| format!("{prefix}{flag}={}", directory.join(name).display()))
+}
+
+/// Returns a client of HTTP/2 that presents the certificate.
+pub(crate) fn connector(directory: &Path) -> Result<TlsConnector> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(directory.join(CA))?)?;
+    let chain = vec![CertificateDer::from_pem_file(directory.join(CERTIFICATE))?];
+    let key = PrivateKeyDer::from_pem_file(directory.join(KEY))?;
+    let mut config =
+        ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key)?;
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    // Each connection stands for another client, which has no session to resume.
+    config.resumption = tokio_rustls::rustls::client::Resumption::disabled();
+    Ok(Arc::new(config).into())
 }

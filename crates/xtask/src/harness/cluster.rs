@@ -1,6 +1,7 @@
 //! Members of one cluster as processes, of Quorate and of etcd: starting, killing, partitioning, and asking them for their state.
 
 use std::fs::OpenOptions;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
@@ -14,6 +15,7 @@ use tempfile::TempDir;
 use super::api::Api;
 use super::certificates;
 use super::network::{Link, Network};
+use super::proxy::Proxy;
 use crate::workspace;
 
 /// How long one call to a member may take.
@@ -199,7 +201,8 @@ impl Cluster {
         }
         command.args(&self.flags);
         if let Some(certificates) = &self.certificates {
-            command.args(certificates::flags(certificates));
+            command.arg("--peer-client-cert-auth");
+            command.args(certificates::flags(certificates, "--peer-"));
         }
         let child = command.spawn();
         member.child = Some(child.with_context(|| format!("starting {}", member.title()))?);
@@ -210,6 +213,19 @@ impl Cluster {
     pub(crate) fn rerun(&mut self, number: usize) -> Result<()> {
         let all: Vec<usize> = (0..self.members.len()).collect();
         self.run(number, &all, "new")
+    }
+
+    /// Where the members listen for clients.
+    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
+        self.members.iter().map(|member| member.api.address).collect()
+    }
+
+    /// What clients call: the proxies if there are any, or else the members.
+    pub(crate) fn endpoints(&self, proxies: &[Proxy]) -> Vec<Api> {
+        match proxies {
+            [] => self.members.iter().map(|member| member.api.clone()).collect(),
+            _ => proxies.iter().map(|proxy| proxy.api.clone()).collect(),
+        }
     }
 
     pub(crate) fn peer_url(&self, number: usize) -> String {

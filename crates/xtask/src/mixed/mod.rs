@@ -23,6 +23,7 @@ use crate::harness::load::Load;
 use crate::harness::logs;
 use crate::harness::network::Network;
 use crate::harness::options::Options;
+use crate::harness::proxy::{Proxy, Through};
 use crate::random::Random;
 use crate::workspace;
 
@@ -35,6 +36,7 @@ usage: cargo xtask mixed --ours BINARY (--etcd BINARY | --former BINARY) [--ours
   --ours-count N   members of the three that are ours, 1 by default
   --duration TIME  how long faults go on; each kind comes at least once
   --seed N         what the order of faults, their victims and the load depend on
+  --through relayed  the load, which has no watches to share, goes through our proxies; --namespace PREFIX gives them one
   --tls yes        TLS between members
   --network NAME   namespaces (can be cut; needs root) or loopback; namespaces where possible by default
 ";
@@ -69,6 +71,7 @@ struct Plan {
     seed: u64,
     network: Option<String>,
     has_tls: bool,
+    through: Option<Through>,
     /// Not 0 for a run of these instead.
     auth_requests: u64,
 }
@@ -85,12 +88,18 @@ impl Plan {
             "--network",
             "--auth",
             "--tls",
+            "--through",
+            "--namespace",
         ];
         let options = Options::parse(USAGE, &known, arguments)?;
         let ours_count = usize::try_from(options.number("--ours-count", 1)?)?;
         let is_former = options.text("--former").is_some();
         let is_one = is_former != options.text("--etcd").is_some();
         ensure!(ours_count <= MEMBERS && is_one, "{USAGE}");
+        let through = Through::parse(options.text("--through"), options.text("--namespace"))?;
+        if let Some(through) = &through {
+            ensure!(!through.is_shared && options.text("--auth").is_none(), "{USAGE}");
+        }
         Ok(Self {
             ours: options.path("--ours")?,
             other: (options.path(if is_former { "--former" } else { "--etcd" })?, is_former),
@@ -99,6 +108,7 @@ impl Plan {
             seed: options.number("--seed", 1)?,
             network: options.text("--network").map(str::to_owned),
             has_tls: options.text("--tls") == Some("yes"),
+            through,
             auth_requests: options.number("--auth", 0)?,
         })
     }
@@ -146,9 +156,13 @@ async fn check_in(plan: &Plan, directory: &Path) -> Result<()> {
         format!("{count} × ours, {} × {}, seed {}", MEMBERS - count, other.name(), plan.seed);
     workspace::say(&about);
     cluster.start().await?;
-    let apis: Vec<_> = cluster.members.iter().map(|member| member.api.clone()).collect();
+    let proxies = match &plan.through {
+        Some(through) => through.start(&plan.ours, &cluster.addresses(), directory).await?,
+        None => Vec::new(),
+    };
     let mut round = Round {
-        load: Load::start(&apis, REST, plan.seed),
+        load: Load::start(&cluster.endpoints(&proxies), REST, plan.seed),
+        proxies,
         cluster,
         hashes: Rc::new(RefCell::new(Hashes::default())),
         random: Random::new(plan.seed),
@@ -197,6 +211,7 @@ async fn compare_always(members: Vec<Named>, hashes: Rc<RefCell<Hashes>>, mut ra
 
 /// One run.
 struct Round {
+    proxies: Vec<Proxy>,
     cluster: Cluster,
     load: Load,
     hashes: Rc<RefCell<Hashes>>,
@@ -291,15 +306,18 @@ impl Round {
     async fn finish(&mut self) -> Result<()> {
         self.load.stop().await;
         self.cluster.wait_until_healthy().await?;
+        for proxy in &mut self.proxies {
+            proxy.wait_until_healthy().await?;
+        }
         for _ in 0..LAST_COMPARISONS {
             self.compare_all().await?;
             let equal = hashes::compare(&self.named(), Some(&mut self.random)).await?;
             self.hashes.borrow_mut().equal += u64::from(equal.is_some());
         }
-        for member in &self.cluster.members {
-            let lost = self.load.verify(&member.api).await?;
+        for api in self.cluster.endpoints(&self.proxies) {
+            let lost = self.load.verify(&api).await?;
             for line in lost.iter().take(SHOWN_MAX) {
-                workspace::say(&format!("lost, read through {}: {line}", member.title()));
+                workspace::say(&format!("lost, read through {}: {line}", api.address));
             }
             ensure!(lost.is_empty(), "{} acknowledged writes are not there", lost.len());
         }

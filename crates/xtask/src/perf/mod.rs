@@ -4,6 +4,7 @@
 
 mod beside;
 mod chart;
+mod connections;
 mod deletions;
 mod memory;
 mod page;
@@ -23,14 +24,16 @@ use tokio::task::LocalSet;
 use self::table::Table;
 use crate::harness::cluster::Software;
 use crate::harness::options::Options;
+use crate::harness::process;
 use crate::workspace;
 
 const USAGE: &str = "\
 usage: cargo xtask perf [GROUP...] [--reference PATH] [--subject PATH]
 
-Groups: one, three, memory, beside, deletions, v2. The reference is etcd or another build of Quorate; the subject is built with the
+Groups: one, three, memory, connections, proxy, beside, deletions, v2. The reference is etcd or another build of Quorate; the subject is built with the
 profile `dist`. Without arguments, all groups are measured and the documents are updated.";
-const GROUPS: [&str; 6] = ["one", "three", "memory", "beside", "deletions", "v2"];
+const GROUPS: [&str; 8] =
+    ["one", "three", "memory", "connections", "proxy", "beside", "deletions", "v2"];
 
 /// The reference and the subject, whose `bench` loads both.
 type Pair = [Rc<Software>; 2];
@@ -52,9 +55,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         };
         pairs.push([Software::of(&reference)?, Rc::clone(&subject)]);
     }
-    let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
-    let raised = rustix::process::Rlimit { current: descriptors, maximum: descriptors };
-    rustix::process::setrlimit(rustix::process::Resource::Nofile, raised)?;
+    process::use_all_descriptors()?;
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (started, mut tables) = (Instant::now(), Vec::new());
@@ -76,6 +77,8 @@ async fn measure(group: &str, pair: &Pair) -> Result<Table> {
         "one" => requests::measure(pair, 1, requests::ONE_MEMBER).await,
         "three" => requests::measure(pair, 3, requests::THREE_MEMBERS).await,
         "memory" => memory::measure(pair).await,
+        "connections" => connections::measure(pair).await,
+        "proxy" => requests::measure(pair, 1, requests::PROXY).await,
         "beside" => beside::measure(pair).await,
         "deletions" => deletions::measure(pair).await,
         "v2" => waits::measure(pair).await,

@@ -3,7 +3,7 @@
 //! The speed of a virtual machine changes by a third from one minute to the next. So both servers run side by side, and get
 //! each load in alternating bursts.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use super::Pair;
@@ -64,6 +64,28 @@ pub(super) const THREE_MEMBERS: &[Load] = &[
     ("Kubernetes, 64 in flight", Target::All, "kubernetes --compact --connections=9 --duration=9s"),
 ];
 
+/// Gets are linearizable and of different keys, so that neither proxy can save a call. Each lease is renewed once, by many clients:
+/// etcd's proxy answers the first renewal within half a second, and the next after a third of the TTL.
+pub(super) const PROXY: &[Load] = &[
+    ("put, 256 in flight", Target::Proxy, "put --connections=32 --total=15000"),
+    ("linearizable get, 256 in flight", Target::Proxy, "get --connections=32 --total=20000"),
+    (
+        "first keep-alive of a lease, 1,000 in flight",
+        Target::Proxy,
+        "lease --clients=1000 --connections=32 --keys=8000 --total=8000",
+    ),
+    (
+        "event for one of 1,000 watchers on 10 connections",
+        Target::Proxy,
+        "watch --connections=10 --total=200 --rate=50",
+    ),
+    (
+        "event for one of 1,000 watchers on 1,000 connections",
+        Target::Proxy,
+        "watch --connections=1000 --total=40 --rate=10",
+    ),
+];
+
 /// Measures each load on fresh servers. Figures are medians of the bursts.
 pub(super) async fn measure(pair: &Pair, members: usize, loads: &[Load]) -> Result<Table> {
     let mut table = Table::new(&["load", "CPU, µs", "per second", "p99, ms"], pair);
@@ -76,6 +98,10 @@ pub(super) async fn measure(pair: &Pair, members: usize, loads: &[Load]) -> Resu
                 let report = servers[side].bench(target, arguments).await?;
                 bursts[side].push(figures(&report).with_context(|| format!("{name}: {report}"))?);
             }
+        }
+        for proxy in servers.iter().filter_map(|server| server.proxy.as_ref()) {
+            let is_shared = proxy.shared_events().await? > 0.0;
+            ensure!(is_shared || !arguments.starts_with("watch"), "{name}: no event was shared");
         }
         let median = |bursts: &Vec<[f64; 3]>, figure: usize| {
             let mut all: Vec<f64> = bursts.iter().map(|figures| figures[figure]).collect();

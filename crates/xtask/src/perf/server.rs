@@ -1,20 +1,24 @@
 //! A fresh cluster of etcd or Quorate, with what is measured of its processes.
 
-use std::net::TcpStream;
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::Command;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op};
 use rustix::process::Signal;
 use serde_json::Value;
+use tokio_rustls::TlsConnector;
 
 use super::Pair;
+use crate::grpc::Connection;
 use crate::harness::api::Api;
 use crate::harness::cluster::{Cluster, Directory, Software};
 use crate::harness::network::Network;
+use crate::harness::proxy::{self, Proxy};
+use crate::harness::{certificates, process};
 use crate::workspace;
 
 /// Large enough for every load. Everything else has its default.
@@ -23,18 +27,20 @@ const QUOTA: &str = "--quota-backend-bytes=8000000000";
 const START_SETTLES: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_mins(5);
 const PUTS_PER_TXN: usize = 125;
-/// In which `/proc` counts time, on every Linux.
-const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The members are killed and their data is removed when it is dropped.
 pub(super) struct Server {
+    /// If there is one, clients connect to it, and it is measured instead of the members.
+    pub(super) proxy: Option<Proxy>,
     pub(super) cluster: Cluster,
+    /// For a target that requires client certificates.
+    tls: Option<TlsConnector>,
     /// The binary whose `bench` makes the load.
     generator: Rc<Software>,
-    _directory: Directory,
+    directory: Directory,
 }
 
-/// Where `bench` connects.
+/// Where clients connect.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Target {
     All,
@@ -42,6 +48,11 @@ pub(super) enum Target {
     Follower,
     /// The port with TLS of a single member.
     Tls,
+    /// The same, with client certificates.
+    Certificates,
+    /// A proxy. The member behind it is the subject's on both sides.
+    Proxy,
+    ProxyWithCertificates,
 }
 
 impl Server {
@@ -52,7 +63,7 @@ impl Server {
         for _ in 0..members {
             cluster.add(&pair[side])?;
         }
-        Ok(Self { cluster, generator: Rc::clone(&pair[1]), _directory: directory })
+        Ok(Self { proxy: None, cluster, tls: None, generator: Rc::clone(&pair[1]), directory })
     }
 
     /// Starts `members` of one side of the pair, and waits until they serve `target`.
@@ -62,15 +73,31 @@ impl Server {
         members: usize,
         target: Target,
     ) -> Result<Self> {
-        let mut server = Self::new(pair, side, members)?;
-        let cluster = &mut server.cluster;
+        let has_proxy = matches!(target, Target::Proxy | Target::ProxyWithCertificates);
+        let mut server = Self::new(pair, if has_proxy { 1 } else { side }, members)?;
+        let (cluster, directory) = (&mut server.cluster, server.directory.path());
+        // Of the process that clients connect to.
+        let mut flags = Vec::new();
+        if matches!(target, Target::Certificates | Target::ProxyWithCertificates) {
+            let files = directory.join("certificates");
+            certificates::write(&files, [Ipv4Addr::LOCALHOST.into()].into_iter())?;
+            flags.extend(certificates::flags(&files, "--"));
+            server.tls = Some(certificates::connector(&files)?);
+        }
         cluster.flags.push(QUOTA.to_owned());
-        if target == Target::Tls {
+        if matches!(target, Target::Tls | Target::Certificates) {
             let [plain, secured] = [0, 1].map(|number| cluster.network.place(number).client);
             let urls = format!("--listen-client-urls=http://{plain},https://{secured}");
-            cluster.flags.extend([urls, "--auto-tls".to_owned()]);
+            let mode = if target == Target::Tls { "--auto-tls" } else { "--client-cert-auth" };
+            cluster.flags.extend([urls, mode.to_owned()]);
+            cluster.flags.append(&mut flags);
         }
         cluster.start().await?;
+        if has_proxy {
+            flags.extend(pair[side].is_ours.then(|| proxy::SHARE_ALL.to_owned()));
+            let (binary, members) = (pair[side].binary(), cluster.addresses());
+            server.proxy = Some(Proxy::start(binary, &members, &flags, directory).await?);
+        }
         tokio::time::sleep(START_SETTLES).await;
         Ok(server)
     }
@@ -107,6 +134,18 @@ impl Server {
         Api::new(self.cluster.network.place(number).client, TIMEOUT)
     }
 
+    /// Opens a connection to the proxy, or else to the only member.
+    pub(super) async fn connect(&self) -> Result<Connection> {
+        Connection::open_at(self.address(usize::from(self.tls.is_some())), self.tls.as_ref()).await
+    }
+
+    /// Returns where clients reach the member in a place of the network.
+    fn address(&self, place: usize) -> SocketAddr {
+        self.proxy
+            .as_ref()
+            .map_or_else(|| self.cluster.network.place(place).client, |proxy| proxy.address)
+    }
+
     /// Ends the only member with `signal` and starts it again. Returns the time from the start to a linearizable read.
     pub(super) async fn restart(&mut self, signal: Signal) -> Result<Duration> {
         self.cluster.signal(0, signal)?;
@@ -125,13 +164,16 @@ impl Server {
     pub(super) async fn bench(&self, target: Target, arguments: &str) -> Result<Value> {
         let (leader, count) = (self.cluster.wait_for_leader().await?, self.cluster.members.len());
         let (scheme, members) = match target {
-            Target::All => ("http", (0..count).collect()),
+            Target::All | Target::Proxy => ("http", (0..count).collect()),
             Target::Leader => ("http", vec![leader]),
             Target::Follower => ("http", vec![(leader + 1) % count]),
             Target::Tls => ("https", vec![count]),
+            Target::Certificates | Target::ProxyWithCertificates => {
+                bail!("bench has no certificate")
+            }
         };
         let endpoints =
-            members.iter().map(|number| format!("{scheme}://127.0.0.1:{}", self.port(*number)));
+            members.iter().map(|number| format!("{scheme}://{}", self.address(*number)));
         let mut bench = Command::new(self.generator.binary());
         bench.arg("bench").args(arguments.split(' '));
         bench.args([
@@ -141,7 +183,7 @@ impl Server {
             "--insecure-skip-tls-verify",
         ]);
         bench.args(endpoints.map(|endpoint| format!("--endpoints={endpoint}")));
-        bench.args(self.cluster.pids().map(|pid| format!("--server-pids={pid}")));
+        bench.args(self.pids().map(|pid| format!("--server-pids={pid}")));
         serde_json::from_str(&workspace::output(&mut bench)?).context("the report of bench")
     }
 
@@ -177,26 +219,17 @@ impl Server {
     }
 
     fn status_mib(&self, name: &str) -> Result<f64> {
-        self.sum("status", |status| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name))?;
-            Some(line.trim().strip_suffix(" kB")?.parse::<f64>().ok()? / 1024.0)
-        })
+        self.pids().map(|pid| process::status_mib(pid, name)).sum()
     }
 
     /// Returns the user and system time of all members.
     pub(super) fn cpu_seconds(&self) -> Result<f64> {
-        self.sum("stat", |stat| {
-            // The name, in parentheses, may contain anything.
-            let ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
-            ticks.map(|ticks| Some(ticks.parse::<f64>().ok()? / TICKS_PER_SECOND)).sum()
-        })
+        self.pids().map(process::cpu_seconds).sum()
     }
 
-    fn sum(&self, file: &str, read: impl Fn(&str) -> Option<f64>) -> Result<f64> {
-        let of = |pid| {
-            let path = format!("/proc/{pid}/{file}");
-            read(&std::fs::read_to_string(&path)?).with_context(|| format!("reading {path}"))
-        };
-        self.cluster.pids().map(of).sum()
+    /// Returns the processes that are measured.
+    fn pids(&self) -> impl Iterator<Item = u32> {
+        let members = self.cluster.pids().filter(|_| self.proxy.is_none());
+        members.chain(self.proxy.as_ref().map(Proxy::pid))
     }
 }

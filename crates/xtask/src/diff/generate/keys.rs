@@ -63,7 +63,7 @@ pub(super) fn nearby_end(random: &mut Random, start: &[u8]) -> Bytes {
 }
 
 /// The end of all keys that begin with `start`, as clients compute it.
-pub(super) fn prefix_end(start: &[u8]) -> Bytes {
+pub(crate) fn prefix_end(start: &[u8]) -> Bytes {
     let mut end = start.to_vec();
     while let Some(last) = end.pop() {
         if last < 0xff {

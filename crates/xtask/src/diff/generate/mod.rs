@@ -19,6 +19,7 @@ use proto::etcdserverpb::{
 
 use super::method::{self, Method};
 use crate::random::Random;
+pub(crate) use keys::prefix_end;
 pub(crate) use users::{PASSWORDS, ROOT};
 pub(crate) use watch::{FIRST_OF_FUTURE, STREAMS, WatchStep};
 

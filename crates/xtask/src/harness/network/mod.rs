@@ -110,7 +110,7 @@ impl Network {
 }
 
 /// An address whose port no outgoing connection gets.
-fn port() -> SocketAddr {
+pub(super) fn port() -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let start = u16::try_from(std::process::id() % 10_000).unwrap_or(0);
     loop {

@@ -1,0 +1,69 @@
+//! Child processes, and what `/proc` and their HTTP pages say of them.
+
+use std::net::SocketAddr;
+use std::process::Child;
+
+use anyhow::{Context as _, Result, ensure};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::grpc::TIMEOUT;
+
+/// In which `/proc` counts time, on every Linux.
+const TICKS_PER_SECOND: f64 = 100.0;
+
+/// A child that is killed when it is dropped.
+pub(crate) struct Process(pub(crate) Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _already_ended = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+/// Lets this process and its children open as many descriptors as the hard limit allows, and returns that number.
+pub(crate) fn use_all_descriptors() -> Result<u64> {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;
+    Ok(maximum.unwrap_or(u64::MAX))
+}
+
+/// Returns a field of a process's status, such as `VmRSS:`, in MiB.
+pub(crate) fn status_mib(pid: u32, name: &str) -> Result<f64> {
+    read(pid, "status", |status| {
+        let line = status.lines().find_map(|line| line.strip_prefix(name))?;
+        Some(line.trim().strip_suffix(" kB")?.parse::<f64>().ok()? / 1024.0)
+    })
+}
+
+/// Returns user and system time.
+pub(crate) fn cpu_seconds(pid: u32) -> Result<f64> {
+    read(pid, "stat", |stat| {
+        // The name, in parentheses, may contain anything.
+        let ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
+        ticks.map(|ticks| Some(ticks.parse::<f64>().ok()? / TICKS_PER_SECOND)).sum()
+    })
+}
+
+fn read(pid: u32, file: &str, parse: impl Fn(&str) -> Option<f64>) -> Result<f64> {
+    let path = format!("/proc/{pid}/{file}");
+    parse(&std::fs::read_to_string(&path)?).with_context(|| format!("reading {path}"))
+}
+
+/// Returns the response to a GET, with its head. Fails unless the status is 200.
+pub(crate) async fn page(address: SocketAddr, path: &str) -> Result<String> {
+    let mut socket = TcpStream::connect(address).await?;
+    // HTTP/1.0 has no chunks.
+    socket.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
+    let mut response = String::new();
+    tokio::time::timeout(TIMEOUT, socket.read_to_string(&mut response)).await??;
+    ensure!(response.split(' ').nth(1) == Some("200"), "{address}{path}: {response}");
+    Ok(response)
+}
+
+/// Returns the value of a series, which is named with its labels, on a page of metrics.
+pub(crate) fn metric(page: &str, series: &str) -> Result<f64> {
+    let value = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+    Ok(value.with_context(|| format!("no metric {series}"))?.parse()?)
+}

@@ -1,0 +1,158 @@
+//! `grpc-proxy start` as a process on a loopback port, of Quorate or of etcd, and the options that put it into a test.
+
+use std::fs::OpenOptions;
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+
+use super::api::Api;
+use super::network;
+use super::process::{self, Process};
+use crate::grpc::TIMEOUT;
+use crate::workspace;
+
+/// Makes Quorate's proxy share every watch stream that has no token.
+pub(crate) const SHARE_ALL: &str = "--shared-watch-streams-min=0";
+const SHARE_NONE: &str = "--shared-watch-streams-min=1000000";
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// The options `--through` and `--namespace`.
+#[derive(Clone)]
+pub(crate) struct Through {
+    pub(crate) is_shared: bool,
+    /// Empty for none.
+    pub(crate) namespace: String,
+}
+
+impl Through {
+    /// Returns `None` for a test without proxies.
+    pub(crate) fn parse(mode: Option<&str>, namespace: Option<&str>) -> Result<Option<Self>> {
+        let is_shared = match (mode, namespace) {
+            (None, None) => return Ok(None),
+            (Some("relayed"), _) => false,
+            (Some("shared"), _) => true,
+            _ => bail!("proxies need `--through relayed` or `--through shared`"),
+        };
+        Ok(Some(Self { is_shared, namespace: namespace.unwrap_or_default().to_owned() }))
+    }
+
+    /// Starts as many proxies as there are members, each in front of all of them, and waits until they are healthy.
+    pub(crate) async fn start(
+        &self,
+        binary: &Path,
+        members: &[SocketAddr],
+        directory: &Path,
+    ) -> Result<Vec<Proxy>> {
+        let sharing = if self.is_shared { SHARE_ALL } else { SHARE_NONE };
+        let flags = [sharing.to_owned(), format!("--namespace={}", self.namespace)];
+        let mut proxies = Vec::new();
+        for _ in members {
+            let mut proxy = Proxy::start(binary, members, &flags, directory).await?;
+            proxy.wait_until_healthy().await?;
+            proxies.push(proxy);
+        }
+        Ok(proxies)
+    }
+}
+
+/// One proxy, whether it runs or not. Dropping it kills the process.
+pub(crate) struct Proxy {
+    pub(crate) address: SocketAddr,
+    pub(crate) api: Api,
+    log: PathBuf,
+    command: Command,
+    process: Process,
+}
+
+impl Proxy {
+    /// Starts a proxy with its log in `directory`, and waits until it listens.
+    pub(crate) async fn start(
+        binary: &Path,
+        members: &[SocketAddr],
+        flags: &[String],
+        directory: &Path,
+    ) -> Result<Self> {
+        let address = network::port();
+        let log = directory.join(format!("proxy-{}.log", address.port()));
+        let file = OpenOptions::new().create(true).append(true).open(&log)?;
+        let members: Vec<String> = members.iter().map(ToString::to_string).collect();
+        let mut command = Command::new(binary);
+        command
+            .args(["grpc-proxy", "start"])
+            .arg(format!("--endpoints={}", members.join(",")))
+            .arg(format!("--listen-addr={address}"))
+            // `MemberList` is then relayed, and etcd's proxy does not connect to the default URL.
+            .arg("--advertise-client-url=")
+            .args(flags)
+            .stdin(Stdio::null())
+            .stdout(file.try_clone()?)
+            .stderr(file);
+        let process = Process(command.spawn().context("starting a proxy")?);
+        let mut proxy = Self { address, api: Api::new(address, TIMEOUT)?, log, command, process };
+        proxy.wait_until(async |_| Ok(TcpStream::connect(address)?)).await?;
+        Ok(proxy)
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.process.0.id()
+    }
+
+    /// Waits until the proxy has a member.
+    pub(crate) async fn wait_until_healthy(&mut self) -> Result<()> {
+        self.wait_until(async |proxy| process::page(proxy.address, "/health").await).await
+    }
+
+    /// Returns how many events were sent from a shared watch.
+    pub(crate) async fn shared_events(&self) -> Result<f64> {
+        let page = process::page(self.address, "/proxy/metrics").await?;
+        process::metric(&page, "etcd_grpc_proxy_events_coalescing_total")
+    }
+
+    /// Fails unless watch streams are open, and the metrics show that all of them are shared, or that none is.
+    pub(crate) async fn check_sharing(&mut self, is_shared: bool) -> Result<()> {
+        self.wait_until(async |proxy| {
+            let page = process::page(proxy.address, "/proxy/metrics").await?;
+            let shared = process::metric(&page, r#"quorate_proxy_watch_streams{mode="shared"}"#)?;
+            let relayed = process::metric(&page, r#"quorate_proxy_watch_streams{mode="relayed"}"#)?;
+            let events = proxy.shared_events().await?;
+            ensure!(
+                [shared > 0.0, events > 0.0, relayed == 0.0] == [is_shared; 3],
+                "{relayed} relayed streams, {shared} shared streams, {events} shared events"
+            );
+            Ok(())
+        })
+        .await
+    }
+
+    /// Fails if the proxy has exited.
+    pub(crate) fn check_process(&mut self) -> Result<()> {
+        let Some(status) = self.process.0.try_wait()? else { return Ok(()) };
+        bail!("the proxy has ended: {status}; its log ends:\n{}", workspace::end_of_log(&self.log));
+    }
+
+    /// Sends SIGKILL.
+    pub(crate) fn kill(&mut self) -> Result<()> {
+        self.check_process()?;
+        Ok(self.process.0.kill()?)
+    }
+
+    /// Starts a killed proxy again, on the same port.
+    pub(crate) fn rerun(&mut self) -> Result<()> {
+        self.process.0.wait()?;
+        self.process = Process(self.command.spawn()?);
+        Ok(())
+    }
+
+    async fn wait_until<T>(&mut self, succeeds: impl AsyncFn(&Self) -> Result<T>) -> Result<()> {
+        let started = Instant::now();
+        while let Err(error) = succeeds(self).await {
+            self.check_process()?;
+            ensure!(started.elapsed() < TIMEOUT, "the proxy at {}: {error:#}", self.address);
+            tokio::time::sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+}
