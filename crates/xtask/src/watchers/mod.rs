@@ -29,8 +29,8 @@ pub(crate) const CLIENTS: &str = "watchers-clients";
 const KEY: &str = "watched";
 const VALUE_BYTES: usize = 256;
 const MEMBERS: usize = 3;
-/// What a proxy with its defaults may cost the members: the streams that it relays before it shares, and its feed.
-const WATCHERS_PER_PROXY_MAX: f64 = 257.0;
+/// What a proxy with its defaults may cost the members: the streams that it relays before it shares, and the two watchers of its feed.
+const WATCHERS_PER_PROXY_MAX: f64 = 258.0;
 /// Changes in each phase.
 const CHANGES: usize = 5;
 const CHANGE_PAUSE: Duration = Duration::from_millis(300);
