@@ -26,8 +26,8 @@ use turns::Turns;
 mod tests;
 mod turns;
 
-/// Units of a serving thread's queues: about a millisecond of work.
-pub const THREAD_UNITS: usize = 128;
+/// Units of a serving thread's queues: a few milliseconds of work. With fewer, ordinary pipelining pays for waiting.
+pub const THREAD_UNITS: usize = 512;
 /// Units that a connection gets in a row, so that its responses leave in one write.
 const CONNECTION_TURN_UNITS: usize = 32;
 /// Clients in a [`Report`].

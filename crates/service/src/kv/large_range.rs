@@ -27,7 +27,7 @@ const HELD_BYTES_MAX: usize = 12 << 20;
 /// Keys of a page. The serving thread looks them up, and has other calls to serve.
 const PAGE_KEYS: usize = 256;
 /// What a page takes of the thread's queue.
-pub(crate) const PAGE_COST: Cost = Cost { units: 16, bytes: 0 };
+pub(crate) const PAGE_COST: Cost = Cost { units: 64, bytes: 0 };
 /// Pages of a list that are read like a get; those of a longer one are read by threads with a lower priority.
 const SHORT_PAGES_MAX: usize = 4;
 /// Memory that reading a page takes: a mebibyte, and a record of the usual size beyond it.
