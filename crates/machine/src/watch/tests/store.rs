@@ -120,7 +120,7 @@ impl History for Store {
                 return Ok(batch);
             }
             for event in events {
-                batch.push(event.clone());
+                batch.push(Event { previous: None, ..event.clone() });
             }
             batch.cover(main);
         }
