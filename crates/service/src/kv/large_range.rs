@@ -27,7 +27,7 @@ const HELD_BYTES_MAX: usize = 12 << 20;
 /// Keys of a page. The serving thread looks them up, and has other calls to serve.
 const PAGE_KEYS: usize = 256;
 /// What a page takes of the thread's queue.
-pub(crate) const PAGE_COST: Cost = Cost { units: 64, bytes: 0 };
+const PAGE_COST: Cost = Cost { units: 64, bytes: 0 };
 /// Pages of a list that are read like a get; those of a longer one are read by threads with a lower priority.
 const SHORT_PAGES_MAX: usize = 4;
 /// Memory that reading a page takes: a mebibyte, and a record of the usual size beyond it.
@@ -155,6 +155,11 @@ async fn send_in_pages(
     Ok(Payload::pieces(len, Box::new(pages)))
 }
 
+/// Waits for the turn of a page. It is read even if the queue gives up on it: failing would break off a response that has begun.
+pub(crate) async fn wait_for_page(context: &Context, permit: &Permit<'_>) {
+    drop(permit.take(context, &context.queues.calls, PAGE_COST).await);
+}
+
 /// Reads a list page by page, and lets other calls continue in between.
 #[derive(Debug)]
 pub(crate) struct PageReader {
@@ -185,7 +190,7 @@ impl PageReader {
     pub(crate) async fn next(&mut self) -> Result<Page, Status> {
         self.context.runtime.yield_now().await;
         if let Some(permit) = &self.permit {
-            permit.take(&self.context, &self.context.queues.calls, PAGE_COST).await?;
+            wait_for_page(&self.context, permit).await;
         }
         let mut pager = self.pager.take().ok_or(errors::STOPPED)?;
         let collected = pager.collect(PAGE_KEYS)?;

@@ -19,7 +19,7 @@ use crate::api::streams::{Disconnected, ResponseStream};
 use crate::budget::{Budget, FREE_BYTES, Reservation};
 use crate::context::Context;
 use crate::kv::encode;
-use crate::kv::large_range::{PAGE_COST, PageReader, open_pager};
+use crate::kv::large_range::{PageReader, open_pager, wait_for_page};
 
 /// How often a chunk is in memory until it is sent: as records, as `RangeResponse`, and wrapped.
 const COPIES: usize = 3;
@@ -57,7 +57,7 @@ pub(crate) async fn stream(
                 return send(out, encode::range(&header, reply, None), held).await;
             }
         }
-        permit.take(context, &context.queues.calls, PAGE_COST).await?;
+        wait_for_page(context, permit).await;
     }
 }
 
