@@ -33,7 +33,7 @@ use crate::upstream::{Cluster, Upstream};
 use crate::watch::{self, Feed, Watches};
 use crate::{Config, members, pages, relay};
 
-/// Time between two looks of a thread whether the leader is lost.
+/// How often a serving thread checks for the loss of the leader.
 pub(crate) const LEADER_POLL: Duration = Duration::from_millis(250);
 
 /// What all threads share.

@@ -41,6 +41,7 @@ struct Uncancelable(Option<(Responses, Option<Units>)>);
 impl Uncancelable {
     async fn answered(mut self) -> Responses {
         if let Some((responses, _)) = &mut self.0 {
+            // This consumes nothing: the caller gets the same length or error.
             let _read_again = responses.next_len().await;
         }
         self.0.take().expect("it is taken once").0
@@ -51,6 +52,7 @@ impl Drop for Uncancelable {
     fn drop(&mut self) {
         if let Some((mut responses, units)) = self.0.take() {
             tokio::task::spawn_local(async move {
+                // A call that is read to its end does not count against the connection's limit on resets.
                 if let Ok(len @ ..=PIECE_BYTES) = responses.next_len().await {
                     let _unwanted = (responses.take(len).await, responses.end().await);
                 }

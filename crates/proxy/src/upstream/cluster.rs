@@ -35,7 +35,7 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Head start of an endpoint over the next one, so that proxies do not all choose the fastest member.
 const PROBE_DELAY: Duration = Duration::from_millis(100);
-/// Connections to an endpoint that may lead to other members before the proxy chooses again.
+/// Attempts to reach the same member through a load balancer before the proxy chooses a member again.
 const REDIALS_MAX: usize = 32;
 const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -124,7 +124,7 @@ impl Cluster {
     /// The endpoint may be a load balancer, or a name of several members.
     async fn connect_to_same(&self, member: &Arc<Member>) -> io::Result<Rc<Connection>> {
         let id = member.id.load(Relaxed);
-        // They stay open for a balancer that counts connections.
+        // Connections to other members stay open, or a least-connections balancer would repeat its choice.
         let mut others = Vec::new();
         while id != 0 && others.len() < REDIALS_MAX {
             let connection = Connection::new(member, &self.settings).await?;
