@@ -11,6 +11,7 @@ import (
 	"helm.sh/helm/v3/pkg/lint"
 	"helm.sh/helm/v3/pkg/lint/support"
 	apps "k8s.io/api/apps/v1"
+	batch "k8s.io/api/batch/v1"
 	core "k8s.io/api/core/v1"
 	networking "k8s.io/api/networking/v1"
 	policy "k8s.io/api/policy/v1"
@@ -52,6 +53,7 @@ func (found objects) add(t *testing.T, document string) {
 		"v1 Service":                         &core.Service{},
 		"apps/v1 Deployment":                 &apps.Deployment{},
 		"apps/v1 StatefulSet":                &apps.StatefulSet{},
+		"batch/v1 CronJob":                   &batch.CronJob{},
 		"policy/v1 PodDisruptionBudget":      &policy.PodDisruptionBudget{},
 		"networking.k8s.io/v1 NetworkPolicy": &networking.NetworkPolicy{},
 	}[head.APIVersion+" "+head.Kind]
@@ -65,7 +67,7 @@ func (found objects) add(t *testing.T, document string) {
 }
 
 func TestTheChartHasNoLint(t *testing.T) {
-	linter := lint.All(path, values{"proxy": values{"replicas": 2}}, "data", true)
+	linter := lint.All(path, values{"proxy": values{"replicas": 2}, "backup": inBucket(nil)}, "data", true)
 	for _, message := range linter.Messages {
 		if message.Severity > support.InfoSev {
 			t.Error(message)
@@ -102,7 +104,8 @@ func TestAllSettingsRenderValidObjects(t *testing.T) {
 }
 
 func TestSelectorsFindOnlyTheirPods(t *testing.T) {
-	found := render(t, values{"proxy": values{"replicas": 2}})
+	found := render(t, values{"proxy": values{"replicas": 2}, "backup": inBucket(nil)})
+	_, job := backupPods(found)
 	set, deployment := found["StatefulSet kv"].(*apps.StatefulSet).Spec, found["Deployment kv-proxy"].(*apps.Deployment).Spec
 	check := func(name string, own, other core.PodTemplateSpec, selectors map[string]labels.Set) {
 		selectors["clients"] = found["Service "+name].(*core.Service).Spec.Selector
@@ -110,7 +113,7 @@ func TestSelectorsFindOnlyTheirPods(t *testing.T) {
 		selectors["network"] = found["NetworkPolicy "+name].(*networking.NetworkPolicy).Spec.PodSelector.MatchLabels
 		selectors["spread"] = own.Spec.TopologySpreadConstraints[0].LabelSelector.MatchLabels
 		for purpose, selector := range selectors {
-			if matches := selector.AsSelector().Matches; !matches(labels.Set(own.Labels)) || matches(labels.Set(other.Labels)) {
+			if matches := selector.AsSelector().Matches; !matches(labels.Set(own.Labels)) || matches(labels.Set(other.Labels)) || matches(labels.Set(job.Labels)) {
 				t.Errorf("%s of %s: %v", purpose, name, selector)
 			}
 		}

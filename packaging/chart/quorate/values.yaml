@@ -68,3 +68,43 @@ proxy:
   tolerations: []
   affinity: {}
   priorityClassName: ""
+
+# Continuous backup: each member copies its changes to a store.
+backup:
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY. Empty: no backup.
+  url: ""
+  # Empty: the members' defaults of 10s, 24h and 168h. A retention of 0 never deletes.
+  interval: ""
+  snapshotInterval: ""
+  retention: ""
+  # A secret whose keys become variables: AWS_*, AZURE_*, or GOOGLE_SERVICE_ACCOUNT_KEY with the JSON itself.
+  credentialsSecretName: ""
+  # For workload identity: an existing service account, and labels such as azure.workload.identity/use. Members and the job get both.
+  serviceAccountName: ""
+  podLabels: {}
+  # A config map whose ca.crt has the CAs that verify an https store. The image has none.
+  caConfigMapName: ""
+  # Encryption: a secret whose entry `keys` has one base64 key per line. Keep a copy outside the cluster.
+  keySecretName: ""
+  # Required with file://: an existing ReadWriteMany claim that user 65532 can write. It is mounted at the URL's directory.
+  claimName: ""
+  # What pods with empty volumes restore: CHAIN@REVISION, or `latest` with one member (README.md). A change restarts no pod.
+  restore: ""
+  # How long a member may take to start. It serves no probes while it restores.
+  startupSeconds: 3600
+  # With `url`, the CronJob RELEASE-verify reads the whole backup, and fails on damage.
+  verify:
+    enabled: true
+    schedule: "17 3 * * *"
+    timeoutSeconds: 43200
+    # It also needs about 100 bytes of ephemeral storage per record.
+    resources:
+      requests:
+        cpu: 100m
+        memory: 256Mi
+    # The job inherits none of these from the members.
+    podAnnotations: {}
+    nodeSelector: {}
+    tolerations: []
+    affinity: {}
+    priorityClassName: ""

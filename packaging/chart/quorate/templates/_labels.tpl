@@ -24,3 +24,9 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{ include "quorate.proxy.selector" . }}
 {{ include "quorate.origin" . }}
 {{- end }}
+
+{{- define "quorate.verify.labels" -}}
+app.kubernetes.io/name: {{ .Chart.Name }}-verify
+app.kubernetes.io/instance: {{ .Release.Name }}
+{{ include "quorate.origin" . }}
+{{- end }}

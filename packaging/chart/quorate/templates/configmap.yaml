@@ -7,3 +7,6 @@ metadata:
     {{- include "quorate.labels" . | nindent 4 }}
 data:
   initialClusterState: {{ .Values.initialClusterState | quote }}
+  {{- with (include "quorate.backup" . | fromYaml).restore }}
+  restoreFromBackup: {{ quote . }}
+  {{- end }}

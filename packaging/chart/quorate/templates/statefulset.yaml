@@ -1,3 +1,6 @@
+{{- include "quorate.backup.check" . }}
+{{- $backup := include "quorate.backup" . | fromYaml }}
+{{- $backupVolumes := and $backup.url (include "quorate.backup.volumes" $backup) }}
 {{- $peers := printf "%s-peers.%s.svc" .Release.Name .Release.Namespace }}
 {{- $scheme := ternary "https" "http" (ne .Values.tls.secretName "") }}
 {{- $peerScheme := ternary "https" "http" (ne .Values.peerTls.secretName "") }}
@@ -24,11 +27,19 @@ spec:
     metadata:
       labels:
         {{- include "quorate.labels" . | nindent 8 }}
+        {{- if $backup.url }}
+        {{- range $label, $value := $backup.podLabels }}
+        {{ $label }}: {{ quote $value }}
+        {{- end }}
+        {{- end }}
       {{- with .Values.podAnnotations }}
       annotations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
+      {{- with and $backup.url $backup.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       # Variables like ETCD_PORT of a service called etcd would be taken for settings.
       enableServiceLinks: false
@@ -97,6 +108,18 @@ spec:
             - --peer-trusted-ca-file=/etc/quorate/peer-tls/ca.crt
             - --peer-client-cert-auth
             {{- end }}
+            {{- if $backup.url }}
+            - {{ print "--backup-url=" $backup.url | quote }}
+            {{- range $key := list "interval" "snapshotInterval" "retention" }}
+            {{- /* As a string, because `with` skips the number 0. */}}
+            {{- with get $backup $key | toString }}
+            - --backup-{{ kebabcase $key }}={{ . }}
+            {{- end }}
+            {{- end }}
+            {{- if $backup.keySecretName }}
+            - --backup-key-file=/etc/quorate/backup-key/keys
+            {{- end }}
+            {{- end }}
             {{- with .Values.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -110,6 +133,22 @@ spec:
                 configMapKeyRef:
                   name: {{ .Release.Name }}-bootstrap
                   key: initialClusterState
+          {{- if $backup.url }}
+            - name: ETCD_RESTORE_FROM_BACKUP
+              valueFrom:
+                configMapKeyRef:
+                  name: {{ .Release.Name }}-bootstrap
+                  key: restoreFromBackup
+                  optional: true
+            {{- with include "quorate.backup.env" $backup }}
+            {{- trim . | nindent 12 }}
+            {{- end }}
+          {{- with $backup.credentialsSecretName }}
+          envFrom:
+            - secretRef:
+                name: {{ quote . }}
+          {{- end }}
+          {{- end }}
           ports:
             - name: client
               containerPort: 2379
@@ -123,7 +162,12 @@ spec:
               path: /livez
               port: metrics
             periodSeconds: 5
+            {{- if $backup.url }}
+            # A restore may take longer still.
+            failureThreshold: {{ div (add $backup.startupSeconds 4) 5 }}
+            {{- else }}
             failureThreshold: 120
+            {{- end }}
           livenessProbe:
             httpGet:
               path: /livez
@@ -159,7 +203,10 @@ spec:
               mountPath: /etc/quorate/peer-tls
               readOnly: true
             {{- end }}
-      {{- if or .Values.tls.secretName .Values.peerTls.secretName }}
+            {{- if $backupVolumes }}
+            {{- include "quorate.backup.mounts" $backup | trim | nindent 12 }}
+            {{- end }}
+      {{- if or .Values.tls.secretName .Values.peerTls.secretName $backupVolumes }}
       volumes:
         {{- with .Values.tls.secretName }}
         - name: tls
@@ -170,6 +217,9 @@ spec:
         - name: peer-tls
           secret:
             secretName: {{ . }}
+        {{- end }}
+        {{- with $backupVolumes }}
+        {{- trim . | nindent 8 }}
         {{- end }}
       {{- end }}
   volumeClaimTemplates:
