@@ -89,3 +89,43 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
           description: Without free ones it refuses connections. Raise the limit or close idle clients.
+
+      - alert: QuorateBackupStale
+        # A member reports 0 from its start until its first snapshot is uploaded. The next rule covers that.
+        expr: time() - max by (job) (quorate_backup_confirmed_timestamp_seconds > 0) > 300
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The backup of {{ $labels.job }} is over 5 minutes old"
+          description: Later writes cannot be restored. Uploads fail, or the cluster has no quorum.
+
+      - alert: QuorateBackupNotStarted
+        # The first snapshot of a large store takes many minutes. The range keeps restarts from resetting the hour.
+        expr: max by (job) (last_over_time(quorate_backup_confirmed_timestamp_seconds[10m])) == 0
+        for: 1h
+        labels:
+          severity: critical
+        annotations:
+          summary: "No member of {{ $labels.job }} has uploaded a snapshot since its start"
+          description: New writes cannot be restored. Check the URL, the credentials and the CAs of the store.
+
+      - alert: QuorateBackupSnapshotOld
+        # 48 hours: twice the default of --backup-snapshot-interval.
+        expr: time() - max by (job) (quorate_backup_snapshot_timestamp_seconds > 0) > 172800
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The newest snapshot of {{ $labels.job }} is over 48 hours old"
+          description: Restores take longer and the backup grows until a snapshot succeeds.
+
+      - alert: QuorateBackupChainBreaks
+        # Every start begins a chain, which is no fault.
+        expr: sum without (reason) (increase(quorate_backup_chains_total{reason!="start"}[1h])) >= 3
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} began 3 or more backup chains in an hour"
+          description: Each costs a snapshot and may leave a gap. The store is slow or loses files, or the member lags.

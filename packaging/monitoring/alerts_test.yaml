@@ -156,3 +156,108 @@ tests:
             exp_annotations:
               summary: a uses 90% of its file descriptors
               description: Without free ones it refuses connections. Raise the limit or close idle clients.
+
+  - name: one member stops confirming its backup, then the last one
+    interval: 1m
+    input_series:
+      - series: quorate_backup_confirmed_timestamp_seconds{job="quorate", instance="a"}
+        values: 60x40
+      - series: quorate_backup_confirmed_timestamp_seconds{job="quorate", instance="b"}
+        values: 0+60x20 1200x19
+      - series: quorate_backup_confirmed_timestamp_seconds{job="quorate-other", instance="c"}
+        values: 0+60x40
+    alert_rule_test:
+      - eval_time: 25m
+        alertname: QuorateBackupStale
+        exp_alerts: []
+      - eval_time: 27m
+        alertname: QuorateBackupStale
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate}
+            exp_annotations:
+              summary: The backup of quorate is over 5 minutes old
+              description: Later writes cannot be restored. Uploads fail, or the cluster has no quorum.
+
+  - name: no first snapshot, even after a restart; in another cluster one member has it
+    interval: 1m
+    input_series:
+      - series: quorate_backup_confirmed_timestamp_seconds{job="quorate", instance="a"}
+        values: 0x30 stale _ 0x40
+      - series: quorate_backup_confirmed_timestamp_seconds{job="quorate-other", instance="b"}
+        values: 0x70
+      - series: quorate_backup_confirmed_timestamp_seconds{job="quorate-other", instance="c"}
+        values: 0+60x70
+    alert_rule_test:
+      - eval_time: 59m
+        alertname: QuorateBackupNotStarted
+        exp_alerts: []
+      - eval_time: 61m
+        alertname: QuorateBackupNotStarted
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate}
+            exp_annotations:
+              summary: No member of quorate has uploaded a snapshot since its start
+              description: New writes cannot be restored. Check the URL, the credentials and the CAs of the store.
+
+  - name: the newest snapshot gets old; another cluster has not had its first
+    interval: 5m
+    input_series:
+      - series: quorate_backup_snapshot_timestamp_seconds{job="quorate", instance="a"}
+        values: 60x600
+      - series: quorate_backup_snapshot_timestamp_seconds{job="quorate", instance="b"}
+        values: 3600x600
+      - series: quorate_backup_snapshot_timestamp_seconds{job="quorate-other", instance="c"}
+        values: 0x600
+    alert_rule_test:
+      - eval_time: 49h
+        alertname: QuorateBackupSnapshotOld
+        exp_alerts: []
+      - eval_time: 49h10m
+        alertname: QuorateBackupSnapshotOld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate}
+            exp_annotations:
+              summary: The newest snapshot of quorate is over 48 hours old
+              description: Restores take longer and the backup grows until a snapshot succeeds.
+
+  - name: three chains of one member break, and two of another that also restarts
+    interval: 1m
+    input_series:
+      - series: quorate_backup_chains_total{job="quorate", instance="a", reason="buffer_full"}
+        values: 0x9 1x9 2x80
+      - series: quorate_backup_chains_total{job="quorate", instance="a", reason="leader_snapshot"}
+        values: 0x29 1x70
+      - series: quorate_backup_chains_total{job="quorate", instance="b", reason="buffer_full"}
+        values: 0x9 1x9 2x80
+      - series: quorate_backup_chains_total{job="quorate", instance="b", reason="start"}
+        values: 0 1 0 1 0 1x90
+    alert_rule_test:
+      - eval_time: 29m
+        alertname: QuorateBackupChainBreaks
+        exp_alerts: []
+      - eval_time: 36m
+        alertname: QuorateBackupChainBreaks
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations:
+              summary: a began 3 or more backup chains in an hour
+              description: Each costs a snapshot and may leave a gap. The store is slow or loses files, or the member lags.
+      - eval_time: 80m
+        alertname: QuorateBackupChainBreaks
+        exp_alerts: []
+
+  - name: nothing fires without backup, or if a lone member restarts and its snapshot takes 40 minutes
+    interval: 1m
+    input_series:
+      - series: up{job="quorate-plain", instance="b"}
+        values: 1x90
+      - series: quorate_backup_confirmed_timestamp_seconds{job="quorate", instance="a"}
+        values: 0+60x10 stale 0x39 3050+60x40
+      - series: quorate_backup_snapshot_timestamp_seconds{job="quorate", instance="a"}
+        values: 1x10 stale 0x39 720x40
+      - series: quorate_backup_chains_total{job="quorate", instance="a", reason="start"}
+        values: 1x10 stale 0 1x79
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[90m])
+        eval_time: 90m
+        exp_samples: []
