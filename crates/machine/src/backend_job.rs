@@ -8,9 +8,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use storage::LogPosition;
-use storage::backend::{Backend, DefragmentFault, Op, TableId, WriteBatch};
+use storage::backend::{Backend, DefragmentFault, Op, WriteBatch};
 
 use crate::checkpoint::Checkpoint;
+use crate::committed::Committed;
 use crate::fault::Fault;
 use crate::mvcc::compact::{Compaction, Step};
 use crate::mvcc::shared::{CHUNK_KEYS, SharedStore};
@@ -53,7 +54,7 @@ pub enum Defragmentation {
 pub struct Commit {
     pub(crate) shared: Arc<SharedStore>,
     /// Changes of the small buckets, the applied index included.
-    pub(crate) ops: Vec<(TableId, Op)>,
+    pub(crate) content: Committed,
     /// The main revisions whose changes of the key bucket are in the tail.
     pub(crate) revisions: RangeInclusive<i64>,
     /// Those changes. `None` if they are too many for the node thread: the job then copies them, and drops them from the tail.
@@ -149,8 +150,13 @@ impl BackendJob {
 
     /// Does the job. [`BackendDone`] contains the fault, if there was one.
     pub fn run(self) -> BackendDone {
+        self.run_and_pass(&mut drop)
+    }
+
+    /// Like [`Self::run`], and passes what a commit has made durable to `committed`.
+    pub fn run_and_pass(self, committed: &mut dyn FnMut(Committed)) -> BackendDone {
         BackendDone(match self {
-            Self::Commit(commit) => commit.run(),
+            Self::Commit(commit) => commit.run(committed),
             Self::CompactStep(step) => step.run(),
             Self::DefragmentStep(backend) => {
                 let stepped = backend.defragment_step();
@@ -165,8 +171,9 @@ impl BackendJob {
 }
 
 impl Commit {
-    fn run(self) -> Done {
-        let Self { shared, mut ops, revisions, entries, applied, large_batches } = self;
+    fn run(self, committed: &mut dyn FnMut(Committed)) -> Done {
+        let Self { shared, content, revisions, entries, applied, large_batches } = self;
+        let mut ops = content.ops;
         drop(large_batches);
         let is_large = entries.is_none();
         let entries = entries.unwrap_or_else(|| copy_changes(&shared, &revisions));
@@ -186,11 +193,13 @@ impl Commit {
             let key = schema::record_key(entry.revision, entry.is_tombstone);
             (schema::KEY, Op::Put(key, entry.record.clone()))
         }));
-        let result = backend.commit(&WriteBatch::new(ops)).map_err(Fault::from);
+        let batch = WriteBatch::new(ops);
+        let result = backend.commit(&batch).map_err(Fault::from);
         let records = entries.len();
         if result.is_err() {
             return Done::Commit { shared, applied, records, result };
         }
+        committed(Committed { ops: batch.ops, ..content });
         // Records of keys that are being read go to the cache; others stay there for a short time.
         for Entry { revision, record, is_read, is_tombstone } in entries {
             if is_read {

@@ -11,6 +11,7 @@ mod backend_job;
 mod changed_keys;
 mod checkpoint;
 mod command;
+mod committed;
 mod database;
 mod fault;
 mod import;
@@ -54,6 +55,7 @@ pub use backend_job::{BackendDone, BackendJob, Commit, CompactStep, Defragmentat
 pub use changed_keys::changes_a_key_twice;
 pub use checkpoint::Checkpoint;
 pub use command::{Author, granted_lease, legacy_path, revokes_lease};
+pub use committed::Committed;
 pub use database::Database;
 pub use fault::{EntryFault, Fault, ReadError};
 pub use import::{import, set_members};

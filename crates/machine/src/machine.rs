@@ -17,6 +17,7 @@ use crate::backend_job::{
 };
 use crate::checkpoint::Checkpoint;
 use crate::command;
+use crate::committed::Committed;
 use crate::fault::{EntryFault, Fault};
 use crate::label::{EntrySum, History, Label};
 use crate::lease::Lessor;
@@ -268,7 +269,7 @@ impl Machine {
         }
         self.is_committing = true;
         let applied = self.applied();
-        self.committed = applied;
+        let previous_index = std::mem::replace(&mut self.committed, applied).index;
         let mut ops = std::mem::take(&mut self.applier.pending);
         let meta = |key, value| (schema::META, Op::Put(Bytes::from_static(key), value));
         ops.push(meta(schema::CONSISTENT_INDEX, schema::number_value(applied.index)));
@@ -288,7 +289,17 @@ impl Machine {
         let entries =
             (slices < COMMIT_SLICES_MAX).then(|| backend_job::copy_changes(&shared, &revisions));
         let large_batches = std::mem::take(&mut self.large_batches);
-        Some(BackendJob::Commit(Commit { shared, ops, revisions, entries, applied, large_batches }))
+        let op_revisions = std::mem::take(&mut self.applier.pending_revisions);
+        let content =
+            Committed { previous_index, index: applied.index, revision: last, ops, op_revisions };
+        Some(BackendJob::Commit(Commit {
+            shared,
+            content,
+            revisions,
+            entries,
+            applied,
+            large_batches,
+        }))
     }
 
     /// Takes the next step of a compaction; `None` if there is none, while another step is being done, and while its entry is

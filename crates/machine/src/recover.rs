@@ -77,6 +77,7 @@ pub(crate) fn recover(backend: Backend, options: Options) -> Result<Applier, Fau
         compactions,
         applied,
         pending,
+        pending_revisions: Vec::new(),
         exceeds_quota: false,
         unfinished: None,
     })

@@ -50,6 +50,16 @@ impl Snapshot {
         self.term
     }
 
+    /// Reads the main revision after that entry.
+    pub fn revision(&self) -> Result<i64, storage::Fault> {
+        let newest = self.engine.last(schema::KEY)?.map(|(key, _)| key);
+        // A compaction may have removed the newest records.
+        let compacted = self.engine.get(schema::META, schema::SCHEDULED_COMPACT)?;
+        let revisions =
+            newest.iter().chain(&compacted).filter_map(|key| schema::decode_record_key(key));
+        Ok(revisions.fold(1, |highest, (revision, _)| highest.max(revision.main)))
+    }
+
     /// Returns the consensus group after that entry.
     pub fn conf_state(&self) -> &ConfState {
         &self.conf_state
@@ -97,11 +107,12 @@ impl Snapshot {
     pub fn pairs(
         &self,
         bucket: &str,
-    ) -> impl Iterator<Item = Result<(Bytes, Bytes), storage::Fault>> + '_ {
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), storage::Fault>> + use<> {
         schema::tables()
             .find(|(_, name)| *name == bucket)
+            .map(|(table, _)| self.engine.range(table, ..))
             .into_iter()
-            .flat_map(|(table, _)| self.engine.range(table, ..))
+            .flatten()
     }
 }
 

@@ -44,6 +44,7 @@ pub mod go_values;
 pub mod redact;
 pub mod slow_log;
 
+pub use admission::reserved::RESERVED as V2_PREFIX;
 pub use api::call::{Caller, Client, Remote};
 pub use auth::{Options as AuthOptions, Seed, SignedTokens};
 pub use context::{HistoryBound, MemberHandles, Options};

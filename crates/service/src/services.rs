@@ -197,6 +197,13 @@ impl Services {
         self.context.read_index().await
     }
 
+    /// Waits until the backend holds every write that was acknowledged before the call, and returns its applied index.
+    pub async fn confirm_durable(&self) -> Result<u64, Status> {
+        self.context.read_index().await?;
+        snapshot::wait_until_durable(&self.context).await?;
+        Ok(self.reader().durable_index())
+    }
+
     /// Ends the downgrade job, whether it is complete or not.
     pub async fn end_downgrade(&self) -> Result<(), Status> {
         maintenance::end_downgrade(&self.context).await

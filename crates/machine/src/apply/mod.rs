@@ -102,6 +102,8 @@ pub(crate) struct Applier {
     pub(crate) unfinished: Option<(EntryHeader, Work)>,
     /// Changes of the small buckets since the last commit was taken.
     pub(crate) pending: Vec<(TableId, Op)>,
+    /// For the first of `pending`: the revision after the entry that made it.
+    pub(crate) pending_revisions: Vec<i64>,
     /// Whether a request has exceeded this member's quota since the node last asked.
     pub(crate) exceeds_quota: bool,
 }
@@ -172,12 +174,18 @@ impl Applier {
         };
         let EntryHeader { at, request_id, kind, exceeds_quota, forces_snapshot } = header;
         self.applied = at;
+        self.note_revision();
         if exceeds_quota && result.is_ok() {
             self.exceeds_quota = true;
             result = Err(Refusal::NoSpace);
         }
         let outcome = Outcome { revision, result };
         Progress::Applied(AppliedEntry { request_id, kind, outcome, forces_snapshot })
+    }
+
+    /// Notes the current revision for the new changes of the small buckets.
+    fn note_revision(&mut self) {
+        self.pending_revisions.resize(self.pending.len(), self.store.shared.current());
     }
 
     /// Decodes and checks a conf change, before consensus gets it.
@@ -210,6 +218,7 @@ impl Applier {
             Verdict::Accepted(change) => {
                 self.conf_state = conf_state.clone();
                 membership::change(self, change);
+                self.note_revision();
                 Ok(Reply::Empty)
             }
         };

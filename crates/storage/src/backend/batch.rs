@@ -34,7 +34,8 @@ impl Op {
         }
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    /// Returns the length of key and value.
+    pub fn bytes(&self) -> u64 {
         let value = match self {
             Self::Put(_, value) => value.len(),
             Self::Delete(_) => 0,
