@@ -188,6 +188,16 @@ impl Error {
         }
     }
 
+    /// Returns whether the requested revision was compacted.
+    pub fn is_compacted(&self) -> bool {
+        self.has_text(COMPACTED)
+    }
+
+    /// Returns whether a lease has expired, was revoked, or never existed.
+    pub fn is_lease_not_found(&self) -> bool {
+        self.has_text(LEASE_NOT_FOUND)
+    }
+
     /// Returns whether the user lacks the permission.
     pub fn is_permission_denied(&self) -> bool {
         self.has_text(PERMISSION_DENIED)

@@ -1,8 +1,7 @@
 //! Plain HTTP requests to members, for the APIs beside gRPC.
 
-use std::cell::OnceCell;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,10 +27,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct HttpClient {
     files: Tls,
-    tls: OnceCell<Arc<ClientConfig>>,
+    tls: OnceLock<Arc<ClientConfig>>,
 }
 
-/// A connection for one request.
+/// A connection for one request at a time.
 #[derive(Debug)]
 pub struct HttpConnection {
     sender: SendRequest<Full<Bytes>>,
@@ -50,7 +49,7 @@ pub struct HttpResponse {
 impl HttpClient {
     /// Uses `files` for endpoints that begin with `https://`. Reads them now if there are any, so that mistakes are reported early.
     pub fn new(files: Tls) -> Result<Self, Error> {
-        let client = Self { files, tls: OnceCell::new() };
+        let client = Self { files, tls: OnceLock::new() };
         let Tls { cert, key, cacert, .. } = &client.files;
         if cert.is_some() || key.is_some() || cacert.is_some() {
             client.tls()?;
@@ -93,8 +92,18 @@ impl HttpClient {
 impl HttpConnection {
     /// Sends a request, whose URI is a path, and waits for the head of the response.
     pub async fn send(mut self, mut request: Request<Bytes>) -> io::Result<HttpResponse> {
-        let host = HeaderValue::try_from(self.authority).map_err(io::Error::other)?;
+        let host = HeaderValue::try_from(&self.authority).map_err(io::Error::other)?;
         request.headers_mut().insert(HOST, host);
+        self.exchange(request).await
+    }
+
+    /// Returns whether the connection is open, and the last response has been read.
+    pub fn is_ready(&self) -> bool {
+        self.sender.is_ready()
+    }
+
+    /// Like [`Self::send`], for a request that has its `Host`. The connection can be used again.
+    pub async fn exchange(&mut self, mut request: Request<Bytes>) -> io::Result<HttpResponse> {
         self.route.address(&mut request);
         let response = self.sender.send_request(request.map(Full::new)).await;
         let (head, body) = response.map_err(io::Error::other)?.into_parts();
@@ -103,6 +112,12 @@ impl HttpConnection {
 }
 
 impl HttpResponse {
+    /// Waits for the next piece of the body; `None` at its end.
+    pub async fn piece(&mut self) -> io::Result<Option<Bytes>> {
+        let frame = self.body.frame().await.transpose().map_err(io::Error::other)?;
+        Ok(frame.and_then(|frame| frame.into_data().ok()))
+    }
+
     /// Waits for the end of the body.
     pub async fn whole(self) -> io::Result<(Parts, Bytes)> {
         let body = self.body.collect().await.map_err(io::Error::other)?;
