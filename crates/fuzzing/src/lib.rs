@@ -7,6 +7,7 @@
 pub mod answer;
 pub mod apply;
 pub mod backend;
+pub mod backup_file;
 pub mod bolt;
 pub mod certificates;
 pub mod flags;
@@ -38,6 +39,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "bolt_image", run: bolt::run },
     Target { name: "backend_open", run: backend::open },
     Target { name: "backend_records", run: backend::records },
+    Target { name: "backup_file", run: backup_file::run },
     Target { name: "apply_entry", run: apply::run },
     Target { name: "peer_step", run: peer::run },
     Target { name: "peer_stream", run: stream::run },

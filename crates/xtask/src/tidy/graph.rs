@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::workspace;
 
 /// Our crates, and which of them each may use.
-const EDGES: [(&str, &[&str]); 13] = [
+const EDGES: [(&str, &[&str]); 14] = [
     ("quorate-proto", &[]),
     ("quorate-storage", &["quorate-proto"]),
     ("quorate-machine", &["quorate-proto", "quorate-storage"]),
@@ -24,9 +24,12 @@ const EDGES: [(&str, &[&str]); 13] = [
             "quorate-node",
             "quorate-service",
             "quorate-client",
+            "quorate-backup",
         ],
     ),
     ("quorate-client", &["quorate-proto"]),
+    // The client for its connections: names, proxies and certificates.
+    ("quorate-backup", &["quorate-storage", "quorate-machine", "quorate-client"]),
     // The machine for its watch hub, the server for its client port.
     (
         "quorate-proxy",
@@ -50,6 +53,7 @@ const EDGES: [(&str, &[&str]); 13] = [
             "quorate-service",
             "quorate-server",
             "quorate-proxy",
+            "quorate-backup",
         ],
     ),
     (
@@ -66,6 +70,7 @@ const EDGES: [(&str, &[&str]); 13] = [
             "quorate-client",
             "quorate-service",
             "quorate-server",
+            "quorate-backup",
         ],
     ),
     ("quorate", &["quorate-server", "quorate-cli"]),
@@ -73,9 +78,10 @@ const EDGES: [(&str, &[&str]); 13] = [
 ];
 
 /// External crates that only some of ours may use directly.
-const OWNERS: [(&str, &[&str]); 9] = [
+const OWNERS: [(&str, &[&str]); 10] = [
     ("raft", &["quorate-node"]),
     ("redb", &["quorate-storage"]),
+    ("object_store", &["quorate-backup"]),
     ("tokio", SHELL),
     ("tonic", &["quorate-proto", "quorate-server", "quorate-client", "quorate-cli", "xtask"]),
     ("h2", SHELL),
@@ -85,6 +91,7 @@ const OWNERS: [(&str, &[&str]); 9] = [
     ("anyhow", &["quorate-cli", "quorate", "quorate-sim", "xtask"]),
 ];
 const SHELL: &[&str] = &[
+    "quorate-backup",
     "quorate-server",
     "quorate-proxy",
     "quorate-client",

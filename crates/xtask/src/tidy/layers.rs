@@ -27,7 +27,7 @@ const LAYERS: [Crate; 4] = [
             &["outcome"],
             &["fault", "lease", "membership"],
             &["schema"],
-            &["changed_keys", "command", "database", "quota"],
+            &["changed_keys", "command", "committed", "database", "quota"],
             &["auth"],
             &["mvcc"],
             &["recovery_pipeline"],
@@ -113,7 +113,7 @@ const LAYERS: [Crate; 4] = [
             &["listen"],
             &["peer"],
             &["cluster"],
-            &["node_options", "server"],
+            &["node_options", "node_start", "server"],
         ],
     },
 ];

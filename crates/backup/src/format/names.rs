@@ -1,0 +1,141 @@
+//! The names of chains and files. They say enough to plan a restore without reading a file.
+//!
+//! Numbers have fixed widths, so that a listing is in order. Only the spelling that we write is accepted.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use jiff::Timestamp;
+
+/// Milliseconds since 1970. Printed as RFC 3339 in UTC.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Time(pub i64);
+
+impl Time {
+    /// Reads the system's clock.
+    pub fn now() -> Self {
+        Self(Timestamp::now().as_millisecond())
+    }
+
+    /// Returns the time that is `duration` earlier.
+    pub fn before(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)))
+    }
+
+    fn timestamp(self) -> Timestamp {
+        Timestamp::from_millisecond(self.0).unwrap_or_default()
+    }
+
+    /// Without colons, which some file systems refuse.
+    fn in_name(self) -> impl fmt::Display {
+        self.timestamp().strftime("%Y%m%dT%H%M%S%.3fZ")
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        Some(Self(text.parse::<Timestamp>().ok()?.as_millisecond()))
+    }
+}
+
+impl fmt::Display for Time {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.3}", self.timestamp())
+    }
+}
+
+/// The name of a chain's directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ChainName {
+    /// When the chain began.
+    pub started: Time,
+    /// The id of the cluster.
+    pub cluster: u64,
+    /// The id of the member that wrote it.
+    pub member: u64,
+    pub(crate) random: u64,
+}
+
+impl ChainName {
+    pub(crate) fn path(&self, file: &FileName) -> String {
+        format!("{self}/{file}")
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let mut fields = text.split('-');
+        let started = Time::parse(fields.next()?)?;
+        let mut hex = || u64::from_str_radix(fields.next()?, 16).ok();
+        let name = Self { started, cluster: hex()?, member: hex()?, random: hex()? };
+        (name.to_string() == text).then_some(name)
+    }
+}
+
+impl fmt::Display for ChainName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { started, cluster, member, random } = self;
+        write!(f, "{}-{cluster:016x}-{member:016x}-{random:016x}", started.in_name())
+    }
+}
+
+impl FromStr for ChainName {
+    type Err = String;
+
+    fn from_str(s: &str) -> Result<Self, String> {
+        // A shell completes the name of a directory with a slash.
+        Self::parse(s.trim_end_matches('/')).ok_or_else(|| {
+            format!("{s:?} is not the name of a chain; `quorate utl backup list` shows them")
+        })
+    }
+}
+
+/// What a batch contains.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    /// The whole state before the changes of the same sequence number.
+    Snapshot,
+    /// Whole commits.
+    Changes,
+}
+
+/// A snapshot, or the changes of one interval. It is stored in one or more files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct BatchName {
+    pub(crate) kind: Kind,
+    pub(crate) sequence: u64,
+    /// The revision after it.
+    pub(crate) revision: i64,
+    /// When a snapshot was opened. For changes, the confirmed time: the chain up to here has all writes before it.
+    pub(crate) time: Time,
+}
+
+/// The path of a file below its chain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct FileName {
+    pub(crate) batch: BatchName,
+    pub(crate) part: u32,
+    /// Parts are uploaded in order, so a batch without its last one was never finished.
+    pub(crate) is_last: bool,
+}
+
+impl FileName {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let mut fields = text.split(['/', '-']);
+        let batch = BatchName {
+            kind: if fields.next()? == "snapshots" { Kind::Snapshot } else { Kind::Changes },
+            sequence: fields.next().filter(|digits| digits.len() == 12)?.parse().ok()?,
+            revision: fields.next()?.parse().ok()?,
+            time: Time::parse(fields.next()?)?,
+        };
+        let part = fields.next()?.parse().ok()?;
+        let name = Self { batch, part, is_last: fields.next().is_some() };
+        (name.to_string() == text).then_some(name)
+    }
+}
+
+impl fmt::Display for FileName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { batch: BatchName { kind, sequence, revision, time }, part, is_last } = *self;
+        let directory = if kind == Kind::Snapshot { "snapshots" } else { "changes" };
+        let (time, last) = (time.in_name(), if is_last { "-last" } else { "" });
+        write!(f, "{directory}/{sequence:012}-{revision:019}-{time}-{part:06}{last}")
+    }
+}

@@ -1,0 +1,229 @@
+//! The chain that is being written: cuts commits into files, and decides when a snapshot is taken.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use machine::Committed;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::feed::{Buffered, Operation};
+use super::snapshot::{self, View};
+use super::upload::{Stored, Upload};
+use super::{Context, retention};
+use crate::format::names::{BatchName, FileName, Kind};
+use crate::format::{self, operation};
+use crate::{ChainName, Error, Time};
+
+/// How often an idle member says that nothing has changed.
+const IDLE_INTERVAL: Duration = Duration::from_mins(1);
+/// Changes that call for a snapshot, unless the last snapshot was larger. It bounds the work of a restore.
+const CHANGES_BYTES_MIN: u64 = 1 << 30;
+
+#[derive(Debug)]
+pub(super) struct OpenChain {
+    context: Rc<Context>,
+    uploads: UnboundedSender<Upload>,
+    stored: Rc<Stored>,
+    /// The applied index of the last commit.
+    index: u64,
+    /// The name that the open batch would get now.
+    batch: BatchName,
+    /// The full parts of the open batch, compressed.
+    parts: Vec<Vec<u8>>,
+    /// The rest of it.
+    content: Vec<u8>,
+    /// The time of the last commit or snapshot. It never goes back.
+    clock: Time,
+    last_file: Instant,
+    /// Whether a commit is later than the confirmed time in the store, so that a restore by time cannot reach it.
+    is_unconfirmed: bool,
+    snapshots: Snapshots,
+    /// Ends with the chain.
+    _retention: JoinSet<()>,
+}
+
+#[derive(Debug)]
+struct Snapshots {
+    /// A view that is ahead of the commits that have arrived.
+    ahead: Option<View>,
+    running: JoinSet<Result<u64, Duration>>,
+    due: Instant,
+    /// The size of changes since the last one, and the size at which the next is due.
+    changes_bytes: u64,
+    changes_bytes_max: u64,
+}
+
+impl OpenChain {
+    pub(super) fn begin(
+        context: &Rc<Context>,
+        uploads: UnboundedSender<Upload>,
+        confirmed: Time,
+    ) -> Result<Self, Error> {
+        let view = context.open_view()?;
+        let (cluster, member) = (context.source.cluster, context.source.member);
+        let chain = ChainName {
+            started: confirmed,
+            cluster,
+            member,
+            random: u64::from_be_bytes(format::random()),
+        };
+        let (snapshot, changes, has_lost_a_file) = Default::default();
+        let stored = Rc::new(Stored { chain, snapshot, changes, has_lost_a_file });
+        let mut tasks = JoinSet::new();
+        tasks.spawn_local(retention::run(Rc::clone(context), Rc::clone(&stored)));
+        let mut chain = Self {
+            context: Rc::clone(context),
+            uploads,
+            stored,
+            index: view.snapshot.index(),
+            batch: BatchName {
+                kind: Kind::Changes,
+                sequence: 0,
+                revision: view.revision,
+                time: confirmed,
+            },
+            parts: Vec::new(),
+            content: Vec::new(),
+            clock: confirmed,
+            last_file: Instant::now(),
+            is_unconfirmed: true,
+            snapshots: Snapshots {
+                ahead: Some(view),
+                running: JoinSet::new(),
+                due: Instant::now(),
+                changes_bytes: 0,
+                changes_bytes_max: u64::MAX,
+            },
+            _retention: tasks,
+        };
+        chain.start_snapshot();
+        Ok(chain)
+    }
+
+    pub(super) fn name(&self) -> ChainName {
+        self.stored.chain
+    }
+
+    pub(super) fn index(&self) -> u64 {
+        self.index
+    }
+
+    pub(super) fn has_lost_a_file(&self) -> bool {
+        self.stored.has_lost_a_file.get()
+    }
+
+    /// Adds the next commit. After an error the open batch is lost, and the chain has to end.
+    pub(super) fn add(&mut self, committed: Committed, time: Time) -> Result<(), Error> {
+        let (mut parts, mut content) =
+            (std::mem::take(&mut self.parts), std::mem::take(&mut self.content));
+        let (index, revision, part_bytes) =
+            (committed.index, committed.revision, self.context.part_bytes());
+        self.clock = self.clock.max(time);
+        self.snapshots.changes_bytes += committed.bytes();
+        for op in committed.into_ops() {
+            if content.len() >= part_bytes {
+                parts.push(format::compress(&content));
+                content.clear();
+            }
+            operation::encode(op, self.clock, &mut content)?;
+        }
+        (self.parts, self.content, self.index, self.batch.revision) =
+            (parts, content, index, revision);
+        // Ending at half of a part leaves room for the last commit, so most batches are one file.
+        if !self.parts.is_empty() || self.content.len() >= part_bytes / 2 {
+            self.end_batch();
+        }
+        self.start_snapshot();
+        Ok(())
+    }
+
+    /// Ends an interval, in which all writes before `confirmed` have arrived.
+    pub(super) fn tick(&mut self, confirmed: Option<Time>) {
+        self.batch.time = self.batch.time.max(confirmed.unwrap_or_default());
+        let is_news = self.is_unconfirmed || self.last_file.elapsed() >= IDLE_INTERVAL;
+        // Empty files do not queue up while the store is down.
+        if !self.content.is_empty()
+            || confirmed.is_some() && is_news && self.context.waiting.get() == 0
+        {
+            self.end_batch();
+        }
+        if confirmed.is_some() && self.is_snapshot_due() {
+            match self.context.open_view() {
+                Ok(view) => self.snapshots.ahead = Some(view),
+                Err(error) => self.context.failed(Operation::Snapshot, &error),
+            }
+            self.start_snapshot();
+        }
+    }
+
+    /// Ends the chain because the member stops. Waits for a first snapshot, without which the chain is of no use.
+    pub(super) async fn finish(mut self) {
+        self.tick(None);
+        if self.stored.snapshot.get().is_none() {
+            self.snapshots.running.join_next().await;
+        }
+    }
+
+    fn end_batch(&mut self) {
+        self.parts.push(format::compress(&std::mem::take(&mut self.content)));
+        let mut parts = (0..).zip(self.parts.drain(..)).peekable();
+        while let Some((part, compressed)) = parts.next() {
+            let name = FileName { batch: self.batch, part, is_last: parts.peek().is_none() };
+            let bytes = format::seal(
+                &self.stored.chain.path(&name),
+                &self.context.settings.keys,
+                compressed,
+            );
+            let buffered = Buffered::new(&self.context.stats, bytes.len() as u64);
+            self.context.waiting.update(|files| files + 1);
+            let upload =
+                Upload { stored: Rc::clone(&self.stored), name, bytes, _buffered: buffered };
+            self.uploads.send(upload).expect("uploads end after the chains");
+        }
+        self.batch.sequence += 1;
+        self.last_file = Instant::now();
+        self.is_unconfirmed = self.clock > self.batch.time;
+    }
+
+    fn is_snapshot_due(&mut self) -> bool {
+        let snapshots = &mut self.snapshots;
+        match snapshots.running.try_join_next().map(|ended| ended.expect("it is not aborted")) {
+            Some(Ok(bytes)) => snapshots.changes_bytes_max = bytes.max(CHANGES_BYTES_MIN),
+            Some(Err(pause)) => {
+                (snapshots.due, snapshots.changes_bytes_max) = (Instant::now() + pause, u64::MAX)
+            }
+            None => {}
+        }
+        let is_busy = !snapshots.running.is_empty() || snapshots.ahead.is_some();
+        // A view keeps the database from reusing space, so none is opened for a store that is down.
+        let is_store_down = self.context.is_failing.get();
+        let is_due = Instant::now() >= snapshots.due
+            || snapshots.changes_bytes > snapshots.changes_bytes_max;
+        is_due && !is_busy && !is_store_down
+    }
+
+    /// Starts the snapshot that waits, if the commits have reached it.
+    fn start_snapshot(&mut self) {
+        let Some(view) = self.snapshots.ahead.take_if(|view| view.snapshot.index() <= self.index)
+        else {
+            return;
+        };
+        if view.snapshot.index() < self.index {
+            return;
+        }
+        // Two snapshots must differ in their sequence numbers.
+        let is_repeated =
+            self.stored.snapshot.get().is_some_and(|last| last.sequence == self.batch.sequence);
+        if !self.content.is_empty() || is_repeated {
+            self.end_batch();
+        }
+        self.clock = self.clock.max(view.time);
+        let name = BatchName { kind: Kind::Snapshot, time: self.clock, ..self.batch };
+        let (context, stored) = (Rc::clone(&self.context), Rc::clone(&self.stored));
+        self.snapshots.running.spawn_local(snapshot::upload(context, stored, name, view.snapshot));
+        self.snapshots.due = Instant::now() + self.context.settings.snapshot_interval;
+        self.snapshots.changes_bytes = 0;
+    }
+}

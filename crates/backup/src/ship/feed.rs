@@ -1,0 +1,121 @@
+//! The way from the member to the shipper. It never blocks, and drops what does not fit.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use machine::Committed;
+use tokio::sync::mpsc::UnboundedSender;
+
+use crate::Time;
+
+/// Hands commits and confirmations to a shipper.
+#[derive(Debug, Clone)]
+pub struct Feed {
+    /// Bounded by `bytes_max`.
+    pub(super) messages: UnboundedSender<Message>,
+    pub(super) stats: Arc<Stats>,
+    pub(super) bytes_max: u64,
+}
+
+#[derive(Debug)]
+pub(super) enum Message {
+    Commit(Committed, Time, Buffered),
+    Tick(Option<Confirmation>),
+    Stop,
+}
+
+/// Says that the commits up to `index` have every write that the cluster acknowledged before `time`.
+#[derive(Debug, Clone, Copy)]
+pub struct Confirmation {
+    /// An applied index that is durable.
+    pub index: u64,
+    /// When the member asked for it.
+    pub time: Time,
+}
+
+impl Feed {
+    /// Passes a commit of `time`. Must be called before its index counts as durable.
+    pub fn commit(&self, committed: Committed, time: Time) {
+        // One commit may exceed the bound: a large deletion is what a backup is needed for.
+        if self.stats.buffered_bytes.load(Relaxed) >= self.bytes_max {
+            return self.stats.has_dropped.store(true, Relaxed);
+        }
+        let buffered = Buffered::new(&self.stats, committed.bytes());
+        self.send(Message::Commit(committed, time, buffered));
+    }
+
+    /// Ends an interval. Without a quorum there is no confirmation.
+    pub fn tick(&self, confirmation: Option<Confirmation>) {
+        self.send(Message::Tick(confirmation));
+    }
+
+    /// Makes the shipper upload what it has, and end.
+    pub fn stop(&self) {
+        self.send(Message::Stop);
+    }
+
+    fn send(&self, message: Message) {
+        // Fails only after the stop.
+        drop(self.messages.send(message));
+    }
+}
+
+/// What a shipper counts.
+#[derive(Debug, Default)]
+pub struct Stats {
+    /// The newest confirmed time that can be restored, in milliseconds; 0 if there is none.
+    pub confirmed_ms: AtomicU64,
+    /// The time of the newest complete snapshot, likewise.
+    pub snapshot_ms: AtomicU64,
+    /// Changes that wait for their upload.
+    pub buffered_bytes: AtomicU64,
+    /// The size of all files that were stored.
+    pub uploaded_bytes: AtomicU64,
+    /// Failures, in the order of [`Self::OPERATIONS`].
+    pub failures: [AtomicU64; 4],
+    /// Chains that were begun, in the order of [`Self::REASONS`].
+    pub chains: [AtomicU64; 4],
+    /// Whether a commit was dropped since the chain began.
+    pub(super) has_dropped: AtomicBool,
+}
+
+impl Stats {
+    /// What can fail.
+    pub const OPERATIONS: [&str; 4] = ["upload", "snapshot", "list", "delete"];
+    /// Why a chain begins.
+    pub const REASONS: [&str; 4] = ["start", "buffer_full", "leader_snapshot", "missing_file"];
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Operation {
+    Upload,
+    Snapshot,
+    List,
+    Delete,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Reason {
+    Start,
+    BufferFull,
+    LeaderSnapshot,
+    MissingFile,
+}
+
+/// Counts as part of the buffer until it is dropped.
+#[derive(Debug)]
+pub(super) struct Buffered(Arc<Stats>, u64);
+
+impl Buffered {
+    pub(super) fn new(stats: &Arc<Stats>, bytes: u64) -> Self {
+        stats.buffered_bytes.fetch_add(bytes, Relaxed);
+        Self(Arc::clone(stats), bytes)
+    }
+}
+
+impl Drop for Buffered {
+    fn drop(&mut self) {
+        self.0.buffered_bytes.fetch_sub(self.1, Relaxed);
+    }
+}

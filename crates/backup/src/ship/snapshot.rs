@@ -1,0 +1,125 @@
+//! Copies the whole state, a part at a time, while changes go on.
+//!
+//! The database cannot reuse space while the view is open. So the copy is given up if it stalls, or if the file grows much.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use machine::{Snapshot, schema};
+use storage::backend::{Op, TableId};
+
+use super::Context;
+use super::feed::Operation;
+use super::upload::{Stored, put};
+use crate::format::names::{BatchName, FileName};
+use crate::format::{self, operation};
+use crate::{Error, Time};
+
+const PART_TIMEOUT: Duration = Duration::from_mins(5);
+/// The database may double, and grow by this much more.
+const GROWTH_BYTES_MAX: u64 = 1 << 30;
+const GROWTH_POLL: Duration = Duration::from_secs(1);
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_mins(10);
+
+type Pairs = Box<dyn Iterator<Item = Result<(TableId, schema::Pair), storage::Fault>> + Send>;
+
+/// The durable state at one moment.
+#[derive(Debug)]
+pub(super) struct View {
+    pub(super) snapshot: Snapshot,
+    pub(super) revision: i64,
+    pub(super) time: Time,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("the store has not taken a part of the snapshot in {PART_TIMEOUT:?}")]
+    Stalled,
+    #[error(
+        "the database has grown too much during the snapshot; the store is too slow for this rate of writes"
+    )]
+    Grown,
+    #[error(transparent)]
+    Read(#[from] Error),
+}
+
+/// Returns the size of the snapshot's content, or the pause before the next attempt.
+pub(super) async fn upload(
+    context: Rc<Context>,
+    stored: Rc<Stored>,
+    batch: BatchName,
+    snapshot: Snapshot,
+) -> Result<u64, Duration> {
+    let mut next = FileName { batch, part: 0, is_last: false };
+    let copied = tokio::select! {
+        copied = copy(&context, &stored, &mut next, snapshot) => copied,
+        () = has_grown(&context) => Err(Failure::Grown),
+    };
+    let failure = match copied {
+        Ok(bytes) => {
+            tracing::info!(chain = %stored.chain, revision = batch.revision, bytes, "stored a snapshot in the backup");
+            return Ok(bytes);
+        }
+        Err(failure) => failure,
+    };
+    context.failed(Operation::Snapshot, &failure);
+    // A last part may still arrive, and then needs the others. Retention deletes whatever stays.
+    let parts = (0..next.part).filter(|_| !next.is_last);
+    let paths = parts.map(|part| stored.chain.path(&FileName { part, ..next }));
+    if let Err(error) = context.settings.store.delete(paths, &mut |_| ()).await {
+        context.failed(Operation::Delete, &error);
+    }
+    // The next attempt waits anyway until the store takes files.
+    Err(if matches!(failure, Failure::Stalled) { Duration::ZERO } else { PAUSE_AFTER_FAILURE })
+}
+
+async fn copy(
+    context: &Context,
+    stored: &Stored,
+    next: &mut FileName,
+    snapshot: Snapshot,
+) -> Result<u64, Failure> {
+    let pairs = schema::tables()
+        .flat_map(move |(table, name)| snapshot.pairs(name).map(move |pair| Ok((table, pair?))));
+    let part_bytes = context.part_bytes();
+    let read = |pairs: Pairs| tokio::task::spawn_blocking(move || read_part(pairs, part_bytes));
+    let (mut reading, mut bytes) = (Some(read(Box::new(pairs))), 0);
+    while let Some(part) = reading {
+        let part = part.await.expect("it is not aborted")?;
+        reading = part.rest.map(read);
+        next.is_last = reading.is_none();
+        let file = format::seal(&stored.chain.path(next), &context.settings.keys, part.compressed);
+        let stored = tokio::time::timeout(PART_TIMEOUT, put(context, stored, next, &file));
+        stored.await.map_err(|_elapsed| Failure::Stalled)?;
+        next.part += 1;
+        bytes += part.content_bytes as u64;
+    }
+    Ok(bytes)
+}
+
+struct Part {
+    compressed: Vec<u8>,
+    content_bytes: usize,
+    /// None after the last part, which closes the view.
+    rest: Option<Pairs>,
+}
+
+fn read_part(mut pairs: Pairs, part_bytes: usize) -> Result<Part, Error> {
+    let mut content = Vec::new();
+    while content.len() < part_bytes
+        && let Some(pair) = pairs.next()
+    {
+        let (table, (key, value)) = pair?;
+        operation::encode((table, Op::Put(key, value), 0), Time(0), &mut content)?;
+    }
+    let rest = (content.len() >= part_bytes).then_some(pairs);
+    Ok(Part { compressed: format::compress(&content), content_bytes: content.len(), rest })
+}
+
+async fn has_grown(context: &Context) {
+    let size = || context.source.reader.sizes().physical;
+    let size_max = 2 * size() + GROWTH_BYTES_MAX;
+    while size() <= size_max {
+        tokio::time::sleep(GROWTH_POLL).await;
+    }
+}

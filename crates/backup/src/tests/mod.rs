@@ -1,0 +1,8 @@
+//! A real machine and shipper on a paused clock, with a directory as the store.
+
+mod choice;
+mod damage;
+mod lab;
+mod model;
+mod settings;
+mod shipping;

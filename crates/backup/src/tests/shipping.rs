@@ -1,0 +1,171 @@
+//! The shipper when the store, the quorum or the member fails.
+
+use std::ops::ControlFlow;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use super::lab::{Lab, clock, paused};
+use crate::ship::Confirmation;
+use crate::{LogQuery, Target, Time};
+
+const DAY: u64 = 86_400;
+
+fn chains(lab: &Lab) -> [u64; 4] {
+    lab.stats.chains.each_ref().map(|count| count.load(Relaxed))
+}
+
+#[test]
+fn an_outage_that_fits_into_the_buffer_loses_nothing() {
+    paused(async {
+        let mut lab = Lab::new("", DAY).await;
+        let confirmed = lab.stats.confirmed_ms.load(Relaxed);
+        lab.set_store_up(false);
+        for _ in 0..20 {
+            lab.put("key", 100);
+            lab.intervals(1).await;
+        }
+        assert_eq!(lab.stats.confirmed_ms.load(Relaxed), confirmed);
+        assert!(lab.stats.failures[0].load(Relaxed) > 20);
+        lab.set_store_up(true);
+        lab.intervals(1).await;
+        assert!(lab.stats.confirmed_ms.load(Relaxed) > confirmed);
+        assert_eq!((chains(&lab), lab.stats.buffered_bytes.load(Relaxed)), ([1, 0, 0, 0], 0));
+        lab.check(Target::Revision(9), 9).await;
+        lab.check(Target::Latest, 21).await;
+    });
+}
+
+#[test]
+fn a_full_buffer_keeps_its_changes_and_leaves_a_gap() {
+    paused(async {
+        let mut lab = Lab::new("", DAY).await;
+        lab.set_store_up(false);
+        for _ in 0..20 {
+            lab.put("key", 10_000);
+            lab.intervals(1).await;
+            assert!(lab.stats.buffered_bytes.load(Relaxed) < 80_000);
+        }
+        assert_eq!(chains(&lab), [1, 0, 0, 0], "no chain begins while the store is down");
+        lab.set_store_up(true);
+        lab.intervals(2).await;
+        assert_eq!(chains(&lab), [1, 1, 0, 0]);
+        lab.check(Target::Revision(8), 8).await;
+        lab.check(Target::Latest, 21).await;
+        let refusal = lab.refusal(Target::Revision(15)).await;
+        assert!(
+            refusal.contains("before it is revision 8 ")
+                && refusal.contains("after it is revision 21 "),
+            "{refusal}"
+        );
+        assert_eq!(lab.open().await.catalog().gaps().len(), 1);
+    });
+}
+
+#[test]
+fn a_skipped_index_begins_one_chain_a_minute() {
+    paused(async {
+        let mut lab = Lab::new("", DAY).await;
+        for _ in 0..12 {
+            lab.put("from a leader's snapshot", 10);
+            lab.machine.commit().unwrap();
+            lab.intervals(1).await;
+        }
+        assert_eq!(chains(&lab), [1, 0, 2, 0]);
+        lab.check(Target::Latest, 13).await;
+    });
+}
+
+#[test]
+fn a_snapshot_that_stalls_closes_its_view_and_is_repeated() {
+    paused(async {
+        let mut lab = Lab::new("", 20).await;
+        (0..9).for_each(|_| lab.put("key", 3000));
+        lab.intervals(1).await;
+        let views = lab.machine.reader().stats().open_views;
+        lab.set_store_up(false);
+        lab.intervals(1).await;
+        lab.put("key", 1);
+        lab.intervals(1).await;
+        assert_eq!(lab.machine.reader().stats().open_views, views + 1);
+        lab.intervals(31).await;
+        assert_eq!(lab.machine.reader().stats().open_views, views);
+        lab.set_store_up(true);
+        lab.intervals(2).await;
+        assert_eq!(lab.open().await.catalog().chains[0].restorable()[0].snapshots(), 2);
+        assert_eq!(lab.problems().await, "");
+    });
+}
+
+#[test]
+fn a_snapshot_waits_for_the_commits_that_it_contains() {
+    paused(async {
+        let mut lab = Lab::new("", 10).await;
+        lab.feed.tick(Some(Confirmation { index: 0, time: clock() }));
+        lab.put("before the shipper runs", 1);
+        lab.intervals(1).await;
+        assert!(lab.files("snapshots").await[1].contains("-0000000000000000002-"));
+        assert_eq!(lab.problems().await, "");
+    });
+}
+
+#[test]
+fn a_missing_file_begins_a_new_chain() {
+    paused(async {
+        let mut lab = Lab::new("", DAY).await;
+        lab.put("key", 10);
+        lab.intervals(40).await;
+        assert_eq!(chains(&lab), [1, 0, 0, 0]);
+        let files = lab.files("changes").await;
+        assert_eq!(files.len(), 7, "an idle member writes one file a minute");
+        std::fs::remove_file(lab.root.join(&files[0])).unwrap();
+        lab.intervals(360).await;
+        assert_eq!(chains(&lab), [1, 0, 0, 1]);
+        lab.check(Target::Latest, 2).await;
+    });
+}
+
+#[test]
+fn a_time_gives_the_commits_up_to_it_once_it_is_confirmed() {
+    paused(async {
+        let (mut lab, mut times) = (Lab::new("", DAY).await, Vec::new());
+        for key in ["a/1", "b", "a/2"] {
+            lab.put(key, 10);
+            lab.commit();
+            times.push(clock());
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        lab.feed.tick(None);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        lab.check(Target::Latest, 4).await;
+        assert!(lab.refusal(Target::Time(times[1])).await.contains("last good point"));
+        lab.intervals(1).await;
+        lab.check(Target::Time(times[1]), 3).await;
+        lab.check(Target::Time(Time(times[1].0 - 1)), 2).await;
+        assert!(lab.refusal(Target::Time(Time(0))).await.contains("first good point"));
+
+        let (query, mut listed) =
+            (LogQuery { prefix: "a/".into(), period: times[1]..=clock() }, Vec::new());
+        let visit = &mut |entry: crate::LogEntry| {
+            listed.push((entry.revision, entry.time, entry.put));
+            ControlFlow::Continue(())
+        };
+        lab.open().await.log(&query, visit).await.unwrap();
+        assert_eq!(listed, [(4, times[2], 1)]);
+    });
+}
+
+#[test]
+fn a_stop_uploads_the_rest_even_of_a_commit_above_the_buffer() {
+    paused(async {
+        let mut lab = Lab::new("", DAY).await;
+        (0..30).for_each(|number| lab.put(&format!("{number}"), 3000));
+        lab.commit();
+        lab.feed.stop();
+        (&mut lab.shipper).await.unwrap();
+        lab.check(Target::Latest, 31).await;
+        // What a crash during the upload leaves is no damage.
+        std::fs::remove_file(lab.root.join(lab.files("changes").await.pop().unwrap())).unwrap();
+        lab.check(Target::Latest, 1).await;
+        assert_eq!(lab.problems().await, "");
+    });
+}
