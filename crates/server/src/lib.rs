@@ -11,6 +11,7 @@ pub mod listen;
 pub mod logging;
 pub mod metrics;
 pub mod node_options;
+mod node_start;
 pub mod peer;
 pub mod runtime;
 pub mod server;

@@ -187,6 +187,20 @@ pub fn node(
     })
 }
 
+/// Returns the settings of the backup. Reads its key file, and does not contact its store.
+pub fn backup(
+    given: &config::Backup,
+    environment: &config::Environment,
+) -> Result<backup::ship::Settings, backup::Error> {
+    Ok(backup::ship::Settings {
+        store: backup::Store::open(&given.location, environment)?,
+        keys: backup::Keys::read(given.key_file.as_deref())?,
+        snapshot_interval: given.snapshot_interval,
+        retention: given.retention,
+        buffer_bytes: given.buffer_bytes,
+    })
+}
+
 /// Returns when data is compared with other members.
 pub fn corruption(config: &Config) -> corruption::Settings {
     let compares_compactions = config.features.is_enabled(Feature::CompactHashCheck);

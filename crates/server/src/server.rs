@@ -7,33 +7,24 @@
 use std::io::IsTerminal as _;
 use std::net::IpAddr;
 use std::process::ExitCode;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
+use backup::ship::{Feed, Settings};
 use machine::BackendJob;
-use node::{
-    Event, Identity, LogRead, Node, Now, Purpose, SharedStatus, StartError, Started, Stop, WalJob,
-};
-use service::budget::Budget;
+use node::{Event, LogRead, Node, SharedStatus, Started, Stop, WalJob};
+use service::MemberHandles;
 use service::worker_pool::LongWork;
-use service::{MemberHandles, corruption};
 use storage::Disk;
 use storage::datadir::DataDir;
 use storage::os::OsDisk;
-use storage::snap;
-use storage::wal::{self, Wal};
+use storage::wal::Wal;
 use tokio::sync::oneshot;
 
-use crate::cluster::join::{self, Found};
-use crate::cluster::{block_on, discovery};
-use crate::config::{
-    self, ClusterState, Config, Environment, Exit, Feature, Memory, TlsInfo, texts,
-};
-use crate::http::partial_request::PARTIAL_REQUEST_BYTES_MAX;
+use crate::config::{self, Config, Environment, Exit, Feature, Memory, TlsInfo, texts};
 use crate::http::serving::Limits;
 use crate::listen::accept::{AcceptedSocket, Acceptor};
 use crate::listen::listeners::{Bound, Listeners};
@@ -41,21 +32,22 @@ use crate::listen::serving_thread::{self, Shared};
 use crate::logging::{DETAIL, Format, Logger};
 use crate::metrics::Metrics;
 use crate::node_options;
+use crate::node_start::{
+    MemberClients, is_initialized, member_clients, start_failed, start_observed,
+};
 use crate::peer::PeerThread;
 use crate::peer::connect::Connector;
 use crate::peer::handshake::Own;
-use crate::peer::member_client::MemberClient;
 use crate::peer::snapshot_receive;
 use crate::peer::streams::Streams;
-use crate::peer::transport::KnownMember;
-use crate::runtime::apply_observer::ApplyObserver;
 use crate::runtime::backend_thread::BackendThread;
+use crate::runtime::backup_thread;
 use crate::runtime::inbox::Inbox;
 use crate::runtime::log_read_thread::LogReadThread;
 use crate::runtime::long_threads::LongThreads;
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::node_thread::NodeThread;
-use crate::runtime::services::{AskMember, MemberAccess};
+use crate::runtime::services::MemberAccess;
 use crate::runtime::wal_thread::WalThread;
 use crate::spans::Spans;
 use crate::system::connections::Connections;
@@ -72,6 +64,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time for clients to finish when a server at a terminal stops.
 const TERMINAL_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Time for the last uploads of the backup.
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Where `ctl` looks for a server by default.
 const DEFAULT_ENDPOINT: &str = "http://localhost:2379";
@@ -117,6 +112,8 @@ fn start_and_serve(
         .enable_all()
         .build()
         .map_err(|error| Exit::start_failed(error.to_string()))?;
+    let backup = config.backup.as_ref().map(|given| node_options::backup(given, environment));
+    let backup = backup.transpose().map_err(start_failed)?;
     let peer_tls = peer_certificates(config)?;
     let connector = connector(config, &peer_tls)?;
     let (listeners, spans) = {
@@ -137,7 +134,7 @@ fn start_and_serve(
         let data_dir = config.data_dir.display();
         tracing::info!(name = config.name, %data_dir, "starting Quorate {}", env!("CARGO_PKG_VERSION"));
     }
-    let member = Member::start(config, &connector, spans)?;
+    let member = Member::start(config, &connector, spans, backup)?;
     let notify = environment.get("NOTIFY_SOCKET").map(String::as_str);
     runtime.block_on(member.serve(config, listeners, signals.first(), notify))
 }
@@ -185,6 +182,7 @@ struct DiskQueues {
     wal: Receiver<WalJob>,
     backend: Receiver<BackendJob>,
     log_reads: Receiver<LogRead>,
+    feed: Option<Feed>,
 }
 
 fn spawn_disk_threads(
@@ -208,6 +206,7 @@ fn spawn_disk_threads(
     };
     let backend_thread = BackendThread {
         jobs: queues.backend,
+        backup: queues.feed,
         inbox: inbox.clone(),
         work: Arc::clone(&metrics.disk),
     };
@@ -231,6 +230,7 @@ struct Member {
     ended: oneshot::Receiver<Stop>,
     disk_threads: Vec<JoinHandle<()>>,
     serving_threads: Vec<JoinHandle<()>>,
+    backup: Option<(Feed, JoinHandle<()>)>,
     /// Used by calls until the end.
     _long_threads: LongThreads,
     /// Holds the lock on the data directory.
@@ -238,11 +238,20 @@ struct Member {
 }
 
 impl Member {
-    fn start(config: &Config, connector: &Connector, spans: Option<Spans>) -> Result<Self, Exit> {
+    fn start(
+        config: &Config,
+        connector: &Connector,
+        spans: Option<Spans>,
+        backup: Option<Settings>,
+    ) -> Result<Self, Exit> {
         let origin = Instant::now();
         let disk: Arc<dyn Disk> = Arc::new(OsDisk);
         let (Started { node, wal, data_dir, effects }, known_members, metrics) =
-            start_observed(config, connector, &disk, origin)?;
+            start_observed(config, connector, &disk, backup.as_ref(), origin)?;
+        let backup = backup.zip(metrics.backup.clone());
+        let backup = backup.map(|(settings, stats)| backup_thread::spawn(settings, &node, stats));
+        let backup = backup.transpose().map_err(no_thread)?;
+        let feed = backup.as_ref().map(|(feed, _)| feed.clone());
         let inbox = Inbox::default();
         // Bounded by the node's own limits on jobs in flight.
         let (wal_jobs, wal_queue) = channel();
@@ -258,19 +267,14 @@ impl Member {
         let members = member_clients(config, connector, &node);
         let (member, limits) =
             access(config, &node, (queues, members), &long_threads, &metrics, origin)?;
-        let shared = Shared {
-            member,
-            limits: Arc::new(limits),
-            metrics: Arc::clone(&metrics),
-            spans,
-            draining,
-        };
+        let shared = Shared { member, limits, metrics: Arc::clone(&metrics), spans, draining };
         // The peer thread limits its connections itself.
         let (peer_acceptor, sockets) = Acceptor::new(1, Connections::unbounded());
         let sockets = sockets.into_iter().next().expect("one thread");
         let snapshots = snapshot_settings(config, &disk, &data_dir);
         let peer_thread = PeerThread {
             known_members,
+            backup: feed.clone().zip(config.backup.as_ref().map(|backup| backup.interval)),
             ..peer_thread((config, connector), &shared, snapshots, sockets)
         };
         let node_thread = NodeThread {
@@ -287,7 +291,7 @@ impl Member {
             ended: Some(ended_sender),
         };
         let queues =
-            DiskQueues { wal: wal_queue, backend: backend_queue, log_reads: log_read_queue };
+            DiskQueues { wal: wal_queue, backend: backend_queue, log_reads: log_read_queue, feed };
         let own =
             [node_thread.spawn(inbox.clone(), config.raft.heartbeat_interval), peer_thread.spawn()];
         let disks = spawn_disk_threads(config, wal, (&disk, &data_dir), queues, &inbox, &metrics);
@@ -303,6 +307,7 @@ impl Member {
             ended,
             disk_threads,
             serving_threads,
+            backup,
             _long_threads: long_threads,
             _data_dir: data_dir,
         })
@@ -383,6 +388,12 @@ impl Member {
         };
         drop(inbox);
         joined(disk_threads, timeout).await;
+        if let Some((feed, thread)) = self.backup {
+            feed.stop();
+            if !joined(vec![thread], BACKUP_TIMEOUT).await {
+                tracing::warn!("the backup lacks this member's last changes until it starts again");
+            }
+        }
         if let Some(spans) = spans {
             spans.stop().await;
         }
@@ -417,7 +428,7 @@ fn access(
     long_threads: &LongThreads,
     metrics: &Metrics,
     started: Instant,
-) -> Result<(MemberAccess, Limits), Exit> {
+) -> Result<(MemberAccess, Arc<Limits>), Exit> {
     let limits = node_options::connections(config);
     let options = node_options::services(config, limits.responses.clone()).map_err(start_failed)?;
     let access = MemberAccess {
@@ -438,28 +449,7 @@ fn access(
         options: Arc::new(options),
         stats: Arc::clone(&metrics.services),
     };
-    Ok((access, limits))
-}
-
-/// Creates a thread's access to other members.
-type MemberClients = Arc<dyn Fn() -> Rc<AskMember> + Send + Sync>;
-
-/// Returns what creates a thread's access to other members. Their responses share one budget.
-fn member_clients(config: &Config, connector: &Connector, node: &Node) -> MemberClients {
-    let (own, reader, connector) = (own(node), node.reader(), connector.clone());
-    let responses = Budget::new(memory::fit(PARTIAL_REQUEST_BYTES_MAX, config.memory.limit_bytes));
-    let connections =
-        descriptors::member_connections_max(descriptors::limit(), config.memory.serving_threads);
-    Arc::new(move || {
-        let responses = responses.clone();
-        MemberClient::new(own, reader.clone(), connector.clone(), responses, connections)
-            .into_function()
-    })
-}
-
-fn own(node: &Node) -> Own {
-    let status = node.status();
-    Own { member: status.member(), cluster: status.cluster() }
+    Ok((access, Arc::new(limits)))
 }
 
 /// Where received snapshots are stored.
@@ -494,6 +484,7 @@ fn peer_thread(
         snapshots,
         downgrade_interval: config.cluster.downgrade_check_interval,
         corruption: node_options::corruption(config),
+        backup: None,
         queued_bytes: Arc::default(),
         outbox: Arc::new(streams.outbox()),
         streams,
@@ -513,103 +504,8 @@ fn accept(
     acceptors.spawn(acceptor.clone().accept(listener, protocols, draining.clone()));
 }
 
-/// Starts the node and adds the observer that measures what it applies.
-fn start_observed(
-    config: &Config,
-    connector: &Connector,
-    disk: &Arc<dyn Disk>,
-    origin: Instant,
-) -> Result<(Started, Vec<KnownMember>, Arc<Metrics>), Exit> {
-    let (mut started, known_members) = start_node(config, connector, disk, origin)?;
-    // Received snapshots that were not installed before a crash.
-    let snap_dir = started.data_dir.snap();
-    snap::release_databases(&**disk, snap_dir, u64::MAX).map_err(start_failed)?;
-    let metrics = Arc::new(Metrics::new(config).map_err(start_failed)?);
-    let expected = config.monitoring.warning_apply_duration;
-    started.node.set_observer(Box::new(ApplyObserver::new(Arc::clone(&metrics.apply), expected)));
-    Ok((started, known_members, metrics))
-}
-
-/// Recovers the node from the disk, forms a new cluster, or joins one. Returns the existing members in the last case.
-fn start_node(
-    config: &Config,
-    connector: &Connector,
-    disk: &Arc<dyn Disk>,
-    origin: Instant,
-) -> Result<(Started, Vec<KnownMember>), Exit> {
-    let unix_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    let is_initialized = is_initialized(config, &**disk)?;
-    let unix_ms = u64::try_from(unix_ms).unwrap_or_default();
-    let discovered;
-    let config = if is_initialized {
-        config
-    } else {
-        // A member whose log is missing must not register or ask others as a new one.
-        let (root, wal_dir) = (&config.data_dir, config.wal_dir.as_deref());
-        let plan = node::inspect(disk, root, wal_dir, Purpose::Check).plan;
-        plan.map_err(|fault| start_failed(StartError::refused(fault, root, wal_dir)))?;
-        discovered = discovery::resolved(config).map_err(|error| error.into_exit(config))?;
-        &discovered
-    };
-    let (joins, known_members) = match find_cluster(config, connector, is_initialized)? {
-        Some(Found { identity, known_members }) => (Some(identity), known_members),
-        None => (None, Vec::new()),
-    };
-    let node_config =
-        node_options::node(config, is_initialized, joins, unix_ms).map_err(start_failed)?;
-    let started = Node::start(disk, node_config, Now(origin.elapsed())).map_err(start_failed)?;
-    // A new member has no data to compare.
-    if is_initialized && config.features.is_enabled(Feature::InitialCorruptCheck) {
-        compare_data(config, connector, &started.node)?;
-    }
-    Ok((started, known_members))
-}
-
-/// Compares the data of a member that is about to start with that of the others. Blocks until they have answered.
-fn compare_data(config: &Config, connector: &Connector, node: &Node) -> Result<(), Exit> {
-    let compared = block_on(async {
-        let timeout = config.raft.request_timeout();
-        let ask = member_clients(config, connector, node)();
-        let ask = |member, request| ask(member, request, Instant::now() + timeout);
-        corruption::check_at_start(own(node).member, &node.reader(), timeout, ask).await
-    });
-    compared.map_err(start_failed)?.map_err(|error| {
-        tracing::error!(%error, "checkInitialHashKV failed");
-        start_failed(error)
-    })
-}
-
-/// Returns whether the member already has a log.
-fn is_initialized(config: &Config, disk: &dyn Disk) -> Result<bool, Exit> {
-    let data_dir = DataDir::locate(&config.data_dir, config.wal_dir.as_deref());
-    wal::exists(disk, data_dir.wal()).map_err(start_failed)
-}
-
-/// Finds the cluster to join, if the member joins one. An initialized member has both ids in its log.
-fn find_cluster(
-    config: &Config,
-    connector: &Connector,
-    is_initialized: bool,
-) -> Result<Option<Found>, Exit> {
-    match config.cluster.state {
-        ClusterState::New if is_initialized => Ok(None),
-        ClusterState::New => {
-            join::check_is_new(config, connector).map(|()| None).map_err(start_failed)
-        }
-        ClusterState::Existing if is_initialized => {
-            let identity = Identity { member: 0, cluster: 0 };
-            Ok(Some(Found { identity, known_members: Vec::new() }))
-        }
-        ClusterState::Existing => join::find(config, connector).map(Some).map_err(start_failed),
-    }
-}
-
 fn no_thread(error: impl std::fmt::Display) -> Exit {
     start_failed(format!("cannot start a thread: {error}"))
-}
-
-fn start_failed(error: impl std::fmt::Display) -> Exit {
-    Exit::start_failed(error.to_string())
 }
 
 /// Why serving ended.

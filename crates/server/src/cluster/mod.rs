@@ -1,7 +1,8 @@
-//! The other members of the cluster that a new member forms or joins.
+//! The cluster that a new member forms, restores or joins.
 
 pub mod discovery;
 pub mod join;
+pub mod restore;
 
 use std::io;
 

@@ -8,6 +8,7 @@
 //! number of processors and, for a default URL, this machine's address. It does not log, because the logger is
 //! configured here: log lines are returned as [`Notice`]s.
 
+mod backup;
 mod bootstrap;
 mod command_line;
 mod document;
@@ -41,6 +42,7 @@ pub use proto::url::{Scheme, Url, UrlError, texts};
 pub use service::ETCD_VERSION;
 pub use service::go_duration::GoDuration;
 
+pub use self::backup::Backup;
 use crate::logging;
 pub use bootstrap::{
     BootstrapError, NAMES_PAUSE, NAMES_TIMEOUT, Resolve, equal as equal_urls, members_in,
@@ -94,6 +96,8 @@ pub struct Config {
     pub features: FeatureGates,
     /// Bounds of memory and parallelism; Quorate's own flags.
     pub memory: Memory,
+    /// The continuous backup, if there is one.
+    pub backup: Option<Backup>,
 }
 
 /// Listen and advertise URLs; each list sorted by text.

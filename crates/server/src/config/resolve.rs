@@ -58,6 +58,7 @@ pub(super) fn config(
         );
         PathBuf::from(data_dir)
     });
+    let memory = memory(values);
     Ok(Config {
         cluster: cluster(values, initial),
         data_dir,
@@ -78,7 +79,8 @@ pub(super) fn config(
         monitoring: monitoring(values),
         logging: logging(values).map_err(|error| Exit::invalid(error.to_string()))?,
         features: values.gates("feature-gates"),
-        memory: memory(values),
+        backup: super::backup::resolve(values, memory.limit_bytes).map_err(Exit::invalid)?,
+        memory,
         name,
     })
 }

@@ -38,6 +38,7 @@ pub(super) const SECTIONS: &[Section] = &[
     Section { title: "Distributed tracing", flags: TRACING },
     Section { title: "Features", flags: FEATURES },
     Section { title: "Memory and threads (Quorate only)", flags: MEMORY },
+    Section { title: "Backup (Quorate only)", flags: BACKUP },
     Section { title: "Unsafe feature", flags: UNSAFE },
 ];
 
@@ -354,6 +355,19 @@ const MEMORY: &[Flag] = flags! {
         "Writes that may wait for the log. Above the default, 1/128 of it may be in the log at a time.";
     "proposals-in-flight-bytes-max": Uint = "67108864", Top,
         "Bytes of proposals in flight; as many of the log may wait for the disk, a majority, or to be applied.";
+};
+
+const BACKUP: &[Flag] = flags! {
+    "backup-url": Text = "", Top,
+        "Copy every change to s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY.";
+    "backup-interval": Duration = "10s", Top, "Interval of uploads: about what the loss of all members costs.";
+    "backup-snapshot-interval": Duration = "24h", Top, "Interval of full copies.";
+    "backup-retention": Duration = "168h", Top, "How far back a restore stays possible; 0 never deletes.";
+    "backup-buffer-bytes": Uint = "268435456", Top,
+        "Bytes of changes that may wait for the store. The default shrinks with --memory-limit-bytes.";
+    "backup-key-file": Text = "", Top, "Keys of 32 bytes in base64, one per line; the first encrypts the backup.";
+    "restore-from-backup": Text = "", Top,
+        "What a member without data restores from --backup-url: CHAIN@REVISION, or 'latest' in a cluster of one.";
 };
 
 const UNSAFE: &[Flag] = flags! {

@@ -10,8 +10,8 @@ use super::{DETAIL, FATAL, Level, Logger, PANIC, PROGRESS, RAFT};
 
 /// Crates whose events are logged at every level.
 const OURS: &[&str] = &[
-    "cli", "client", "machine", "node", "proxy", "quorate", "server", "service", "storage", FATAL,
-    PANIC, PROGRESS, RAFT, DETAIL,
+    "backup", "cli", "client", "machine", "node", "proxy", "quorate", "server", "service",
+    "storage", FATAL, PANIC, PROGRESS, RAFT, DETAIL,
 ];
 
 /// Spans are ignored: each line is self-contained.

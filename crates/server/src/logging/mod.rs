@@ -167,6 +167,9 @@ impl Logger {
         let logger = self.clone();
         let print = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
+            if backup::is_in_library() {
+                park_after_panic(panic);
+            }
             print(panic);
             let caller = panic.location().map(|at| (at.file().to_owned().into(), at.line()));
             logger.notice(&Notice::at(Level::Panic, panic.to_string(), caller));
@@ -231,6 +234,19 @@ impl Logger {
             let line = self.shared.encoder.event(level, source, &message.text, record);
             self.shared.queue.push(level, line);
         }
+    }
+}
+
+/// `object_store` panics on some answers of a store, and no answer may stop the member. A release build cannot unwind, so
+/// the thread stays here, and its call times out. The panic's text may contain a credential.
+fn park_after_panic(panic: &std::panic::PanicHookInfo<'_>) -> ! {
+    let place = panic.location().map(ToString::to_string);
+    tracing::error!(
+        place,
+        "the backup store's client has failed on an answer or a setting; the member keeps serving"
+    );
+    loop {
+        std::thread::park();
     }
 }
 

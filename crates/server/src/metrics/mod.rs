@@ -17,6 +17,7 @@ use crate::config::Config;
 use family::{Family, families, labels, load};
 
 mod apply;
+mod backup;
 mod core;
 mod disk;
 pub mod family;
@@ -47,6 +48,8 @@ pub struct Metrics {
     pub network: Arc<NetworkStats>,
     /// Counters of the services of all threads.
     pub services: Arc<Stats>,
+    /// Counters of the backup, if there is one.
+    pub backup: Option<Arc<::backup::ship::Stats>>,
     fixed: Vec<Family>,
     health: HealthMetrics,
     scrapes: [AtomicU64; 2],
@@ -75,6 +78,7 @@ impl Metrics {
             apply: Arc::default(),
             network: Arc::default(),
             services: Arc::new(Stats::new(threads)),
+            backup: config.backup.is_some().then(Arc::default),
             fixed: core::fixed(config),
             health: HealthMetrics::new(&registry)?,
             registry,
@@ -93,6 +97,7 @@ impl Metrics {
         families.extend(self.network.families(&own));
         families.extend(requests::families(&self.services, &self.apply));
         families.extend(queue_families(services.options().queues.named()));
+        families.extend(self.backup.iter().flat_map(|stats| backup::families(stats)));
         families.extend(self.fixed.iter().cloned());
         families.extend(self.scrapes());
         // Names without series are omitted.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use backup::ship::Feed;
 use node::{COMMIT_DELAY_MAX, Event};
 use service::{ThreadRole, corruption};
 use tokio::sync::mpsc;
@@ -20,6 +21,7 @@ use self::http::PeerHttp;
 use crate::listen::accept::AcceptedSocket;
 use crate::listen::negotiate::Socket;
 use crate::listen::serving_thread::Shared;
+use crate::runtime::backup_thread;
 use crate::runtime::message_bytes::QueuedBytes;
 use crate::runtime::outbox::Outbox;
 use crate::system::scheduling;
@@ -73,6 +75,8 @@ pub struct PeerThread {
     pub downgrade_interval: Duration,
     /// When data is compared with other members.
     pub corruption: corruption::Settings,
+    /// Gets a confirmation at this interval.
+    pub backup: Option<(Feed, Duration)>,
     /// Bytes of received messages that the node has not handled yet.
     pub queued_bytes: Arc<QueuedBytes>,
     /// Messages of the node.
@@ -128,6 +132,9 @@ impl PeerThread {
             self.downgrade_interval,
         );
         services.start_tasks(ThreadRole::Peers(self.corruption));
+        if let Some((feed, interval)) = self.backup {
+            tokio::task::spawn_local(backup_thread::confirm(services.clone(), feed, interval));
+        }
         let status = Arc::clone(&member.handles.status);
         let server = PeerHttp::new(Rc::clone(&transport), services, self.snapshots, network);
         let server = Rc::new(server);

@@ -8,6 +8,8 @@ use std::sync::mpsc::Receiver;
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
+use backup::Time;
+use backup::ship::Feed;
 use machine::{BackendJob, JobKind};
 use node::Event;
 
@@ -24,6 +26,8 @@ pub struct BackendThread {
     pub inbox: Inbox,
     /// Counters for the metrics.
     pub work: Arc<DiskStats>,
+    /// Gets every commit.
+    pub backup: Option<Feed>,
 }
 
 impl BackendThread {
@@ -41,7 +45,14 @@ impl BackendThread {
             if kind == JobKind::CompactIndex {
                 compaction.get_or_insert(started);
             }
-            let done = job.run();
+            let done = match &self.backup {
+                Some(feed) => {
+                    // Before the disk adds its delay: all of the commit's changes have happened by now.
+                    let time = Time::now();
+                    job.run_and_pass(&mut |committed| feed.commit(committed, time))
+                }
+                None => job.run(),
+            };
             self.work.job_done(kind, started.elapsed());
             if let Some(begun) = compaction.take_if(|_| done.finishes_compaction()) {
                 self.work.compacted(begun);
@@ -77,7 +88,8 @@ mod tests {
         let backend = Backend::open(disk, Path::new("/db"), machine::schema::TABLES, options);
         let backend = backend.expect("a new backend");
         let (sender, jobs) = sync_channel(QUEUE_JOBS_MAX);
-        let thread = BackendThread { jobs, inbox: Inbox::default(), work: Arc::default() };
+        let thread =
+            BackendThread { jobs, inbox: Inbox::default(), work: Arc::default(), backup: None };
         let thread = thread.spawn().expect("a thread starts");
         for _ in 0..3 {
             sender.send(BackendJob::DefragmentStep(backend.clone())).expect("the thread goes on");

@@ -2,6 +2,7 @@
 
 pub(crate) mod apply_observer;
 pub mod backend_thread;
+pub mod backup_thread;
 pub mod inbox;
 pub mod log_read_thread;
 pub mod long_threads;

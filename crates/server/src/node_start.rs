@@ -1,0 +1,161 @@
+//! Brings the node into being: from its data directory, from a backup, or as a member of a new or an existing cluster.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use backup::ship::Settings;
+use node::{Identity, Node, Now, Purpose, StartError, Started};
+use service::budget::Budget;
+use service::corruption;
+use storage::datadir::DataDir;
+use storage::{Disk, snap, wal};
+
+use crate::cluster::join::{self, Found};
+use crate::cluster::{block_on, discovery, restore};
+use crate::config::{ClusterState, Config, Exit, Feature};
+use crate::http::partial_request::PARTIAL_REQUEST_BYTES_MAX;
+use crate::metrics::Metrics;
+use crate::node_options;
+use crate::peer::connect::Connector;
+use crate::peer::handshake::Own;
+use crate::peer::member_client::MemberClient;
+use crate::peer::transport::KnownMember;
+use crate::runtime::apply_observer::ApplyObserver;
+use crate::runtime::services::AskMember;
+use crate::system::{descriptors, memory};
+
+/// Starts the node and adds the observer that measures what it applies.
+pub(crate) fn start_observed(
+    config: &Config,
+    connector: &Connector,
+    disk: &Arc<dyn Disk>,
+    backup: Option<&Settings>,
+    origin: Instant,
+) -> Result<(Started, Vec<KnownMember>, Arc<Metrics>), Exit> {
+    let (mut started, known_members) = start_node(config, connector, disk, backup, origin)?;
+    // Received snapshots that were not installed before a crash.
+    let snap_dir = started.data_dir.snap();
+    snap::release_databases(&**disk, snap_dir, u64::MAX).map_err(start_failed)?;
+    let metrics = Arc::new(Metrics::new(config).map_err(start_failed)?);
+    let expected = config.monitoring.warning_apply_duration;
+    started.node.set_observer(Box::new(ApplyObserver::new(Arc::clone(&metrics.apply), expected)));
+    Ok((started, known_members, metrics))
+}
+
+/// Recovers the node from the disk, forms a new cluster, or joins one. Returns the existing members in the last case.
+fn start_node(
+    config: &Config,
+    connector: &Connector,
+    disk: &Arc<dyn Disk>,
+    backup: Option<&Settings>,
+    origin: Instant,
+) -> Result<(Started, Vec<KnownMember>), Exit> {
+    let unix_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    restore::clean_up(config, disk).map_err(start_failed)?;
+    let is_initialized = is_initialized(config, &**disk)?;
+    let unix_ms = u64::try_from(unix_ms).unwrap_or_default();
+    let discovered;
+    let config = if is_initialized {
+        config
+    } else {
+        // A member whose log is missing must not register or ask others as a new one.
+        let (root, wal_dir) = (&config.data_dir, config.wal_dir.as_deref());
+        let plan = node::inspect(disk, root, wal_dir, Purpose::Check).plan;
+        plan.map_err(|fault| start_failed(StartError::refused(fault, root, wal_dir)))?;
+        discovered = discovery::resolved(config).map_err(|error| error.into_exit(config))?;
+        &discovered
+    };
+    let has_log = is_initialized || restore_if_asked(config, connector, disk, backup)?;
+    let (joins, known_members) = match find_cluster(config, connector, has_log)? {
+        Some(Found { identity, known_members }) => (Some(identity), known_members),
+        None => (None, Vec::new()),
+    };
+    let node_config = node_options::node(config, has_log, joins, unix_ms).map_err(start_failed)?;
+    let started = Node::start(disk, node_config, Now(origin.elapsed())).map_err(start_failed)?;
+    // A new member has no data to compare.
+    if is_initialized && config.features.is_enabled(Feature::InitialCorruptCheck) {
+        compare_data(config, connector, &started.node)?;
+    }
+    Ok((started, known_members))
+}
+
+/// Restores a member without data from the backup, and returns whether it has. One that joins gets its data from the leader.
+fn restore_if_asked(
+    config: &Config,
+    connector: &Connector,
+    disk: &Arc<dyn Disk>,
+    backup: Option<&Settings>,
+) -> Result<bool, Exit> {
+    let wanted = config.backup.as_ref().and_then(|backup| backup.restore);
+    let (Some(settings), Some(wanted), ClusterState::New) = (backup, wanted, config.cluster.state)
+    else {
+        return Ok(false);
+    };
+    let cluster = node_options::node(config, false, None, 0).map_err(start_failed)?.bootstrap;
+    restore::restore((config, connector), disk, settings, wanted, cluster).map_err(start_failed)
+}
+
+/// Compares the data of a member that is about to start with that of the others. Blocks until they have answered.
+fn compare_data(config: &Config, connector: &Connector, node: &Node) -> Result<(), Exit> {
+    let compared = block_on(async {
+        let timeout = config.raft.request_timeout();
+        let ask = member_clients(config, connector, node)();
+        let ask = |member, request| ask(member, request, Instant::now() + timeout);
+        corruption::check_at_start(own(node).member, &node.reader(), timeout, ask).await
+    });
+    compared.map_err(start_failed)?.map_err(|error| {
+        tracing::error!(%error, "checkInitialHashKV failed");
+        start_failed(error)
+    })
+}
+
+/// Returns whether the member already has a log.
+pub(crate) fn is_initialized(config: &Config, disk: &dyn Disk) -> Result<bool, Exit> {
+    let data_dir = DataDir::locate(&config.data_dir, config.wal_dir.as_deref());
+    wal::exists(disk, data_dir.wal()).map_err(start_failed)
+}
+
+/// Finds the cluster to join, if the member joins one. An initialized member has both ids in its log.
+fn find_cluster(
+    config: &Config,
+    connector: &Connector,
+    is_initialized: bool,
+) -> Result<Option<Found>, Exit> {
+    match config.cluster.state {
+        ClusterState::New if is_initialized => Ok(None),
+        ClusterState::New => {
+            join::check_is_new(config, connector).map(|()| None).map_err(start_failed)
+        }
+        ClusterState::Existing if is_initialized => {
+            let identity = Identity { member: 0, cluster: 0 };
+            Ok(Some(Found { identity, known_members: Vec::new() }))
+        }
+        ClusterState::Existing => join::find(config, connector).map(Some).map_err(start_failed),
+    }
+}
+
+/// Creates a thread's access to other members.
+pub(crate) type MemberClients = Arc<dyn Fn() -> Rc<AskMember> + Send + Sync>;
+
+/// Returns what creates a thread's access to other members. Their responses share one budget.
+pub(crate) fn member_clients(config: &Config, connector: &Connector, node: &Node) -> MemberClients {
+    let (own, reader, connector) = (own(node), node.reader(), connector.clone());
+    let responses = Budget::new(memory::fit(PARTIAL_REQUEST_BYTES_MAX, config.memory.limit_bytes));
+    let connections =
+        descriptors::member_connections_max(descriptors::limit(), config.memory.serving_threads);
+    Arc::new(move || {
+        let responses = responses.clone();
+        MemberClient::new(own, reader.clone(), connector.clone(), responses, connections)
+            .into_function()
+    })
+}
+
+fn own(node: &Node) -> Own {
+    let status = node.status();
+    Own { member: status.member(), cluster: status.cluster() }
+}
+
+pub(crate) fn start_failed(error: impl std::fmt::Display) -> Exit {
+    Exit::start_failed(error.to_string())
+}
