@@ -53,6 +53,8 @@ pub(crate) struct Command {
     pub(crate) children: &'static [Self],
     /// Children that only earlier releases had. Help does not list them, and their names cannot be shortened.
     pub(crate) former: &'static [Self],
+    /// Whether its name cannot be shortened: a prefix that scripts use for one of etcd's commands must stay unambiguous.
+    pub(crate) is_exact: bool,
     pub(crate) run: Option<fn(Invocation) -> Running>,
     /// The allowed arguments, if there are only a few.
     pub(crate) words: &'static [&'static str],
@@ -73,6 +75,7 @@ impl Command {
         inherited: &[],
         children: &[],
         former: &[],
+        is_exact: false,
         run: None,
         words: &[],
     };
@@ -105,7 +108,8 @@ impl Command {
         {
             return Some(exact);
         }
-        let mut matching = self.children.iter().filter(|child| child.name().starts_with(word));
+        let mut matching =
+            self.children.iter().filter(|child| !child.is_exact && child.name().starts_with(word));
         matching.next().filter(|_| matching.next().is_none())
     }
 }

@@ -24,6 +24,7 @@ mod page;
 mod prompt;
 mod put;
 mod race;
+mod revert;
 mod role;
 pub(crate) mod signal;
 mod snapshot;
@@ -84,6 +85,7 @@ pub(crate) static ROOT: Command = Command {
         move_leader::MOVE_LEADER,
         utility::OPTIONS,
         put::PUT,
+        revert::REVERT,
         role::ROLE,
         snapshot::SNAPSHOT,
         txn::TXN,

@@ -47,6 +47,12 @@ impl From<client::Error> for Failure {
     }
 }
 
+impl From<backup::Error> for Failure {
+    fn from(error: backup::Error) -> Self {
+        Self::new(ERROR, error)
+    }
+}
+
 /// Errors when writing the output.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {

@@ -9,12 +9,14 @@ pub mod ctl;
 pub mod proxy;
 pub mod utl;
 
+mod backup_flags;
 mod command;
 mod exit;
 mod go;
 pub mod printer;
 mod program;
 mod progress;
+mod text;
 
 pub use program::speak_as_quorate;
 

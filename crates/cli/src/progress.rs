@@ -14,6 +14,12 @@ pub(crate) fn progress(doing: &'static str) -> impl FnMut(u64, u64) {
     }
 }
 
+/// Shows the current step of an operation, and how far it is.
+pub(crate) fn steps() -> impl FnMut(&'static str, u64, u64) {
+    let mut line = Line::new();
+    move |doing, done, total| line.show(format!("{doing}: {} %", done * 100 / total.max(1)))
+}
+
 /// Shows for how long `work` has been under way: for what does not tell how far it is.
 pub(crate) async fn while_waiting<T>(doing: &str, work: impl Future<Output = T>) -> T {
     let start = Instant::now();
@@ -33,7 +39,8 @@ pub(crate) async fn with_bar<T>(
     showing(bar, work).await
 }
 
-async fn showing<T>(text: impl Fn() -> String, work: impl Future<Output = T>) -> T {
+/// Shows `text` until `work` is done.
+pub(crate) async fn showing<T>(text: impl Fn() -> String, work: impl Future<Output = T>) -> T {
     let mut line = Line::new();
     let mut ticks = tokio::time::interval(Duration::from_millis(200));
     let mut work = pin!(work);

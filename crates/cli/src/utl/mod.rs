@@ -1,5 +1,6 @@
 //! `utl`: the commands of etcdutl, which work on files without a server.
 
+mod backup;
 mod check;
 mod convert;
 pub(crate) mod defrag;
@@ -45,6 +46,7 @@ pub(crate) static ROOT: Command = Command {
     inherited: &[TIMEOUT, WRITE_OUT],
     // Sorted by name, as help lists them.
     children: &[
+        backup::BACKUP,
         check::CHECK,
         COMPLETION,
         convert::CONVERT,

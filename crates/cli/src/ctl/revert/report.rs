@@ -1,0 +1,123 @@
+//! What `revert` has done, or would do.
+
+use backup::ChainName;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde_json::{Value, json};
+
+use crate::ctl::print;
+use crate::exit::{ERROR, Failure};
+use crate::go::quote;
+use crate::text::{counted, grouped};
+
+const NAMED_KEYS_MAX: usize = 10;
+
+/// What becomes of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Created,
+    Reset,
+    Unchanged,
+    Differs,
+    LeaseEnded,
+    ChangedMeanwhile,
+    TooLarge,
+    V2,
+}
+
+/// By [`Outcome`]: its name in JSON, its verb without and with `--apply`, and the reason.
+const WORDS: [(&str, [&str; 2], &str); 8] = [
+    ("created", ["would create", "created"], ""),
+    ("reset", ["would reset", "reset"], ""),
+    ("unchanged", ["found", "found"], " unchanged"),
+    ("differs", SKIP, " with another value or lease, which --overwrite resets"),
+    ("leaseEnded", SKIP, " whose lease has expired or was revoked"),
+    ("changedMeanwhile", SKIP, " that another client has changed meanwhile"),
+    ("tooLarge", SKIP, " too large for one request"),
+    ("v2", SKIP, " of the v2 API"),
+];
+const SKIP: [&str; 2] = ["would skip", "skipped"];
+
+#[derive(Debug, Default)]
+pub(super) struct Report {
+    pub(super) is_applied: bool,
+    pub(super) revision: i64,
+    /// Where the keys come from, unless it is the cluster's history.
+    pub(super) chain: Option<ChainName>,
+    names_all: bool,
+    /// By [`Outcome`]: how many keys, and those that are named.
+    keys: [(u64, Vec<Vec<u8>>); WORDS.len()],
+}
+
+impl Report {
+    pub(super) fn new(is_applied: bool, names_all: bool) -> Self {
+        Self { is_applied, names_all, ..Self::default() }
+    }
+
+    pub(super) fn add(&mut self, outcome: Outcome, key: &[u8]) {
+        let (count, named) = &mut self.keys[outcome as usize];
+        *count += 1;
+        let is_of_interest = !matches!(outcome, Outcome::Unchanged | Outcome::V2);
+        if is_of_interest && (self.names_all || named.len() < NAMED_KEYS_MAX) {
+            named.push(key.to_vec());
+        }
+    }
+
+    pub(super) fn result(&self) -> Result<(), Failure> {
+        match self.count(Outcome::TooLarge) {
+            0 => Ok(()),
+            _ => Err(Failure::new(
+                ERROR,
+                "some keys are too large; raise --max-request-bytes of the members and of this command",
+            )),
+        }
+    }
+
+    pub(super) fn print(&self, is_json: bool) -> Result<(), Failure> {
+        print(&(if is_json { self.json().to_string() } else { self.lines().join("\n") } + "\n"))
+    }
+
+    fn count(&self, outcome: Outcome) -> u64 {
+        self.keys[outcome as usize].0
+    }
+
+    fn json(&self) -> Value {
+        let chain = self.chain.map(|chain| chain.to_string());
+        let mut report =
+            json!({ "applied": self.is_applied, "revision": self.revision, "chain": chain });
+        for ((name, ..), (count, named)) in WORDS.iter().zip(&self.keys) {
+            let keys: Value = named.iter().map(|key| BASE64_STANDARD.encode(key)).collect();
+            report[name] = json!({ "count": count, "keys": keys });
+        }
+        report
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let source = self
+            .chain
+            .map_or_else(|| "the cluster's history".to_owned(), |chain| format!("chain {chain}"));
+        let mut lines = vec![format!("revision {}, from {source}", self.revision)];
+        for ((_, verbs, reason), (count, named)) in
+            WORDS.iter().zip(&self.keys).filter(|(_, (count, _))| *count > 0)
+        {
+            lines.push(format!(
+                "{} {}{reason}",
+                verbs[usize::from(self.is_applied)],
+                counted(*count, "key")
+            ));
+            lines.extend(named.iter().map(|key| format!("  {}", quote(key))));
+            let more = count - named.len() as u64;
+            if more > 0 && !named.is_empty() {
+                lines.push(format!("  and {} more, which --list names", grouped(more)));
+            }
+        }
+        if lines.len() == 1 {
+            lines.push(
+                "no such key existed then; for all keys below a path, add --prefix".to_owned(),
+            );
+        } else if !self.is_applied && self.count(Outcome::Created) + self.count(Outcome::Reset) > 0
+        {
+            lines.push("Nothing was written. Repeat with --apply.".to_owned());
+        }
+        lines
+    }
+}

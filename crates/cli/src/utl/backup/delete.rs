@@ -1,0 +1,60 @@
+//! `backup delete`.
+
+use std::time::Duration;
+
+use backup::{Chain, Scope, Time};
+use serde_json::json;
+
+use super::{is_json, open};
+use crate::backup_flags::CHAIN;
+use crate::command::{Command, Flag, Invocation, run};
+use crate::ctl::print;
+use crate::exit::{ERROR, Failure};
+use crate::go::parse_unsigned_hex;
+use crate::progress::steps;
+
+const CLUSTER: Flag = Flag::text("cluster", "Delete all chains of the cluster with this ID");
+const FORCE: Flag = Flag::switch("force", "Delete even a chain that a member may still write");
+
+/// An idle member writes a file each minute.
+const SILENCE_MIN: Duration = Duration::from_mins(5);
+
+pub(super) const DELETE: Command = Command::leaf(
+    "delete <url> --chain <name>",
+    "Deletes a chain, or all chains of a former cluster",
+    run!(run),
+)
+.flags(&[CLUSTER, FORCE]);
+
+async fn run(invocation: Invocation) -> Result<(), Failure> {
+    let (is_json, values) = (is_json(&invocation)?, &invocation.values);
+    let scope = match (values.given(CHAIN.name), values.given(CLUSTER.name)) {
+        (Some(name), None) => name.parse().map(Scope::Chain),
+        (None, Some(id)) => parse_unsigned_hex(id)
+            .map(Scope::Cluster)
+            .map_err(|_syntax| format!("--cluster {id:?} is no hexadecimal ID")),
+        _ => Err("backup delete needs either --chain or --cluster".to_owned()),
+    };
+    let backup = open(&invocation, scope.map_err(Failure::bad_arguments)?).await?;
+    let chains = &backup.catalog().chains;
+    let is_recent = |chain: &&Chain| {
+        chain.newest().map_or(chain.name.started, |point| point.time)
+            > Time::now().before(SILENCE_MIN)
+    };
+    if let Some(Chain { name, .. }) = chains.iter().find(is_recent).filter(|_| !values.bool(&FORCE))
+    {
+        return Err(Failure::new(
+            ERROR,
+            format!(
+                "{name} was written in the last 5 minutes, and its member may still run. It would take up to an hour to notice the loss. \
+             Stop or restart the member first, and pass --force"
+            ),
+        ));
+    }
+    backup.delete(&mut steps()).await?;
+    let names: Vec<String> = chains.iter().map(|chain| chain.name.to_string()).collect();
+    if is_json {
+        return print(&format!("{}\n", json!({ "deleted": names })));
+    }
+    names.iter().try_for_each(|name| print(&format!("deleted {name}\n")))
+}

@@ -1,0 +1,75 @@
+//! `backup restore`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use backup::{Scope, Time};
+use serde_json::json;
+use server::cluster::restore::REVISION_BUMP;
+
+use super::{is_json, open};
+use crate::backup_flags::{TO_REVISION, TO_TIME, target};
+use crate::command::{Command, Flag, Invocation, run};
+use crate::ctl::print;
+use crate::exit::{ERROR, Failure};
+use crate::go::system_text;
+use crate::printer::si_bytes;
+use crate::program::localized;
+use crate::progress::steps;
+use crate::text::shell_word;
+
+const OUTPUT: Flag =
+    Flag::text("output", "The snapshot file to write; its directory also holds temporary files")
+        .short('o');
+
+pub(super) const RESTORE: Command = Command {
+    required: &[OUTPUT.name],
+    ..Command::leaf(
+        "restore <url> --output <file>",
+        "Writes the latest state, or an earlier one, as an etcd snapshot",
+        run!(run),
+    )
+    .flags(&[OUTPUT, TO_REVISION, TO_TIME])
+};
+
+async fn run(invocation: Invocation) -> Result<(), Failure> {
+    let (is_json, target) = (is_json(&invocation)?, target(&invocation.values)?);
+    let name = invocation.values.text(&OUTPUT);
+    let (output, partial) = (Path::new(name), PathBuf::from(format!("{name}.part")));
+    if output.exists() || name.is_empty() || name.ends_with('/') {
+        return Err(Failure::new(
+            ERROR,
+            format!("--output {name:?} exists, or is no file name; name a new file"),
+        ));
+    }
+    let directory = output
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+        .unwrap_or_else(|| Path::new("."));
+    let rebuilt = open(&invocation, Scope::All)
+        .await?
+        .rebuild(target, &|_| true, directory, &mut steps())
+        .await?;
+    // If it cannot be removed, it cannot be created either, and that is reported.
+    let remove_partial = || drop(fs::remove_file(&partial));
+    remove_partial();
+    let sha256 =
+        rebuilt.write_snapshot(&partial, &mut steps()).inspect_err(|_error| remove_partial())?;
+    let renamed = fs::rename(&partial, output).and_then(|()| fs::File::open(directory)?.sync_all());
+    renamed.map_err(|error| Failure::new(ERROR, system_text("rename", &partial, &error)))?;
+    let (revision, bytes) = (rebuilt.revision(), output.metadata()?.len());
+    let (chain, confirmed) = (rebuilt.chain.to_string(), rebuilt.confirmed.to_string());
+    if is_json {
+        let result = json!({ "output": name, "bytes": bytes, "sha256": sha256, "revision": revision, "confirmed": confirmed, "chain": chain });
+        return print(&format!("{result}\n"));
+    }
+    let (tool, file) = (localized("etcdutl".to_owned()), shell_word(name));
+    print(&format!(
+        "wrote revision {revision} to {file} ({}), from chain {chain}\n\
+         It has at least all writes before {confirmed}. To make a cluster of it, run this for each member,\n\
+         with its --name, --data-dir, --initial-cluster and --initial-advertise-peer-urls:\n\n  \
+         {tool} snapshot restore {file} --bump-revision {REVISION_BUMP} --mark-compacted --initial-cluster-token restored-{}\n",
+        si_bytes(bytes),
+        Time::now().0 / 1000
+    ))
+}
