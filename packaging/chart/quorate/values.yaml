@@ -82,7 +82,7 @@ backup:
   # For workload identity: an existing service account, and labels such as azure.workload.identity/use. Members and the job get both.
   serviceAccountName: ""
   podLabels: {}
-  # A config map whose ca.crt has the CAs that verify an https store. The image has none.
+  # A config map whose ca.crt has the CAs that verify an https store, instead of the public ones.
   caConfigMapName: ""
   # Encryption: a secret whose entry `keys` has one base64 key per line. Keep a copy outside the cluster.
   keySecretName: ""

@@ -85,6 +85,9 @@ fn layer(release: &Release, platform: &Platform, binary: &Path) -> Result<Vec<u8
     write_file(&tree.join("etc/group"), b"root:x:0:\n", 0o644)?;
     let licenses = platform.licenses()?;
     write_file(&tree.join("usr/share/doc/quorate/copyright"), licenses.as_bytes(), 0o644)?;
+    let authorities =
+        authorities().context("reading the CAs of Debian's package ca-certificates")?;
+    write_file(&tree.join("etc/ssl/certs/ca-certificates.crt"), &authorities, 0o644)?;
     for folder in ["tmp", "var/etcd", "var/lib/etcd"] {
         fs::create_dir_all(tree.join(folder))?;
     }
@@ -92,6 +95,19 @@ fn layer(release: &Release, platform: &Platform, binary: &Path) -> Result<Vec<u8
     let archive = release.scratch.path().join(format!("layer-{architecture}.tar"));
     release.tar(&tree, ".", &archive)?;
     fs::read(&archive).context("reading the image's layer")
+}
+
+/// Returns Mozilla's CAs, for backup stores. The machine's own bundle may have private ones, too.
+fn authorities() -> Result<Vec<u8>> {
+    let entries = fs::read_dir("/usr/share/ca-certificates/mozilla")?;
+    let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    paths.sort();
+    let mut parts =
+        vec![b"# Mozilla's CA certificates, under the Mozilla Public License 2.0.".to_vec()];
+    for path in paths {
+        parts.push(fs::read(path)?);
+    }
+    Ok(parts.join(&b'\n'))
 }
 
 fn config(release: &Release, architecture: &str, layer: &str) -> Value {
