@@ -1,0 +1,79 @@
+"""`--restore-from-backup`, and settings that prevent a start."""
+
+import shutil
+
+from backups import FAST, backed_up, backup, content, directory, key_file, settle
+from clusters import OURS, WORK, Cluster, fill
+
+
+def refusal(cluster, *options, member=0):
+    cluster.launch([OURS], *options, member=member)
+    assert cluster.processes.pop(member).wait(30) != 0
+    return cluster.log(member).read_text().splitlines()[-1]
+
+
+def bumped(state):
+    return {**state, "revision": state["revision"] + 10**9}
+
+
+def test_one_member_comes_back_each_time_that_it_loses_its_disk():
+    options = [f"--backup-url={directory()}", key_file(), "--restore-from-backup=latest", f"--wal-dir={WORK}/wal", FAST]
+    cluster = Cluster("alone", 1)
+    cluster.start([OURS], *options)
+    assert "the member starts empty" in cluster.log(0).read_text()
+    for writes in [fill, settle, lambda cluster: cluster.ctl("del", "key1")]:
+        settle(cluster)
+        writes(cluster)
+        expected = content(cluster)
+        # A stop uploads the rest.
+        cluster.stop()
+        cluster.remove()
+        shutil.rmtree(WORK / "wal")
+        cluster.start([OURS], *options)
+        assert content(cluster) == bumped(expected)
+    cluster.stop()
+    # A marker beside a complete member, as after a crash at the very end, restores nothing.
+    (cluster.dirs[0] / "member/restore.tmp").mkdir()
+    cluster.start([OURS], *options)
+    assert content(cluster) == bumped(expected)
+    settle(cluster)
+    cluster.stop()
+    (cluster.dirs[0] / "member/restore.tmp").mkdir()
+    shutil.rmtree(WORK / "wal")
+    assert "has not finished" in refusal(cluster)
+    cluster.start([OURS], *options)
+    assert content(cluster)["kvs"] == expected["kvs"]
+
+
+def test_three_members_restore_one_named_point():
+    url = directory()
+    source = backed_up(url)
+    fill(source)
+    expected = content(source)
+    source.stop()
+    cluster, options = Cluster("three", 3), [f"--backup-url={url}", FAST]
+    assert "needs a cluster of one member" in refusal(cluster, *options, "--restore-from-backup=latest")
+    options.append(f"--restore-from-backup={backup('list', url)['latest']}")
+    cluster.start([OURS], *options, members=[0, 1])
+    cluster.start([OURS], *options, members=[2])
+    assert content(cluster) == bumped(expected)
+    cluster.stop("kill", members=[2])
+    shutil.rmtree(cluster.dirs[2])
+    assert "already been bootstrapped" in refusal(cluster, *options, member=2)
+
+
+def test_a_member_that_cannot_read_its_backup_does_not_start_empty():
+    url = directory()
+    cluster = backed_up(url, key_file())
+    cluster.remove()
+    assert "is encrypted" in refusal(cluster, f"--backup-url={url}", "--restore-from-backup=latest")
+    assert "the directory has to exist" in refusal(cluster, f"--backup-url={url}/typo", "--restore-from-backup=latest")
+
+
+def test_mistakes_in_settings_are_named():
+    cluster, url = Cluster("refused", 1), f"--backup-url={directory()}"
+    for text, *options in [("needs --backup-url", "--restore-from-backup=latest"), ("CHAIN@REVISION", url, "--restore-from-backup=true"),
+                           ("give it a unit", url, "--backup-retention=168ns"), ("key file", url, "--backup-key-file=absent"),
+                           ("--max-request-bytes", url, "--max-request-bytes=100000000"), ("no scheme", "--backup-url=bucket")]:
+        assert text in refusal(cluster, *options), text
+    assert not cluster.dirs[0].exists()
