@@ -77,3 +77,14 @@ def test_mistakes_in_settings_are_named():
                            ("--max-request-bytes", url, "--max-request-bytes=100000000"), ("no scheme", "--backup-url=bucket")]:
         assert text in refusal(cluster, *options), text
     assert not cluster.dirs[0].exists()
+    assert "credentials belong in" in refusal(cluster, "--backup-url", "s3://dummy:hunter2@bucket?endpoint=http://127.0.0.1:1")
+    assert "hunter2" not in cluster.log(0).read_text()
+    (WORK / "config.yml").write_text(f"backup-url: {WORK}/store\nbackup-interval: 5s\nbackup-retention: 168\n")
+    assert "--backup-retention must be at least" in refusal(cluster, f"--config-file={WORK}/config.yml")
+
+
+def test_turning_encryption_on_leaves_the_backup_valid():
+    url, key = directory(), key_file()
+    backed_up(url).stop()
+    backed_up(url, key).stop()
+    assert [bool(chain["lastGood"]) for chain in backup("verify", url, key)["chains"]] == [True, True]

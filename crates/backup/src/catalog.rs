@@ -2,15 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
-use crate::format::names::{BatchName, FileName, Kind};
+use crate::format::names::{BatchName, DIRECTORIES, FileName, Kind};
 use crate::{ChainName, Error, Store, Time};
+
+/// What rsync, NFS and file managers leave behind.
+const LITTER: [&str; 4] = ["/.", "/Thumbs.db", "/desktop.ini", "/@eaDir"];
+/// A chain that has run for longer has had time for its first snapshot.
+const FIRST_SNAPSHOT_MAX: Duration = Duration::from_hours(1);
 
 /// The chains of a location.
 #[derive(Debug, Default)]
 pub struct Catalog {
     /// The oldest first.
     pub chains: Vec<Chain>,
+    /// A file of a chain that is outside of any chain.
+    pub(crate) misplaced: Option<String>,
 }
 
 /// The files of one chain.
@@ -68,6 +76,14 @@ pub struct Restorable<'a> {
 }
 
 impl Catalog {
+    /// Fails if a chain was renamed, or if the location is inside of one.
+    pub fn check_places(&self) -> Result<(), Error> {
+        let what = "is in no chain: the URL has to name the directory above the chains, and a chain has to keep its name; move copies elsewhere";
+        self.misplaced
+            .as_ref()
+            .map_or(Ok(()), |path| Err(Error::file(path.escape_debug().to_string(), what)))
+    }
+
     /// Forgets the file at `path`. Returns whether it was known.
     pub(crate) fn forget(&mut self, path: &str) -> bool {
         let Some((chain, position)) = self.position(path) else { return false };
@@ -167,16 +183,29 @@ impl Chain {
         oldest.map(|batch| batch.name.sequence)
     }
 
+    /// Returns whether it has neither a snapshot nor a write: its member has ended right after a start.
+    pub(crate) fn is_void(&self) -> bool {
+        let revision = |file: &File| file.name.batch.revision;
+        self.first_sequence().is_none()
+            && self.unknown.is_empty()
+            && self.files.first().map(revision) == self.files.last().map(revision)
+    }
+
     /// Returns the damage that names alone show.
     pub fn problems(&self) -> Vec<Error> {
         let unknown = |path: &String| {
             Error::file(
                 path.escape_debug().to_string(),
-                "does not belong to the backup, or was renamed",
+                "does not belong to the backup, or was renamed: give it its name back, or move it elsewhere",
             )
         };
         let mut problems: Vec<Error> = self.unknown.iter().map(unknown).collect();
-        let Some(first) = self.first_sequence() else { return problems };
+        let Some(first) = self.first_sequence() else {
+            let is_old =
+                |newest: &Point| newest.time.before(FIRST_SNAPSHOT_MAX) > self.name.started;
+            problems.extend(self.newest().filter(is_old).map(|_| self.lacks_snapshot()));
+            return problems;
+        };
         let mut next = first;
         for batch in self.finished().filter(|batch| batch.name.sequence >= first) {
             problems.extend(
@@ -215,6 +244,9 @@ impl Chain {
             let files = files
                 .filter(|file| is_first == (file.is_last && file.batch.kind == Kind::Snapshot));
             store.delete(files.map(|file| self.name.path(file)), progress).await?;
+        }
+        if self.files.iter().all(|file| chosen(&file.name)) {
+            store.delete_unfinished(self.name).await?;
         }
         Ok(())
     }
@@ -266,6 +298,7 @@ pub(crate) fn total_bytes<'a>(files: impl IntoIterator<Item = &'a File>) -> u64 
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     chains: BTreeMap<ChainName, Chain>,
+    misplaced: Option<String>,
     bytes: usize,
 }
 
@@ -274,15 +307,20 @@ impl Listing {
         // Files of others count too, so that every listing ends.
         self.bytes += size_of::<File>();
         let Some((chain, rest)) = path.split_once('/') else { return };
-        let Ok(name) = chain.parse() else { return };
+        let Ok(name) = chain.parse() else {
+            if FileName::parse(path).or_else(|| FileName::parse(rest)).is_some() {
+                self.misplaced = Some(path.to_owned());
+            }
+            return;
+        };
         let chain = self.chains.entry(name).or_insert_with(|| {
             self.bytes += 4 * (size_of::<Chain>() + size_of::<File>());
             Chain { name, files: Vec::new(), unknown: Vec::new() }
         });
         if let Some(name) = FileName::parse(rest) {
             chain.files.push(File { name, bytes, modified });
-        } else if rest.contains('/') && !path.contains("/.") {
-            // The others are markers of directories, and hidden files of rsync, NFS and file managers.
+        } else if !DIRECTORIES.contains(&rest) && !LITTER.iter().any(|litter| path.contains(litter))
+        {
             self.bytes += path.len();
             chain.unknown.push(path.to_owned());
         }
@@ -298,6 +336,6 @@ impl Listing {
             chain.files.sort_unstable_by_key(|file| file.name);
             chain.files.dedup_by_key(|file| file.name);
         }
-        Catalog { chains }
+        Catalog { chains, misplaced: self.misplaced }
     }
 }

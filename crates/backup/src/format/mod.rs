@@ -18,6 +18,9 @@ pub const PAIR_BYTES_MAX: usize = 64 << 20;
 /// The size of the largest file, and of its content.
 pub(crate) const FILE_BYTES_MAX: usize = PART_BYTES + PAIR_BYTES_MAX + (1 << 20);
 
+pub(crate) const NOT_ENCRYPTED: &str =
+    "is not encrypted: if you trust it, leave out --backup-key-file";
+
 const MAGIC: &[u8] = b"QUORBKUP";
 const VERSION: u8 = 1;
 const PLAIN: Fingerprint = [0; 8];
@@ -110,7 +113,7 @@ impl Header {
         match (self.fingerprint, keys.0.as_slice()) {
             (PLAIN, []) => Ok(None),
             // Whoever can write to the store could have made it.
-            (PLAIN, _) => Err("is not encrypted: if you trust it, leave out --backup-key-file"),
+            (PLAIN, _) => Err(NOT_ENCRYPTED),
             (_, []) => Err("is encrypted: name its key with --backup-key-file"),
             (fingerprint, keys) => {
                 let key = keys.iter().find(|key| key.fingerprint() == fingerprint);

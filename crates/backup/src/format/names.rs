@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
+/// The directories of a chain, by [`Kind`].
+pub(crate) const DIRECTORIES: [&str; 2] = ["snapshots", "changes"];
+
 /// Milliseconds since 1970. Printed as RFC 3339 in UTC.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Time(pub i64);
@@ -120,7 +123,7 @@ impl FileName {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut fields = text.split(['/', '-']);
         let batch = BatchName {
-            kind: if fields.next()? == "snapshots" { Kind::Snapshot } else { Kind::Changes },
+            kind: if fields.next()? == DIRECTORIES[0] { Kind::Snapshot } else { Kind::Changes },
             sequence: fields.next().filter(|digits| digits.len() == 12)?.parse().ok()?,
             revision: fields.next()?.parse().ok()?,
             time: Time::parse(fields.next()?)?,
@@ -134,7 +137,7 @@ impl FileName {
 impl fmt::Display for FileName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { batch: BatchName { kind, sequence, revision, time }, part, is_last } = *self;
-        let directory = if kind == Kind::Snapshot { "snapshots" } else { "changes" };
+        let directory = DIRECTORIES[kind as usize];
         let (time, last) = (time.in_name(), if is_last { "-last" } else { "" });
         write!(f, "{directory}/{sequence:012}-{revision:019}-{time}-{part:06}{last}")
     }

@@ -35,7 +35,7 @@ pub enum Scope {
 }
 
 impl Scope {
-    pub(super) fn includes(self, chain: &ChainName) -> bool {
+    pub(crate) fn includes(self, chain: &ChainName) -> bool {
         match self {
             Self::All => true,
             Self::Cluster(id) => chain.cluster == id,
@@ -55,7 +55,11 @@ pub(crate) struct Plan {
 
 /// Returns the chains that ran when the newest one did, if they are of one history.
 pub(crate) fn newest_chains(catalog: &Catalog) -> Result<Vec<&Chain>, Error> {
-    let ends = catalog.chains.iter().filter_map(|chain| Some((chain, chain.newest()?.time)));
+    let ends = catalog
+        .chains
+        .iter()
+        .filter(|chain| !chain.is_void())
+        .filter_map(|chain| Some((chain, chain.newest()?.time)));
     let Some((newest, end)) = ends.clone().max_by_key(|(_, end)| *end) else {
         return Ok(Vec::new());
     };
@@ -188,10 +192,16 @@ pub(super) fn alternatives(catalog: &Catalog, target: Target) -> String {
         .filter(|part| distance(&part.first) > 0)
         .min_by_key(|part| distance(&part.first));
     let before = before.map(|part| {
-        format!("\n  the last good point before it is {}, in chain {}", part.last, part.chain.name)
+        format!(
+            "\n  the last good point before it is {}: {}@{}",
+            part.last, part.chain.name, part.last.revision
+        )
     });
     let after = after.map(|part| {
-        format!("\n  the first good point after it is {}, in chain {}", part.first, part.chain.name)
+        format!(
+            "\n  the first good point after it is {}: {}@{}",
+            part.first, part.chain.name, part.first.revision
+        )
     });
     if parts.is_empty() {
         return "\n  there is no good revision: no chain has a complete snapshot that can be read"

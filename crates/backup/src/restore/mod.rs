@@ -37,6 +37,7 @@ pub type Progress<'a> = dyn FnMut(&'static str, u64, u64) + 'a;
 pub struct Backup {
     store: Store,
     keys: Keys,
+    scope: Scope,
     catalog: Catalog,
 }
 
@@ -53,12 +54,11 @@ pub struct Rebuilt {
 impl Backup {
     /// Lists the chains of `scope`. Only [`Scope::All`] may have none.
     pub async fn open(store: Store, keys: Keys, scope: Scope) -> Result<Self, Error> {
-        let mut catalog = store.list(LISTING_BYTES_MAX).await?;
-        catalog.chains.retain(|chain| scope.includes(&chain.name));
+        let catalog = store.list(scope, LISTING_BYTES_MAX).await?;
         let wanted = match scope {
             Scope::Cluster(id) if catalog.chains.is_empty() => format!("of cluster {id:x}"),
             Scope::Chain(name) if catalog.chains.is_empty() => name.to_string(),
-            _ => return Ok(Self { store, keys, catalog }),
+            _ => return Ok(Self { store, keys, scope, catalog }),
         };
         let location = store.name();
         Err(Error::Unreachable(format!(
@@ -73,15 +73,23 @@ impl Backup {
 
     /// Returns the chain and the revision of the latest state, if by the names of the files it can be restored.
     pub fn latest(&self) -> Option<(ChainName, i64)> {
-        let chains = choice::newest_chains(&self.catalog).ok()?;
+        let chains = choice::newest_chains(&self.catalog)
+            .ok()
+            .filter(|_| self.catalog.misplaced.is_none())?;
         let revision = choice::latest_revision(&chains);
-        let plan = choice::choose(chains.into_iter(), Target::Latest, revision).ok()??;
+        let plan = choice::choose(
+            chains.into_iter().filter(|chain| chain.unknown.is_empty()),
+            Target::Latest,
+            revision,
+        )
+        .ok()??;
         Some((plan.chain, revision))
     }
 
     /// Fails if there is no chain.
     pub fn check_exists(&self) -> Result<(), Error> {
         if self.catalog.chains.is_empty() {
+            self.catalog.check_places()?;
             let location = self.store.name();
             return Err(Error::Unreachable(format!(
                 "{location} has no backup; the URL has to be the members' --backup-url"
@@ -101,6 +109,9 @@ impl Backup {
         self.check_exists()?;
         let (mut chains, mut revision_min) = (self.catalog.chains.iter().collect(), 0);
         if target == Target::Latest {
+            self.catalog
+                .check_places()
+                .map_err(|error| self.unreachable(target, [&error].into_iter()))?;
             chains = choice::newest_chains(&self.catalog)?;
             revision_min = choice::latest_revision(&chains);
         }
@@ -166,10 +177,26 @@ impl Backup {
         let mut lines: Vec<String> =
             problems.take(PROBLEMS_SHOWN_MAX).map(Error::to_string).collect();
         if lines.is_empty() {
-            lines.push(match self.catalog.chains.last().filter(|_| target == Target::Latest) {
-                Some(newest) => newest.lacks_snapshot().to_string(),
-                None => "no chain has it".to_owned(),
-            });
+            let has_target =
+                |chain: &&Chain| match (target, chain.files.first().zip(chain.newest())) {
+                    (Target::Revision(revision), Some((first, last))) => {
+                        (first.name.batch.revision..=last.revision).contains(&revision)
+                    }
+                    (Target::Time(time), Some((_, last))) => {
+                        (chain.name.started..=last.time).contains(&time)
+                    }
+                    _ => target == Target::Latest,
+                };
+            let chain = self
+                .catalog
+                .chains
+                .iter()
+                .filter(has_target)
+                .rfind(|chain| chain.first_sequence().is_none());
+            lines.push(chain.map_or_else(
+                || "no chain has it".to_owned(),
+                |chain| chain.lacks_snapshot().to_string(),
+            ));
         }
         let (location, instead) = (self.store.name(), choice::alternatives(&self.catalog, target));
         Error::Unreachable(format!(
@@ -182,13 +209,22 @@ impl Backup {
         for error in damage {
             tracing::warn!(%error, "restored without a file; changes of leases and users after the last change of a key may be missing");
         }
-        let ends =
-            self.catalog.chains.iter().filter_map(|chain| Some((chain.newest()?, chain.name)));
-        if let Some((point, chain)) = ends.max()
-            && target == Target::Latest
-            && point.revision > rebuilt.revision()
+        let chains = &self.catalog.chains;
+        let has_gone_back = |chain: &Chain, revision: i64| {
+            let mut later = chains
+                .iter()
+                .filter(|later| later.name.member == chain.name.member && later.name > chain.name);
+            revision > rebuilt.revision()
+                || later.any(|later| {
+                    later.files.first().is_some_and(|file| file.name.batch.revision < revision)
+                })
+        };
+        let mut ends = chains.iter().filter_map(|chain| Some((chain, chain.newest()?.revision)));
+        if target == Target::Latest
+            && let Some((chain, revision)) =
+                ends.rfind(|(chain, revision)| has_gone_back(chain, *revision))
         {
-            tracing::warn!(%chain, revision = point.revision, "an older or unfinished chain has a higher revision; if the cluster has lost its data in between, restore that chain");
+            tracing::warn!(chain = %chain.name, revision, "an unfinished chain is ahead, or the cluster's revision has gone back; if the cluster has lost its data, name the older chain with --chain");
         }
     }
 

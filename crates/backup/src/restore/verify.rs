@@ -9,10 +9,11 @@ use machine::schema;
 
 use super::files::Files;
 use super::state::Merge;
-use super::{Backup, LISTING_BYTES_MAX, Progress};
+use super::{Backup, LISTING_BYTES_MAX, Progress, choice};
 use crate::catalog::{Batch, File, Span, total_bytes};
+use crate::format::NOT_ENCRYPTED;
 use crate::format::operation::Change;
-use crate::{Catalog, Chain, ChainName, Error, Point, Restorable};
+use crate::{Catalog, Chain, ChainName, Error, Keys, Point, Restorable};
 
 /// The result for one chain.
 #[derive(Debug)]
@@ -51,31 +52,56 @@ impl Backup {
             progress("verifying", done, total);
         };
         let mut results = Vec::new();
+        let current = choice::newest_chains(&self.catalog);
+        let without_key = Self {
+            store: self.store.clone(),
+            keys: Keys::default(),
+            scope: self.scope,
+            catalog: Catalog::default(),
+        };
         for chain in &self.catalog.chains {
-            let result = Verified {
-                chain: chain.name,
-                last_good: None,
-                files: 0,
-                snapshots_compared: 0,
-                problems: chain.problems(),
-            };
-            let mut verifier = Verifier { backup: self, scratch, read, result };
-            for part in chain.restorable() {
-                verifier.part(&part).await?;
+            let mut result = self.verify_chain(chain, scratch, read).await?;
+            let is_plain = matches!(result.problems.last(), Some(Error::File { what, .. }) if what == NOT_ENCRYPTED);
+            // Chains from before encryption was turned on stay for the retention.
+            if is_plain
+                && result.files == 0
+                && !current.iter().flatten().any(|other| other.name == chain.name)
+            {
+                result = without_key.verify_chain(chain, scratch, read).await?;
             }
-            results.push(verifier.result);
+            results.push(result);
         }
         if results.iter().any(|result| !result.problems.is_empty()) {
-            drop_outdated(&mut results, &self.store.list(LISTING_BYTES_MAX).await?);
+            drop_outdated(&mut results, &self.store.list(self.scope, LISTING_BYTES_MAX).await?);
         }
-        // A chain without a snapshot is no damage, unless it is the only one with the latest state.
-        if self.latest().is_none()
-            && let Some((newest, result)) = self.catalog.chains.last().zip(results.last_mut())
-            && newest.first_sequence().is_none()
+        // Intact files are not enough: a restore has to find the latest state.
+        if let (None, Some((newest, result))) =
+            (self.latest(), self.catalog.chains.last().zip(results.last_mut()))
         {
-            result.problems.push(newest.lacks_snapshot());
+            let lacking = newest.first_sequence().is_none().then(|| newest.lacks_snapshot());
+            result.problems.extend(self.catalog.check_places().and(current).err().or(lacking));
         }
         Ok(results)
+    }
+
+    async fn verify_chain(
+        &self,
+        chain: &Chain,
+        scratch: &Path,
+        read: &mut dyn FnMut(u64),
+    ) -> Result<Verified, Error> {
+        let result = Verified {
+            chain: chain.name,
+            last_good: None,
+            files: 0,
+            snapshots_compared: 0,
+            problems: chain.problems(),
+        };
+        let mut verifier = Verifier { backup: self, scratch, read, result };
+        for part in chain.restorable() {
+            verifier.part(&part).await?;
+        }
+        Ok(verifier.result)
     }
 }
 

@@ -69,8 +69,8 @@ impl OpenChain {
             member,
             random: u64::from_be_bytes(format::random()),
         };
-        let (snapshot, changes, has_lost_a_file) = Default::default();
-        let stored = Rc::new(Stored { chain, snapshot, changes, has_lost_a_file });
+        let (snapshot, snapshot_bytes, changes, has_lost_a_file) = Default::default();
+        let stored = Rc::new(Stored { chain, snapshot, snapshot_bytes, changes, has_lost_a_file });
         let mut tasks = JoinSet::new();
         tasks.spawn_local(retention::run(Rc::clone(context), Rc::clone(&stored)));
         let mut chain = Self {
@@ -99,6 +99,8 @@ impl OpenChain {
             _retention: tasks,
         };
         chain.start_snapshot();
+        // An empty file says where the chain begins, even if its snapshot never arrives.
+        chain.end_batch();
         Ok(chain)
     }
 

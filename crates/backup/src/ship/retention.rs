@@ -9,9 +9,9 @@ use std::time::Duration;
 use super::Context;
 use super::feed::Operation;
 use super::upload::Stored;
-use crate::catalog::{Batch, File};
+use crate::catalog::{Batch, File, total_bytes};
 use crate::format::names::Kind;
-use crate::{Catalog, Chain, Error, Time};
+use crate::{Catalog, Chain, Error, Scope, Time};
 
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_hours(1);
@@ -36,16 +36,22 @@ pub(super) async fn run(context: Rc<Context>, stored: Rc<Stored>) {
 async fn round(context: &Context, stored: &Stored) -> Result<(), (Operation, Error)> {
     let settings = &context.settings;
     let Some(snapshot) = stored.snapshot.get() else { return Ok(()) };
+    let snapshot_bytes = stored.snapshot_bytes.get();
     let next_sequence = stored.changes.get().map_or(0, |changes| changes.sequence + 1);
-    let catalog = settings.store.list(settings.buffer_bytes.max(LISTING_BYTES_MIN)).await;
+    let catalog = settings
+        .store
+        .list(Scope::Cluster(stored.chain.cluster), settings.buffer_bytes.max(LISTING_BYTES_MIN))
+        .await;
     let catalog = catalog.map_err(|error| (Operation::List, error))?;
     let is_whole = |chain: &&Chain| {
-        let has_snapshot = chain.batches(Kind::Snapshot).any(|batch| batch.name == snapshot);
+        let has_snapshot = chain
+            .batches(Kind::Snapshot)
+            .any(|batch| batch.name == snapshot && total_bytes(batch.files) == snapshot_bytes);
         has_snapshot && chain.restorable().iter().any(|part| part.next_sequence() >= next_sequence)
     };
     let Some(own) = catalog.chains.iter().find(|chain| chain.name == stored.chain).filter(is_whole)
     else {
-        tracing::error!(chain = %stored.chain, "files of the backup are missing; check the store's lifecycle rules, and who else deletes there");
+        tracing::error!(chain = %stored.chain, "files of the backup are missing or cut short; check the store's lifecycle rules, and who else deletes there");
         stored.has_lost_a_file.set(true);
         return Ok(());
     };

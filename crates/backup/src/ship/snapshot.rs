@@ -18,7 +18,7 @@ use crate::{Error, Time};
 const PART_TIMEOUT: Duration = Duration::from_mins(5);
 /// The database may double, and grow by this much more.
 const GROWTH_BYTES_MAX: u64 = 1 << 30;
-const GROWTH_POLL: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_mins(10);
 
 type Pairs = Box<dyn Iterator<Item = Result<(TableId, schema::Pair), storage::Fault>> + Send>;
@@ -33,7 +33,7 @@ pub(super) struct View {
 
 #[derive(Debug, thiserror::Error)]
 enum Failure {
-    #[error("the store has not taken a part of the snapshot in {PART_TIMEOUT:?}")]
+    #[error("the store does not take the parts of the snapshot")]
     Stalled,
     #[error(
         "the database has grown too much during the snapshot; the store is too slow for this rate of writes"
@@ -83,17 +83,22 @@ async fn copy(
         .flat_map(move |(table, name)| snapshot.pairs(name).map(move |pair| Ok((table, pair?))));
     let part_bytes = context.part_bytes();
     let read = |pairs: Pairs| tokio::task::spawn_blocking(move || read_part(pairs, part_bytes));
-    let (mut reading, mut bytes) = (Some(read(Box::new(pairs))), 0);
+    let (mut reading, mut bytes, mut file_bytes) = (Some(read(Box::new(pairs))), 0, 0);
     while let Some(part) = reading {
         let part = part.await.expect("it is not aborted")?;
         reading = part.rest.map(read);
         next.is_last = reading.is_none();
         let file = format::seal(&stored.chain.path(next), &context.settings.keys, part.compressed);
-        let stored = tokio::time::timeout(PART_TIMEOUT, put(context, stored, next, &file));
-        stored.await.map_err(|_elapsed| Failure::Stalled)?;
+        tokio::select! {
+            () = put(context, stored, next, &file) => file_bytes += file.len() as u64,
+            () = tokio::time::sleep(PART_TIMEOUT) => return Err(Failure::Stalled),
+            // No work is lost yet, so the view is not held for a store that is down.
+            () = until(|| context.is_failing.get()), if next.part == 0 && !next.is_last => return Err(Failure::Stalled),
+        }
         next.part += 1;
         bytes += part.content_bytes as u64;
     }
+    stored.snapshot_bytes.set(file_bytes);
     Ok(bytes)
 }
 
@@ -119,7 +124,11 @@ fn read_part(mut pairs: Pairs, part_bytes: usize) -> Result<Part, Error> {
 async fn has_grown(context: &Context) {
     let size = || context.source.reader.sizes().physical;
     let size_max = 2 * size() + GROWTH_BYTES_MAX;
-    while size() <= size_max {
-        tokio::time::sleep(GROWTH_POLL).await;
+    until(|| size() > size_max).await;
+}
+
+async fn until(condition: impl Fn() -> bool) {
+    while !condition() {
+        tokio::time::sleep(POLL).await;
     }
 }

@@ -31,6 +31,8 @@ pub(super) struct Stored {
     pub(super) chain: ChainName,
     /// The newest complete snapshot.
     pub(super) snapshot: Cell<Option<BatchName>>,
+    /// The size of its files.
+    pub(super) snapshot_bytes: Cell<u64>,
     /// The newest complete changes.
     pub(super) changes: Cell<Option<BatchName>>,
     pub(super) has_lost_a_file: Cell<bool>,

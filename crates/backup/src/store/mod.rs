@@ -24,7 +24,8 @@ use tokio::sync::Semaphore;
 
 use crate::catalog::{Catalog, Listing};
 use crate::format::FILE_BYTES_MAX;
-use crate::{ChainName, Error, Time};
+use crate::format::names::DIRECTORIES;
+use crate::{ChainName, Error, Scope, Time};
 use location::{Environment, Location, Place};
 
 /// Calls in progress, including those that never return.
@@ -104,21 +105,36 @@ impl Store {
     }
 
     pub(crate) async fn get(&self, file: &str) -> Result<Bytes, Error> {
-        let path = Path::from(file);
-        let get = async move |store: &dyn ObjectStore| match store.get(&path).await {
-            Err(object_store::Error::NotFound { .. }) => Ok(Err("is missing")),
-            Ok(found) if found.meta.size > FILE_BYTES_MAX as u64 => Ok(Err("is too large")),
-            found => Ok(Ok(found?.bytes().await?)),
+        let (path, is_local) = (Path::from(file), matches!(self.backend, Backend::Directory(_)));
+        let get = async move |store: &dyn ObjectStore| {
+            let read = match store.get(&path).await {
+                Ok(found) if found.meta.size > FILE_BYTES_MAX as u64 => {
+                    return Ok(Err("is too large".to_owned()));
+                }
+                Ok(found) => found.bytes().await,
+                Err(error) => Err(error),
+            };
+            match read {
+                Err(object_store::Error::NotFound { .. }) => Ok(Err("is missing".to_owned())),
+                // These concern one file, so another may do.
+                Err(error)
+                    if is_local
+                        || matches!(error, object_store::Error::PermissionDenied { .. }) =>
+                {
+                    Ok(Err(format!("cannot be read: {}", describe(&error.to_string()))))
+                }
+                read => Ok(Ok(read?)),
+            }
         };
         self.call(("read", file), CALL_TIMEOUT, get).await?.map_err(|what| Error::file(file, what))
     }
 
-    /// Lists all chains, in about `bytes_max` of memory.
-    pub(crate) async fn list(&self, bytes_max: usize) -> Result<Catalog, Error> {
+    /// Lists the chains of `scope`, in about `bytes_max` of memory.
+    pub(crate) async fn list(&self, scope: Scope, bytes_max: usize) -> Result<Catalog, Error> {
         let backend = self.backend.clone();
         let list = async move |store: &dyn ObjectStore| {
             let mut listing = Listing::default();
-            let prefixes = stream::iter(backend.prefixes()?);
+            let prefixes = stream::iter(backend.prefixes(scope)?);
             let mut found = prefixes.flat_map(|prefix| store.list(prefix.as_ref()));
             // The caller's timeout does not end this thread, and a store may send empty pages without end.
             while let Some(file) = tokio::time::timeout(CALL_TIMEOUT, found.try_next()).await?? {
@@ -131,7 +147,9 @@ impl Store {
                     return Err("it has too many files; give the backup a prefix of its own, or delete old chains".into());
                 }
             }
-            Ok(listing.finish())
+            let mut catalog = listing.finish();
+            catalog.chains.retain(|chain| scope.includes(&chain.name));
+            Ok(catalog)
         };
         self.call(("list", ""), LIST_TIMEOUT, list).await
     }
@@ -158,6 +176,24 @@ impl Store {
             progress(count);
         }
         Ok(())
+    }
+
+    /// Deletes what interrupted uploads have left of `chain` in a directory. Listings do not show it.
+    pub(crate) async fn delete_unfinished(&self, chain: ChainName) -> Result<(), Error> {
+        let Backend::Directory(root) = &self.backend else { return Ok(()) };
+        let chain = root.join(chain.to_string());
+        let delete = async move |_: &dyn ObjectStore| {
+            for directory in DIRECTORIES.map(|name| chain.join(name)).iter().chain([&chain]) {
+                let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+                entries
+                    .filter(|entry| entry.file_name().to_string_lossy().contains('#'))
+                    .try_for_each(|entry| fs::remove_file(entry.path()))?;
+                // It stays if it has files of others.
+                drop(fs::remove_dir(directory));
+            }
+            Ok(())
+        };
+        self.call(("delete from", ""), CALL_TIMEOUT, delete).await
     }
 
     async fn call<T: Send + 'static>(
@@ -208,12 +244,19 @@ impl Backend {
     }
 
     /// Returns what to list. A directory may have parts that we cannot read, such as `lost+found`.
-    fn prefixes(&self) -> io::Result<Vec<Option<Path>>> {
+    fn prefixes(&self, scope: Scope) -> io::Result<Vec<Option<Path>>> {
+        if let Scope::Chain(chain) = scope {
+            return Ok(vec![Some(chain.to_string().into())]);
+        }
         let Self::Directory(root) = self else { return Ok(vec![None]) };
         let mut chains = Vec::new();
         for entry in fs::read_dir(root)? {
-            if let Ok(chain) = entry?.file_name().to_string_lossy().parse::<ChainName>() {
-                chains.push(Some(chain.to_string().into()));
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            let is_misplaced = |_name| {
+                DIRECTORIES.iter().any(|part| name == *part || root.join(&name).join(part).exists())
+            };
+            if name.parse().map_or_else(is_misplaced, |chain| scope.includes(&chain)) {
+                chains.push(Some(Path::parse(name).map_err(io::Error::other)?));
             }
         }
         Ok(chains)

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::format::FILE_BYTES_MAX;
+use crate::format::names::DIRECTORIES;
 
 /// How long a store may be silent.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -65,8 +66,8 @@ impl Transport {
             None => timeout(SILENCE_MAX, self.client.connect(&server)).await.map_err(late)??,
         };
         let path = request.uri().path();
-        let is_download = request.method() == Method::GET
-            && (path.contains("changes") || path.contains("snapshots"));
+        let is_download =
+            request.method() == Method::GET && DIRECTORIES.iter().any(|name| path.contains(name));
         let allowed = time_for(request.body().len());
         let mut response = timeout(allowed, connection.exchange(request)).await.map_err(late)??;
         let bytes_max = match response.head.status.is_success() {

@@ -62,12 +62,19 @@ fn the_latest_state_has_the_highest_revision_whatever_the_clocks_say() {
 }
 
 #[test]
-fn a_chain_without_a_snapshot_is_passed_over_only_beside_a_current_one() {
+fn a_chain_without_a_snapshot_is_passed_over_beside_a_current_one_or_if_it_has_no_write() {
     assert_eq!(
         chosen(&[(1, 1, "s1@0 8@100"), (1, 2, "7@95 9@105")], Target::Latest).unwrap(),
         Some(0)
     );
-    assert_eq!(chosen(&[(1, 1, "s1@0 8@100"), (1, 1, "9@110")], Target::Latest).unwrap(), None);
+    assert_eq!(
+        chosen(&[(1, 1, "s1@0 8@100"), (1, 1, "8@105 9@110")], Target::Latest).unwrap(),
+        None
+    );
+    assert_eq!(
+        chosen(&[(1, 1, "s1@0 8@100"), (2, 2, "1008@105 1008@110")], Target::Latest).unwrap(),
+        Some(0)
+    );
 }
 
 #[test]

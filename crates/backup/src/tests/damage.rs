@@ -86,10 +86,10 @@ fn damage_names_the_file_and_the_last_good_revision() {
         paused(async {
             let lab = four_files(KEY, 9999).await;
             let files = lab.files("changes").await;
-            damage(&lab.root.join(&files[2]), &lab.root.join(&files[1])).unwrap();
+            damage(&lab.root.join(&files[3]), &lab.root.join(&files[1])).unwrap();
             for target in [Target::Latest, Target::Revision(4), Target::Revision(5)] {
                 let refusal = lab.refusal(target).await;
-                let parts = [text, "changes/000000000002-", "before it is revision 3 "];
+                let parts = [text, "changes/000000000003-", "before it is revision 3 "];
                 assert!(parts.iter().all(|part| refusal.contains(part)), "{refusal}");
             }
             lab.check(Target::Revision(3), 3).await;
@@ -135,5 +135,37 @@ fn each_mistake_with_keys_has_its_text() {
         let mut lab = four_files(KEY, 9999).await;
         lab.keys = keys(&format!("{OTHER_KEY}\n{KEY}"));
         lab.check(Target::Latest, 5).await;
+    });
+}
+
+#[test]
+fn a_renamed_chain_is_not_passed_over_and_litter_is() {
+    paused(async {
+        let lab = four_files("", 9999).await;
+        let chain = lab.root.join(lab.open().await.catalog().chains[0].name.to_string());
+        fs::write(chain.join("changes/Thumbs.db"), "").unwrap();
+        lab.check(Target::Latest, 5).await;
+        assert!(
+            open(&chain, keys(""))
+                .await
+                .check_exists()
+                .unwrap_err()
+                .to_string()
+                .contains("is in no chain")
+        );
+        std::os::unix::fs::symlink(&chain, lab.root.join("newer.bak")).unwrap();
+        let refusal = lab.refusal(Target::Latest).await;
+        assert!(refusal.contains("newer.bak/") && refusal.contains("revision 5 "), "{refusal}");
+        assert!(lab.problems().await.contains("is in no chain"));
+    });
+}
+
+#[test]
+fn deleting_a_chain_removes_its_unfinished_uploads() {
+    paused(async {
+        let lab = four_files("", 9999).await;
+        fs::write(lab.root.join(lab.files("snapshots").await.remove(0) + "#1"), "values").unwrap();
+        lab.open().await.delete(&mut |_, _, _| ()).await.unwrap();
+        assert_eq!(fs::read_dir(&lab.root).unwrap().count(), 0);
     });
 }

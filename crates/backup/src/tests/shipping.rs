@@ -76,7 +76,7 @@ fn a_skipped_index_begins_one_chain_a_minute() {
 }
 
 #[test]
-fn a_snapshot_that_stalls_closes_its_view_and_is_repeated() {
+fn a_snapshot_for_a_store_that_is_down_closes_its_view_and_is_repeated() {
     paused(async {
         let mut lab = Lab::new("", 20).await;
         (0..9).for_each(|_| lab.put("key", 3000));
@@ -86,8 +86,6 @@ fn a_snapshot_that_stalls_closes_its_view_and_is_repeated() {
         lab.intervals(1).await;
         lab.put("key", 1);
         lab.intervals(1).await;
-        assert_eq!(lab.machine.reader().stats().open_views, views + 1);
-        lab.intervals(31).await;
         assert_eq!(lab.machine.reader().stats().open_views, views);
         lab.set_store_up(true);
         lab.intervals(2).await;
@@ -109,17 +107,20 @@ fn a_snapshot_waits_for_the_commits_that_it_contains() {
 }
 
 #[test]
-fn a_missing_file_begins_a_new_chain() {
+fn a_missing_file_or_a_cut_snapshot_begins_a_new_chain() {
     paused(async {
         let mut lab = Lab::new("", DAY).await;
         lab.put("key", 10);
         lab.intervals(40).await;
         assert_eq!(chains(&lab), [1, 0, 0, 0]);
         let files = lab.files("changes").await;
-        assert_eq!(files.len(), 7, "an idle member writes one file a minute");
+        assert_eq!(files.len(), 8, "an idle member writes one file a minute");
         std::fs::remove_file(lab.root.join(&files[0])).unwrap();
         lab.intervals(360).await;
         assert_eq!(chains(&lab), [1, 0, 0, 1]);
+        std::fs::write(lab.root.join(&lab.files("snapshots").await[1]), "").unwrap();
+        lab.intervals(60).await;
+        assert_eq!(chains(&lab), [1, 0, 0, 2]);
         lab.check(Target::Latest, 2).await;
     });
 }

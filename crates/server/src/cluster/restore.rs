@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use backup::ship::Settings;
-use backup::{Backup, Scope, Target};
+use backup::{Backup, Scope, Target, Time};
 use machine::Database;
 use node::{Bootstrap, Purpose, Restore};
 use storage::bolt::Bolt;
@@ -69,9 +69,13 @@ pub(crate) fn restore(
             Give them all the same CHAIN@REVISION, which `quorate utl backup list` shows".into());
     }
     let mut backup = block_on(Backup::open(settings.store.clone(), settings.keys.clone(), scope))??;
-    if let Err(error) = backup.check_exists() {
+    if let Err(error @ backup::Error::Unreachable(_)) = backup.check_exists() {
         tracing::warn!(%error, "there is nothing to restore; the member starts empty");
         return Ok(false);
+    }
+    if cluster.members.len() == 1 {
+        // No other member has to derive the same ids, so two restores of one point can differ.
+        cluster.cluster_token += &Time::now().to_string();
     }
     tracing::info!("restoring {target} from the backup");
     let (scratch, wal_dir) = (scratch(config), config.wal_dir.as_deref());

@@ -85,3 +85,12 @@ fn restore(text: &str) -> Result<Option<(Scope, Target)>, String> {
         )),
     }
 }
+
+/// Returns `value` for the log, if it follows or contains the `name` of a flag. A mistaken URL may have a secret.
+pub(super) fn loggable(name: &str, value: &str) -> String {
+    let is_url = name.ends_with("backup-url") || value.contains("-backup-url=");
+    match value.split_once("://").filter(|(_, rest)| is_url && rest.contains(['@', '?'])) {
+        Some((scheme, _)) => format!("{scheme}://…"),
+        None => value.to_owned(),
+    }
+}

@@ -7,7 +7,7 @@ use super::exit::Exit;
 use super::flag::variable;
 use super::load::Environment;
 use super::values::Values;
-use super::{ignored, table};
+use super::{backup, ignored, table};
 use crate::logging::{Level, Notice};
 
 const PREFIX: &str = "ETCD_";
@@ -43,7 +43,7 @@ pub(super) fn apply(
             Ok(()) => notices.push(
                 Notice::new(Level::Info, "recognized and used environment variable")
                     .with("variable-name", key)
-                    .with("variable-value", value.clone()),
+                    .with("variable-value", backup::loggable(name, value)),
             ),
             // etcd 3.7 does not know the variable, so it starts whatever the value is.
             Err(error) if table::is_removed(flag) => {

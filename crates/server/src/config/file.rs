@@ -158,7 +158,7 @@ fn take(
     if let (true, Json::String(text)) = (is_text, json) {
         return take_text(values, flag, text);
     }
-    let value = match convert(flag.kind, json) {
+    let value = match convert(flag, json) {
         Ok(value) => value,
         // etcd 3.7 does not know the key, so it starts whatever the value is.
         Err(_) if table::is_removed(flag) => {
@@ -179,7 +179,7 @@ fn take(
 }
 
 /// Converts a value. Returns what was found and the Go type that was expected if that is not possible.
-fn convert(kind: Kind, json: &Json) -> Result<Value, (String, &'static str)> {
+fn convert(flag: &Flag, json: &Json) -> Result<Value, (String, &'static str)> {
     let mismatch = |go_type| (json_type(json).to_owned(), go_type);
     let wrong_number = |go_type| (digits(json), go_type);
     let unsigned = |go_type, max| {
@@ -191,7 +191,7 @@ fn convert(kind: Kind, json: &Json) -> Result<Value, (String, &'static str)> {
         let number = integer(json).and_then(|number| i64::try_from(number).ok());
         number.ok_or_else(|| wrong_number(go_type))
     };
-    match kind {
+    match flag.kind {
         Kind::Bool => {
             let on = json.as_bool().or_else(|| old_bool(json.as_str()?));
             on.map(Value::Bool).ok_or_else(|| mismatch("bool"))
@@ -201,6 +201,11 @@ fn convert(kind: Kind, json: &Json) -> Result<Value, (String, &'static str)> {
         Kind::Uint32 => unsigned("uint32", u64::from(u32::MAX)),
         Kind::Int => signed("int").map(Value::Signed),
         Kind::Int64 => signed("int64").map(Value::Signed),
+        // etcd's own durations stay numbers, so that a file works with both.
+        Kind::Duration if json.is_string() && flag.name.starts_with("backup-") => {
+            let duration = json.as_str().and_then(|text| GoDuration::parse(text).ok());
+            duration.map(Value::Duration).ok_or_else(|| mismatch("time.Duration"))
+        }
         Kind::Duration => {
             signed("time.Duration").map(|nanos| Value::Duration(GoDuration::from_nanos(nanos)))
         }

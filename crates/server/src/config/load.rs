@@ -60,7 +60,12 @@ pub(super) fn gather(
             Exit::plain(2, &format!("quorate: {}", mistake.in_own_words()))
         }
     })?;
-    let running = Notice::new(Level::Info, "Running: ").with("args", arguments.to_vec()).detail();
+    let shown = arguments
+        .iter()
+        .zip(given)
+        .map(|(before, argument)| super::backup::loggable(before, argument));
+    let shown: Vec<String> = arguments.iter().take(1).cloned().chain(shown).collect();
+    let running = Notice::new(Level::Info, "Running: ").with("args", shown).detail();
     if let Some(positional) = line.positional {
         notices.push(running);
         return Err(Exit::invalid(format!("{positional:?} is not a valid flag")));

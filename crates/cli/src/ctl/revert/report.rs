@@ -112,7 +112,7 @@ impl Report {
         }
         if lines.len() == 1 {
             lines.push(
-                "no such key existed then; for all keys below a path, add --prefix".to_owned(),
+                "no such key existed then. A path needs --prefix, and data from before a restore or a loss of all members needs --chain".to_owned(),
             );
         } else if !self.is_applied && self.count(Outcome::Created) + self.count(Outcome::Reset) > 0
         {

@@ -30,7 +30,13 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         ));
     }
     let mut lines: Vec<String> = chains.iter().flat_map(as_lines).collect();
-    lines.extend(backup.check_exists().err().map(|empty| empty.to_string()));
+    lines.extend(
+        backup
+            .check_exists()
+            .and_then(|()| backup.catalog().check_places())
+            .err()
+            .map(|empty| empty.to_string()),
+    );
     lines.extend(
         gaps.iter().map(|(after, before)| format!("gap: nothing between {after} and {before}")),
     );
