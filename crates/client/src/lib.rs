@@ -17,6 +17,7 @@ mod election;
 mod endpoint;
 mod error;
 mod http1;
+mod inspect;
 mod keep_alive;
 mod kv;
 mod lease;

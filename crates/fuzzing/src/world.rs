@@ -252,6 +252,7 @@ impl World {
                 long_work: LongWork::new(LONG_THREADS.with(LongThreads::count)),
                 hashes: Arc::default(),
                 pressure: Arc::default(),
+                inspection: Arc::default(),
             },
             options: Arc::new(options.expect("the defaults are valid")),
             stats: Arc::clone(&metrics.services),

@@ -65,6 +65,7 @@ pub use mvcc::hash::{BackendHashing, KeyValueHash, KeyValueHashing};
 pub use mvcc::pager::{Collected, Page, RangePager};
 pub use mvcc::range::Room;
 pub use mvcc::txn::is_read_only;
+pub use mvcc::usage::{KeyUsage, UsageWalk};
 pub use nesting::{TXN_LEVELS_MAX, TxnBounds, TxnDecodeError, decode_client_txn, decode_txn};
 pub use options::{ETCD_VERSION, Options};
 pub use outcome::{AuthRefusal, Outcome, RangeReply, Record, Refusal, Reply, TxnReply};

@@ -18,6 +18,7 @@ use crate::mvcc::pager::RangePager;
 use crate::mvcc::range::{self, Keys, Query, Room};
 use crate::mvcc::shared::{CHUNK_KEYS, SharedStore, Values};
 use crate::mvcc::txn::{self, Checks, RangeChecks};
+use crate::mvcc::usage::UsageWalk;
 use crate::mvcc::view::{Chunk, Hidden, View, index_record, item};
 use crate::outcome::{RangeReply, Reply, TxnReply};
 use crate::quota::Quota;
@@ -257,6 +258,11 @@ impl Reader {
     /// Like [`Reader::hash_kv`], in steps.
     pub fn begin_hash_kv(&self, revision: i64) -> KeyValueHashing {
         KeyValueHashing::new(Arc::clone(&self.shared()), revision)
+    }
+
+    /// Begins to measure the keys with `prefix`, hidden ones included.
+    pub fn begin_usage(&self, prefix: &[u8]) -> UsageWalk {
+        UsageWalk::new(Arc::clone(&self.shared()), prefix)
     }
 
     /// Returns the stored hashes of past compactions, by ascending revision.

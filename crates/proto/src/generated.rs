@@ -38,6 +38,11 @@ pub mod leasepb {
     include!("generated/leasepb.rs");
 }
 
+/// The services that only Quorate has.
+pub mod quoratepb {
+    include!("generated/quoratepb.rs");
+}
+
 /// Locks.
 pub mod v3lockpb {
     include!("generated/v3lockpb.rs");

@@ -15,8 +15,8 @@ mod generated;
 pub mod url;
 
 pub use generated::{
-    authpb, etcdserverpb, health, leasepb, membershippb, mvccpb, raftpb, snappb, v3electionpb,
-    v3lockpb, walpb,
+    authpb, etcdserverpb, health, leasepb, membershippb, mvccpb, quoratepb, raftpb, snappb,
+    v3electionpb, v3lockpb, walpb,
 };
 
 /// The encoded `google.protobuf.FileDescriptorSet` of all definitions, as written, without comments.

@@ -6,6 +6,7 @@ pub mod cluster;
 pub mod config;
 pub mod grpc;
 pub mod http;
+mod inspection;
 pub mod jwt;
 pub mod listen;
 pub mod logging;

@@ -31,7 +31,6 @@ use crate::listen::listeners::{Bound, Listeners};
 use crate::listen::serving_thread::{self, Shared};
 use crate::logging::{DETAIL, Format, Logger};
 use crate::metrics::Metrics;
-use crate::node_options;
 use crate::node_start::{
     MemberClients, is_initialized, member_clients, start_failed, start_observed,
 };
@@ -55,6 +54,7 @@ use crate::system::drain::{self, Drain, Draining};
 use crate::system::shutdown::{self, Signal, StopSignals};
 use crate::system::{descriptors, memory};
 use crate::tls::{self, ClientTls, Endpoint};
+use crate::{inspection, node_options};
 
 /// Time between two checks whether the member is ready.
 const READY_POLL: Duration = Duration::from_millis(2);
@@ -172,7 +172,7 @@ fn greet(config: &Config) {
     };
     tracing::info!(
         "serving clients on {}. Try in another shell:\n\n    {program} ctl{endpoint} put greeting hello\n    \
-         {program} ctl{endpoint} get greeting\n\nCtrl-C stops the server.\n",
+         {program} ctl{endpoint} get greeting\n    {program} ctl{endpoint} console\n\nCtrl-C stops the server.\n",
         urls.join(", ")
     );
 }
@@ -444,6 +444,7 @@ fn access(
             peers: Arc::default(),
             long_work: LongWork::new(long_threads.count()),
             hashes: Arc::default(),
+            inspection: Arc::new(inspection::new(config)),
             pressure: memory::watch(config.memory.limit_bytes).map_err(no_thread)?,
         },
         options: Arc::new(options),

@@ -19,6 +19,7 @@ use crate::api::status::{Code, Status};
 use crate::auth;
 use crate::budget::{Budget, Reservation};
 use crate::hashes::Hashes;
+use crate::inspect::{self, Inspection};
 use crate::kv::disk_gets::DiskGets;
 use crate::node_client::NodeClient;
 use crate::peer_activity::PeerActivity;
@@ -27,7 +28,7 @@ use crate::queues::{Queues, ThreadQueues};
 use crate::recipes::Removals;
 use crate::runtime::{Runtime, unless};
 use crate::signal::Signal;
-use crate::stats::{KnownClients, Stats, ThreadStats};
+use crate::stats::{Stats, ThreadStats};
 use crate::watch::Watches;
 use crate::worker_pool::{LongWork, Workers};
 
@@ -115,6 +116,8 @@ pub struct MemberHandles {
     pub hashes: Arc<Hashes>,
     /// How close the process is to its memory limit.
     pub pressure: Arc<Pressure>,
+    /// What the Inspect service reports.
+    pub inspection: Arc<Inspection>,
 }
 
 /// What all calls of one serving thread work with.
@@ -129,7 +132,7 @@ pub struct Context {
     pub(crate) peers: Arc<PeerActivity>,
     pub(crate) hashes: Arc<Hashes>,
     pressure: Arc<Pressure>,
-    pub(crate) known_clients: KnownClients,
+    pub(crate) inspect: inspect::Local,
     pub(crate) watches: RefCell<Watches>,
     pub(crate) disk_gets: DiskGets,
     /// There has been no leader for long.
@@ -148,7 +151,8 @@ impl Context {
         stats: Arc<Stats>,
         runtime: Rc<dyn Runtime>,
     ) -> Self {
-        let MemberHandles { reader, status, ids, peers, long_work, hashes, pressure } = member;
+        let MemberHandles { reader, status, ids, peers, long_work, hashes, pressure, inspection } =
+            member;
         let workers = Workers::new(&runtime, options.blocking_threads_max, &long_work);
         Self {
             watches: RefCell::new(Watches::new(reader.clone(), &options)),
@@ -163,7 +167,7 @@ impl Context {
             peers,
             hashes,
             pressure,
-            known_clients: KnownClients::default(),
+            inspect: inspect::Local::new(inspection),
             leader_loss: Signal::default(),
             removals: Removals::default(),
             last_v2_name: Cell::default(),

@@ -19,6 +19,7 @@ use crate::api::status::Status;
 use crate::api::streams::{Disconnected, RequestStream, ResponseStream};
 use crate::context::Context;
 use crate::fair_queue::Cost;
+use crate::inspect::count::{Measured, count};
 use crate::kv::encode;
 use crate::leader_request::ask_leader;
 use crate::runtime::{MemberRequest, MemberResponse, unless};
@@ -148,6 +149,8 @@ pub(crate) async fn keep_alive_stream(
         let message =
             message.inspect_err(|status| context.thread_stats().keep_alive_broken(status))?;
         let Some(message) = message else { return Ok(()) };
+        let measured = Measured { request_bytes: message.len(), ..Measured::default() };
+        count(context, permit.caller(), "LeaseKeepAlive", measured, Default::default);
         let payload = keep_alive(context, permit, message).await?;
         if out.send(payload).await == Err(Disconnected) {
             return Err(errors::CANCELED);

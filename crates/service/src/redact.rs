@@ -181,7 +181,7 @@ fn compare(compare: &Compare) -> String {
     fields.bytes("range_end", &compare.range_end).text
 }
 
-fn alarm(request: &AlarmRequest) -> String {
+pub(crate) fn alarm(request: &AlarmRequest) -> String {
     let action = AlarmAction::try_from(request.action).map(|action| action.as_str_name());
     let kind = AlarmType::try_from(request.alarm).map(|kind| kind.as_str_name());
     let fields = Fields::new(Notation::Text)

@@ -25,6 +25,8 @@ use crate::api::streams::{RequestStream, ResponseStream};
 use crate::api::{decode, malformed};
 use crate::budget::{Budget, Reservation};
 use crate::context::{Context, MemberHandles, Options};
+use crate::inspect::count::{Call, Measuring};
+use crate::inspect::noted;
 use crate::kv::range_stream;
 use crate::node_client::NodeClient;
 use crate::recipes::{election, lock};
@@ -33,7 +35,8 @@ use crate::slow_log::{self, Content};
 use crate::stats::Stats;
 use crate::worker_pool::Workers;
 use crate::{
-    auth, cluster, corruption, health, kv, leader_request, lease, maintenance, snapshot, v2, watch,
+    auth, cluster, corruption, health, inspect, kv, leader_request, lease, maintenance, snapshot,
+    v2, watch,
 };
 
 /// A transaction with more compares and operations is decoded by a thread for long work: others take a millisecond at most.
@@ -89,8 +92,10 @@ impl Services {
         message: Bytes,
     ) -> Result<Payload, Status> {
         let context = &self.context;
+        let mut call = Call::new(context, caller, method, &message);
         let permit = &admit(context, Route::Rpc(method), caller, message.len()).await?;
-        match method {
+        call.measured.started = Some(permit.started);
+        let response = match method {
             Method::Range => kv::range(context, permit, range_request(context, message)?).await,
             Method::Put => kv::put(context, permit, decode(message)?).await,
             Method::Txn if is_long_txn(context, &message) => {
@@ -103,11 +108,17 @@ impl Services {
                 Box::pin(kv::delete_range(context, permit, decode(message)?)).await
             }
             _ => {
+                let administration = noted::administration(method, &message);
                 let response = Box::pin(rarer_unary(context, permit, method, message)).await;
                 slow_log::log_call(context, permit, Content::unknown);
+                if let (Some(text), Ok(_)) = (administration, &response) {
+                    noted::destructive(context, permit, &text);
+                }
                 response
             }
-        }
+        }?;
+        (call.measured.response_bytes, call.measured.is_error) = (response.message_len(), false);
+        Ok(response)
     }
 
     /// Serves a method that answers one request with many messages.
@@ -119,8 +130,14 @@ impl Services {
         out: &mut impl ResponseStream,
     ) -> Result<(), Status> {
         let context = &self.context;
+        let mut call = Call::new(context, caller, method, &message);
         let permit = &admit(context, Route::Rpc(method), caller, message.len()).await?;
+        call.measured.started = Some(permit.started);
+        let out = &mut Measuring(out, &mut call.measured.response_bytes);
         match method {
+            Method::InspectUsage => {
+                Box::pin(inspect::usage::stream(context, permit, decode(message)?, out)).await
+            }
             Method::RangeStream => {
                 range_stream::stream(context, permit, decode(message)?, out).await
             }
@@ -135,7 +152,9 @@ impl Services {
                     .await
             }
             _ => unreachable!("{} is no server-streaming method", method.path()),
-        }
+        }?;
+        call.measured.is_error = false;
+        Ok(())
     }
 
     /// Serves a method with messages both ways.
@@ -301,6 +320,8 @@ impl Services {
             ThreadRole::Clients => {
                 self.start_queues();
                 start!(watch_leader);
+                start!(inspect::run);
+                start!(inspect::watchers::serve);
                 start!(auth::enforce::end_waits);
                 // One thread does the rest for all of them.
                 if self.context.node.thread() != 0 {
@@ -367,7 +388,13 @@ async fn rarer_unary(
         | Method::RoleRevokePermission => auth::change(context, permit, method, message).await,
         Method::HealthCheck => health::check(context, &decode(message)?),
         Method::HealthList => Ok(health::list(context)),
-        Method::Range
+        Method::InspectLoad
+        | Method::InspectRequests
+        | Method::InspectWatchers
+        | Method::InspectTimes
+        | Method::InspectInfo => inspect::unary(context, permit, method, message).await,
+        Method::InspectUsage
+        | Method::Range
         | Method::Put
         | Method::DeleteRange
         | Method::Txn

@@ -14,6 +14,7 @@ use proto::etcdserverpb::{InternalRaftRequest, RangeRequest, ResponseHeader, Txn
 use crate::admission::Permit;
 use crate::context::Context;
 use crate::go_duration::GoDuration;
+use crate::inspect::noted;
 use crate::kv::encode::Encode;
 use crate::redact;
 
@@ -122,6 +123,9 @@ fn write_stats(
     is_slow: bool,
     content: &Content,
 ) {
+    if is_slow {
+        noted::slow(context, permit, &content.text);
+    }
     let start = context.runtime.unix_time().saturating_sub(took);
     let start = Timestamp::UNIX_EPOCH.checked_add(start).unwrap_or(Timestamp::MAX);
     macro_rules! stats {

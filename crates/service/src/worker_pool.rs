@@ -23,6 +23,7 @@ pub struct LongWork {
     lists: Budget,
     snapshots: Budget,
     hashes: Budget,
+    inspection: Budget,
     requests: Budget,
     /// A thread of their own: hashing a password has no steps, and takes longer than those of all other work.
     passwords: Budget,
@@ -37,6 +38,7 @@ impl LongWork {
             lists: threads.share(),
             snapshots: threads.share(),
             hashes: threads.share(),
+            inspection: threads.share(),
             requests: threads.share(),
             passwords: Budget::new(1),
         }
@@ -56,6 +58,8 @@ pub struct Workers {
     pub snapshots: WorkerPool,
     /// Hashes for clients.
     pub hashes: WorkerPool,
+    /// Reports of the Inspect service.
+    pub(crate) inspection: WorkerPool,
     /// Large requests that have to be decoded.
     pub requests: WorkerPool,
     /// Passwords that have to be hashed.
@@ -75,6 +79,7 @@ impl Workers {
             lists: pool(Pool::Long, &long.lists),
             snapshots: pool(Pool::Long, &long.snapshots),
             hashes: pool(Pool::Long, &long.hashes),
+            inspection: pool(Pool::Long, &long.inspection),
             requests: pool(Pool::Long, &long.requests),
             passwords: pool(Pool::Password, &long.passwords),
         }

@@ -114,6 +114,7 @@ impl ServingThread {
             long_work: LongWork::new(LONG_THREADS),
             hashes: Arc::default(),
             pressure: Arc::default(),
+            inspection: Arc::default(),
         };
         let responses = Budget::fair(u32::MAX as usize);
         let queues = Arc::new(Queues::new(1, settings.queues));

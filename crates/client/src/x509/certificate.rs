@@ -96,6 +96,11 @@ impl<'a> Certificate<'a> {
         })
     }
 
+    /// Returns when it expires, in seconds since 1970.
+    pub fn not_after(&self) -> i64 {
+        self.not_after
+    }
+
     /// Returns the last common name of the subject, or an empty text.
     pub fn common_name(&self) -> &str {
         &self.common_name

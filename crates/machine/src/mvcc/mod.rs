@@ -17,4 +17,5 @@ pub(crate) mod shared;
 pub(crate) mod store;
 pub(crate) mod tail;
 pub mod txn;
+pub(crate) mod usage;
 pub(crate) mod view;

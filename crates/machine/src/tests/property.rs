@@ -399,6 +399,10 @@ proptest! {
         }
         pair.check_history();
         pair.lab.settle();
+        let (reader, mut bytes) = (pair.lab.machine.reader(), 0);
+        let mut walk = reader.begin_usage(b"");
+        while !walk.step(&mut |_, usage| bytes += usage.live_bytes + usage.old_bytes).unwrap() {}
+        assert_eq!(bytes, reader.live_bytes(), "the keys take what the quota counts");
         pair.check_history();
         pair.lab.crash();
         pair.check_history();

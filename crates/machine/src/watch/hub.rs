@@ -65,6 +65,17 @@ pub struct Stats {
     pub events_total: u64,
 }
 
+/// Statistics of one stream.
+#[derive(Debug, Clone, Copy)]
+pub struct StreamStats {
+    /// Its watchers.
+    pub watchers: usize,
+    /// Those that wait for room in its queue.
+    pub stalled: usize,
+    /// The size of its queue.
+    pub queued_bytes: usize,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Stream {
     /// Watch id to watcher.
@@ -119,6 +130,16 @@ impl Hub {
     /// Returns the statistics.
     pub fn stats(&self) -> Stats {
         self.stats
+    }
+
+    /// Returns the statistics of an open stream.
+    pub fn stream_stats(&self, stream: StreamId) -> StreamStats {
+        let Stream { watchers, stalled, queued_bytes, .. } = &self.streams[stream.0 as usize];
+        StreamStats {
+            watchers: watchers.len(),
+            stalled: stalled.len(),
+            queued_bytes: *queued_bytes,
+        }
     }
 
     /// Opens a stream, which must be closed with [`Hub::close_stream`].

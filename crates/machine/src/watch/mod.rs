@@ -27,4 +27,4 @@ pub use crate::mvcc::event::{Event, EventBatch, EventKind};
 pub use answer::{Answer, Body, Delivered, Events, Header, NO_WATCH, Part, Refused};
 pub use catch_up::{CatchUp, CatchUpDone};
 pub use history::{History, HistoryBounds};
-pub use hub::{Hub, Options, Stats, StreamId};
+pub use hub::{Hub, Options, Stats, StreamId, StreamStats};

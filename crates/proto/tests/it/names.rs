@@ -54,7 +54,7 @@ fn names_numbers_and_types_are_those_of_etcd() {
 fn describe() -> BTreeSet<String> {
     let set = FileDescriptorSet::decode(proto::DESCRIPTORS).unwrap();
     let mut lines = BTreeSet::new();
-    for file in &set.file {
+    for file in set.file.iter().filter(|file| file.package() != "quoratepb") {
         let package = file.package();
         file.enum_type.iter().for_each(|kind| describe_enum(package, kind, &mut lines));
         file.message_type.iter().for_each(|kind| describe_message(package, kind, &mut lines));

@@ -12,7 +12,7 @@ use proto::etcdserverpb::RangeRequest;
 use service::Caller;
 use service::api::method::Method;
 use service::api::payload::{FRAME_LEN, PIECE_BYTES, Payload, put_frame};
-use service::api::status::Status;
+use service::api::status::{Code, Status};
 use service::api::streams::{RequestStream, ResponseStream};
 use service::api::{decode, errors};
 use service::fair_queue::Units;
@@ -198,6 +198,12 @@ pub(crate) async fn bidi_stream(
 
 /// Returns a client's message as the member gets it, with its frame.
 fn request(proxy: &Proxy, method: Method, message: &[u8]) -> Result<Bytes, Status> {
+    if method.is_inspection() && proxy.shared.namespace.is_some() {
+        return Err(Status::new(
+            Code::Unimplemented,
+            "a proxy with a namespace does not serve reports about all keys",
+        ));
+    }
     if let Some((namespace, shape)) = proxy.shared.namespace.as_ref().zip(Shape::of_request(method))
     {
         return namespace.rewrite(

@@ -161,7 +161,7 @@ impl GrpcMetrics {
 
 /// etcd registers Lock and Election after it has initialized the series of the others.
 fn is_core(method: Method) -> bool {
-    !matches!(method.service(), "v3lockpb.Lock" | "v3electionpb.Election")
+    !matches!(method.service(), "v3lockpb.Lock" | "v3electionpb.Election" | "quoratepb.Inspect")
 }
 
 fn labels(method: Method) -> [&'static str; 3] {

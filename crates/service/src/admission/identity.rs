@@ -8,6 +8,7 @@ use machine::{Auth, AuthRefusal, Author, ROOT, is_same_secret};
 use sha2::{Digest as _, Sha256};
 
 use super::{Permit, Route};
+use crate::api::call::Caller;
 use crate::api::errors;
 use crate::api::method::Needs;
 use crate::api::status::Status;
@@ -88,6 +89,15 @@ pub(super) fn client_name(context: &Context, permit: &Permit<'_>) -> ClientName 
         Some(author) => ClientName::User(author.username),
         None => ClientName::of(caller),
     }
+}
+
+/// Returns the user of the caller's token, or else the name in its certificate. It is for reports, and grants nothing.
+pub(crate) fn user_name(context: &Context, caller: &Caller) -> Option<Bytes> {
+    let auth = context.reader().auth();
+    let token = caller.token().filter(|_| auth.is_enabled());
+    let user =
+        token.and_then(|token| token_user(context, auth, token).ok()).map(|author| author.username);
+    user.or_else(|| Some(Bytes::copy_from_slice(caller.common_name()?.as_bytes())))
 }
 
 /// etcd has one error for methods that check whether the user is an administrator, and one for the others.

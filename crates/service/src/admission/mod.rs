@@ -146,7 +146,7 @@ pub(crate) async fn admit<'a>(
             _ => {}
         }
         let version = caller.api_version().unwrap_or("unknown");
-        context.known_clients.count(&context.stats.clients, method.kind(), version);
+        context.inspect.known_clients.count(&context.stats.clients, method.kind(), version);
     }
     if lacks_leader(context, caller) || needs_current_users(context, &permit) {
         Box::pin(wait(context, &permit)).await?;
@@ -170,7 +170,7 @@ pub(crate) async fn admit<'a>(
     Ok(permit)
 }
 
-/// Checks the caller of a snapshot again, once its content is fixed.
+/// Checks the caller of a long call again, once its result is fixed.
 pub(crate) async fn confirm(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {
     authorize(context, permit)?;
     if context.options.v2 { reserved::authorize(context, permit).await } else { Ok(()) }
@@ -211,17 +211,18 @@ fn outlasts_tokens(method: Method) -> bool {
 ///
 /// etcd stops at status, ranges and snapshots, so its learners cannot be maintained or checked like other members.
 fn is_served_by_learners(method: Method) -> bool {
-    matches!(
-        method,
-        Method::StatusOf
-            | Method::Range
-            | Method::Snapshot
-            | Method::Defragment
-            | Method::Hash
-            | Method::HashKv
-            | Method::HealthCheck
-            | Method::HealthList
-            | Method::MemberList
-            | Method::Authenticate
-    )
+    method.is_inspection()
+        || matches!(
+            method,
+            Method::StatusOf
+                | Method::Range
+                | Method::Snapshot
+                | Method::Defragment
+                | Method::Hash
+                | Method::HashKv
+                | Method::HealthCheck
+                | Method::HealthList
+                | Method::MemberList
+                | Method::Authenticate
+        )
 }

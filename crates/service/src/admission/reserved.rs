@@ -138,6 +138,7 @@ pub(crate) async fn reader<'a>(
 /// Returns whether a method could reveal nodes, or take the cluster from the administrators of v2. Checksums reveal short values.
 pub(super) fn bypasses_v2_auth(method: Method) -> bool {
     method.is_about_users()
+        || method.is_inspection()
         || matches!(
             method,
             Method::Snapshot

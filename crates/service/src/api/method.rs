@@ -188,6 +188,14 @@ methods! {
         HealthWatch = "Watch" ServerStream Nothing,
         HealthList = "List" Unary Nothing,
     }
+    "quoratepb.Inspect" {
+        InspectUsage = "Usage" ServerStream Administrator,
+        InspectLoad = "Load" Unary Administrator,
+        InspectRequests = "Requests" Unary Administrator,
+        InspectWatchers = "Watchers" Unary Administrator,
+        InspectTimes = "Times" Unary Administrator,
+        InspectInfo = "Info" Unary Administrator,
+    }
 }
 
 impl Method {
@@ -195,6 +203,24 @@ impl Method {
     pub(crate) fn is_about_users(self) -> bool {
         self.service() == Self::Authenticate.service()
             && !matches!(self, Self::Authenticate | Self::AuthStatus)
+    }
+
+    /// Returns whether it belongs to the service that etcd lacks.
+    pub const fn is_inspection(self) -> bool {
+        matches!(
+            self,
+            Self::InspectUsage
+                | Self::InspectLoad
+                | Self::InspectRequests
+                | Self::InspectWatchers
+                | Self::InspectTimes
+                | Self::InspectInfo
+        )
+    }
+
+    /// Returns whether its duration is up to clients, and no sign of work.
+    pub(crate) const fn waits_for_clients(self) -> bool {
+        matches!(self, Self::Lock | Self::Campaign | Self::Observe | Self::HealthWatch)
     }
 
     /// Returns whether it may change members, users, alarms, the history or the cluster's version.

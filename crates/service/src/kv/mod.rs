@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use machine::{RangeReply, Reply, TxnReply, is_read_only, quota};
 use node::Now;
+use prost::Message as _;
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, InternalRaftRequest, PutRequest, RangeRequest,
     TxnRequest, request_op,
@@ -22,6 +23,7 @@ use crate::budget::{Budget, FREE_BYTES, Reservation};
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection;
+use crate::inspect::noted;
 use crate::kv::encode::Encode as _;
 use crate::slow_log::{self, Content, SlowApply};
 use crate::write::txn::{op, request_of};
@@ -218,6 +220,8 @@ fn propose_call(
         let mut applied = entry.apply(context, Some(permit)).await;
         let held = applied.as_mut().ok().and_then(|(.., held)| held.take());
         let answer = applied.as_ref().map(|(revision, reply, _)| {
+            let request = || InternalRaftRequest::decode(entry.data.clone()).unwrap_or_default();
+            noted::applied(context, permit, (*revision, reply), request);
             encode::reply(&context.header(*revision), reply).holding(held)
         });
         slow_log::log_call(context, permit, || {
@@ -237,7 +241,7 @@ pub(crate) async fn delete_range(
     if context.options.v2
         && let Some(parts) = reserved::split_delete(&request)
     {
-        return delete_parts(context, permit, parts).await;
+        return delete_parts(context, permit, request, parts).await;
     }
     propose_call(context, permit, log_request!(delete_range, request)).await
 }
@@ -246,11 +250,13 @@ pub(crate) async fn delete_range(
 async fn delete_parts(
     context: &Context,
     permit: &Permit<'_>,
+    whole: DeleteRangeRequest,
     parts: [DeleteRangeRequest; 2],
 ) -> Result<Payload, Status> {
     let success = parts.map(|part| op(request_op::Request::RequestDeleteRange(part))).into();
     let txn = TxnRequest { success, ..TxnRequest::default() };
     let (revision, reply) = propose(context, Some(permit), request_of(txn)).await?;
+    noted::applied(context, permit, (revision, &reply), || log_request!(delete_range, whole));
     let Reply::Txn(txn) = reply else {
         unreachable!("a transaction is answered by one, not {reply:?}")
     };

@@ -44,6 +44,8 @@ use crate::api::errors;
 pub use crate::auth::v2::Refusal;
 pub use crate::auth::v2::login::basic_token;
 use crate::context::Context;
+use crate::inspect::count::{Measured, count};
+use crate::inspect::noted;
 use access::Access;
 use memory::counted;
 use tree::Tree;
@@ -94,6 +96,10 @@ impl Nodes {
     pub async fn get(&self, path: &Path, is_linearizable: bool) -> Result<Counted<Found>, Error> {
         let found = self.read(path, is_linearizable).await;
         self.count(Action::Get, found.is_ok());
+        let sent = found
+            .as_ref()
+            .map(|found| found.value.node.value.as_ref().map_or(0, |value| value.len()));
+        self.count_load("v2 get", path, 0, sent.ok());
         found
     }
 
@@ -122,15 +128,44 @@ impl Nodes {
     /// Carries out a change. The nodes of the event are counted only if the response `has_nodes`.
     pub async fn change(&self, change: Change, has_nodes: bool) -> Result<Counted<Event>, Error> {
         let action = change.operation.action();
+        let (path, [received, _]) = (change.path.clone(), change.operation.value_lengths());
+        let is_recursive = matches!(change.operation, Operation::Delete { is_recursive: true, .. });
         let changed = change::change(&self.context, self.access.clone(), change, has_nodes).await;
         self.count(action, changed.is_ok());
+        self.count_load("v2 change", &path, received, changed.is_ok().then_some(0));
+        if is_recursive && changed.as_ref().is_ok_and(|event| event.value.node.is_directory) {
+            noted::destructive(
+                &self.context,
+                &self.access.permit,
+                &format!("deleted the directory {path}"),
+            );
+        }
         changed
     }
 
     /// Watches a node, or all nodes below it, too, from an index on; 0 stands for the next one.
     pub async fn watch(self, path: Path, from: i64) -> Result<Watcher, Error> {
         self.access.check_watch(&self.context, &path).await?;
+        self.count_load("v2 wait", &path, 0, Some(0));
         Watcher::new(&self.context, self.access, path, from)
+    }
+
+    /// Only values count as bytes: the transport makes the rest. A call that has failed has `sent` none.
+    fn count_load(
+        &self,
+        method: &'static str,
+        path: &Path,
+        request_bytes: usize,
+        sent: Option<usize>,
+    ) {
+        let permit = &self.access.permit;
+        let measured = Measured {
+            request_bytes,
+            response_bytes: sent.unwrap_or(0),
+            is_error: sent.is_none(),
+            started: Some(permit.started),
+        };
+        count(&self.context, permit.caller(), method, measured, || path.as_str().as_bytes());
     }
 
     fn count(&self, action: Action, is_ok: bool) {

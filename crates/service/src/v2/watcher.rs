@@ -70,6 +70,7 @@ impl Watcher {
             Area::Nodes.node_range(&path)
         };
         let subscription = subscribe(context, start, end, from);
+        subscription.assign(access.permit.client());
         context.thread_stats().v2.watchers.fetch_add(1, Ordering::Relaxed);
         let (changes, ready) = (VecDeque::new(), VecDeque::new());
         Ok(Self { context: Rc::clone(context), access, path, subscription, index, changes, ready })

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::ops::Bound;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use std::task::{self, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use machine::watch::{self, Answer, Body, CatchUp, Header, Hub, Refused, StreamId};
+use machine::watch::{self, Answer, Body, CatchUp, Header, Hub, Refused, StreamId, StreamStats};
 use machine::{EventBatch, Reader};
 use node::{Failure, Now};
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request};
@@ -21,6 +22,7 @@ use proto::mvccpb::event::EventType;
 
 use crate::admission::Permit;
 use crate::admission::require_leader::leader_lost;
+use crate::api::call::Client;
 use crate::api::decode;
 use crate::api::errors;
 use crate::api::status::Status;
@@ -29,6 +31,7 @@ use crate::context::{Context, Options};
 use crate::fair_queue::Cost;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
+use crate::inspect::count::{Measured, count};
 use crate::pressure::Level;
 use crate::runtime::LocalFuture;
 
@@ -54,6 +57,8 @@ pub(crate) struct Watches {
     reader: Reader,
     /// Open streams, with a waker if the stream's task waits for responses.
     streams: BTreeMap<StreamId, Option<Waker>>,
+    /// Whose they are, unless they are the member's own.
+    clients: BTreeMap<StreamId, Client>,
     ready: Vec<StreamId>,
     rights: Rights,
 }
@@ -62,7 +67,24 @@ impl Watches {
     /// Creates a hub at the store's current revision.
     pub(crate) fn new(reader: Reader, options: &Options) -> Self {
         let hub = Hub::new(options.watch.clone(), reader.revision());
-        Self { hub, reader, streams: BTreeMap::new(), ready: Vec::new(), rights: Rights::default() }
+        Self {
+            hub,
+            reader,
+            streams: BTreeMap::new(),
+            clients: BTreeMap::new(),
+            ready: Vec::new(),
+            rights: Rights::default(),
+        }
+    }
+
+    /// Returns the streams of clients, in the order of their ids.
+    pub(crate) fn streams_after(
+        &self,
+        after: Option<StreamId>,
+    ) -> impl Iterator<Item = (StreamId, &Client, StreamStats)> {
+        let rest =
+            self.clients.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        rest.map(|(id, client)| (*id, client, self.hub.stream_stats(*id)))
     }
 
     /// Wakes the streams that have something to send.
@@ -158,6 +180,7 @@ pub(crate) async fn serve(
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
     let stream = OpenStream::new(context);
+    stream.assign(permit.client());
     context.watches.borrow_mut().rights.open(stream.id);
     let mut has_requests = true;
     let mut progress = ProgressTimer { context, next: None };
@@ -253,6 +276,10 @@ impl OpenStream {
         Self { context: Rc::clone(context), id }
     }
 
+    fn assign(&self, client: &Client) {
+        self.context.watches.borrow_mut().clients.insert(self.id, client.clone());
+    }
+
     fn change(&self, change: impl FnOnce(&mut Watches, StreamId)) {
         change(&mut self.context.watches.borrow_mut(), self.id);
         pump(&self.context);
@@ -280,6 +307,7 @@ impl OpenStream {
         refused: Option<Failure>,
         progress: &mut ProgressTimer<'_>,
     ) -> Result<(), Status> {
+        let request_bytes = message.len();
         let request: WatchRequest = decode(message)
             .inspect_err(|status| self.context.thread_stats().watch_broken(status))?;
         match request.request_union {
@@ -294,6 +322,12 @@ impl OpenStream {
                 let subscriber = room
                     .map_err(|status| Refused::Denied(status.message))
                     .and_then(|()| rights::check(&self.context, permit, &create));
+                let measured = Measured {
+                    request_bytes,
+                    is_error: subscriber.is_err(),
+                    ..Measured::default()
+                };
+                count(&self.context, permit.caller(), "Watch", measured, || &create.key);
                 self.change(|watches, id| match subscriber {
                     Ok(subscriber) => {
                         let watcher = watches.hub.create(id, &create, &watches.reader);
@@ -366,6 +400,7 @@ impl Drop for OpenStream {
     fn drop(&mut self) {
         let mut watches = self.context.watches.borrow_mut();
         watches.streams.remove(&self.id);
+        watches.clients.remove(&self.id);
         watches.rights.remove(self.id);
         watches.hub.close_stream(self.id);
         if watches.streams.is_empty() {
@@ -390,6 +425,11 @@ pub(crate) struct Subscription {
 }
 
 impl Subscription {
+    /// Makes it count as a watch of `client`.
+    pub(crate) fn assign(&self, client: &Client) {
+        self.stream.assign(client);
+    }
+
     /// Waits for changes; `None` when the watch has ended, because what it needs is compacted.
     pub(crate) async fn next(&mut self) -> Option<Vec<(EventType, KeyValue)>> {
         loop {

@@ -18,6 +18,8 @@
 //! A token is a flagged varint (main difference; bit 0 tombstone, bit 1 more follows) and, if so flagged, a varint
 //! (sub × 2, and 1 if the record has a lease).
 
+use std::ops::ControlFlow;
+
 use slab::Slab;
 
 use super::{Found, varint};
@@ -167,6 +169,26 @@ impl Histories {
             }
         }
         newest?.found()
+    }
+
+    /// Visits the changes after `after`.
+    pub(super) fn changes(
+        &self,
+        stored: Stored<'_>,
+        after: Revision,
+        mut visit: impl FnMut(Change) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let mut walk = self
+            .spilled(stored)
+            .map_or_else(|| Walk::inline(stored), |spilled| spilled.walk_from(after));
+        loop {
+            if walk.change.revision > after {
+                visit(walk.change)?;
+            }
+            if !walk.advance() {
+                return ControlFlow::Continue(());
+            }
+        }
     }
 
     /// Appends `next` to the history. `out` receives what the leaf has to store from now on.

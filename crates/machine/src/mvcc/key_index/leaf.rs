@@ -19,7 +19,7 @@ use std::ops::{ControlFlow, Range};
 use super::history::{ALIVE, Change, Histories, Kind, Packed, Rest, Stored};
 use super::sweep::Sweep;
 use super::varint;
-use super::{Count, Found, Visit};
+use super::{ChangeVisitor, Count, Found, Visit};
 use crate::revision::Revision;
 
 /// Maximum size of a leaf, without its first key (which may be long, and is then the prefix of the
@@ -210,6 +210,25 @@ impl Leaf {
         }
         visit.key = key;
         flow
+    }
+
+    /// Visits the changes of `start` after `after`, and all changes of later keys.
+    pub(super) fn changes(
+        &self,
+        (start, after): (&[u8], Revision),
+        histories: &Histories,
+        visitor: &mut ChangeVisitor<'_>,
+    ) -> ControlFlow<()> {
+        let mut key = Vec::new();
+        for entry in self.entries(self.seek(Some(start), &mut key)) {
+            key.truncate(entry.shared);
+            key.extend_from_slice(self.suffix(&entry));
+            let after = if key == start { after } else { Revision::default() };
+            histories.changes(self.stored(&entry), after, |change| {
+                visitor(&key, change.revision, change.is_tombstone())
+            })?;
+        }
+        ControlFlow::Continue(())
     }
 
     /// Counts the keys from `start` on and before `end` that exist at `count.at`.

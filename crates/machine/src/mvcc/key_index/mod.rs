@@ -135,6 +135,9 @@ impl Walk {
     }
 }
 
+/// Takes a key, the revision of one of its changes, and whether that is a tombstone.
+pub(crate) type ChangeVisitor<'a> = dyn FnMut(&[u8], Revision, bool) -> ControlFlow<()> + 'a;
+
 /// A walk that reads a range.
 struct Visit<'a> {
     at: Revision,
@@ -222,6 +225,13 @@ impl KeyIndex {
         // The caller knows whether `visit` has ended the walk.
         let _stopped = self.root.visit(bounds, &mut visit);
         visit.walk.next
+    }
+
+    /// Visits all changes after the given one, by key and then by revision, until `visitor` breaks.
+    pub(crate) fn changes(&self, after: (&[u8], Revision), visitor: &mut ChangeVisitor<'_>) {
+        let _stopped = self
+            .root
+            .leaves(b"", after.0, &mut |_, _, leaf| leaf.changes(after, &self.histories, visitor));
     }
 
     /// Counts the keys of a range that exist at `at`, until `keys_max` keys and the

@@ -153,6 +153,12 @@ fn expected(method: Method) -> (Row, &'static str, &'static str) {
             (RIGHTS, "election/resign", r#"{"leader":{"name":"a2U=","key":"a2U=","rev":9}}"#)
         }
         Method::HealthCheck | Method::HealthList | Method::HealthWatch => (ANYONE, "", "{}"),
+        Method::InspectUsage
+        | Method::InspectLoad
+        | Method::InspectRequests
+        | Method::InspectWatchers
+        | Method::InspectTimes
+        | Method::InspectInfo => (ADMINISTRATORS, "", "{}"),
     }
 }
 
@@ -286,7 +292,7 @@ async fn every_method_is_served_to_those_who_may_call_it() {
     // (`docs/compatibility.md`).
     let is_etcd = binary().ends_with("etcd");
     let mut differences = Vec::new();
-    for &method in Method::ALL {
+    for &method in Method::ALL.iter().filter(|method| !(is_etcd && method.is_inspection())) {
         let (expected, path, json) = expected(method);
         let expected = if is_etcd && method == Method::Observe { [Passed; 6] } else { expected };
         for way in ["gRPC", "the gateway"] {

@@ -1,0 +1,154 @@
+//! The last slow calls and the last destructive ones, with their callers.
+//!
+//! Only destructive calls that have succeeded are kept, so a client without permissions cannot push one out.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use machine::Reply;
+use prost::Message as _;
+use proto::etcdserverpb::{self as pb, DeleteRangeRequest};
+use proto::quoratepb::{NotedCall, RequestsResponse};
+
+use super::{beginning, count, micros, unix_ms};
+use crate::admission::{Permit, Route};
+use crate::api::method::Method;
+use crate::context::Context;
+use crate::redact;
+
+const CALLS_MAX: usize = 256;
+const TEXT_BYTES_MAX: usize = 512;
+const DELETED_KEYS_MIN: i64 = 100;
+
+#[derive(Debug, Default)]
+pub(super) struct Rings {
+    slow: VecDeque<NotedCall>,
+    destructive: VecDeque<NotedCall>,
+}
+
+impl Rings {
+    pub(super) fn response(&self) -> RequestsResponse {
+        RequestsResponse {
+            slow: self.slow.clone().into(),
+            destructive: self.destructive.clone().into(),
+        }
+    }
+}
+
+fn push(ring: &mut VecDeque<NotedCall>, call: NotedCall) {
+    ring.truncate(CALLS_MAX - 1);
+    ring.push_front(call);
+}
+
+fn noted(context: &Context, permit: &Permit<'_>, text: &str) -> NotedCall {
+    let shown = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
+    NotedCall {
+        time_ms: unix_ms(context),
+        took_us: micros(context.since(permit.started)),
+        client: permit.caller().remote().to_string(),
+        user: count::user(context, permit.caller()),
+        method: if let Route::Rpc(method) = permit.route { method.name() } else { "v2" }.to_owned(),
+        text: [shown, if shown.len() < text.len() { "…" } else { "" }].concat(),
+        ..NotedCall::default()
+    }
+}
+
+pub(crate) fn slow(context: &Context, permit: &Permit<'_>, text: &str) {
+    if !matches!(permit.route, Route::Rpc(method) if method.waits_for_clients() || method.is_inspection())
+    {
+        let call = noted(context, permit, text);
+        push(&mut context.inspect.member.noted.lock().slow, call);
+    }
+}
+
+pub(crate) fn destructive(context: &Context, permit: &Permit<'_>, text: &str) {
+    let call = noted(context, permit, text);
+    push(&mut context.inspect.member.noted.lock().destructive, call);
+}
+
+/// Notes the request that `request` returns if it has deleted many keys.
+#[inline]
+pub(crate) fn applied(
+    context: &Context,
+    permit: &Permit<'_>,
+    (revision, reply): (i64, &Reply),
+    request: impl FnOnce() -> pb::InternalRaftRequest,
+) {
+    let deleted = deleted(reply);
+    if deleted >= DELETED_KEYS_MIN {
+        deletion(context, permit, (revision, deleted.cast_unsigned()), &request());
+    }
+}
+
+fn deleted(reply: &Reply) -> i64 {
+    match reply {
+        Reply::DeleteRange { deleted, .. } => *deleted,
+        Reply::Txn(txn) => txn.responses.iter().map(|(_, reply)| deleted(reply)).sum(),
+        _ => 0,
+    }
+}
+
+#[cold]
+fn deletion(
+    context: &Context,
+    permit: &Permit<'_>,
+    (revision, deleted): (i64, u64),
+    request: &pb::InternalRaftRequest,
+) {
+    let range = request.delete_range.as_ref();
+    let text = range.map(redact::delete_range).or_else(|| request.txn.as_ref().map(redact::txn));
+    let is_short =
+        |range: &&DeleteRangeRequest| range.key.len().max(range.range_end.len()) <= TEXT_BYTES_MAX;
+    let ends = range
+        .filter(is_short)
+        .map(|range| [&range.key, &range.range_end].map(|end| beginning(end, TEXT_BYTES_MAX)));
+    let [key, range_end] = ends.unwrap_or_default();
+    let call = NotedCall {
+        revision,
+        deleted,
+        key,
+        range_end,
+        ..noted(context, permit, &text.unwrap_or_default())
+    };
+    push(&mut context.inspect.member.noted.lock().destructive, call);
+}
+
+/// Describes a request that administers the cluster; `None` for others.
+pub(crate) fn administration(method: Method, message: &Bytes) -> Option<String> {
+    macro_rules! text {
+        ($request:ident: $format:literal, $($field:ident),+) => {
+            pb::$request::decode(message.clone()).ok().map(|request| format!($format, $(request.$field),+))
+        };
+    }
+    match method {
+        // A huge name is not copied.
+        _ if message.len() > 16 * TEXT_BYTES_MAX && method != Method::Alarm => {
+            method.changes_cluster().then(String::new)
+        }
+        Method::Compact => text!(CompactionRequest: "revision {}", revision),
+        Method::MemberAdd => {
+            text!(MemberAddRequest: "{:?}, as a learner: {}", peer_urls, is_learner)
+        }
+        Method::MemberRemove
+        | Method::MemberUpdate
+        | Method::MemberPromote
+        | Method::MoveLeader => text!(MemberRemoveRequest: "member {:x}", id),
+        // These requests all begin with the name. Their passwords are not even decoded.
+        Method::UserAdd | Method::UserDelete | Method::UserChangePassword => {
+            text!(AuthUserDeleteRequest: "user {:?}", name)
+        }
+        Method::UserGrantRole | Method::UserRevokeRole => {
+            text!(AuthUserGrantRoleRequest: "user {:?}, role {:?}", user, role)
+        }
+        Method::RoleAdd
+        | Method::RoleDelete
+        | Method::RoleGrantPermission
+        | Method::RoleRevokePermission => text!(AuthRoleDeleteRequest: "role {:?}", role),
+        Method::Alarm => pb::AlarmRequest::decode(message.clone())
+            .ok()
+            .filter(|request| request.action != 0)
+            .as_ref()
+            .map(redact::alarm),
+        _ => (method.changes_cluster() || method == Method::Defragment).then(String::new),
+    }
+}
