@@ -12,15 +12,16 @@ mod downgrade;
 mod elect;
 mod endpoint;
 mod former;
-mod get;
+pub(crate) mod get;
 pub(crate) mod global;
+mod inspect;
 mod lease;
 mod lock;
 pub(crate) mod log;
 mod make_mirror;
 mod member;
 mod move_leader;
-mod page;
+pub(crate) mod page;
 mod prompt;
 mod put;
 mod race;
@@ -46,12 +47,13 @@ use crate::program::{is_quorate, localized};
 
 const KEY_VALUE: &str = "Key-value commands";
 const MAINTENANCE: &str = "Cluster maintenance commands";
+const INSPECTION: &str = "Inspection commands";
 const CONCURRENCY: &str = "Concurrency commands";
 const AUTHENTICATION: &str = "Authentication commands";
 const UTILITY: &str = "Utility commands";
 
 /// The headings of the root's help, in order.
-const GROUPS: &[&str] = &[KEY_VALUE, MAINTENANCE, CONCURRENCY, AUTHENTICATION, UTILITY];
+const GROUPS: &[&str] = &[KEY_VALUE, MAINTENANCE, INSPECTION, CONCURRENCY, AUTHENTICATION, UTILITY];
 
 /// Shown after every help text.
 const HINT: &str = "Use \"etcdctl options\" for a list of global command-line options \
@@ -71,13 +73,17 @@ pub(crate) static ROOT: Command = Command {
         check::CHECK,
         compaction::COMPACTION,
         completion::COMPLETION,
+        inspect::CONSOLE,
         defrag::DEFRAG,
         del::DEL,
+        inspect::DOCTOR,
         downgrade::DOWNGRADE,
+        inspect::DU,
         elect::ELECT,
         endpoint::ENDPOINT,
         get::GET,
         utility::HELP,
+        inspect::HISTORY,
         lease::LEASE,
         lock::LOCK,
         make_mirror::MAKE_MIRROR,
@@ -88,6 +94,7 @@ pub(crate) static ROOT: Command = Command {
         revert::REVERT,
         role::ROLE,
         snapshot::SNAPSHOT,
+        inspect::TOP,
         txn::TXN,
         user::USER,
         utility::VERSION_COMMAND,

@@ -48,7 +48,7 @@ fn push_quoted(text: &mut String, c: char) {
 
 /// Returns whether Go prints `c` without an escape. Tested after a letter, since combining marks are printable too.
 fn is_printable(c: char) -> bool {
-    c == '\'' || {
+    matches!(c, ' '..='~') || {
         let mut escaped = "a".to_owned();
         escaped.push(c);
         escaped.escape_debug().skip(1).eq(std::iter::once(c))

@@ -11,8 +11,10 @@ pub mod utl;
 
 mod backup_flags;
 mod command;
+mod console;
 mod exit;
 mod go;
+mod inspect;
 pub mod printer;
 mod program;
 mod progress;

@@ -1,7 +1,7 @@
 //! Texts for people, in the commands that etcd's tools do not have.
 
 use crate::exit::{BAD_FEATURE, Failure};
-use crate::printer::Format;
+use crate::printer::{Format, si_bytes};
 
 /// Returns whether `format` is JSON. The only other form is for people.
 pub(crate) fn is_json(format: Format) -> Result<bool, Failure> {
@@ -36,4 +36,53 @@ pub(crate) fn shell_word(text: &str) -> String {
     } else {
         format!("'{}'", text.replace('\'', r"'\''"))
     }
+}
+
+/// Returns `1.5 MB`.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a figure for people")]
+pub(crate) fn size(bytes: f64) -> String {
+    si_bytes(bytes as u64)
+}
+
+/// Returns `0.42`, `4.2` or `4,200`.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a figure for people")]
+pub(crate) fn rounded(number: f64) -> String {
+    match number {
+        ..1.0 => format!("{number:.2}"),
+        1.0..10.0 => format!("{number:.1}"),
+        _ => grouped(number.round() as u64),
+    }
+}
+
+pub(crate) fn milliseconds(milliseconds: f64) -> String {
+    if milliseconds < 1000.0 {
+        rounded(milliseconds) + " ms"
+    } else {
+        rounded(milliseconds / 1000.0) + " s"
+    }
+}
+
+/// Returns a time in UTC, in a form that `--to-time` and `--since` take.
+pub(crate) fn time(unix_ms: i64) -> String {
+    jiff::Timestamp::from_second(unix_ms / 1000).unwrap_or_default().to_string()
+}
+
+/// Aligns rows below their headings, to the right if a heading begins with `>`.
+pub(crate) fn columns<const N: usize>(
+    headings: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> String {
+    let titles = headings.map(|heading| heading.trim_start_matches('>').to_owned());
+    let rows: Vec<[String; N]> = [titles].into_iter().chain(rows).collect();
+    let widths: [usize; N] = std::array::from_fn(|column| {
+        rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default()
+    });
+    let line = |row: &[String; N]| {
+        let cells = row.iter().zip(widths).zip(headings).map(|((cell, width), heading)| {
+            let padding = " ".repeat(width - cell.chars().count());
+            if heading.starts_with('>') { padding + cell } else { format!("{cell}{padding}") }
+        });
+        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
+    };
+    rows.iter().map(line).collect()
 }

@@ -147,7 +147,7 @@ pub(super) fn is_serializable(consistency: &str) -> Result<bool, Failure> {
 }
 
 /// Returns the key and the end of the range. An empty key stands for all keys if there is a range.
-pub(super) fn range(
+pub(crate) fn range(
     key: Bytes,
     end: Option<Bytes>,
     prefix: bool,

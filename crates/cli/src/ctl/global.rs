@@ -113,7 +113,7 @@ pub(crate) struct Context {
     pub(crate) printer: Printer,
     pub(crate) command_timeout: Duration,
     /// Whether a timeout was given.
-    pub(super) is_timeout_given: bool,
+    pub(crate) is_timeout_given: bool,
 }
 
 impl Context {

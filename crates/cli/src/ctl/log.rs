@@ -17,6 +17,11 @@ pub(super) fn start(is_debug: bool) {
     set_up(Lines { max, write });
 }
 
+/// Prints only errors. A later [`start`] has no effect.
+pub(crate) fn start_quietly() {
+    set_up(Lines { max: Level::ERROR, write });
+}
+
 /// Prints events in the format of `lines`.
 pub(crate) fn set_up(lines: Lines) {
     // If the application has installed a subscriber, that one is used.

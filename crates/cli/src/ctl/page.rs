@@ -7,7 +7,7 @@ use http::Request;
 use super::context::Context;
 
 /// Returns the body of the page at `path`, whatever its status, by the deadline of `client`.
-pub(super) async fn get(
+pub(crate) async fn get(
     context: &Context,
     client: &Client,
     endpoint: &str,

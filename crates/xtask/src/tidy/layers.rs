@@ -86,6 +86,7 @@ const LAYERS: [Crate; 4] = [
                 "corruption",
                 "hashes",
                 "health",
+                "inspect",
                 "kv",
                 "leader_request",
                 "lease",
@@ -113,7 +114,7 @@ const LAYERS: [Crate; 4] = [
             &["listen"],
             &["peer"],
             &["cluster"],
-            &["node_options", "node_start", "server"],
+            &["inspection", "node_options", "node_start", "server"],
         ],
     },
 ];

@@ -1,0 +1,85 @@
+// Which member is slow?
+
+import { chart, color } from "./chart.js";
+import { h } from "./dom.js";
+import { bytes, duration, number, percent } from "./format.js";
+import { LIVE_MS, link, use } from "./state.js";
+import { figure, table } from "./table.js";
+import { badge, bar, card, command, heading, icon, loaded, notes } from "./widgets.js";
+
+/** Commands whose report is a screen. @type {Params} */
+const SCREENS = { "quorate ctl du": "space", "quorate ctl top": "load" };
+
+export const useCluster = () => use("cluster", {}, { everyMs: LIVE_MS });
+
+/** @param {Health} health */
+export const tone = (health) => health.findings[0]?.severity ?? "healthy";
+
+/** @returns {Child} */
+export const cluster = () => [
+  heading("Cluster", "Is every member up, and fast enough?"),
+  loaded(useCluster(), ({ health, charts }) => [
+    summary(health),
+    h("div.slot", {}, health.findings.length > 0 && card("Findings", null, h("ul.findings", {}, health.findings.map(finding)))),
+    members(health),
+    lines(health, charts),
+    notes(health.notes),
+  ], "Asking the members…"),
+];
+
+/** @param {Health} health */
+function summary(health) {
+  const rates = health.members.flatMap((member) => member.requestsPerSecond ?? []);
+  const facts = {
+    "Calls per second": number(rates.length ? rates.reduce((sum, rate) => sum + rate) : null),
+    "Keys": number(health.members.find((member) => member.keys !== null)?.keys),
+    "Revision": health.revision ?? "–",
+  };
+  return h(`div.card.summary.${tone(health)}`, {}, icon(tone(health)),
+    h("div", {}, h("h2", { "aria-live": "polite" }, health.summary), h("p", {}, health.cluster && `Cluster ${health.cluster}`, !health.findings.length && " · no findings")),
+    h("dl", {}, Object.entries(facts).map(([label, value]) => h("div", {}, h("dt", {}, label), h("dd", {}, h("b", {}, value))))));
+}
+
+/** @param {Finding} found */
+function finding({ severity, members, text, remedy, command: line }) {
+  const screen = SCREENS[line ?? ""];
+  return h("li", {}, badge(severity, severity),
+    h("div", {}, h("b", {}, members.length > 0 && `${members.join(", ")}: `, text), h("p", {}, remedy), !screen && command(line)),
+    screen && h("a.button", { href: link(screen) }, `Show the ${screen}`));
+}
+
+/** @param {Health} health */
+function members({ members, findings }) {
+  /** @type {(rule: string, member: Member) => string} */
+  const severity = (rule, { name }) => findings.find((found) => found.rule === rule && found.members.includes(name))?.severity ?? "";
+  /** @type {(rule: string, column: import("./table.js").Column<Member>) => import("./table.js").Column<Member>} */
+  const marked = (rule, column) => ({ ...column, cell: (row) => h(`span.${severity(rule, row) && "badge"}.${severity(rule, row)}`, {}, column.cell?.(row)) });
+  /** @param {Member} member */
+  const share = ({ usedBytes, quotaBytes }) => (usedBytes === null || quotaBytes === null ? null : usedBytes / quotaBytes);
+  return table("Members", members, [
+    {
+      title: "Member",
+      value: (row) => row.name,
+      cell: (row) => h("div.member", { title: `ID ${row.id}` }, h(`span.dot.${color(members.indexOf(row))}`), h("b", {}, row.name), h("small", {}, row.endpoint)),
+    },
+    { title: "Role", value: (row) => row.role, cell: (row) => badge(row.role, { down: "critical", leader: "accent" }[row.role]) },
+    { title: "Software", value: (row) => row.software },
+    marked("lag", figure("Lag", (row) => row.lag, number, "entries")),
+    marked("slow-disk", figure("Fsync p99", (row) => row.fsyncP99Ms, duration, "ms")),
+    figure("Commit p99", (row) => row.commitP99Ms, duration, "ms"),
+    marked("slow-network", figure("Round trip", (row) => row.roundTripMs, duration, "ms")),
+    figure("Memory", (row) => row.memoryBytes, bytes, "bytes"),
+    { title: "Quota used", style: "number", value: share, cell: (row) => [percent(share(row)), share(row) !== null && bar(share(row) ?? 0, severity("quota", row))] },
+  ]);
+}
+
+/** @type {(health: Health, charts: Charts) => Child} */
+function lines({ members }, charts) {
+  /** @param {Figure[][]} all */
+  const named = (all) => all.map((values, place) => ({ name: members[place].name, values }));
+  return h("div.pair", {},
+    chart("Calls per second", charts.timesMs, named(charts.requestsPerSecond), number),
+    chart("Log fsync, p99", charts.timesMs, named(charts.fsyncP99Ms), duration),
+    chart("Database commit, p99", charts.timesMs, named(charts.commitP99Ms), duration),
+    chart("Size that the quota counts", charts.timesMs, named(charts.usedBytes), bytes));
+}

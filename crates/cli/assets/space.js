@@ -1,0 +1,99 @@
+// What fills the database?
+
+import { color } from "./chart.js";
+import { h } from "./dom.js";
+import { bytes, counted, number, percent, segments, time } from "./format.js";
+import { link, use } from "./state.js";
+import { figure, table } from "./table.js";
+import { squarify } from "./treemap.js";
+import { bar, button, card, empty, heading, loaded, notes, place, tiles } from "./widgets.js";
+
+/** @typedef {import("./treemap.js").Box} Box */
+
+const MAP_HEIGHT = 380;
+/** The line with the name of a tile that has tiles inside, and the margin around them. */
+const [CAPTION, MARGIN] = [26, 3];
+/** A smaller tile cannot be pointed at. The table has its row. */
+const LINK_SIDE_MIN = 26;
+
+/** @param {SpaceRow} row */
+const size = (row) => row.liveBytes + row.oldBytes;
+
+/** @param {SpaceRow} row */
+const label = ({ name, kind }) => (kind === "other" ? "(other)" : (segments(name.base64).at(-1)?.text ?? "") + (kind === "longKey" ? "…" : ""));
+
+/** @param {SpaceRow} row */
+function address({ name: { base64 }, kind }) {
+  if (kind === "key") return link("keys", { prefix: segments(base64).at(-2)?.base64, key: base64 });
+  return link(kind === "prefix" ? "space" : "keys", { prefix: base64 });
+}
+
+/** @type {(params: Params) => Child} */
+export function space({ prefix = "" }) {
+  const report = use("space", { key: prefix }, { isKept: true });
+  const read = report.isLoading && use("progress", {}, { everyMs: 400 }).data?.keysRead;
+  const progress = `Measuring…${read ? ` ${counted(read, "key")}` : ""}`;
+  const origin = report.data && `Measured at ${time(report.loadedMs)} on ${report.data.member}`;
+  return [
+    heading("Space", "What fills the database?", h("small", {}, report.data && report.isLoading ? progress : origin), button("Measure again", report.reload)),
+    place("space", prefix),
+    loaded(report, (found) => (size(found.total) ? measured(found) : h("div.card", {}, empty("No key has this prefix, now or in the history."))), progress),
+  ];
+}
+
+/** @param {Space} report */
+function measured({ total, largest, mostRewritten, isPartial, revision }) {
+  // A prefix with nearly everything, such as /registry/, says nothing: its parts take its place.
+  const rows = total.children.flatMap((row) => (row.children.length > 1 && size(row) > 0.8 * size(total) ? row.children : row));
+  rows.sort((one, other) => size(other) - size(one));
+  /** @param {SpaceRow} row */
+  const text = (row) => row.name.text + ({ other: " (other)", longKey: "…" }[String(row.kind)] ?? "");
+  /** @type {import("./table.js").Column<SpaceRow>} */
+  const name = { title: "Key", style: "wide", value: text, cell: (row) => h("a.name", { href: address(row), title: text(row) }, text(row)) };
+  /** @type {import("./table.js").Column<SpaceRow>[]} */
+  const [live, revisions, old] = [
+    figure("Current", (row) => row.liveBytes, bytes, "bytes"),
+    figure("Old revisions", (row) => row.oldRevisions, number),
+    figure("History", (row) => row.oldBytes, bytes, "bytes"),
+  ];
+  return [
+    notes([isPartial && "A compaction was running, so some records are not counted."]),
+    tiles(
+      ["Total", bytes(size(total)), `at revision ${revision}`],
+      ["Keys", number(total.keys), total.keys > 0 && `${bytes(total.liveBytes / total.keys)} each`],
+      ["Current values", bytes(total.liveBytes), `${percent(total.liveBytes / size(total))} of the total`],
+      ["History", bytes(total.oldBytes), `${counted(total.oldRevisions, "old revision")}, until a compaction`]),
+    card("Map", h("small", {}, "Area is size; the hatched part is history"), map(rows)),
+    table("Prefixes", rows, [
+      { ...name, title: "Prefix", cell: (row) => [h(`span.dot.${color(rows.indexOf(row))}`), name.cell?.(row)] },
+      figure("Total", size, bytes, "bytes"),
+      figure("Share", (row) => size(row) / size(total), (share) => [percent(share), bar(share ?? 0)]),
+      figure("Keys", (row) => row.keys, number), live, revisions, old,
+    ]),
+    h("div.pair", {},
+      table("Largest keys", largest, [name, live], { rowsMax: 5, none: "All keys here are deleted." }),
+      table("Most rewritten keys", mostRewritten, [name, revisions, old], { rowsMax: 5, none: "No key has old revisions." })),
+  ];
+}
+
+/** @param {SpaceRow[]} rows */
+function map(rows) {
+  const whole = { x: 0, y: 0, width: Math.max(200, (document.querySelector("main > .stack")?.clientWidth ?? 1000) - 28), height: MAP_HEIGHT };
+  /** @type {(row: SpaceRow, box: Box, classes: string) => Child} */
+  const tile = (row, { x, y, width, height }, classes) => {
+    const style = `left: ${(100 * x) / whole.width}%; width: ${(100 * width) / whole.width}%; top: ${y}px; height: ${height}px; --old: ${(100 * row.oldBytes) / size(row)}%`;
+    const title = `${row.name.text}${row.kind === "other" ? " (other)" : ""}\n${bytes(size(row))}: ${counted(row.keys, "key")}, ${bytes(row.oldBytes)} of history`;
+    if (Math.min(width, height) < LINK_SIDE_MIN) return h(`span.${classes}`, { style, title });
+    const caption = width > 56 && [h("b", {}, label(row)), (height > 44 || classes.includes("group")) && h("span", {}, bytes(size(row)))];
+    // The keyboard reaches inner tiles by opening the outer one.
+    return h(`a.${classes}`, { style, title, href: address(row), tabindex: classes.includes("inner") && "-1" }, caption);
+  };
+  const drawn = squarify(rows.map(size), whole).map((box, number) => {
+    const [row, classes] = [rows[number], rows[number].kind === "other" ? "tile" : `tile.${color(number)}`];
+    const children = [...row.children].sort((one, other) => size(other) - size(one));
+    if (box.width < 120 || box.height < 90 || !children.some((child) => child.kind !== "other" && size(child) > size(row) / 20)) return tile(row, box, classes);
+    const inside = { x: box.x + MARGIN, y: box.y + CAPTION, width: box.width - 2 * MARGIN, height: box.height - CAPTION - MARGIN };
+    return [tile(row, box, `${classes}.group`), squarify(children.map(size), inside).map((part, place) => tile(children[place], part, `${classes}.inner`))];
+  });
+  return h("div.map", { style: `height: ${MAP_HEIGHT}px` }, drawn);
+}

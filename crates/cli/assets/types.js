@@ -1,0 +1,48 @@
+// The reports of src/inspect/ as the page gets them. Only the type checker reads this file.
+
+/**
+ * @typedef {Node | string | null | undefined | false} Leaf
+ * @typedef {Leaf | Child[]} Child
+ * @typedef {Record<string, string | undefined>} Params
+ * @typedef {{text: string, base64: string}} Name
+ * @typedef {number | null} Figure Null is unknown, not zero.
+ *
+ * @typedef {{id: string, name: string, endpoint: string, role: string, software: ?string, lag: Figure, requestsPerSecond: Figure,
+ *   fsyncP99Ms: Figure, commitP99Ms: Figure, roundTripMs: Figure, usedBytes: Figure, quotaBytes: Figure, memoryBytes: Figure, keys: Figure}} Member
+ * @typedef {{rule: string, severity: string, members: string[], text: string, remedy: string, command: ?string}} Finding
+ * @typedef {{summary: string, cluster: ?string, revision: ?string, members: Member[], findings: Finding[], notes: string[]}} Health
+ * @typedef {{timesMs: number[]} & Record<"requestsPerSecond" | "fsyncP99Ms" | "commitP99Ms" | "usedBytes", Figure[][]>} Charts
+ *
+ * @typedef {{name: Name, kind: "prefix" | "key" | "longKey" | "other", keys: number, liveBytes: number, oldRevisions: number, oldBytes: number,
+ *   children: SpaceRow[]}} SpaceRow
+ * @typedef {{member: string, revision: string, isPartial: boolean, total: SpaceRow, largest: SpaceRow[], mostRewritten: SpaceRow[]}} Space
+ *
+ * @typedef {{name: ?Name, requests: number, errors: number, requestsPerSecond: number, receivedBytesPerSecond: number, sentBytesPerSecond: number,
+ *   meanMs: number, isEstimate: boolean}} LoadRow
+ * @typedef {{client: ?string, streams: number, watchers: number, stalled: number, queuedBytes: number}} Watchers
+ * @typedef {{member: string, timeMs: number, tookMs: number, client: string, user: string, method: string, text: string, deleted: Figure,
+ *   revision: ?string, undo: ?string}} Call
+ * @typedef {{seconds: number, total: LoadRow, rates: number[], watchers: Watchers[], slow: Call[], notes: string[]}
+ *   & Record<"clients" | "users" | "methods" | "prefixes", LoadRow[]>} Load
+ *
+ * @typedef {{key: Name, action: string, bytes: number}} Changed
+ * @typedef {{revision: string, timeMs: Figure, put: number, deleted: number, keys: Changed[]}} Change
+ * @typedef {{changes: Change[], until: string, older: ?string, compacted: ?string, notes: string[]}} Page
+ * @typedef {{lines: string[], note: ?string, undo: ?string}} Difference
+ *
+ * @typedef {{entries: {name: Name, label: string, keys: Figure}[], next: ?Name, notes: string[]}} Folder
+ * @typedef {{id: string, secondsLeft: Figure, grantedSeconds: number, keyCount: number, keys: Name[]}} Lease
+ * @typedef {{format: string, text: string, isCut: boolean, editable: ?string}} Value
+ * @typedef {{revision: string, number: number, bytes: number, timeMs: Figure}} Version
+ * @typedef {{name: Name, value: Value, createRevision: string, lease: ?Lease, versions: Version[], notes: string[]}} Key
+ * @typedef {{isWritten: boolean, current: string, difference: Difference}} Outcome
+ *
+ * @typedef {{session: {user: ?string, allowsWrites: boolean, showsSecrets: boolean}, cluster: {health: Health, charts: Charts}, space: Space,
+ *   progress: {keysRead: number}, load: Load, destructive: {calls: Call[], notes: string[]}, history: Page, difference: Difference, folder: Folder,
+ *   key: {key: ?Key}, leases: {count: number, page: Lease[]}, write: Outcome}} Calls
+ */
+
+/**
+ * @template T
+ * @typedef {{data?: T, error?: string, isLoading: boolean, loadedMs: number, reload: () => void}} Resource
+ */

@@ -1,0 +1,84 @@
+//! `doctor`.
+
+use std::time::Duration;
+
+use super::{command, paragraphs, show};
+use crate::command::{Command, Invocation, run};
+use crate::exit::{ERROR, Failure};
+use crate::inspect::cluster::Cluster;
+use crate::inspect::health::{Health, MemberHealth};
+use crate::inspect::rules::{Finding, Severity};
+use crate::progress::while_waiting;
+use crate::text::{columns, grouped, milliseconds, rounded, size};
+
+/// Rates and percentiles need two readings.
+const PAUSE: Duration = Duration::from_secs(2);
+
+pub(crate) const DOCTOR: Command =
+    command("doctor", "Checks all members, and says what to do about each finding", run!(run));
+
+async fn run(invocation: Invocation) -> Result<(), Failure> {
+    let [] = invocation.texts("doctor takes no arguments")?;
+    let cluster = Cluster::new(&invocation)?;
+    let measured = async {
+        cluster.survey().await?;
+        tokio::time::sleep(PAUSE).await;
+        cluster.survey().await
+    };
+    while_waiting("measuring", measured).await?;
+    let health = cluster.health();
+    show(&cluster, &health, text)?;
+    let is_critical = health.findings.iter().any(|finding| finding.severity == Severity::Critical);
+    if is_critical { Err(Failure::silent(ERROR)) } else { Ok(()) }
+}
+
+fn text(health: &Health) -> String {
+    let headings = [
+        "MEMBER",
+        "ROLE",
+        "SOFTWARE",
+        ">CALLS/S",
+        ">LAG",
+        ">FSYNC P99",
+        ">COMMIT P99",
+        ">ROUND TRIP",
+        ">SIZE",
+        ">QUOTA",
+    ];
+    let mut parts =
+        vec![format!("{}.", health.summary), columns(headings, health.members.iter().map(row))];
+    parts.extend(health.findings.iter().map(finding));
+    parts.extend(health.findings.is_empty().then(|| "No findings.".to_owned()));
+    parts.push(health.notes.join("\n"));
+    paragraphs(parts)
+}
+
+fn row(MemberHealth { name, role, software, figures, .. }: &MemberHealth) -> [String; 10] {
+    let cells = [
+        Some(name.clone()),
+        Some((*role).to_owned()),
+        software.clone(),
+        figures.requests_per_second.map(rounded),
+        figures.lag.map(grouped),
+        figures.fsync_p99_ms.map(milliseconds),
+        figures.commit_p99_ms.map(milliseconds),
+        figures.round_trip_ms.map(milliseconds),
+        figures.used_bytes.map(size),
+        figures
+            .used_bytes
+            .zip(figures.quota_bytes)
+            .map(|(used, quota)| format!("{:.0} %", 100.0 * used / quota)),
+    ];
+    cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
+}
+
+fn finding(Finding { severity, members, text, remedy, command, .. }: &Finding) -> String {
+    let label = if *severity == Severity::Critical { "CRITICAL" } else { "warning" };
+    let subject = if members.is_empty() { String::new() } else { members.join(", ") + ": " };
+    let command =
+        command.as_ref().map(|command| format!("\n          $ {command}")).unwrap_or_default();
+    format!(
+        "{label:<9} {subject}{text}.\n          {}{command}",
+        remedy.replace(". ", ".\n          ")
+    )
+}

@@ -1,0 +1,185 @@
+//! `history`.
+
+use serde::Serialize;
+
+use super::{HIDE, SHOW_SECRETS, command, paragraphs, secrets, show};
+use crate::backup_flags;
+use crate::command::{Command, Flag, Invocation, Kind, run};
+use crate::exit::Failure;
+use crate::inspect::Problem;
+use crate::inspect::calls::Call;
+use crate::inspect::cluster::Cluster;
+use crate::inspect::history::{Change, Page, Query, REVISIONS_MAX};
+use crate::inspect::name::{Name, Revision};
+use crate::progress::while_waiting;
+use crate::text::{columns, counted, grouped, time};
+
+const DELETIONS: Flag = Flag::switch("deletions", "Show only deletions");
+const DIFF: Flag =
+    Flag::switch("diff", "Show how the values have changed (default: for a single key)");
+const LIMIT: Flag = Flag::with("limit", Kind::Uint, "20", "Revisions to show, at most 200");
+const PREFIX: Flag = Flag::switch("prefix", "Show the changes of keys with matching prefix");
+const REV: Flag = Flag::int("rev", "The newest revision to show");
+const SINCE: Flag = Flag::text(
+    "since",
+    "The oldest time to show: 2026-12-27T14:02:07Z, 14:02 in local time, or 15m for that long ago",
+);
+
+pub(crate) const HISTORY: Command = command(
+    "history [key]",
+    "Shows the last changes with their times, and who has made large deletions",
+    run!(run),
+)
+.flags(&[DELETIONS, DIFF, HIDE, LIMIT, PREFIX, REV, SHOW_SECRETS, SINCE]);
+
+#[derive(Serialize)]
+struct History {
+    #[serde(flatten)]
+    page: Page,
+    /// Without a key all destructive calls, and otherwise those of the changes.
+    calls: Vec<Call>,
+}
+
+async fn run(invocation: Invocation) -> Result<(), Failure> {
+    let (values, key) = (&invocation.values, invocation.bytes(0));
+    let (Ok(limit @ 1..=REVISIONS_MAX), 0 | 1) =
+        (values.unsigned(&LIMIT).try_into(), invocation.arguments.len())
+    else {
+        return Err(Failure::bad_arguments(
+            "history takes at most one key, and a --limit of 1 to 200",
+        ));
+    };
+    let since = backup_flags::time(values, &SINCE)?.map(|time| time.0);
+    let cluster = Cluster::new(&invocation)?;
+    let after = match since {
+        Some(since) => cluster.revision_at(since).await?,
+        None => None,
+    };
+    let query = Query {
+        is_prefix: key.is_none() || values.bool(&PREFIX),
+        key: Name(key.clone().unwrap_or_default()),
+        only_deletions: values.bool(&DELETIONS),
+        until: Some(Revision(values.int(&REV))).filter(|revision| revision.0 > 0),
+        after: after.unwrap_or_default(),
+        limit,
+    };
+    let mut page = while_waiting("searching", Box::pin(search(&cluster, &query))).await?;
+    if if values.is_set(DIFF.name) { values.bool(&DIFF) } else { !query.is_prefix } {
+        for change in &mut page.changes {
+            for changed in &mut change.keys {
+                changed.difference = Some(
+                    cluster.difference(&secrets(values), &changed.key, change.revision).await?,
+                );
+            }
+        }
+    }
+    let mut calls = Vec::new();
+    if let Ok(destructive) = cluster.destructive().await {
+        let is_shown = |call: &Call| {
+            key.is_none()
+                || page.changes.iter().any(|change| Some(change.revision) == call.revision)
+        };
+        calls.extend(
+            destructive
+                .calls
+                .into_iter()
+                .filter(|call| is_shown(call) && Some(call.time_ms) >= since)
+                .take(limit),
+        );
+        page.notes.extend(destructive.notes.into_iter().filter(|_| key.is_none()));
+    }
+    show(&cluster, &History { page, calls }, text)
+}
+
+/// Goes on where a page has run out of time.
+async fn search(cluster: &Cluster, query: &Query) -> Result<Page, Problem> {
+    let mut page = cluster.history(query).await?;
+    while page.older.is_some() && page.changes.len() < query.limit {
+        let next = cluster
+            .history(&Query {
+                until: page.older,
+                limit: query.limit - page.changes.len(),
+                ..query.clone()
+            })
+            .await?;
+        page.changes.extend(next.changes);
+        page = Page {
+            older: next.older,
+            compacted: next.compacted,
+            notes: page.notes.max(next.notes),
+            ..page
+        };
+    }
+    Ok(page)
+}
+
+fn text(History { page, calls }: &History) -> String {
+    let changes = if page.changes.is_empty() {
+        "No changes.".to_owned()
+    } else {
+        page.changes.iter().map(change).collect()
+    };
+    let call = |call: &Call| {
+        let deleted = call
+            .deleted
+            .map(|keys| format!(": deleted {}", counted(keys, "key")))
+            .unwrap_or_default();
+        [
+            time(call.time_ms),
+            call.client.clone(),
+            call.user.clone(),
+            format!("{} {}{deleted}", call.method, call.text),
+        ]
+    };
+    let callers = if calls.is_empty() {
+        String::new()
+    } else {
+        columns(["TIME", "CLIENT", "USER", "DELETIONS AND ADMINISTRATION"], calls.iter().map(call))
+    };
+    let undo = calls
+        .iter()
+        .find(|call| call.deleted.is_some())
+        .and_then(|call| call.undo.as_ref())
+        .map(|undo| format!("To bring back the last deletion: {undo}"));
+    let end = match (page.older, page.compacted) {
+        (Some(Revision(older)), _) => Some(format!("For older changes, add --rev {older}.")),
+        (None, compacted) => compacted
+            .map(|Revision(first)| format!("The history before revision {first} is compacted.")),
+    };
+    paragraphs([
+        changes,
+        callers,
+        undo.into_iter().chain(end).chain(page.notes.clone()).collect::<Vec<_>>().join("\n"),
+    ])
+}
+
+fn change(change: &Change) -> String {
+    let head = format!(
+        "{:<20}  revision {}",
+        change.time_ms.map_or_else(|| "-".to_owned(), time),
+        change.revision.0
+    );
+    let (count, mut lines) = (change.put + change.deleted, Vec::new());
+    lines.extend((count > 1).then(|| {
+        format!("{head}  deleted {}, put {}", counted(change.deleted, "key"), grouped(change.put))
+    }));
+    for changed in &change.keys {
+        lines.push(format!(
+            "{}  {} {}",
+            if count > 1 { "" } else { &head },
+            changed.action,
+            changed.key.text()
+        ));
+        let difference = changed
+            .difference
+            .iter()
+            .flat_map(|it| it.lines.iter().map(String::as_str).chain(it.note));
+        lines.extend(difference.map(|line| format!("    {line}")));
+    }
+    lines.extend(
+        Some(count - change.keys.len() as u64)
+            .filter(|more| *more > 0)
+            .map(|more| format!("  and {} more", grouped(more))),
+    );
+    lines.join("\n") + "\n"
+}

@@ -1,0 +1,343 @@
+//! Finds the members, and asks each for its state.
+//!
+//! The given endpoints are asked beside the advertised ones, which may be out of reach behind a tunnel. An answer counts for
+//! the member whose id it has, whichever address it came from.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use client::{Client, Code};
+use futures_util::future::join_all;
+use proto::etcdserverpb::{self as pb, StatusResponse};
+use proto::quoratepb::InfoResponse;
+
+use super::Problem;
+use super::metrics::Metrics;
+use super::name::escaped;
+use crate::command::Invocation;
+use crate::ctl::global::Context;
+use crate::ctl::{log, page};
+use crate::exit::Failure;
+
+/// How long one member may hold up a report, unless `--command-timeout` is given.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Pages that ask within this time share a survey.
+const FRESH: Duration = Duration::from_millis(1500);
+/// For this long a survey says well enough whom to ask.
+const RECENT: Duration = Duration::from_secs(10);
+const KEPT: Duration = Duration::from_mins(15);
+/// Enough for a revision that deletes a million keys.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
+
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    pub(crate) context: Context,
+    /// By their endpoints. They have logged in.
+    clients: RefCell<BTreeMap<Vec<String>, Client>>,
+    /// The oldest first.
+    surveys: RefCell<VecDeque<Rc<Survey>>>,
+    surveying: tokio::sync::Mutex<()>,
+}
+
+/// All members at one moment.
+#[derive(Debug)]
+pub(crate) struct Survey {
+    pub(super) ended: Instant,
+    pub(super) time_ms: i64,
+    pub(super) members: Vec<Member>,
+    /// Whether a voter has answered at one of the given endpoints.
+    pub(super) are_endpoints_up: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(super) listed: pb::Member,
+    pub(super) reading: Result<Reading, Problem>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Reading {
+    pub(super) endpoint: String,
+    pub(super) status: StatusResponse,
+    /// Empty if they cannot be read.
+    pub(super) metrics: Metrics,
+    pub(super) info: Result<InfoResponse, Problem>,
+    pub(super) is_auth_enabled: Option<bool>,
+}
+
+type Probed = Result<(Reading, Vec<pb::Member>), Problem>;
+
+impl Cluster {
+    pub(crate) fn new(invocation: &Invocation) -> Result<Self, Failure> {
+        // Reports name the members that fail; the client's warnings would repeat that for every attempt.
+        if !invocation.values.is_set("debug") {
+            log::start_quietly();
+        }
+        let mut context = Context::new(invocation)?;
+        let config = &mut context.config;
+        config.response_bytes_max =
+            config.response_bytes_max.min(RESPONSE_BYTES_MAX.max(config.request_bytes_max));
+        let (clients, surveys, surveying) = Default::default();
+        Ok(Self { context, clients, surveys, surveying })
+    }
+
+    /// Asks all members now. Fails only if none has ever answered.
+    pub(crate) async fn survey(&self) -> Result<Rc<Survey>, Problem> {
+        let _turn = self.surveying.lock().await;
+        if let Some(fresh) = self.last(FRESH) {
+            return Ok(fresh);
+        }
+        let survey = Rc::new(Box::pin(self.ask_everywhere()).await?);
+        let mut surveys = self.surveys.borrow_mut();
+        surveys.retain(|survey| survey.ended.elapsed() < KEPT);
+        surveys.push_back(Rc::clone(&survey));
+        Ok(survey)
+    }
+
+    pub(super) async fn recent(&self) -> Result<Rc<Survey>, Problem> {
+        match self.last(RECENT) {
+            Some(recent) => Ok(recent),
+            None => self.survey().await,
+        }
+    }
+
+    /// Returns the surveys of the last 15 minutes, the oldest first.
+    pub(super) fn surveys(&self) -> Vec<Rc<Survey>> {
+        self.surveys.borrow().iter().cloned().collect()
+    }
+
+    fn last(&self, age_max: Duration) -> Option<Rc<Survey>> {
+        self.surveys.borrow().back().filter(|survey| survey.ended.elapsed() < age_max).cloned()
+    }
+
+    /// Returns a client for keys, without a deadline, and whether its reads have to be serializable. It sees what `get` sees.
+    pub(crate) async fn data(&self) -> Result<(Client, bool), Problem> {
+        let given = self.context.config.endpoints.clone();
+        // A user who may not ask for the status may still read keys.
+        let Ok(survey) = self.recent().await else { return Ok((self.client(given).await?, false)) };
+        let voters = survey.up().filter(|(member, _)| !member.listed.is_learner);
+        let others: Vec<String> = voters.map(|(_, reading)| reading.endpoint.clone()).collect();
+        let endpoints = if survey.are_endpoints_up || others.is_empty() { given } else { others };
+        Ok((self.client(endpoints).await?, !survey.has_leader()))
+    }
+
+    /// Makes a call of the Inspect service to all members. Returns the answers by name, and a sentence for each other member.
+    pub(super) async fn ask_all<T>(
+        &self,
+        call: impl AsyncFn(Client) -> Result<T, client::Error>,
+    ) -> Result<(Vec<(String, T)>, Vec<String>), Problem> {
+        let survey = self.recent().await?;
+        let ask = async |member| -> Result<T, Problem> {
+            Ok(call(self.inspected(member).await?.with_timeout(self.timeout())).await?)
+        };
+        let (mut answers, mut missing) = (Vec::new(), Vec::new());
+        for (member, answer) in
+            survey.members.iter().zip(join_all(survey.members.iter().map(ask)).await)
+        {
+            match answer {
+                Ok(answer) => answers.push((member.name(), answer)),
+                Err(Problem(why)) => missing.push(format!("{}: {why}", member.name())),
+            }
+        }
+        Ok((answers, missing))
+    }
+
+    /// Returns a client of `member`, if that serves the Inspect service to this user.
+    pub(super) async fn inspected(&self, member: &Member) -> Result<Client, Problem> {
+        let reading =
+            member.reading.as_ref().map_err(|_cause| Problem("it does not answer".to_owned()))?;
+        reading.info.as_ref().map_err(Clone::clone)?;
+        self.client(vec![reading.endpoint.clone()]).await
+    }
+
+    fn timeout(&self) -> Duration {
+        if self.context.is_timeout_given { self.context.command_timeout } else { TIMEOUT }
+    }
+
+    async fn client(&self, endpoints: Vec<String>) -> Result<Client, Problem> {
+        if let Some(client) = self.clients.borrow().get(&endpoints) {
+            return Ok(client.clone());
+        }
+        let client = Client::open(client::Config {
+            endpoints: endpoints.clone(),
+            ..self.context.config.clone()
+        })?;
+        Box::pin(client.log_in(self.timeout())).await.map_err(|error| match error.code() {
+            Some(Code::InvalidArgument) => error.into(),
+            _ => Problem(format!(
+                "{} (a login with a password needs a quorum; one with a certificate does not)",
+                Problem::from(error).0
+            )),
+        })?;
+        self.clients.borrow_mut().insert(endpoints, client.clone());
+        Ok(client)
+    }
+
+    async fn ask_everywhere(&self) -> Result<Survey, Problem> {
+        let (given, time_ms) =
+            (&self.context.config.endpoints, jiff::Timestamp::now().as_millisecond());
+        let known = self.last(Duration::MAX);
+        let mut listed: Vec<pb::Member> = known
+            .iter()
+            .flat_map(|survey| &survey.members)
+            .map(|member| member.listed.clone())
+            .collect();
+        let mut probed: BTreeMap<String, Probed> = BTreeMap::new();
+        // The first answers may name members that were not known.
+        for _round in 0..2 {
+            let all = given.iter().chain(listed.iter().flat_map(|member| &member.client_urls));
+            let new: BTreeMap<_, _> = all
+                .rev()
+                .map(|url| (address(url), url))
+                .filter(|(key, _)| !probed.contains_key(*key))
+                .collect();
+            let answers = join_all(new.values().map(|endpoint| self.probe(endpoint))).await;
+            probed.extend(new.into_keys().map(str::to_owned).zip(answers));
+            // An advertised address may lead to another cluster from here.
+            let first = given.iter().filter_map(|url| probed[address(url)].as_ref().ok());
+            let is_known = |(reading, _): &&(Reading, _)| {
+                listed.iter().any(|member| member.id == reading.id())
+            };
+            let lists = first
+                .chain(probed.values().flatten().filter(is_known))
+                .filter(|(_, list)| !list.is_empty());
+            if let Some((_, list)) =
+                lists.max_by_key(|(reading, _)| reading.status.raft_applied_index)
+            {
+                listed = list.clone();
+            }
+        }
+        if listed.is_empty() {
+            let cause = |answer: &Probed| {
+                answer.as_ref().err().map_or_else(
+                    || "it does not list the members".to_owned(),
+                    |cause| cause.0.clone(),
+                )
+            };
+            let causes: Vec<_> = probed
+                .iter()
+                .map(|(endpoint, answer)| format!("{endpoint}: {}", cause(answer)))
+                .collect();
+            return Err(Problem(format!("no member reports its state. {}", causes.join("; "))));
+        }
+        let are_endpoints_up = given.iter().any(|url| {
+            probed[address(url)].as_ref().is_ok_and(|(reading, _)| !reading.status.is_learner)
+        });
+        listed.sort_by(|one, other| one.name.cmp(&other.name));
+        let members = listed
+            .into_iter()
+            .map(|listed| Member { reading: reading_of(&listed, &probed), listed })
+            .collect();
+        Ok(Survey { ended: Instant::now(), time_ms, members, are_endpoints_up })
+    }
+
+    async fn probe(&self, endpoint: &str) -> Probed {
+        let client = self.client(vec![endpoint.to_owned()]).await?.with_timeout(self.timeout());
+        let status = client.status().await?;
+        let metrics = page::get(&self.context, &client, endpoint, "/metrics");
+        let (list, metrics, info) =
+            tokio::join!(client.member_list(false), metrics, client.inspect_info());
+        let info = info.map_err(|error| match error.code() {
+            Some(Code::Unimplemented) => {
+                Problem("etcd does not report this, nor does an older Quorate".to_owned())
+            }
+            Some(Code::PermissionDenied) => Problem("this needs the role root".to_owned()),
+            _ => error.into(),
+        });
+        // `AuthStatus` would add an entry to etcd's log each time. A read without a user shows the same.
+        let is_auth_enabled = match &info {
+            Ok(info) => Some(info.is_auth_enabled),
+            Err(_) if self.has_credentials() => None,
+            Err(_) => {
+                let read = pb::RangeRequest {
+                    key: "health".into(),
+                    serializable: true,
+                    count_only: true,
+                    ..Default::default()
+                };
+                client.range(read).await.ok().map(|_response| false)
+            }
+        };
+        let reading = Reading {
+            endpoint: endpoint.to_owned(),
+            status,
+            metrics: Metrics::parse(&metrics.unwrap_or_default()),
+            info,
+            is_auth_enabled,
+        };
+        Ok((reading, list.map(|list| list.members).unwrap_or_default()))
+    }
+
+    fn has_credentials(&self) -> bool {
+        let config = &self.context.config;
+        config.credentials.is_some() || config.tls.as_ref().is_some_and(|tls| tls.cert.is_some())
+    }
+
+    /// Returns the user that `ctl` has logged in as, if its options say.
+    pub(crate) fn user(&self) -> Option<String> {
+        if let Some(client::Credentials::Password { user, .. }) = &self.context.config.credentials {
+            return Some(user.clone());
+        }
+        let chain =
+            client::tls::read_certificates(self.context.config.tls.as_ref()?.cert.as_ref()?)
+                .ok()?;
+        Some(client::x509::Certificate::parse(chain.first()?).ok()?.common_name().to_owned())
+    }
+}
+
+fn address(endpoint: &str) -> &str {
+    endpoint.trim_start_matches("http://").trim_start_matches("https://")
+}
+
+/// Prefers the member's own addresses: a given endpoint may be a proxy, with the metrics of a proxy.
+fn reading_of(member: &pb::Member, probed: &BTreeMap<String, Probed>) -> Result<Reading, Problem> {
+    let mut own = member.client_urls.iter().filter_map(|url| probed.get(address(url)));
+    if let Some((reading, _)) =
+        own.clone().chain(probed.values()).flatten().find(|(reading, _)| reading.id() == member.id)
+    {
+        return Ok(reading.clone());
+    }
+    Err(match own.next() {
+        Some(Err(cause)) => cause.clone(),
+        Some(Ok(_)) => Problem(
+            "another member answers at its address; add its real one to --endpoints".to_owned(),
+        ),
+        None => Problem("it was added, and has not started yet".to_owned()),
+    })
+}
+
+impl Survey {
+    pub(super) fn up(&self) -> impl Iterator<Item = (&Member, &Reading)> + Clone {
+        self.members.iter().filter_map(|member| Some((member, member.reading.as_ref().ok()?)))
+    }
+
+    pub(super) fn has_leader(&self) -> bool {
+        self.up().any(|(_, reading)| reading.status.leader != 0)
+    }
+
+    pub(super) fn reading(&self, id: u64) -> Option<&Reading> {
+        self.up().map(|(_, reading)| reading).find(|reading| reading.id() == id)
+    }
+}
+
+impl Member {
+    pub(super) fn name(&self) -> String {
+        if self.listed.name.is_empty() {
+            format!("{:x}", self.listed.id)
+        } else {
+            escaped(self.listed.name.as_bytes())
+        }
+    }
+}
+
+impl Reading {
+    pub(super) fn id(&self) -> u64 {
+        self.status.header.unwrap_or_default().member_id
+    }
+
+    pub(super) fn revision(&self) -> i64 {
+        self.status.header.unwrap_or_default().revision
+    }
+}

@@ -1,0 +1,308 @@
+//! The newest revisions that have changed a key or prefix. It uses etcd's API; only times come from the Inspect service.
+//!
+//! A watch reads forward. So the search goes back in windows that grow, and keeps the end of each.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use client::{Client, Watcher};
+use proto::etcdserverpb::watch_create_request::FilterType;
+use proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
+use proto::mvccpb::event::EventType;
+use proto::mvccpb::{Event, KeyValue};
+use proto::quoratepb::TimesRequest;
+use serde::{Deserialize, Serialize};
+
+use super::Problem;
+use super::calls::undo;
+use super::cluster::Cluster;
+use super::name::{Name, Revision};
+use super::value::{Difference, Secrets};
+use crate::ctl::get::range;
+
+pub(crate) const REVISIONS_MAX: usize = 200;
+/// Keys that are named for one revision.
+const KEYS_MAX: usize = 5;
+const WINDOW_GROWTH: i64 = 8;
+/// After this time no further window is begun, and the page says where it has stopped.
+const SEARCH_TIME: Duration = Duration::from_secs(2);
+const WINDOW_TIMEOUT: Duration = Duration::from_mins(2);
+/// A member ignores a progress request while the watcher is behind.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(25);
+
+#[derive(Debug, Default, Clone, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Query {
+    pub(crate) key: Name,
+    pub(crate) is_prefix: bool,
+    pub(crate) only_deletions: bool,
+    /// The newest revision to look at; by default the current one.
+    pub(crate) until: Option<Revision>,
+    /// Only later revisions are looked at.
+    pub(crate) after: Revision,
+    pub(crate) limit: usize,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Page {
+    /// The newest first.
+    pub(crate) changes: Vec<Change>,
+    pub(crate) until: Revision,
+    /// The `until` of the next page, if there may be one.
+    pub(crate) older: Option<Revision>,
+    /// Where the history begins, if the search has come to a compaction.
+    pub(crate) compacted: Option<Revision>,
+    pub(crate) notes: Vec<String>,
+}
+
+/// One revision.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Change {
+    pub(crate) revision: Revision,
+    pub(crate) time_ms: Option<i64>,
+    pub(crate) put: u64,
+    pub(crate) deleted: u64,
+    /// The first few.
+    pub(crate) keys: Vec<Changed>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Changed {
+    pub(crate) key: Name,
+    /// `created`, `updated` or `deleted`.
+    pub(crate) action: &'static str,
+    pub(crate) bytes: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) difference: Option<Difference>,
+}
+
+impl Cluster {
+    pub(crate) async fn history(&self, query: &Query) -> Result<Page, Problem> {
+        let ((client, serializable), started) = (self.data().await?, Instant::now());
+        let (key, range_end) = range(query.key.0.clone(), None, query.is_prefix, false);
+        let probe = RangeRequest {
+            key: key.clone(),
+            count_only: true,
+            serializable,
+            ..RangeRequest::default()
+        };
+        let current = client
+            .with_timeout(self.context.command_timeout)
+            .range(probe)
+            .await?
+            .header
+            .unwrap_or_default()
+            .revision;
+        let filters =
+            if query.only_deletions { vec![FilterType::Noput.into()] } else { Vec::new() };
+        let watch = WatchCreateRequest { key, range_end, filters, ..WatchCreateRequest::default() };
+        let (until, limit) = (
+            query.until.map_or(current, |until| until.0.min(current)),
+            query.limit.clamp(1, REVISIONS_MAX),
+        );
+        let mut page = Page {
+            changes: Vec::new(),
+            until: Revision(until),
+            older: None,
+            compacted: None,
+            notes: Vec::new(),
+        };
+        // Revision 1 is the empty store.
+        let (mut floor, mut last) = (query.after.0.saturating_add(1).max(2), until);
+        while last >= floor
+            && page.changes.len() < limit
+            && (last == until || started.elapsed() < SEARCH_TIME)
+        {
+            let first = last
+                .saturating_sub((until - last).max(32).saturating_mul(WINDOW_GROWTH))
+                .max(floor);
+            let window = window(
+                &client,
+                WatchCreateRequest { start_revision: first, ..watch.clone() },
+                last,
+                limit - page.changes.len(),
+            );
+            match client.with_timeout(WINDOW_TIMEOUT).bound(window).await?? {
+                Ok(changes) => {
+                    page.changes.extend(changes.into_iter().rev());
+                    last =
+                        page.changes.get(limit - 1).map_or(first, |change| change.revision.0) - 1;
+                }
+                Err(compacted) => {
+                    (floor, page.compacted) = (compacted.0.max(first + 1), Some(compacted))
+                }
+            }
+        }
+        page.older = (last >= floor).then_some(Revision(last));
+        let (times, note) =
+            self.times(page.changes.iter().map(|change| change.revision.0).collect()).await;
+        page.changes.iter_mut().zip(times).for_each(|(change, time)| change.time_ms = time);
+        page.notes.extend(note);
+        Ok(page)
+    }
+
+    /// Returns when `revisions` were applied, and why some times are missing.
+    pub(super) async fn times(&self, revisions: Vec<i64>) -> (Vec<Option<i64>>, Option<String>) {
+        let request = TimesRequest { revisions, time_ms: 0 };
+        let (answers, missing) = self
+            .ask_all(async |client| client.inspect_times(request.clone()).await)
+            .await
+            .unwrap_or_default();
+        // A member that was paused has applied them late.
+        let time = |place: usize| {
+            answers
+                .iter()
+                .filter_map(|(_, times)| times.times_ms.get(place).copied())
+                .filter(|time| *time > 0)
+                .min()
+        };
+        let times: Vec<_> = (0..request.revisions.len()).map(time).collect();
+        let note = times.contains(&None).then(|| {
+            match answers.iter().map(|(_, times)| times.first_time_ms).min() {
+                Some(first) => format!(
+                    "Members know the times of revisions since {}.",
+                    crate::text::time(first)
+                ),
+                None => {
+                    format!("No member reports the times of revisions. {}.", missing.join("; "))
+                }
+            }
+        });
+        (times, note)
+    }
+
+    /// Returns the revision at `time_ms`; `None` if no member knows it.
+    pub(crate) async fn revision_at(&self, time_ms: i64) -> Result<Option<Revision>, Problem> {
+        let (answers, _) = self
+            .ask_all(async |client| {
+                client.inspect_times(TimesRequest { revisions: Vec::new(), time_ms }).await
+            })
+            .await?;
+        Ok(answers
+            .iter()
+            .map(|(_, times)| times.revision)
+            .filter(|revision| *revision > 0)
+            .max()
+            .map(Revision))
+    }
+
+    /// Reads a key at `revision`, or with 0 as it is now.
+    pub(crate) async fn version(
+        &self,
+        key: &Name,
+        revision: i64,
+    ) -> Result<Result<Option<KeyValue>, Compacted>, Problem> {
+        let (client, serializable) = self.data().await?;
+        let request =
+            RangeRequest { key: key.0.clone(), revision, serializable, ..RangeRequest::default() };
+        match Box::pin(client.with_timeout(self.context.command_timeout).range(request)).await {
+            Err(error) if error.is_compacted() => Ok(Err(Compacted)),
+            response => Ok(Ok(response?.kvs.pop())),
+        }
+    }
+
+    /// Returns what `revision` has done to `key`.
+    pub(crate) async fn difference(
+        &self,
+        secrets: &Secrets,
+        key: &Name,
+        Revision(revision): Revision,
+    ) -> Result<Difference, Problem> {
+        let after = self.version(key, revision).await??.map(|found| found.value);
+        let Ok(before) = self.version(key, (revision - 1).max(1)).await? else {
+            let difference = secrets.difference(key, None, after.as_deref());
+            return Ok(Difference {
+                note: difference.note.or(Some("The version before is compacted.")),
+                ..difference
+            });
+        };
+        let difference = secrets.difference(
+            key,
+            before.as_ref().map(|found| &found.value[..]),
+            after.as_deref(),
+        );
+        Ok(Difference {
+            undo: undo(&key.0, &[], revision).filter(|_| after.is_none()),
+            ..difference
+        })
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Compacted;
+
+impl From<Compacted> for Problem {
+    fn from(_: Compacted) -> Self {
+        Self("that revision is compacted; a continuous backup may still have it".to_owned())
+    }
+}
+
+/// Returns the last `limit` changes of `watch` up to revision `last`, or the revision of a compaction that is in the way.
+async fn window(
+    client: &Client,
+    watch: WatchCreateRequest,
+    last: i64,
+    limit: usize,
+) -> Result<Result<VecDeque<Change>, Revision>, client::Error> {
+    let stream = client.watch_stream(false);
+    let (mut watcher, mut changes) = (stream.create(watch).await, VecDeque::new());
+    loop {
+        let Ok(response) = tokio::time::timeout(PROGRESS_INTERVAL, watcher.next()).await else {
+            stream.request_progress().await;
+            continue;
+        };
+        let response = response.ok_or(client::Error::StreamEnded)??;
+        if response.compact_revision != 0 {
+            return Ok(Err(Revision(response.compact_revision)));
+        }
+        if response.canceled {
+            return Err(Watcher::cause(&response));
+        }
+        let revision = |event: &Event| event.kv.as_ref().map_or(0, |found| found.mod_revision);
+        for events in response
+            .events
+            .chunk_by(|one, other| revision(one) == revision(other))
+            .filter(|events| revision(&events[0]) <= last)
+        {
+            changes.push_back(Change::new(revision(&events[0]), events));
+            changes.drain(..changes.len().saturating_sub(limit));
+        }
+        if response
+            .events
+            .last()
+            .map_or_else(|| response.header.unwrap_or_default().revision, revision)
+            >= last
+        {
+            return Ok(Ok(changes));
+        }
+    }
+}
+
+impl Change {
+    fn new(revision: i64, events: &[Event]) -> Self {
+        let deleted = events.iter().filter(|event| event.r#type() == EventType::Delete).count();
+        let keys =
+            events.iter().take(KEYS_MAX).filter_map(|event| event.kv.as_ref()).map(|found| {
+                let action = match found.version {
+                    0 => "deleted",
+                    1 => "created",
+                    _ => "updated",
+                };
+                Changed {
+                    key: Name::of(&found.key),
+                    action,
+                    bytes: found.value.len(),
+                    difference: None,
+                }
+            });
+        Self {
+            revision: Revision(revision),
+            time_ms: None,
+            put: (events.len() - deleted) as u64,
+            deleted: deleted as u64,
+            keys: keys.collect(),
+        }
+    }
+}

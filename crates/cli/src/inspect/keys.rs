@@ -1,0 +1,293 @@
+//! Keys as a tree of folders, one key with its versions, and leases. It uses etcd's API, a page at a time.
+
+use bytes::Bytes;
+use client::{Client, prefix_end};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use proto::authpb::permission::Type;
+use proto::etcdserverpb::{AuthRoleGetRequest, AuthUserGetRequest, RangeRequest};
+use serde::Serialize;
+
+use super::Problem;
+use super::cluster::Cluster;
+use super::name::{Name, Revision};
+use super::value::{Secrets, Value};
+use crate::ctl::get::range;
+
+const ENTRIES_MAX: usize = 200;
+const READ_KEYS: i64 = 1000;
+const READS_MAX: usize = 20;
+const VERSIONS_MAX: usize = 20;
+const LEASES_MAX: usize = 50;
+const LEASE_KEYS_MAX: usize = 3;
+/// The end of a range that has none.
+const NO_END: &[u8] = b"\0";
+
+type Range = (Bytes, Bytes);
+
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Folder {
+    entries: Vec<Entry>,
+    /// Where the next page begins.
+    next: Option<Name>,
+    notes: Vec<&'static str>,
+    #[serde(skip)]
+    reads: usize,
+}
+
+#[derive(Debug, Serialize)]
+struct Entry {
+    name: Name,
+    /// The name without the folder's.
+    label: String,
+    /// The number of keys in a folder; none for a key.
+    keys: Option<i64>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Key {
+    name: Name,
+    value: Value,
+    create_revision: Revision,
+    lease: Option<Lease>,
+    /// The current one first.
+    versions: Vec<Version>,
+    notes: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Version {
+    revision: Revision,
+    number: i64,
+    bytes: usize,
+    time_ms: Option<i64>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Leases {
+    count: usize,
+    page: Vec<Lease>,
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Lease {
+    id: String,
+    /// None if the lease has ended or cannot be read.
+    seconds_left: Option<i64>,
+    granted_seconds: i64,
+    key_count: usize,
+    keys: Vec<Name>,
+}
+
+impl Cluster {
+    /// Lists the keys and folders directly below `prefix`, from the key `from` on.
+    pub(crate) async fn folder(&self, prefix: &Name, from: &Name) -> Result<Folder, Problem> {
+        let (client, serializable) = self.data().await?;
+        let client = client.with_timeout(4 * self.context.command_timeout);
+        let (start, end) = range(prefix.0.clone(), None, true, false);
+        let wanted = (start.max(from.0.clone()), end);
+        let mut folder = Folder::default();
+        folder.notes.extend(
+            serializable
+                .then_some("There is no leader. This is what one member has, and may be old."),
+        );
+        let read = Reader { client: &client, serializable, prefix: &prefix.0 };
+        match (read.range(&mut folder, wanted.clone()).await, self.user()) {
+            (Err(error), Some(user)) if error.is_permission_denied() => {
+                folder.notes.push("Only the keys that this user may read are shown.");
+                for allowed in readable(&client, user, wanted).await? {
+                    read.range(&mut folder, allowed).await?;
+                }
+            }
+            (result, _) => result?,
+        }
+        Ok(folder)
+    }
+
+    /// Returns `None` if the key does not exist.
+    pub(crate) async fn key(&self, secrets: &Secrets, name: Name) -> Result<Option<Key>, Problem> {
+        let Some(current) = self.version(&name, 0).await?? else { return Ok(None) };
+        let (mut versions, mut notes, mut next) = (Vec::new(), Vec::new(), Some(current.clone()));
+        while let Some(found) = next.take() {
+            versions.push(Version {
+                revision: Revision(found.mod_revision),
+                number: found.version,
+                bytes: found.value.len(),
+                time_ms: None,
+            });
+            if found.version > 1 && versions.len() < VERSIONS_MAX {
+                next = self.version(&name, found.mod_revision - 1).await?.unwrap_or_default();
+                notes.extend(next.is_none().then(|| "Earlier versions are compacted.".to_owned()));
+            }
+        }
+        let (times, note) =
+            self.times(versions.iter().map(|version| version.revision.0).collect()).await;
+        versions.iter_mut().zip(times).for_each(|(version, time)| version.time_ms = time);
+        notes.extend(note);
+        let lease = match current.lease {
+            0 => None,
+            id => Some(self.lease(id, false).await.unwrap_or_else(|_no_leader| Lease {
+                id: format!("{id:016x}"),
+                ..Lease::default()
+            })),
+        };
+        Ok(Some(Key {
+            value: secrets.value(&name, &current.value),
+            name,
+            create_revision: Revision(current.create_revision),
+            lease,
+            versions,
+            notes,
+        }))
+    }
+
+    pub(crate) async fn leases(&self, skipped: usize) -> Result<Leases, Problem> {
+        let client = self.data().await?.0.with_timeout(self.context.command_timeout);
+        let mut ids: Vec<i64> =
+            client.lease_leases().await?.leases.iter().map(|lease| lease.id).collect();
+        ids.sort_unstable();
+        // A few at a time, because each answer has all keys of its lease.
+        let page = stream::iter(ids.iter().skip(skipped).take(LEASES_MAX))
+            .map(|id| self.lease(*id, true))
+            .buffered(4);
+        Ok(Leases { count: ids.len(), page: page.try_collect().await? })
+    }
+
+    async fn lease(&self, id: i64, with_keys: bool) -> Result<Lease, Problem> {
+        let client = self.data().await?.0.with_timeout(self.context.command_timeout);
+        let mut lease = client.lease_time_to_live(id, with_keys).await?;
+        lease.keys.sort_unstable();
+        Ok(Lease {
+            id: format!("{id:016x}"),
+            seconds_left: Some(lease.ttl).filter(|ttl| *ttl >= 0),
+            granted_seconds: lease.granted_ttl,
+            key_count: lease.keys.len(),
+            keys: lease.keys.iter().take(LEASE_KEYS_MAX).map(|key| Name::of(key)).collect(),
+        })
+    }
+}
+
+struct Reader<'a> {
+    client: &'a Client,
+    serializable: bool,
+    prefix: &'a [u8],
+}
+
+impl Reader<'_> {
+    /// Adds a range to `folder`. Of a large subfolder it reads the first keys, counts the others, and skips them.
+    async fn range(
+        &self,
+        folder: &mut Folder,
+        (mut start, end): Range,
+    ) -> Result<(), client::Error> {
+        let request = |key, range_end| RangeRequest {
+            key,
+            range_end,
+            serializable: self.serializable,
+            ..RangeRequest::default()
+        };
+        while folder.next.is_none() && is_before(&start, &end) {
+            if folder.reads == READS_MAX {
+                folder.next = Some(Name(start));
+                break;
+            }
+            folder.reads += 1;
+            let page = self
+                .client
+                .range(RangeRequest {
+                    limit: READ_KEYS,
+                    keys_only: true,
+                    ..request(start, end.clone())
+                })
+                .await?;
+            folder.next = page
+                .kvs
+                .iter()
+                .find(|found| !folder.add(self.prefix, &found.key))
+                .map(|found| Name::of(&found.key));
+            let Some(last) = page.kvs.last().filter(|_| page.more && folder.next.is_none()) else {
+                break;
+            };
+            start = [&last.key[..], &[0]].concat().into();
+            if let Some(Entry { name, keys: Some(keys), .. }) = folder.entries.last_mut() {
+                let after = prefix_end(&name.0);
+                *keys += self
+                    .client
+                    .range(RangeRequest {
+                        count_only: true,
+                        ..request(start, earlier_end(&after, &end))
+                    })
+                    .await?
+                    .count;
+                start = after;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Folder {
+    /// Returns false if the page has no room for `key`.
+    fn add(&mut self, prefix: &[u8], key: &[u8]) -> bool {
+        // A leading slash belongs to the first folder.
+        let end = (prefix.len().max(1)..key.len()).find(|at| key[*at] == b'/');
+        let name = end.map_or(key, |end| &key[..=end]);
+        if let Some(Entry { keys: Some(keys), .. }) =
+            self.entries.last_mut().filter(|last| last.name.0 == name)
+        {
+            *keys += 1;
+        } else if self.entries.len() < ENTRIES_MAX {
+            let own = prefix
+                .iter()
+                .rposition(|byte| *byte == b'/')
+                .and_then(|slash| name.get(slash + 1..))
+                .filter(|own| !own.is_empty());
+            self.entries.push(Entry {
+                name: Name::of(name),
+                label: Name::of(own.unwrap_or(name)).text(),
+                keys: end.map(|_| 1),
+            });
+        } else {
+            return false;
+        }
+        true
+    }
+}
+
+fn is_before(key: &[u8], end: &[u8]) -> bool {
+    end == NO_END || key < end
+}
+
+fn earlier_end(one: &Bytes, other: &Bytes) -> Bytes {
+    if one != NO_END && is_before(one, other) { one.clone() } else { other.clone() }
+}
+
+/// Returns the parts of `wanted` that the roles of `user` may read, in order and without overlaps.
+async fn readable(
+    client: &Client,
+    name: String,
+    (mut start, end): Range,
+) -> Result<Vec<Range>, client::Error> {
+    let mut granted = Vec::new();
+    for role in client.user_get(AuthUserGetRequest { name }).await?.roles {
+        granted.extend(client.role_get(AuthRoleGetRequest { role }).await?.perm);
+    }
+    granted.retain(|permission| permission.perm_type() != Type::Write);
+    granted.sort_by(|one, other| one.key.cmp(&other.key));
+    let mut ranges = Vec::new();
+    for permission in granted {
+        let own_end = if permission.range_end.is_empty() {
+            [&permission.key[..], &[0]].concat().into()
+        } else {
+            permission.range_end
+        };
+        ranges.push((permission.key.max(start.clone()), earlier_end(&own_end, &end)));
+        if own_end == NO_END {
+            break;
+        }
+        start = start.max(own_end);
+    }
+    Ok(ranges)
+}

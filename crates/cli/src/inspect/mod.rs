@@ -1,0 +1,49 @@
+//! Reports about a running cluster, for `doctor`, `du`, `top`, `history` and the console.
+//!
+//! Each member is asked directly, so no report needs a quorum, and members that do not answer are named. A report is also
+//! its JSON form. Every text in one is printable ([`name::escaped`]), and values get into one only through [`value`].
+
+#![expect(clippy::cast_precision_loss, reason = "figures for people")]
+
+pub(crate) mod calls;
+pub(crate) mod cluster;
+pub(crate) mod health;
+pub(crate) mod history;
+pub(crate) mod keys;
+mod kubernetes;
+pub(crate) mod load;
+mod metrics;
+pub(crate) mod name;
+pub(crate) mod rules;
+pub(crate) mod space;
+pub(crate) mod value;
+
+#[cfg(test)]
+mod tests;
+
+use crate::exit::{ERROR, Failure};
+
+/// Why there is no report, for people.
+#[derive(Debug, Clone)]
+pub(crate) struct Problem(pub(crate) String);
+
+impl From<client::Error> for Problem {
+    fn from(error: client::Error) -> Self {
+        Self(match &error {
+            _ if error.is_user_missing() => {
+                "authentication is enabled: log in with --user, or with --cert and --key".to_owned()
+            }
+            _ if error.is_permission_denied() => "this user lacks the permission".to_owned(),
+            client::Error::Refused { text, .. } => {
+                name::escaped(text.trim_start_matches("context deadline exceeded: ").as_bytes())
+            }
+            _ => name::escaped(error.to_string().as_bytes()),
+        })
+    }
+}
+
+impl From<Problem> for Failure {
+    fn from(problem: Problem) -> Self {
+        Self::new(ERROR, problem.0)
+    }
+}

@@ -1,0 +1,164 @@
+//! What takes the space below a prefix. All members have the same keys, so one is asked, and a follower if possible.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use proto::quoratepb::{self as pb, UsageRequest};
+use serde::Serialize;
+
+use super::Problem;
+use super::cluster::{Cluster, Member};
+use super::name::{Name, Revision};
+
+/// A member that is further behind would report an old state.
+const LAG_MAX: u64 = 1000;
+const TIMEOUT: Duration = Duration::from_hours(1);
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Space {
+    pub(crate) member: String,
+    pub(crate) revision: Revision,
+    pub(crate) is_partial: bool,
+    pub(crate) total: Row,
+    pub(crate) largest: Vec<Row>,
+    pub(crate) most_rewritten: Vec<Row>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Row {
+    pub(crate) name: Name,
+    pub(crate) kind: Kind,
+    pub(crate) keys: u64,
+    pub(crate) live_bytes: u64,
+    pub(crate) old_revisions: u64,
+    pub(crate) old_bytes: u64,
+    /// If there are any, they add up to this row.
+    pub(crate) children: Vec<Self>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Kind {
+    Prefix,
+    Key,
+    /// A key of which the name is only the beginning.
+    LongKey,
+    /// The rest of the prefix that it is named after.
+    Other,
+}
+
+impl Cluster {
+    pub(crate) async fn space(
+        &self,
+        prefix: Name,
+        depth: u32,
+        keys_read: &Cell<u64>,
+    ) -> Result<Space, Problem> {
+        let survey = self.recent().await?;
+        let committed =
+            survey.up().map(|(_, reading)| reading.status.raft_index).max().unwrap_or_default();
+        let mut members: Vec<&Member> = survey.members.iter().collect();
+        members.sort_by_key(|member| {
+            member.reading.as_ref().ok().map(|it| {
+                (
+                    committed.saturating_sub(it.status.raft_applied_index) > LAG_MAX,
+                    it.status.leader == it.id(),
+                )
+            })
+        });
+        let mut causes = Vec::new();
+        for member in members {
+            keys_read.set(0);
+            let request = UsageRequest { prefix: prefix.0.clone(), depth };
+            let asked = async {
+                Ok(self
+                    .inspected(member)
+                    .await?
+                    .with_timeout(TIMEOUT)
+                    .inspect_usage(request, |keys| keys_read.set(keys))
+                    .await?)
+            };
+            match Box::pin(asked).await {
+                Ok(response) => return Ok(Space::new(member.name(), response)),
+                Err(Problem(why)) => causes.push(format!("{}: {why}", member.name())),
+            }
+        }
+        Err(Problem(format!(
+            "no member reports its space by prefix. {}. One Quorate learner is enough to measure a cluster of etcds",
+            causes.join("; ")
+        )))
+    }
+}
+
+impl Space {
+    fn new(member: String, response: pb::UsageResponse) -> Self {
+        let [largest, most_rewritten] = [response.largest, response.most_rewritten]
+            .map(|rows| rows.into_iter().map(Row::new).collect());
+        Self {
+            member,
+            revision: Revision(response.revision),
+            is_partial: response.is_partial,
+            total: Row::new(response.total.unwrap_or_default()),
+            largest,
+            most_rewritten,
+        }
+    }
+}
+
+impl Row {
+    fn new(space: pb::Space) -> Self {
+        let pb::Space {
+            name,
+            is_key,
+            is_cut,
+            keys,
+            live_bytes,
+            old_revisions,
+            old_bytes,
+            children,
+        } = space;
+        let kind = match (is_key, is_cut) {
+            (false, _) => Kind::Prefix,
+            (true, false) => Kind::Key,
+            (true, true) => Kind::LongKey,
+        };
+        let mut row = Self {
+            name: Name(name),
+            kind,
+            keys,
+            live_bytes,
+            old_revisions,
+            old_bytes,
+            children: children.into_iter().map(Self::new).collect(),
+        };
+        row.children.extend(row.rest(|_| true));
+        row
+    }
+
+    /// Returns what is left of this row without the children that are `shown`, if there are both.
+    pub(crate) fn rest(&self, shown: impl Fn(&Self) -> bool) -> Option<Self> {
+        let left = |count: fn(&Self) -> u64| {
+            self.children
+                .iter()
+                .filter(|child| shown(child))
+                .map(count)
+                .fold(count(self), u64::saturating_sub)
+        };
+        let rest = Self {
+            name: self.name.clone(),
+            kind: Kind::Other,
+            keys: left(|row| row.keys),
+            live_bytes: left(|row| row.live_bytes),
+            old_revisions: left(|row| row.old_revisions),
+            old_bytes: left(|row| row.old_bytes),
+            children: Vec::new(),
+        };
+        (1..self.bytes()).contains(&rest.bytes()).then_some(rest)
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.live_bytes.saturating_add(self.old_bytes)
+    }
+}

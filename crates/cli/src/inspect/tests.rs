@@ -1,0 +1,270 @@
+//! The rules of `doctor`, and values as text.
+
+use std::rc::Rc;
+use std::time::Instant;
+
+use proptest::prelude::*;
+use proto::etcdserverpb::{self as pb, StatusResponse};
+use proto::quoratepb::{CertificateFile, InfoResponse};
+
+use super::Problem;
+use super::calls::undo;
+use super::cluster::{Member, Reading, Survey};
+use super::health::{Health, Moment};
+use super::metrics::{self, Metrics};
+use super::name::{Name, escaped};
+use super::rules::Severity::{self, Critical, Warning};
+use super::value::{Secrets, TEXT_BYTES_MAX, Value};
+
+const NOW_MS: i64 = 1_800_000_000_000;
+const DAY_MS: i64 = 86_400_000;
+const GB: i64 = 1_000_000_000;
+
+/// What a member answers. Lines that are added to `page` add to its metrics.
+struct Answers {
+    status: StatusResponse,
+    info: InfoResponse,
+    page: Vec<String>,
+    is_etcd: bool,
+    is_down: bool,
+}
+
+impl Answers {
+    fn healthy(member_id: u64) -> Self {
+        let header = Some(pb::ResponseHeader { member_id, revision: 1500, ..Default::default() });
+        let status = StatusResponse {
+            header,
+            leader: 1,
+            raft_index: 9000,
+            raft_applied_index: 8990,
+            db_size: 2 * GB,
+            db_size_in_use: GB,
+            db_size_quota: 8 * GB,
+            ..Default::default()
+        };
+        let certificates =
+            vec![CertificateFile { path: "member.crt".into(), expires_ms: NOW_MS + 90 * DAY_MS }];
+        let open_urls = vec!["http://10.0.0.1:2379".into()];
+        let info = InfoResponse {
+            time_ms: NOW_MS,
+            heartbeat_interval_ms: 100,
+            is_auth_enabled: true,
+            allows_any_host: true,
+            open_urls,
+            certificates,
+            ..Default::default()
+        };
+        let mut answers = Self { status, info, page: Vec::new(), is_etcd: false, is_down: false };
+        for (name, value) in [
+            (metrics::KEYS, 1000),
+            (metrics::COMPACTED, 0),
+            (metrics::SLOW_WATCHERS, 0),
+            (metrics::STARTED, NOW_MS / 1000 - 900),
+        ] {
+            answers.add(name, value);
+        }
+        [metrics::FSYNC, metrics::ROUND_TRIP]
+            .into_iter()
+            .for_each(|name| answers.observe(name, 0.004, 100));
+        answers
+    }
+
+    fn add(&mut self, name: &str, value: i64) {
+        self.page.push(format!("{name} {value}"));
+    }
+
+    fn observe(&mut self, name: &str, seconds: f64, count: i64) {
+        for bound in ["0.004", "0.016", "0.256", "0.512", "+Inf"]
+            .into_iter()
+            .filter(|bound| bound.parse::<f64>().unwrap() >= seconds)
+        {
+            self.add(&format!("{name}{{To=\"a\",le=\"{bound}\"}}"), count);
+        }
+    }
+
+    fn member(&self) -> Member {
+        let (id, problem) = (self.status.header.unwrap().member_id, || Problem("no".into()));
+        let reading = Reading {
+            endpoint: "10.0.0.1:2379".into(),
+            status: self.status.clone(),
+            metrics: Metrics::parse(&self.page.join("\n")),
+            info: (!self.is_etcd).then(|| self.info.clone()).ok_or_else(problem),
+            is_auth_enabled: Some(self.info.is_auth_enabled),
+        };
+        Member {
+            listed: pb::Member { id, name: format!("m{id}"), ..Default::default() },
+            reading: (!self.is_down).then_some(reading).ok_or_else(problem),
+        }
+    }
+}
+
+fn health(size: u64, change: impl Fn(&mut [Answers])) -> Health {
+    let mut all: Vec<_> = (1..=size).map(Answers::healthy).collect();
+    change(&mut all);
+    let survey = |time_ms| {
+        Rc::new(Survey {
+            ended: Instant::now(),
+            time_ms,
+            members: all.iter().map(Answers::member).collect(),
+            are_endpoints_up: true,
+        })
+    };
+    Moment::last_of(&[survey(NOW_MS - 2000), survey(NOW_MS)]).health()
+}
+
+fn rules(size: u64, change: impl Fn(&mut [Answers])) -> Vec<(&'static str, Severity)> {
+    health(size, change).findings.iter().map(|finding| (finding.rule, finding.severity)).collect()
+}
+
+#[test]
+fn no_rule_fires_on_a_healthy_cluster_or_on_missing_metrics() {
+    assert_eq!(rules(3, |all| all[2].is_etcd = true), []);
+    let blind = health(3, |all| all[0].page.clear());
+    assert_eq!(
+        (blind.findings.len(), blind.notes.len(), blind.members[0].figures.fsync_p99_ms),
+        (0, 1, None)
+    );
+    assert_eq!(blind.summary, "3 of 3 voters are up; one may fail");
+}
+
+#[test]
+fn each_rule_fires_alone_in_its_case() {
+    type Change = fn(&mut Answers);
+    let cases: [(&str, Severity, Change); 21] = [
+        ("member-down", Critical, |it| it.is_down = true),
+        ("cut-off", Critical, |it| it.status.leader = 0),
+        ("alarm", Critical, |it| it.status.errors.push("memberID:1 alarm:NOSPACE".into())),
+        ("alarm", Critical, |it| it.status.errors.push("memberID:1 alarm:CORRUPT".into())),
+        ("quota", Warning, |it| it.add(metrics::LIVE_BYTES, 7 * GB)),
+        ("quota", Critical, |it| (it.is_etcd, it.status.db_size_quota) = (true, 2 * GB)),
+        ("history", Warning, |it| it.add(metrics::KEYS, -300)),
+        ("free-space", Warning, |it| it.status.db_size = 5 * GB),
+        ("free-space", Warning, |it| (it.is_etcd, it.status.db_size) = (true, 3 * GB)),
+        ("slow-disk", Warning, |it| it.observe(metrics::FSYNC, 0.1, 2)),
+        ("slow-network", Warning, |it| it.observe(metrics::ROUND_TRIP, 0.3, 200)),
+        ("lag", Warning, |it| it.status.raft_applied_index = 3000),
+        ("leader-changes", Warning, |it| it.info.leader_changes_last_hour = 4),
+        ("slow-watchers", Warning, |it| it.add(metrics::SLOW_WATCHERS, 1)),
+        ("certificate", Warning, |it| it.info.certificates[0].expires_ms = NOW_MS + 29 * DAY_MS),
+        ("certificate", Critical, |it| it.info.certificates[0].expires_ms = NOW_MS - 1),
+        ("backup", Warning, |it| it.add(metrics::BACKUP, NOW_MS / 1000 - 301)),
+        ("open-access", Warning, |it| it.info.is_auth_enabled = false),
+        ("open-access", Warning, |it| (it.is_etcd, it.info.is_auth_enabled) = (true, false)),
+        ("browsers", Warning, |it| {
+            (it.info.is_auth_enabled, it.info.allows_any_origin, it.info.open_urls[0]) =
+                (false, true, "http://[::1]:1".into())
+        }),
+        ("open-v2", Warning, |it| it.info.serves_v2 = true),
+    ];
+    for (rule, severity, change) in cases {
+        assert_eq!(rules(3, |all| change(&mut all[1])), [(rule, severity)]);
+    }
+    assert_eq!(rules(1, |all| all[0].status.leader = 0), [("no-leader", Critical)]);
+    assert_eq!(rules(4, |_| ()), [("even-voters", Warning)]);
+    assert_eq!(rules(5, |all| all[4].is_down = true), [("member-down", Warning)]);
+}
+
+fn object(name: &str) -> Vec<u8> {
+    std::fs::read(format!("{}/testdata/kubernetes/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap()
+}
+
+fn shown(value: &[u8]) -> Value {
+    Secrets::default().value(&Name::of(b"key"), value)
+}
+
+#[test]
+fn objects_of_kubernetes_have_their_kind_and_the_names_of_their_fields() {
+    for (name, format, part) in [
+        (
+            "pod",
+            "v1 Pod",
+            "  creationTimestamp: 2026-12-20T09:14:03Z\n  labels:\n    app: checkout\n    tier: backend\nspec:\n",
+        ),
+        ("pod", "v1 Pod", "      limits:\n        memory: 512Mi\n"),
+        (
+            "pod",
+            "v1 Pod",
+            "  tolerations:\n    1: node.kubernetes.io/not-ready\n    2: Exists\n    5: 300\n",
+        ),
+        ("deployment", "apps/v1 Deployment", "spec:\n  replicas: 6\n"),
+        ("lease", "coordination.k8s.io/v1 Lease", "  renewTime: 2026-12-20T09:14:03.25Z\n"),
+        (
+            "configmap",
+            "v1 ConfigMap",
+            "  app.ini: |\n    [cart]\n    items = 50\n  mode: live\nbinaryData:\n  logo: fffe0001 (4 bytes",
+        ),
+    ] {
+        let value = shown(&object(name));
+        assert!(
+            value.format == format && value.text.contains(part),
+            "{}\n{}",
+            value.format,
+            value.text
+        );
+    }
+}
+
+#[test]
+fn secrets_are_in_no_value_and_no_difference_unless_they_are_asked_for() {
+    let cases: [(&str, &[u8]); 9] = [
+        ("/registry/secrets/a", b"planted"),
+        ("/vault/a", b"planted"),
+        ("\0v2n\0vault\0a", b"planted"),
+        ("\0v2uroot", b"planted"),
+        ("a", b"k8s:enc:aescbc:v1:planted"),
+        ("a", &object("secret")),
+        ("a", br#"{"data":"planted", "kind" : "Secret"}"#),
+        ("a", br#"{"kind":"List","items":[{"kind":"Secret","data":"planted"}]}"#),
+        ("a", b"data: planted\r\nkind: 'Secret'\r\n"),
+    ];
+    for (key, value) in cases.map(|(key, value)| (Name::of(key.as_bytes()), value)) {
+        for are_shown in [false, true] {
+            let secrets = Secrets { are_shown, prefixes: vec!["/vault/".into()] };
+            let all = (
+                secrets.value(&key, value),
+                secrets.difference(&key, Some(value), Some(b"plain")),
+                secrets.difference(&key, None, Some(value)),
+            );
+            assert_eq!(format!("{all:?}").contains("planted"), are_shown, "{key:?}");
+        }
+    }
+    assert_eq!(shown(br#"{"kind":"Gateway","refs":[{"kind":"Secret"}]}"#).format, "JSON");
+}
+
+#[test]
+fn json_is_indented_without_changing_it() {
+    let text = shown(br#" {"a":[],"a" :[1.10,18446744073709551617],"b":{"\"{,":"\\"}}"#).text;
+    assert_eq!(
+        text,
+        "{\n  \"a\": [],\n  \"a\": [\n    1.10,\n    18446744073709551617\n  ],\n  \"b\": {\n    \"\\\"{,\": \"\\\\\"\n  }\n}"
+    );
+    let deep = shown(&[[b'['].repeat(700_000), [b']'].repeat(700_000)].concat());
+    assert!(deep.is_cut && deep.text.len() <= TEXT_BYTES_MAX && deep.editable.is_none());
+}
+
+#[test]
+fn names_stay_text_in_terminals_and_in_commands() {
+    assert_eq!(escaped(b"\x1b[2J\n\xff\xe2\x80\xae\"\xc3\xa4"), "\\x1b[2J\\n\\xff\\u202e\"\u{e4}");
+    assert_eq!(
+        undo(b"-a'$(b)/", b"-a'$(b)0", 8).unwrap(),
+        r"quorate ctl revert --to-revision 7 --prefix -- '-a'\''$(b)/'"
+    );
+    assert_eq!([&b"a\nb"[..], b"\xff", b"a\\'"].map(|key| undo(key, b"", 8)), [None, None, None]);
+    assert_eq!(shown(b"a\r\nb").editable, None, "a text field would drop the CR");
+}
+
+proptest! {
+    #[test]
+    fn any_value_becomes_printable_text(
+        start in prop::sample::select(vec![object("pod"), object("configmap"), br#"{"a":[{"b":"c\""},[]],"d":1}"#.to_vec()]),
+        changes in prop::collection::vec(any::<(prop::sample::Index, u8)>(), 1..6),
+    ) {
+        let mut value = start.clone();
+        for (place, byte) in changes {
+            *place.get_mut(&mut value) = byte;
+        }
+        let difference = Secrets::default().difference(&Name::default(), Some(&start), Some(&value));
+        let Value { format, text, .. } = shown(&value);
+        prop_assert!(![format, text, difference.lines.concat()].concat().contains(|it: char| it.is_control() && !"\n\t".contains(it)));
+    }
+}

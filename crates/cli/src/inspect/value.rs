@@ -1,0 +1,198 @@
+//! Values as text for people, and differences between them. Every value of a report passes [`Secrets`].
+
+use std::time::Duration;
+
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use similar::{ChangeTag, TextDiff};
+
+use super::kubernetes;
+use super::name::{Name, escaped_lines};
+use crate::go::push;
+
+pub(super) const TEXT_BYTES_MAX: usize = 256 << 10;
+const HEX_BYTES_MAX: usize = 32 << 10;
+pub(super) const LEVELS_MAX: usize = 32;
+const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
+const DIFF_CONTEXT_LINES: usize = 3;
+const DIFF_LINES_MAX: usize = 2000;
+const WITHHELD: &str = "This value is a secret, and is withheld. --show-secrets shows it.";
+
+/// Decides which values are withheld.
+#[derive(Debug, Default)]
+pub(crate) struct Secrets {
+    pub(crate) are_shown: bool,
+    pub(crate) prefixes: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Value {
+    /// `JSON`, `text`, `binary`, `withheld`, or the API version and kind of a Kubernetes object.
+    pub(super) format: String,
+    pub(super) text: String,
+    pub(super) is_cut: bool,
+    /// The value itself, if a text field can hold it without changing it.
+    pub(super) editable: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Difference {
+    /// Each begins with `+`, `-` or a space; one that is only `…` stands for lines that are equal.
+    pub(crate) lines: Vec<String>,
+    pub(crate) note: Option<&'static str>,
+    /// The command that brings a deleted key back.
+    pub(crate) undo: Option<String>,
+}
+
+impl Secrets {
+    pub(super) fn value(&self, key: &Name, value: &[u8]) -> Value {
+        if self.withholds(&key.0, value) {
+            return Value {
+                format: "withheld".to_owned(),
+                text: WITHHELD.to_owned(),
+                ..Value::default()
+            };
+        }
+        decode(value)
+    }
+
+    /// Compares two versions of `key`, of which a missing one is empty.
+    pub(crate) fn difference(
+        &self,
+        key: &Name,
+        before: Option<&[u8]>,
+        after: Option<&[u8]>,
+    ) -> Difference {
+        if [before, after].iter().any(|value| self.withholds(&key.0, value.unwrap_or_default())) {
+            return Difference { note: Some(WITHHELD), ..Difference::default() };
+        }
+        let [old, new] = [before, after].map(|value| value.map(decode).unwrap_or_default());
+        let [old_lines, new_lines] =
+            [&old, &new].map(|value| value.text.lines().collect::<Vec<_>>());
+        let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_slices(&old_lines, &new_lines);
+        let mut lines = Vec::new();
+        for group in diff.grouped_ops(DIFF_CONTEXT_LINES) {
+            lines.extend((!lines.is_empty()).then(|| "…".to_owned()));
+            lines.extend(group.iter().flat_map(|op| diff.iter_changes(op)).map(|change| {
+                match change.tag() {
+                    ChangeTag::Equal => format!(" {}", change.value()),
+                    ChangeTag::Delete => format!("-{}", change.value()),
+                    ChangeTag::Insert => format!("+{}", change.value()),
+                }
+            }));
+        }
+        let note = match lines.len() {
+            _ if before == after => Some("The value has not changed."),
+            count if old.is_cut || new.is_cut || count > DIFF_LINES_MAX => {
+                Some("The value is long: only its beginning is compared.")
+            }
+            0 if old.text.is_empty() => Some("The value is empty."),
+            0 => Some("Only white space or the encoding has changed."),
+            _ => None,
+        };
+        lines.truncate(DIFF_LINES_MAX);
+        Difference { lines, note, undo: None }
+    }
+
+    fn withholds(&self, key: &[u8], value: &[u8]) -> bool {
+        // A node of v2 has zeros for the slashes of its path.
+        let node = key.strip_prefix(b"\0v2n").map(|path| {
+            path.iter().map(|byte| if *byte == 0 { b'/' } else { *byte }).collect::<Vec<_>>()
+        });
+        let path = node.as_deref().unwrap_or(key);
+        let is_secret = self.prefixes.iter().any(|prefix| path.starts_with(prefix.as_bytes()))
+            || path
+                .split(|byte| *byte == b'/')
+                .any(|segment| segment.eq_ignore_ascii_case(b"secrets"))
+            || key.starts_with(b"\0v2u")
+            || value.starts_with(b"k8s:enc:")
+            || is_of_kind_secret(value);
+        is_secret && !self.are_shown
+    }
+}
+
+fn is_of_kind_secret(value: &[u8]) -> bool {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Object {
+        kind: String,
+        items: Vec<Self>,
+    }
+    let is_secret = |kind: &str| matches!(kind, "Secret" | "SecretList");
+    if let Some(kind) = kubernetes::kind(value) {
+        return is_secret(&kind);
+    }
+    if let Ok(object) = serde_json::from_slice::<Object>(value) {
+        return object.items.iter().chain([&object]).any(|object| is_secret(&object.kind));
+    }
+    // YAML, CBOR, damaged JSON, or one of them inside a node of v2: the kind follows its field after a few marks.
+    let text = String::from_utf8_lossy(value);
+    text.split("kind").skip(1).any(|rest| {
+        rest.trim_start_matches(['"', '\'', ':', ' ', '\t', 'f', 'F']).starts_with("Secret")
+    })
+}
+
+fn decode(value: &[u8]) -> Value {
+    let beginning = &value[..value.len().min(TEXT_BYTES_MAX)];
+    let is_binary = beginning.contains(&0)
+        || std::str::from_utf8(beginning)
+            .is_err_and(|error| error.error_len().is_some() || beginning == value);
+    let (format, mut text, shown) = if let Some((kind, text)) = kubernetes::describe(value) {
+        (kind, text, value.len())
+    } else if is_binary {
+        ("binary".to_owned(), hex(&value[..value.len().min(HEX_BYTES_MAX)]), HEX_BYTES_MAX)
+    } else if matches!(value.trim_ascii_start(), [b'{' | b'[', ..])
+        && serde_json::from_slice::<IgnoredAny>(value).is_ok()
+    {
+        ("JSON".to_owned(), escaped_lines(&indented(beginning)), TEXT_BYTES_MAX)
+    } else {
+        ("text".to_owned(), escaped_lines(beginning), TEXT_BYTES_MAX)
+    };
+    let is_cut = value.len() > shown || text.len() > TEXT_BYTES_MAX;
+    text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+    let editable = (!is_binary && !is_cut)
+        .then(|| escaped_lines(value))
+        .filter(|text| text.as_bytes() == value);
+    Value { format, text, is_cut, editable }
+}
+
+/// Puts each element of valid JSON on a line. Parsing and printing it would round numbers and drop repeated names.
+fn indented(json: &[u8]) -> Vec<u8> {
+    let (mut out, mut level, mut previous) = (Vec::new(), 0_usize, b' ');
+    let (mut is_in_string, mut is_escaped) = (false, false);
+    for &byte in json {
+        if is_in_string {
+            (is_in_string, is_escaped) = (is_escaped || byte != b'"', !is_escaped && byte == b'\\');
+        } else if byte.is_ascii_whitespace() {
+            continue;
+        } else {
+            let (has_opened, closes) = (b"{[".contains(&previous), b"}]".contains(&byte));
+            level = level + usize::from(has_opened) - usize::from(closes);
+            if has_opened != closes || previous == b',' {
+                out.push(b'\n');
+                out.resize(out.len() + 2 * level.min(LEVELS_MAX), b' ');
+            }
+            out.extend((previous == b':').then_some(b' '));
+            (previous, is_in_string) = (byte, byte == b'"');
+        }
+        out.push(byte);
+        if out.len() > TEXT_BYTES_MAX {
+            break;
+        }
+    }
+    out
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for (offset, row) in (0..).step_by(16).zip(bytes.chunks(16)) {
+        let digits: Vec<String> = row.iter().map(|byte| format!("{byte:02x}")).collect();
+        let letters: String = row
+            .iter()
+            .map(|byte| if byte.is_ascii_graphic() { char::from(*byte) } else { '.' })
+            .collect();
+        push(&mut text, format_args!("{offset:06x}  {:<47}  {letters}\n", digits.join(" ")));
+    }
+    text
+}

@@ -1,0 +1,175 @@
+// `doctor`, `du`, `top`, `history` and the console's calls, on real members.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { randomBytes, randomInt } from "node:crypto";
+import { readFileSync, readdirSync } from "node:fs";
+import { after, suite, test } from "node:test";
+
+import { Cluster, ETCD, OURS, base64, eventually, request, stopAll } from "./lab.js";
+
+const CLI = new URL("../../crates/cli/", import.meta.url);
+// The disk of the machine that runs the test is not the subject.
+const FAST = "--unsafe-no-fsync";
+const rules = async (cluster) => (await cluster.json("doctor")).findings.map((finding) => finding.rule).filter((rule) => rule !== "slow-disk").sort();
+
+after(stopAll);
+
+suite("commands", { concurrency: 3 }, () => {
+  test("du equals a model under random writes and compactions", async () => {
+    const [cluster, model] = [await Cluster.of([OURS], FAST), new Map()];
+    const client = await cluster.client();
+    const field = (number) => (number ? 1 + Math.ceil(number.toString(2).length / 7) : 0);
+    let revision = 1;
+    for (let round = 0; round < 6; round += 1) {
+      for (let step = 0; step < 400; step += 1) {
+        // In the second round one key gets more revisions than a step of the walk reads.
+        const key = round === 1 ? "/0/busy" : Array.from({ length: randomInt(1, 5) }, () => `/${randomInt(4)}`).join("");
+        const [records, length] = [model.get(key) ?? [], randomInt(300)];
+        const { version = 0, created = revision + 1 } = records.at(-1) ?? {};
+        revision += 1;
+        if (version && randomInt(4) === 0) {
+          await client.call("kv/deleterange", { key: base64(key) });
+          records.push({ revision, bytes: 18 + 2 + key.length });
+        } else {
+          await client.put(key, randomBytes(length));
+          const bytes = 17 + 2 + key.length + field(created) + field(revision) + field(version + 1) + field(length) + length;
+          records.push({ revision, created, version: version + 1, bytes });
+        }
+        model.set(key, records);
+      }
+      if (round % 2 === 0) {
+        const at = revision - randomInt(300);
+        await cluster.ctl("compact", "--physical", at);
+        const stays = (record, place, all) => record.revision >= at || (record.version && !(all[place + 1]?.revision <= at));
+        model.forEach((records, key) => model.set(key, records.filter(stays)));
+      }
+      const check = ({ name: { text }, kind, keys, liveBytes, oldRevisions, oldBytes, children }) => {
+        const expected = [0, 0, 0, 0];
+        for (const [key, records] of model) {
+          for (const record of (kind === "key" ? key === text : key.startsWith(text)) ? records : []) {
+            const column = record.version && record === records.at(-1) ? 0 : 2;
+            expected[column] += 1;
+            expected[column + 1] += record.bytes;
+          }
+        }
+        assert.deepEqual([keys, liveBytes, oldRevisions, oldBytes], expected, `${kind} ${text}`);
+        children.forEach(check);
+      };
+      for (const words of [["--depth=4"], ["/1", "--depth=1"]]) {
+        const { total, largest, mostRewritten } = await cluster.json("du", ...words);
+        [total, ...largest, ...mostRewritten].forEach(check);
+      }
+    }
+  });
+
+  test("du and history print these texts, with names escaped and secrets withheld", async () => {
+    const cluster = await Cluster.of([OURS]);
+    const client = await cluster.client();
+    for (const pair of [["/app/a", '{"n":1}'], ["/app/a", '{"n":2}'], ["/\x1b[2J/b", "\x07"], ["/app/secrets/c", "planted"]]) await client.put(...pair);
+    const printed = await cluster.ctl("du", "--keys=1") + await cluster.ctl("history", "/", "--prefix", "--diff", "--limit=3");
+    const timeless = printed.replace(/^.{20}(?= {2}revision)/gm, "TIME").replace(/Members know.*\n/, "");
+    assert.equal(timeless, readFileSync(new URL("texts.txt", import.meta.url), "utf8"));
+  });
+
+  test("history pages through all revisions of both servers, down to a compaction", async () => {
+    for (const program of [OURS, ETCD]) {
+      const cluster = await Cluster.of([program], FAST);
+      const [client, expected, found] = [await cluster.client(), [], []];
+      for (let revision = 2; revision < 700; revision += 1) {
+        await client.put(revision % 50 ? "other" : "a/rare", `${revision}`);
+        if (revision % 50 === 0 && revision > 120) expected.unshift(`${revision}`);
+      }
+      await cluster.ctl("compact", "120");
+      let page = { older: "0" };
+      while (page.older) {
+        page = await cluster.json("history", "a/", "--prefix", "--limit=4", `--rev=${page.older}`);
+        found.push(...page.changes.map((change) => change.revision));
+      }
+      assert.deepEqual([found, page.compacted], [expected, "120"]);
+      if (program !== ETCD) continue;
+      assert.match(await cluster.ctl("history", "a/rare"), /-600\n {4}\+650.*No member reports the times/s);
+      for (const command of ["du", "top"]) assert.match((await cluster.run(command)).err, /m1: etcd does not report this/);
+    }
+  });
+
+  test("doctor finds nothing in a healthy cluster, and names what is planted", async () => {
+    const cluster = await Cluster.of([OURS, OURS, ETCD], FAST, "--cors=http://none.invalid:1");
+    await cluster.ctl("put", "key", "value");
+    assert.deepEqual(await rules(cluster), []);
+    await (await cluster.client()).call("maintenance/alarm", { action: "ACTIVATE", memberID: 1, alarm: "NOSPACE" });
+    assert.deepEqual(await rules(cluster), ["alarm"]);
+    await cluster.ctl("alarm", "disarm");
+    cluster.members[1].kill("SIGSTOP");
+    cluster.members[2].kill("SIGKILL");
+    await eventually(async () => assert.deepEqual(await rules(cluster), ["member-down", "member-down", "no-leader"]));
+    const [{ code, out }, du, top, console] = await Promise.all([cluster.run("doctor"), cluster.json("du"), cluster.json("top"), cluster.console()]);
+    assert.match(`${code} ${out}`, /^1 1 of 3 voters is up; the cluster has no quorum.*CRITICAL {2}m2: Does not answer/s);
+    assert.deepEqual([du.total.keys, top.notes[0]], [1, "Without m2: it does not answer."]);
+    assert.match(JSON.stringify(await console.call("folder")), /"label":"key".*There is no leader/);
+  });
+
+  test("doctor reads a member's settings, certificate, quota and watchers", async () => {
+    const [crt, key] = ["crt", "key"].map((kind) => `${process.env.WORK}/peer.${kind}`);
+    execFileSync("openssl", ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=m1", "-days", "20", "-keyout", key, "-out", crt], { stdio: "ignore" });
+    const cluster = await Cluster.of([OURS], FAST, "--enable-v2", `--peer-cert-file=${crt}`, `--peer-key-file=${key}`, "--quota-backend-bytes=20000000");
+    const client = await cluster.client({ localAddress: "127.0.0.9" });
+    await new Promise((resolve) => client.watch("large/", resolve));
+    await assert.rejects(client.putAll(3000, (number) => [`large/${number}`, randomBytes(10_000)]), /space exceeded/);
+    // With v2, the member clears the alarm by itself.
+    const found = (await rules(cluster)).filter((rule) => rule !== "alarm");
+    assert.deepEqual(found, ["browsers", "certificate", "open-v2", "quota", "slow-watchers"]);
+    const { watchers: [row], prefixes } = await cluster.json("top", "--by-client=127.0.0.9");
+    assert.deepEqual([row.client, row.stalled, prefixes[0].name.text, prefixes[0].errors], ["127.0.0.9", 1, "large/", 1]);
+  });
+
+  test("no route answers a foreign host or origin, no call answers without the token, and none has a secret", async () => {
+    const cluster = await Cluster.of([OURS], "--warning-unary-request-duration=1ns");
+    await cluster.enableAuth();
+    const client = await cluster.client({ user: "root" });
+    const secrets = { "/registry/secrets/a": "planted", "/hidden/a": "planted", "/b": readFileSync(new URL("testdata/kubernetes/secret", CLI)), "/c": "k8s:enc:planted" };
+    const calls = [...readFileSync(new URL("src/console/calls.rs", CLI), "utf8").matchAll(/^ {12}"(\w+)".*=>/gm)].map((match) => match[1]);
+    assert.ok(calls.includes("session") && calls.includes("write"));
+    const { origin, headers, call } = await cluster.console("--hide=/hidden/", "--allow-writes");
+    for (const [key, value] of Object.entries(secrets)) {
+      const { revision } = (await client.put(key, value)).header;
+      for (const name of calls) {
+        assert.doesNotMatch(JSON.stringify(await call(name, { key: base64(key), revision, seconds: 60, action: "delete" })), /planted|cGxhbnRl|"error"/, name);
+      }
+    }
+    const files = readdirSync(new URL("assets", CLI)).filter((name) => name !== "types.js");
+    for (const [path, body] of [...calls.map((name) => [`api/${name}`, "{}"]), ...["", ...files].map((name) => [name])]) {
+      const status = async (changed) => {
+        const response = await request(`${origin}/${path}`, body, { headers: Object.fromEntries(Object.entries({ ...headers, ...changed }).filter(([, value]) => value)) });
+        assert.match(response.headers["content-security-policy"], /default-src 'none'/);
+        return response.status;
+      };
+      const foreign = [{ Host: "localhost.test", Origin: "http://localhost.test" }, { Origin: "http://127.0.0.1:1" }, { Origin: "null" }];
+      const incomplete = [{ Authorization: null }, { Authorization: `Bearer ${"A".repeat(43)}` }, { Origin: null }, { "Content-Type": "text/plain" }];
+      assert.deepEqual(await Promise.all([...foreign, ...incomplete].map(status)), [403, 403, 403, ...(body ? [401, 401, 403, 400] : [200, 200, 200, 200])], path);
+    }
+    const readOnly = await cluster.console();
+    assert.deepEqual(await readOnly.call("write", { key: base64("/new"), action: { put: "" }, confirmed: "0" }), { error: "there is no such call" });
+  });
+
+  test("the tree counts large folders, has pages, and shows a user only its own keys", async () => {
+    const cluster = await Cluster.of([OURS], FAST);
+    const client = await cluster.client();
+    await client.putAll(2500, (number) => [`/a/many/${number}`, ""]);
+    await client.putAll(3, (number) => [["/a/z", "/b/1", "/c/1"][number], ""]);
+    for (const line of ["user add reader:pw", "role add r", "user grant-role reader r", "role grant-permission r read /a/many/1 --prefix", "role grant-permission r read /c/1"]) {
+      await cluster.ctl(...line.split(" "));
+    }
+    await cluster.enableAuth();
+    const [root, reader] = await Promise.all([cluster.console(), cluster.console("--user=reader:pw")]);
+    const entries = async ({ call }, prefix) => (await call("folder", { key: base64(prefix) })).entries.map(({ label, keys }) => `${label} ${keys}`);
+    assert.deepEqual(await entries(root, "/a/"), ["many/ 2500", "z null"]);
+    assert.deepEqual(await entries(reader, ""), ["/a/ 1111", "/c/ 1"]);
+    assert.match((await reader.call("space")).error, /needs the role root/);
+    const labels = [];
+    for (let page = { next: { base64: "" } }; page.next; labels.push(...page.entries.map((entry) => entry.label))) {
+      page = await root.call("folder", { key: base64("/a/many/"), from: page.next.base64 });
+    }
+    assert.deepEqual([labels.length, new Set(labels).size], [2500, 2500]);
+  });
+});

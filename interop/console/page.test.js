@@ -1,0 +1,157 @@
+// The console in a browser.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import http from "node:http";
+import { after, afterEach, test } from "node:test";
+
+import axe from "axe-core";
+
+import { browse } from "./browser.js";
+import { base64, eventually, stopAll } from "./lab.js";
+import { DEPLOYMENT, scene } from "./scene.js";
+
+const { cluster, client, stop } = await scene();
+const console = await cluster.console("--allow-writes");
+const { browser, page, settled, open, click } = await browse();
+const problems = [];
+page.on("pageerror", (error) => problems.push(error.stack));
+page.on("dialog", (dialog) => problems.push(dialog.message()));
+await page.exposeFunction("report", (problem) => problems.push(problem));
+await page.addInitScript(() => addEventListener("securitypolicyviolation", (event) => window.report(event.violatedDirective)));
+await open(console.url);
+
+afterEach(() => assert.deepEqual(problems.splice(0), []));
+after(() => Promise.all([stop(), stopAll(), browser.close()]));
+
+const view = (screen, keys = {}) => open(`${console.origin}/#/${screen}?${new URLSearchParams(Object.entries(keys).map(([name, key]) => [name, base64(key)]))}`);
+const shows = (pattern, selector = "main") => eventually(async () => assert.match(await page.locator(selector).first().innerText(), pattern));
+const firstRow = (table) => `table[aria-label="${table}"] tbody tr`;
+
+async function isAccessible() {
+  await page.evaluate(`window.axe ? null : (() => { ${axe.source} })()`);
+  for (const colorScheme of ["dark", "light"]) {
+    await page.emulateMedia({ colorScheme });
+    const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ["violations"], preload: false }));
+    assert.deepEqual(violations.map(({ id, nodes: [node] }) => `${colorScheme} ${id}: ${node.html} ${node.failureSummary}`), []);
+  }
+}
+
+test("the token leaves the address, and etcd is a member like the others", async () => {
+  assert.equal(page.url(), `${console.origin}/#/cluster`);
+  await shows(/3 of 3 voters are up.*etcd 3\.7/s);
+  await isAccessible();
+});
+
+test("one click finds the large prefix", async () => {
+  await click("Space");
+  await shows(/^\/registry\/events\/\s/, firstRow("Prefixes"));
+  await isAccessible();
+});
+
+test("one click finds the busy client, and a second what it does", async () => {
+  await click("Load");
+  await shows(/^127\.0\.0\.42/, firstRow("Clients"));
+  await isAccessible();
+  await click("127.0.0.42");
+  await shows(/Without m3.*\/registry\/pods\/shop\/.*inventory-sync.*Range/s);
+});
+
+test("one click finds the deletion, and a second the command that undoes it", async () => {
+  await click("Changes");
+  await shows(/deleted 500 keys.*configmaps\/shop.*cleanup-job at 127\.0\.0\.77/s, firstRow("Large deletions and administration"));
+  const newest = await page.locator(".list a").first().innerText();
+  await eventually(async () => assert.notEqual(await page.locator(".list a").first().innerText(), newest));
+  await click("deleted 500 keys");
+  await isAccessible();
+  const command = await page.locator(".command code").first().innerText();
+  assert.match(await cluster.ctl(...command.split(" ").slice(2)), /would create 500 keys/);
+});
+
+test("the keyboard leads to an object of Kubernetes, and its difference is shown", async () => {
+  await page.keyboard.press("5").then(settled);
+  await page.keyboard.type("//registry/deployments/shop/\n").then(settled);
+  for (const key of ["Tab", "Tab", "ArrowDown", "ArrowUp", "Enter"]) await page.keyboard.press(key);
+  await shows(/apps\/v1 Deployment.*image: shop\/checkout:1\.9\.0/s);
+  await click(/^Version 3/);
+  await shows(/checkout:1\.8\.3/, "del");
+  await isAccessible();
+  await click("Leases");
+  await shows(/15 min\s+500\s+cilium/);
+  await isAccessible();
+  await view("keys", { key: "/registry/secrets/shop/secret-00000" });
+  await shows(/is withheld/);
+});
+
+test("a write shows its difference, yields to another client, and keeps the lease", async () => {
+  const { ID } = await client.call("lease/grant", { TTL: 900 });
+  const stored = async (key) => (await client.call("kv/range", { key: base64(key) })).kvs?.[0];
+  await client.put("edited", "first", ID);
+  await view("keys", { key: "edited" });
+  await click("Edit", "button");
+  await page.locator("textarea").fill("mine");
+  await click("Review", "button");
+  await shows(/-first\s+\+mine/, "dialog");
+  await client.put("edited", "theirs", ID);
+  await click("Write", "button");
+  await shows(/Another client has changed the key.*-theirs\s+\+mine/s, "dialog");
+  await isAccessible();
+  assert.equal((await stored("edited")).value, base64("theirs"));
+  await click("Write", "button");
+  await shows(/Version 3/);
+  const { value, lease } = await stored("edited");
+  assert.deepEqual([value, lease], [base64("mine"), ID]);
+  assert.match(console.printed.join(""), /put "edited": revision \d+/);
+
+  const before = (await stored(DEPLOYMENT)).value;
+  await view("keys", { key: DEPLOYMENT });
+  for (const name of ["Delete", "Delete the key"]) await click(name, "button");
+  await shows(/does not exist/);
+  await click("All changes");
+  await click(/deleted/);
+  for (const name of ["Bring back the version before", "Write"]) await click(name, "button");
+  await eventually(async () => assert.equal((await stored(DEPLOYMENT)).value, before));
+});
+
+test("markup, control characters and formulas stay text", async () => {
+  const markup = "<img src=x onerror=alert(1)>";
+  const key = Buffer.concat([Buffer.from(`=1+1,"${markup}\u202e\x1b/`), Buffer.from([0xff])]);
+  await cluster.ctl("user", "add", markup, "--new-user-password=planted-password");
+  await cluster.ctl("user", "grant-role", markup, "root");
+  await (await cluster.client({ user: markup })).put(key, `<script>alert(1)</script>${markup}`);
+  for (const [screen, keys] of [["keys", { key }], ["changes", { prefix: "=" }], ["load", { user: markup }], ["space", { prefix: "=" }]]) {
+    await view(screen, keys);
+    await shows(/=1\+1,"<img src=x onerror=alert\(1\)>\\u202e\\x1b\//);
+    assert.equal(await page.locator("main :is(img, script)").count(), 0);
+  }
+  const [download] = await Promise.all([page.waitForEvent("download"), click("CSV", "button")]);
+  assert.match(readFileSync(await download.path(), "utf8"), /\r\n"'=1\+1,""<img[^\r]*\\x1b\/","\d+",/);
+  await open(`${console.origin}/#/keys?prefix=*`);
+  await shows(/No such view/);
+});
+
+test("another origin gets nothing, even with the token", async () => {
+  const server = http.createServer((_, response) => response.setHeader("Content-Type", "text/html").end()).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const other = await browser.newPage();
+  await other.goto(`http://127.0.0.1:${server.address().port}/`);
+  const asked = other.evaluate(([origin, headers]) => fetch(`${origin}/api/session`, { method: "POST", headers, body: "{}" }), [console.origin, console.headers]);
+  await assert.rejects(asked, /Failed to fetch/);
+  await other.goto(console.origin);
+  await other.getByText("This tab has no valid token").waitFor();
+  await other.close();
+  server.close();
+});
+
+test("the first screen names a paused member, and says when ctl has ended", async () => {
+  cluster.members[1].kill("SIGSTOP");
+  await click("Cluster");
+  await shows(/2 of 3 voters are up.*m2: Does not answer/s);
+  await isAccessible();
+  await click("Load");
+  await shows(/Without m2: it does not answer.*127\.0\.0\.42/s);
+  console.child.kill("SIGINT");
+  await shows(/has ended, so these figures are old.*127\.0\.0\.42/s);
+  await isAccessible();
+});
