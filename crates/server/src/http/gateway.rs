@@ -1,5 +1,5 @@
 //! The JSON gateway: the gRPC methods as `POST /v3/…` (`docs/reference/http-api.md` §2). Messages are transcoded by
-//! their descriptors and passed to the same services.
+//! their descriptors and passed to the same services. As in etcd, the metrics of gRPC count them.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -21,6 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::body::{Aborted, RequestBody, ResponseBody};
 use super::boundary::Boundary;
 use super::connection::{self, Connection};
+use super::handler::Handler as _;
 use super::json::Shape;
 use super::list::List;
 use super::serving::Serving;
@@ -156,9 +157,12 @@ async fn unary(
     }
     let caller = caller(serving, method, head)?;
     let call = async {
-        let payload = serving.services.unary(method, &caller, message).await?;
+        let metrics = serving.grpc_metrics();
+        metrics.received(method, message.len());
+        let payload = metrics.count(method, || serving.services.unary(method, &caller, message)).await?;
         let budget = caller.responses();
         let len = payload.message_len();
+        metrics.sent(method, len);
         if method == Method::Range && len > WHOLE_LIST_BYTES_MAX {
             return list(serving, payload, budget).await;
         }
@@ -266,19 +270,17 @@ async fn streaming(
     let shape = Shape::of(method);
     let (sender, receiver) = mpsc::channel(LINES_AHEAD_MAX);
     let (begun, has_begun) = oneshot::channel();
-    let mut out = Lines { shape: shape.clone(), sender, begun: Some(begun) };
+    let mut out = Lines { serving: Rc::clone(&serving), method, shape: shape.clone(), sender, begun: Some(begun) };
     tokio::task::spawn_local(async move {
-        let result = if method.kind() == Kind::ServerStream {
-            match decode(&serving, &shape, connection, body).await {
-                Ok(message) => {
-                    serving.services.server_stream(method, &caller, message, &mut out).await
-                }
-                Err(status) => Err(status),
-            }
+        let call = async || if method.kind() == Kind::ServerStream {
+            let message = decode(&serving, &shape, connection, body).await?;
+            serving.grpc_metrics().received(method, message.len());
+            serving.services.server_stream(method, &caller, message, &mut out).await
         } else {
-            let documents = Documents::new(Rc::clone(&serving), shape, connection, body);
+            let documents = Documents::new(Rc::clone(&serving), method, connection, body);
             serving.services.bidi_stream(method, &caller, documents, &mut out).await
         };
+        let result = serving.grpc_metrics().count(method, call).await;
         if let Some(mut span) = span {
             span.end(result.as_ref().err().map_or(Code::Ok, |status| status.code));
         }
@@ -292,6 +294,8 @@ async fn streaming(
 
 /// The response stream of a call: one JSON document per line.
 struct Lines {
+    serving: Rc<Serving>,
+    method: Method,
     shape: Shape,
     sender: mpsc::Sender<Result<Bytes, Aborted>>,
     /// Receives the first result of the call: a message or an error.
@@ -324,6 +328,7 @@ impl Lines {
 impl ResponseStream for Lines {
     async fn send(&mut self, payload: Payload) -> Result<(), Disconnected> {
         self.begin(Ok(()));
+        self.serving.grpc_metrics().sent(self.method, payload.message_len());
         let document = self
             .shape
             .encode(payload.into_message().await.map_err(|_status| Disconnected)?)
@@ -341,6 +346,7 @@ type Decoding = Pin<Box<dyn Future<Output = Result<Bytes, Status>>>>;
 /// The requests of a bidirectional call: a sequence of JSON documents.
 struct Documents {
     serving: Rc<Serving>,
+    method: Method,
     shape: Shape,
     body: RequestBody,
     buffer: BytesMut,
@@ -351,10 +357,11 @@ struct Documents {
 }
 
 impl Documents {
-    fn new(serving: Rc<Serving>, shape: Shape, connection: Connection, body: RequestBody) -> Self {
+    fn new(serving: Rc<Serving>, method: Method, connection: Connection, body: RequestBody) -> Self {
         Self {
             serving,
-            shape,
+            method,
+            shape: Shape::of(method),
             body,
             buffer: BytesMut::new(),
             boundary: Boundary::default(),
@@ -382,7 +389,9 @@ impl RequestStream for Documents {
             if let Some(decoding) = &mut self.decoding {
                 let message = decoding.await;
                 self.decoding = None;
-                return message.map(Some);
+                let message = message?;
+                self.serving.grpc_metrics().received(self.method, message.len());
+                return Ok(Some(message));
             }
             if let Some(json) = self.take() {
                 let reservation = self.partial.finish();

@@ -1,13 +1,13 @@
 //! The gRPC server metrics (`docs/reference/metrics.md` §2).
 
 use std::sync::OnceLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry,
 };
 use service::api::method::Method;
-use service::api::status::Code;
+use service::api::status::{Code, Status};
 
 use super::registered;
 
@@ -132,6 +132,13 @@ impl GrpcMetrics {
         self.of(method).started.inc();
     }
 
+    /// Counts the start and the end of `call`. If the future is dropped, the call counts as canceled.
+    pub(crate) async fn count<T>(&self, method: Method, call: impl AsyncFnOnce() -> Result<T, Status>) -> Result<T, Status> {
+        self.started(method);
+        let mut open = OpenCall { metrics: self, method, code: Code::Canceled, started: Instant::now() };
+        call().await.inspect(|_| open.code = Code::Ok).inspect_err(|status| open.code = status.code)
+    }
+
     /// Counts a message of `len` bytes from a client.
     pub fn received(&self, method: Method, len: usize) {
         self.of(method).received.inc();
@@ -156,6 +163,19 @@ impl GrpcMetrics {
         if let Some(handling) = &of_method.handling {
             handling.observe(took.as_secs_f64());
         }
+    }
+}
+
+struct OpenCall<'a> {
+    metrics: &'a GrpcMetrics,
+    method: Method,
+    code: Code,
+    started: Instant,
+}
+
+impl Drop for OpenCall<'_> {
+    fn drop(&mut self) {
+        self.metrics.handled(self.method, self.code, self.started.elapsed());
     }
 }
 
