@@ -3,10 +3,11 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { randomBytes, randomInt } from "node:crypto";
-import { readFileSync, readdirSync } from "node:fs";
+import { readFileSync, readdirSync, writeFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import { after, suite, test } from "node:test";
 
-import { Cluster, ETCD, OURS, base64, eventually, request, stopAll } from "./lab.js";
+import { Cluster, ETCD, OURS, base64, eventually, freePorts, request, start, stopAll } from "./lab.js";
 
 const CLI = new URL("../../crates/cli/", import.meta.url);
 // The disk of the machine that runs the test is not the subject.
@@ -93,6 +94,60 @@ suite("commands", { concurrency: 3 }, () => {
     }
   });
 
+  test("history offers to undo only the newest deletion that it shows, and knows who has revoked a lease", async () => {
+    const cluster = await Cluster.of([OURS], FAST);
+    const client = await cluster.client();
+    const undo = async (...words) => (await cluster.json("history", ...words)).undo?.replace("quorate ctl revert --to-revision ", "");
+    await client.call("lease/grant", { ID: 7, TTL: 900 });
+    await client.putAll(300, (number) => [`/${number % 2}/${number}`, "", 7]);
+    await client.deleteAll("/0/");
+    await cluster.ctl("del", "/1/1");
+    assert.deepEqual([await undo(), await undo("/0/2"), await undo("--rev=5")], ["5 -- /1/1", "4 -- /0/2", "4 --prefix -- /0/"]);
+    await cluster.ctl("lease", "revoke", "7");
+    for (let revision = 2; revision <= 7; revision += 1) await cluster.ctl("compact", revision);
+    const { calls, notes } = await cluster.json("history", "--since=1h");
+    assert.deepEqual([await undo(), ...calls.map((call) => call.deleted ?? call.method)], [undefined, "Compact", "Compact", "Compact", 149, 150]);
+    assert.match(notes.join(), /--since are not left out/);
+  });
+
+  test("a member that was paused gives no time to what it has missed, and du does not wait for it", async () => {
+    const cluster = await Cluster.of([ETCD, ETCD, OURS], FAST);
+    const { call } = await cluster.console();
+    await sleep(1500);
+    cluster.members[2].kill("SIGSTOP");
+    await eventually(() => cluster.ctl("put", "missed", "1"));
+    assert.match((await call("space")).error, /no member reports/);
+    await sleep(2000);
+    cluster.members[2].kill("SIGCONT");
+    await sleep(3000);
+    await eventually(async () => {
+      await cluster.ctl("put", "seen", "1");
+      const { changes } = await cluster.json("history", "--limit=200");
+      assert.deepEqual([changes[0].timeMs > 0, changes.at(-1).timeMs], [true, null]);
+    });
+  });
+
+  test("doctor names endpoints that are no members", async () => {
+    const [cluster, other] = [await Cluster.of([OURS], FAST), await Cluster.of([OURS], FAST)];
+    const proxy = `127.0.0.1:${await freePorts(1)}`;
+    start(OURS, ["grpc-proxy", "start", `--endpoints=${cluster.urls}`, `--listen-addr=${proxy}`]);
+    await eventually(async () => assert.match(await cluster.ctl("doctor", `--endpoints=${proxy},${other.urls}`), /^The only voter is up(?=.*it is a proxy).*another cluster/s));
+  });
+
+  test("the metrics that doctor reads count the gateway's calls as etcd's do", async () => {
+    const [ours, theirs] = await Promise.all([OURS, ETCD].map(async (program) => {
+      const cluster = await Cluster.of([program], FAST);
+      const client = await cluster.client();
+      await client.put("a/b", "c");
+      await assert.rejects(client.put("", "c"));
+      await client.call("lease/keepalive", { ID: 1 });
+      // etcd also counts an error and the end of a stream as messages.
+      const counted = /^grpc_server_((started|handled).*"(Put|LeaseKeepAlive)|msg_received.*"Put|msg_sent.*"LeaseKeepAlive)".* [1-9]$/gm;
+      return (await request(`${cluster.urls[0]}/metrics`)).text.match(counted).sort();
+    }));
+    assert.deepEqual(ours, theirs);
+  });
+
   test("doctor finds nothing in a healthy cluster, and names what is planted", async () => {
     const cluster = await Cluster.of([OURS, OURS, ETCD], FAST, "--cors=http://none.invalid:1");
     await cluster.ctl("put", "key", "value");
@@ -104,16 +159,26 @@ suite("commands", { concurrency: 3 }, () => {
     cluster.members[2].kill("SIGKILL");
     await eventually(async () => assert.deepEqual(await rules(cluster), ["member-down", "member-down", "no-leader"]));
     const [{ code, out }, du, top, console] = await Promise.all([cluster.run("doctor"), cluster.json("du"), cluster.json("top"), cluster.console()]);
-    assert.match(`${code} ${out}`, /^1 1 of 3 voters is up; the cluster has no quorum.*CRITICAL {2}m2: Does not answer/s);
+    assert.match(`${code} ${out}`, /^1 1 of 3 voters is up; the cluster has no quorum.*CRITICAL {2}m2: Is down/s);
     assert.deepEqual([du.total.keys, top.notes[0]], [1, "Without m2: it does not answer."]);
     assert.match(JSON.stringify(await console.call("folder")), /"label":"key".*There is no leader/);
   });
 
   test("doctor reads a member's settings, certificate, quota and watchers", async () => {
-    const [crt, key] = ["crt", "key"].map((kind) => `${process.env.WORK}/peer.${kind}`);
-    execFileSync("openssl", ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=m1", "-days", "20", "-keyout", key, "-out", crt], { stdio: "ignore" });
-    const cluster = await Cluster.of([OURS], FAST, "--enable-v2", `--peer-cert-file=${crt}`, `--peer-key-file=${key}`, "--quota-backend-bytes=20000000");
+    const make = (name, ...more) => {
+      const [crt, key] = ["crt", "key"].map((kind) => `${process.env.WORK}/${name}.${kind}`);
+      execFileSync("openssl", ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", `/CN=${name}`, "-keyout", key, "-out", crt, ...more], { stdio: "ignore" });
+      return [crt, key];
+    };
+    // A rotation has begun, and the CA in use expires first.
+    const [[ca, caKey], [next]] = [make("old", "-days=20"), make("next", "-days=900")];
+    const [crt, key] = make("m1", "-days=900", "-CA", ca, "-CAkey", caKey);
+    writeFileSync(ca, readFileSync(next), { flag: "a" });
+    const cluster = await Cluster.of([OURS], FAST, "--enable-v2", `--peer-cert-file=${crt}`, `--peer-key-file=${key}`,
+      `--peer-trusted-ca-file=${ca}`, "--quota-backend-bytes=20000000");
     const client = await cluster.client({ localAddress: "127.0.0.9" });
+    await request(`${cluster.urls[0]}/v2/keys/a/b?value=plain`, "", { method: "PUT" });
+    assert.match(await cluster.ctl("du") + await cluster.ctl("history", "--diff"), /v2n\\x00a\\x00\n.* \+plain\n/s);
     await new Promise((resolve) => client.watch("large/", resolve));
     await assert.rejects(client.putAll(3000, (number) => [`large/${number}`, randomBytes(10_000)]), /space exceeded/);
     // With v2, the member clears the alarm by itself.

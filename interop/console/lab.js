@@ -22,7 +22,7 @@ export function start(program, words, stdout = "ignore") {
   return children.at(-1);
 }
 
-async function freePorts(count) {
+export async function freePorts(count) {
   const servers = Array.from({ length: count }, () => net.createServer().listen(0, "127.0.0.1"));
   await Promise.all(servers.map((server) => once(server, "listening")));
   const ports = servers.map((server) => server.address().port);
@@ -104,10 +104,12 @@ export class Cluster {
       list: (key, limit) => call("kv/range", { ...prefix(key), limit }),
       deleteAll: (key) => call("kv/deleterange", prefix(key)),
       watch: (key, read) => http.request(`${url}/v3/watch`, { method: "POST", headers, localAddress }, read).on("error", () => {})
-        .write(`${JSON.stringify({ create_request: prefix(key) })}\n`),
+        .end(`${JSON.stringify({ create_request: prefix(key) })}\n`),
       async putAll(count, make) {
-        const puts = Array.from({ length: count }, (_, number) => number);
-        while (puts.length) await call("kv/txn", { success: puts.splice(0, 100).map((number) => ({ request_put: pair(...make(number)) })) });
+        for (let first = 0; first < count; first += 100) {
+          const success = Array.from({ length: Math.min(100, count - first) }, (_, number) => ({ request_put: pair(...make(first + number)) }));
+          await call("kv/txn", { success });
+        }
       },
     };
   }

@@ -147,7 +147,7 @@ test("another origin gets nothing, even with the token", async () => {
 test("the first screen names a paused member, and says when ctl has ended", async () => {
   cluster.members[1].kill("SIGSTOP");
   await click("Cluster");
-  await shows(/2 of 3 voters are up.*m2: Does not answer/s);
+  await shows(/2 of 3 voters are up.*m2: Is down/s);
   await isAccessible();
   await click("Load");
   await shows(/Without m2: it does not answer.*127\.0\.0\.42/s);

@@ -82,7 +82,7 @@ function details(revision, key, change, made) {
   const hasEarlier = change?.keys.some((each) => each.key.base64 === key && each.action !== "created");
   const restore = hasEarlier && editButton({ title: "Bring back the version before", key, action: { restore: String(BigInt(revision) - 1n) } });
   return card(`Revision ${revision}`, [h("small", {}, change?.timeMs ? time(change.timeMs) : null), restore],
-    made && h("div.inset", {}, h("p", {}, h("b", {}, caller(made)), ` deleted ${counted(made.deleted ?? 0, "key")}.`, made.undo && " This shows how to bring them back:"), command(made.undo)),
+    made && h("div.inset", {}, h("p", {}, h("b", {}, caller(made)), ` deleted ${counted(made.deleted ?? 0, "key")}.`, made.undo && " To bring them back:"), command(made.undo)),
     keys.length > 0 && h("ul.list", {}, keys.map((each) =>
       h("li", {}, h("a", { "href": here({ key: each.key.base64 }), "aria-current": each.key.base64 === key }, badge(each.action, TONES[each.action]), h("span.name", {}, each.key.text))))),
     notes([more > 0 && `And ${number(more)} more.`]),

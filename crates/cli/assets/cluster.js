@@ -62,7 +62,7 @@ function members({ members, findings }) {
       value: (row) => row.name,
       cell: (row) => h("div.member", { title: `ID ${row.id}` }, h(`span.dot.${color(members.indexOf(row))}`), h("b", {}, row.name), h("small", {}, row.endpoint)),
     },
-    { title: "Role", value: (row) => row.role, cell: (row) => badge(row.role, { down: "critical", leader: "accent" }[row.role]) },
+    { title: "Role", value: (row) => row.role, cell: (row) => badge(row.role, { down: "critical", leaderless: "critical", leader: "accent" }[row.role]) },
     { title: "Software", value: (row) => row.software },
     marked("lag", figure("Lag", (row) => row.lag, number, "entries")),
     marked("slow-disk", figure("Fsync p99", (row) => row.fsyncP99Ms, duration, "ms")),

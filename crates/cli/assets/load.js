@@ -36,7 +36,7 @@ function measured({ total, seconds, rates, clients, users, methods, prefixes, wa
         ["Errors", number(total.errors), total.requests > 0 && `${percent(total.errors / total.requests)} of the calls`],
         ["Received", `${bytes(total.receivedBytesPerSecond)}/s`, "in requests"],
         ["Sent", `${bytes(total.sentBytesPerSecond)}/s`, "in responses, without watch events"]),
-      chart("Calls per second", times, [{ name: "in 10 s", values: rates }], number),
+      chart("Calls per second", times, [{ name: "Mean of 10 s:", values: rates }], number),
       calls("Clients", "Client", clients, total), calls("Prefixes", "Prefix", prefixes, total),
       calls("Users", "User", users, total), calls("Methods", "Method", methods, total)),
     table("Watchers of all keys, now", watchers, [

@@ -46,7 +46,10 @@ pub enum Reply {
         ttl: i64,
     },
     /// To a revocation.
-    LeaseRevoke,
+    LeaseRevoke {
+        /// The number of its keys.
+        deleted: i64,
+    },
     /// To a checkpoint of leases.
     LeaseCheckpoint,
     /// To an alarm request: the alarms listed or affected.

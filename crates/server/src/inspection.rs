@@ -28,25 +28,31 @@ pub(crate) fn new(config: &Config) -> Inspection {
         ..InfoResponse::default()
     };
     let files = [&config.tls.client, &config.tls.peer].into_iter().flat_map(|tls| {
-        [(&tls.cert_file, false), (&tls.client_cert_file, false), (&tls.trusted_ca_file, true)]
+        [
+            (&tls.cert_file, &None),
+            (&tls.client_cert_file, &None),
+            (&tls.trusted_ca_file, &tls.cert_file),
+        ]
     });
     let files: BTreeSet<_> =
-        files.filter_map(|(path, is_bundle)| Some((path.clone()?, is_bundle))).collect();
+        files.filter_map(|(path, own)| Some((path.clone()?, own.clone()))).collect();
     // The files are read each time, because they are replaced without a restart.
     Inspection::new(move || InfoResponse {
-        certificates: files
-            .iter()
-            .filter_map(|(path, is_bundle)| expiry(path, *is_bundle))
-            .collect(),
+        certificates: files.iter().filter_map(|(path, own)| expiry(path, own.as_deref())).collect(),
         ..settings.clone()
     })
 }
 
-/// A chain ends with its first certificate, a bundle of CAs with its last.
-fn expiry(path: &Path, is_bundle: bool) -> Option<CertificateFile> {
-    let certificates = read_certificates(path).ok()?;
-    let ends =
-        certificates.iter().filter_map(|der| Some(Certificate::parse(der).ok()?.not_after()));
-    let end = if is_bundle { ends.max() } else { ends.min() }?;
+/// A chain ends with its first certificate. A bundle of CAs ends with the last one that has signed the member's `own` chain, or
+/// else with the last of all.
+fn expiry(path: &Path, own: Option<&Path>) -> Option<CertificateFile> {
+    let files = [Some(path), own].map(|path| read_certificates(path?).ok());
+    let [certificates, chain] = files.each_ref().map(|file| {
+        file.iter().flatten().filter_map(|der| Certificate::parse(der).ok()).collect::<Vec<_>>()
+    });
+    let ends = certificates
+        .iter()
+        .map(|it| (chain.iter().any(|own| own.check_signature(it).is_ok()), it.not_after()));
+    let (_, end) = if own.is_some() { ends.max() } else { ends.min() }?;
     Some(CertificateFile { path: path.display().to_string(), expires_ms: end * 1000 })
 }

@@ -20,6 +20,7 @@ use crate::api::streams::{Disconnected, RequestStream, ResponseStream};
 use crate::context::Context;
 use crate::fair_queue::Cost;
 use crate::inspect::count::{Measured, count};
+use crate::inspect::noted;
 use crate::kv::encode;
 use crate::leader_request::ask_leader;
 use crate::runtime::{MemberRequest, MemberResponse, unless};
@@ -54,10 +55,10 @@ pub(crate) async fn revoke(
             return Err(errors::RESERVED_KEY);
         }
     }
-    Ok(encode::applied(
-        context,
-        propose(context, Some(permit), log_request!(lease_revoke, request)).await?,
-    ))
+    let logged = || log_request!(lease_revoke, request);
+    let (revision, reply) = propose(context, Some(permit), logged()).await?;
+    noted::applied(context, permit, (revision, &reply), logged);
+    Ok(encode::applied(context, (revision, reply)))
 }
 
 pub(crate) async fn time_to_live(

@@ -124,7 +124,15 @@ impl Console {
         let key = quote(key);
         // A task, so that the line is printed even if the browser goes away.
         let written = tokio::task::spawn_local(async move {
-            let response = client.txn(txn).await.map_err(Problem::from);
+            let response = client.txn(txn).await.map_err(|error| {
+                if error.is_lease_not_found() {
+                    return Problem(
+                        "not written, because its lease has ended; let its client write it again"
+                            .to_owned(),
+                    );
+                }
+                error.into()
+            });
             let result = match &response {
                 Ok(response) if response.succeeded => {
                     format!("revision {}", response.header.unwrap_or_default().revision)

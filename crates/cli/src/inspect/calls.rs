@@ -75,7 +75,7 @@ impl Call {
 }
 
 /// Returns the command that shows how to bring back a range that `revision` has deleted.
-pub(super) fn undo(key: &[u8], range_end: &[u8], revision: i64) -> Option<String> {
+pub(crate) fn undo(key: &[u8], range_end: &[u8], revision: i64) -> Option<String> {
     let word = |bytes| Name::of(bytes).argument();
     let keys = match (key, range_end) {
         ([], _) => return None,

@@ -14,7 +14,7 @@ use proto::etcdserverpb::{self as pb, StatusResponse};
 use proto::quoratepb::InfoResponse;
 
 use super::Problem;
-use super::metrics::Metrics;
+use super::metrics::{LIVE_BYTES, Metrics};
 use super::name::escaped;
 use crate::command::Invocation;
 use crate::ctl::global::Context;
@@ -47,8 +47,8 @@ pub(crate) struct Survey {
     pub(super) ended: Instant,
     pub(super) time_ms: i64,
     pub(super) members: Vec<Member>,
-    /// Whether a voter has answered at one of the given endpoints.
-    pub(super) are_endpoints_up: bool,
+    /// The given endpoints, each with the id of the member that has answered there.
+    pub(super) given: Vec<(String, Result<u64, Problem>)>,
 }
 
 #[derive(Debug)]
@@ -117,9 +117,12 @@ impl Cluster {
         let given = self.context.config.endpoints.clone();
         // A user who may not ask for the status may still read keys.
         let Ok(survey) = self.recent().await else { return Ok((self.client(given).await?, false)) };
-        let voters = survey.up().filter(|(member, _)| !member.listed.is_learner);
+        let voters = survey.connected().filter(|(member, _)| !member.listed.is_learner);
+        let mut reached = survey.given.iter().flat_map(|(_, id)| id);
+        let is_given_enough =
+            reached.any(|id| voters.clone().any(|(member, _)| member.listed.id == *id));
         let others: Vec<String> = voters.map(|(_, reading)| reading.endpoint.clone()).collect();
-        let endpoints = if survey.are_endpoints_up || others.is_empty() { given } else { others };
+        let endpoints = if is_given_enough || others.is_empty() { given } else { others };
         Ok((self.client(endpoints).await?, !survey.has_leader()))
     }
 
@@ -152,7 +155,7 @@ impl Cluster {
         self.client(vec![reading.endpoint.clone()]).await
     }
 
-    fn timeout(&self) -> Duration {
+    pub(super) fn timeout(&self) -> Duration {
         if self.context.is_timeout_given { self.context.command_timeout } else { TIMEOUT }
     }
 
@@ -222,15 +225,16 @@ impl Cluster {
                 .collect();
             return Err(Problem(format!("no member reports its state. {}", causes.join("; "))));
         }
-        let are_endpoints_up = given.iter().any(|url| {
-            probed[address(url)].as_ref().is_ok_and(|(reading, _)| !reading.status.is_learner)
-        });
+        let id_at = |url: &str| {
+            probed[address(url)].as_ref().map(|(reading, _)| reading.id()).map_err(Clone::clone)
+        };
+        let given = given.iter().map(|url| (url.clone(), id_at(url))).collect();
         listed.sort_by(|one, other| one.name.cmp(&other.name));
         let members = listed
             .into_iter()
             .map(|listed| Member { reading: reading_of(&listed, &probed), listed })
             .collect();
-        Ok(Survey { ended: Instant::now(), time_ms, members, are_endpoints_up })
+        Ok(Survey { ended: Instant::now(), time_ms, members, given })
     }
 
     async fn probe(&self, endpoint: &str) -> Probed {
@@ -239,10 +243,12 @@ impl Cluster {
         let metrics = page::get(&self.context, &client, endpoint, "/metrics");
         let (list, metrics, info) =
             tokio::join!(client.member_list(false), metrics, client.inspect_info());
+        let metrics = Metrics::parse(&metrics.unwrap_or_default());
         let info = info.map_err(|error| match error.code() {
-            Some(Code::Unimplemented) => {
-                Problem("etcd does not report this, nor does an older Quorate".to_owned())
+            Some(Code::Unimplemented) if metrics.get(LIVE_BYTES).is_some() => {
+                Problem("this needs a newer Quorate".to_owned())
             }
+            Some(Code::Unimplemented) => Problem("etcd does not report this".to_owned()),
             Some(Code::PermissionDenied) => Problem("this needs the role root".to_owned()),
             _ => error.into(),
         });
@@ -260,14 +266,16 @@ impl Cluster {
                 client.range(read).await.ok().map(|_response| false)
             }
         };
-        let reading = Reading {
-            endpoint: endpoint.to_owned(),
-            status,
-            metrics: Metrics::parse(&metrics.unwrap_or_default()),
-            info,
-            is_auth_enabled,
-        };
-        Ok((reading, list.map(|list| list.members).unwrap_or_default()))
+        let reading =
+            Reading { endpoint: endpoint.to_owned(), status, metrics, info, is_auth_enabled };
+        let list = list.map(|list| list.members).unwrap_or_default();
+        if !list.is_empty() && list.iter().all(|member| member.id != reading.id()) {
+            return Err(Problem(
+                "it is a proxy or a removed member; name a member's client URL in --endpoints"
+                    .to_owned(),
+            ));
+        }
+        Ok((reading, list))
     }
 
     fn has_credentials(&self) -> bool {
@@ -287,7 +295,7 @@ impl Cluster {
     }
 }
 
-fn address(endpoint: &str) -> &str {
+pub(super) fn address(endpoint: &str) -> &str {
     endpoint.trim_start_matches("http://").trim_start_matches("https://")
 }
 
@@ -313,6 +321,11 @@ impl Survey {
         self.members.iter().filter_map(|member| Some((member, member.reading.as_ref().ok()?)))
     }
 
+    /// Returns those that are up, without the ones that are cut off from the leader.
+    pub(super) fn connected(&self) -> impl Iterator<Item = (&Member, &Reading)> + Clone {
+        self.up().filter(|(member, _)| !(member.is_leaderless() && self.has_leader()))
+    }
+
     pub(super) fn has_leader(&self) -> bool {
         self.up().any(|(_, reading)| reading.status.leader != 0)
     }
@@ -323,6 +336,13 @@ impl Survey {
 }
 
 impl Member {
+    /// Without a leader it cannot renew a token, and then says nothing else.
+    pub(super) fn is_leaderless(&self) -> bool {
+        self.reading
+            .as_ref()
+            .map_or_else(|why| why.0.contains("no leader"), |reading| reading.status.leader == 0)
+    }
+
     pub(super) fn name(&self) -> String {
         if self.listed.name.is_empty() {
             format!("{:x}", self.listed.id)

@@ -30,7 +30,7 @@ pub(crate) struct MemberHealth {
     pub(crate) id: String,
     pub(crate) name: String,
     pub(crate) endpoint: String,
-    /// `leader`, `follower`, `learner` or `down`.
+    /// `leader`, `follower`, `learner`, `leaderless` or `down`.
     pub(crate) role: &'static str,
     pub(crate) software: Option<String>,
     #[serde(flatten)]
@@ -132,15 +132,19 @@ impl<'a> Moment<'a> {
         }
     }
 
-    /// Returns how many voters there are, and how many of them answer.
+    /// Returns how many voters there are, and how many of them answer and are not cut off.
     pub(super) fn voters(self) -> (usize, usize) {
         let voters = self.now.members.iter().filter(|member| !member.listed.is_learner);
-        (voters.clone().count(), voters.filter(|member| member.reading.is_ok()).count())
+        (
+            voters.count(),
+            self.now.connected().filter(|(member, _)| !member.listed.is_learner).count(),
+        )
     }
 
     fn summary(self) -> String {
         let (voters, up) = self.voters();
         let outlook = match up.checked_sub(voters / 2 + 1) {
+            None if up == 0 => return "No voter reports its state".to_owned(),
             None if self.now.has_leader() => "the others cannot be reached from here".to_owned(),
             None => "the cluster has no quorum".to_owned(),
             Some(_) if !self.now.has_leader() => "there is no leader".to_owned(),
@@ -161,6 +165,7 @@ impl<'a> Moment<'a> {
             name: member.name(),
             endpoint: endpoint.map(|endpoint| escaped(endpoint.as_bytes())).unwrap_or_default(),
             role: match reading {
+                _ if member.is_leaderless() => "leaderless",
                 None => "down",
                 Some(_) if member.listed.is_learner => "learner",
                 Some(reading) if reading.status.leader == member.listed.id => "leader",

@@ -26,7 +26,9 @@ const KEYS_MAX: usize = 5;
 const WINDOW_GROWTH: i64 = 8;
 /// After this time no further window is begun, and the page says where it has stopped.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
-const WINDOW_TIMEOUT: Duration = Duration::from_mins(2);
+/// Unless `--command-timeout` is given.
+const WINDOW_TIMEOUT: Duration = Duration::from_secs(30);
+const SILENT: &str = "the search has timed out. Raise --command-timeout, or name a member in --endpoints: etcd's proxy does not say where a history ends";
 /// A member ignores a progress request while the watcher is behind.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -124,7 +126,12 @@ impl Cluster {
                 last,
                 limit - page.changes.len(),
             );
-            match client.with_timeout(WINDOW_TIMEOUT).bound(window).await?? {
+            let timeout =
+                if self.context.is_timeout_given { self.timeout() } else { WINDOW_TIMEOUT };
+            match tokio::time::timeout(timeout, window)
+                .await
+                .map_err(|_elapsed| Problem(SILENT.to_owned()))??
+            {
                 Ok(changes) => {
                     page.changes.extend(changes.into_iter().rev());
                     last =
@@ -149,8 +156,8 @@ impl Cluster {
         let (answers, missing) = self
             .ask_all(async |client| client.inspect_times(request.clone()).await)
             .await
-            .unwrap_or_default();
-        // A member that was paused has applied them late.
+            .unwrap_or_else(|why| (Vec::new(), vec![why.0]));
+        // The first to apply a revision is the closest.
         let time = |place: usize| {
             answers
                 .iter()
@@ -162,7 +169,7 @@ impl Cluster {
         let note = times.contains(&None).then(|| {
             match answers.iter().map(|(_, times)| times.first_time_ms).min() {
                 Some(first) => format!(
-                    "Members know the times of revisions since {}.",
+                    "Members know the times of revisions since {}, except while they were paused or cut off.",
                     crate::text::time(first)
                 ),
                 None => {
@@ -174,18 +181,19 @@ impl Cluster {
     }
 
     /// Returns the revision at `time_ms`; `None` if no member knows it.
-    pub(crate) async fn revision_at(&self, time_ms: i64) -> Result<Option<Revision>, Problem> {
+    pub(crate) async fn revision_at(&self, time_ms: i64) -> Option<Revision> {
         let (answers, _) = self
             .ask_all(async |client| {
                 client.inspect_times(TimesRequest { revisions: Vec::new(), time_ms }).await
             })
-            .await?;
-        Ok(answers
+            .await
+            .ok()?;
+        answers
             .iter()
             .map(|(_, times)| times.revision)
             .filter(|revision| *revision > 0)
             .max()
-            .map(Revision))
+            .map(Revision)
     }
 
     /// Reads a key at `revision`, or with 0 as it is now.
@@ -214,7 +222,7 @@ impl Cluster {
         let Ok(before) = self.version(key, (revision - 1).max(1)).await? else {
             let difference = secrets.difference(key, None, after.as_deref());
             return Ok(Difference {
-                note: difference.note.or(Some("The version before is compacted.")),
+                note: after.and(difference.note).or(Some("The version before is compacted.")),
                 ..difference
             });
         };

@@ -98,7 +98,7 @@ impl Cluster {
             loads.push(load);
         }
         if loads.iter().any(|load| load.is_approximate) {
-            notes.push("The filter is approximate: members keep the 200 largest combinations, and three levels of a prefix.".to_owned());
+            notes.push("The filter is approximate: members keep the 200 largest combinations, and of each key only its first three folders.".to_owned());
         }
         let mut watchers: Vec<Watchers> =
             watchers.into_values().filter(|row| row.streams > 0).collect();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// Fewer observations say nothing about a percentile.
-const OBSERVATIONS_MIN: f64 = 20.0;
+const OBSERVATIONS_MIN: f64 = 100.0;
 
 pub(super) const FSYNC: &str = "etcd_disk_wal_fsync_duration_seconds_bucket";
 pub(super) const COMMIT: &str = "etcd_disk_backend_commit_duration_seconds_bucket";

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use proto::url::Url;
 use serde::Serialize;
 
-use super::cluster::Reading;
+use super::cluster::{Reading, Survey, address};
 use super::health::{Figures, Moment, is_quorate};
 use super::metrics;
 use super::name::{Name, escaped};
@@ -25,6 +25,7 @@ const CERTIFICATE_WARNING_DAYS: i64 = 30;
 const CERTIFICATE_CRITICAL_DAYS: i64 = 7;
 const BACKUP_AGE_SECONDS_MAX: f64 = 300.0;
 const HOUR_MS: i64 = 3_600_000;
+const NO_LEADER_REMEDY: &str = "Start a majority of the voters, and let them reach each other's peer URLs. If the others are lost for good, start one member with --force-new-cluster.";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -73,7 +74,8 @@ pub(super) fn findings(moment: Moment<'_>) -> Vec<Finding> {
     let cases = moment.now.up().map(|(member, reading)| {
         (member, Case { moment, reading, figures: moment.figures(reading) })
     });
-    let mut findings: Vec<Finding> = members_down(moment).collect();
+    let mut findings: Vec<Finding> =
+        members_down(moment).chain(strange_endpoints(moment.now)).collect();
     findings.extend(
         CLUSTER_RULES.iter().filter_map(|rule| cases.clone().find_map(|(_, case)| rule(&case))),
     );
@@ -119,18 +121,46 @@ fn members_down(moment: Moment<'_>) -> impl Iterator<Item = Finding> {
     let (voters, up) = moment.voters();
     let remedy = "Check that its process runs and is not paused, and that this machine can reach it. If its disk is lost, remove the member and add a new one.";
     moment.now.members.iter().filter_map(move |member| {
-        let text = format!("Does not answer: {}", member.reading.as_ref().err()?.0);
-        let found = warning("member-down", text, remedy)
-            .critical_if(!member.listed.is_learner && up <= voters / 2 + 1);
+        let text = format!("Is down or out of reach ({})", member.reading.as_ref().err()?.0);
+        let found = if member.is_leaderless() {
+            warning(
+                "no-leader",
+                "Runs, but has no leader, so a login with a password fails",
+                NO_LEADER_REMEDY,
+            )
+        } else {
+            warning("member-down", text, remedy)
+        };
+        let found = found.critical_if(!member.listed.is_learner && up <= voters / 2 + 1);
         Some(Finding { members: vec![member.name()], ..found })
     })
 }
 
+fn strange_endpoints(survey: &Survey) -> impl Iterator<Item = Finding> {
+    let remedy = "Correct --endpoints. If a member has formed a cluster of its own, keep clients away from it, and replace it.";
+    survey.given.iter().filter_map(move |(endpoint, answer)| {
+        let mut listed = survey.members.iter().flat_map(|member| &member.listed.client_urls);
+        let why = match answer {
+            Ok(id) if survey.reading(*id).is_none() => "it belongs to another cluster",
+            Err(why) if !listed.any(|url| address(url) == address(endpoint)) => &why.0,
+            _ => return None,
+        };
+        Some(warning(
+            "endpoint",
+            format!("No member answers at {} ({why})", escaped(endpoint.as_bytes())),
+            remedy,
+        ))
+    })
+}
+
 fn no_leader(case: &Case<'_>) -> Option<Finding> {
-    let remedy = "Start a majority of the voters, and let them reach each other's peer URLs. If the others are lost for good, start one member with --force-new-cluster.";
     (!case.moment.now.has_leader()).then(|| {
-        warning("no-leader", "There is no leader, so writes and linearizable reads fail", remedy)
-            .critical_if(true)
+        warning(
+            "no-leader",
+            "There is no leader, so writes and linearizable reads fail",
+            NO_LEADER_REMEDY,
+        )
+        .critical_if(true)
     })
 }
 

@@ -1,18 +1,17 @@
 //! What takes the space below a prefix. All members have the same keys, so one is asked, and a follower if possible.
 
 use std::cell::Cell;
-use std::time::Duration;
 
 use proto::quoratepb::{self as pb, UsageRequest};
 use serde::Serialize;
 
 use super::Problem;
 use super::cluster::{Cluster, Member};
+use super::health::is_quorate;
 use super::name::{Name, Revision};
 
 /// A member that is further behind would report an old state.
 const LAG_MAX: u64 = 1000;
-const TIMEOUT: Duration = Duration::from_hours(1);
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -63,6 +62,7 @@ impl Cluster {
         members.sort_by_key(|member| {
             member.reading.as_ref().ok().map(|it| {
                 (
+                    it.status.leader == 0,
                     committed.saturating_sub(it.status.raft_applied_index) > LAG_MAX,
                     it.status.leader == it.id(),
                 )
@@ -76,7 +76,8 @@ impl Cluster {
                 Ok(self
                     .inspected(member)
                     .await?
-                    .with_timeout(TIMEOUT)
+                    // For each message: a member reports its progress, also while it waits.
+                    .with_timeout(2 * self.timeout())
                     .inspect_usage(request, |keys| keys_read.set(keys))
                     .await?)
             };
@@ -85,10 +86,14 @@ impl Cluster {
                 Err(Problem(why)) => causes.push(format!("{}: {why}", member.name())),
             }
         }
-        Err(Problem(format!(
-            "no member reports its space by prefix. {}. One Quorate learner is enough to measure a cluster of etcds",
-            causes.join("; ")
-        )))
+        if survey
+            .members
+            .iter()
+            .all(|member| member.reading.as_ref().is_ok_and(|reading| !is_quorate(reading)))
+        {
+            causes.push("one Quorate learner is enough to measure a cluster of etcds".to_owned());
+        }
+        Err(Problem(format!("no member reports its space by prefix. {}", causes.join("; "))))
     }
 }
 

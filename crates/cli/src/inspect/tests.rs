@@ -63,9 +63,8 @@ impl Answers {
         ] {
             answers.add(name, value);
         }
-        [metrics::FSYNC, metrics::ROUND_TRIP]
-            .into_iter()
-            .for_each(|name| answers.observe(name, 0.004, 100));
+        answers.observe(metrics::FSYNC, 0.004, 100);
+        answers.observe(metrics::ROUND_TRIP, 0.004, 100);
         answers
     }
 
@@ -106,7 +105,7 @@ fn health(size: u64, change: impl Fn(&mut [Answers])) -> Health {
             ended: Instant::now(),
             time_ms,
             members: all.iter().map(Answers::member).collect(),
-            are_endpoints_up: true,
+            given: Vec::new(),
         })
     };
     Moment::last_of(&[survey(NOW_MS - 2000), survey(NOW_MS)]).health()
@@ -164,6 +163,15 @@ fn each_rule_fires_alone_in_its_case() {
     assert_eq!(rules(5, |all| all[4].is_down = true), [("member-down", Warning)]);
 }
 
+#[test]
+fn a_voter_that_is_cut_off_is_no_spare() {
+    let Health { summary, members, .. } = health(3, |all| all[1].status.leader = 0);
+    assert_eq!(
+        (&*summary, members[1].role),
+        ("2 of 3 voters are up; one more failure stops the cluster", "leaderless")
+    );
+}
+
 fn object(name: &str) -> Vec<u8> {
     std::fs::read(format!("{}/testdata/kubernetes/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap()
 }
@@ -206,7 +214,9 @@ fn objects_of_kubernetes_have_their_kind_and_the_names_of_their_fields() {
 
 #[test]
 fn secrets_are_in_no_value_and_no_difference_unless_they_are_asked_for() {
-    let cases: [(&str, &[u8]); 9] = [
+    let cases: [(&str, &[u8]); 11] = [
+        ("a", br#"{"type":"ADDED","object":{"kind":"Secret","data":"planted"}}"#),
+        ("a", br#"{"manifest":"{\"kind\":\"Secret\",\"data\":\"planted\"}"}"#),
         ("/registry/secrets/a", b"planted"),
         ("/vault/a", b"planted"),
         ("\0v2n\0vault\0a", b"planted"),

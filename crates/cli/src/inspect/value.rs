@@ -16,6 +16,7 @@ pub(super) const LEVELS_MAX: usize = 32;
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 const DIFF_CONTEXT_LINES: usize = 3;
 const DIFF_LINES_MAX: usize = 2000;
+const V2_NODES: &[u8] = b"\0v2n";
 const WITHHELD: &str = "This value is a secret, and is withheld. --show-secrets shows it.";
 
 /// Decides which values are withheld.
@@ -54,7 +55,7 @@ impl Secrets {
                 ..Value::default()
             };
         }
-        decode(value)
+        of_key(key, value)
     }
 
     /// Compares two versions of `key`, of which a missing one is empty.
@@ -67,7 +68,8 @@ impl Secrets {
         if [before, after].iter().any(|value| self.withholds(&key.0, value.unwrap_or_default())) {
             return Difference { note: Some(WITHHELD), ..Difference::default() };
         }
-        let [old, new] = [before, after].map(|value| value.map(decode).unwrap_or_default());
+        let [old, new] =
+            [before, after].map(|value| value.map(|value| of_key(key, value)).unwrap_or_default());
         let [old_lines, new_lines] =
             [&old, &new].map(|value| value.text.lines().collect::<Vec<_>>());
         let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_slices(&old_lines, &new_lines);
@@ -97,7 +99,7 @@ impl Secrets {
 
     fn withholds(&self, key: &[u8], value: &[u8]) -> bool {
         // A node of v2 has zeros for the slashes of its path.
-        let node = key.strip_prefix(b"\0v2n").map(|path| {
+        let node = key.strip_prefix(V2_NODES).map(|path| {
             path.iter().map(|byte| if *byte == 0 { b'/' } else { *byte }).collect::<Vec<_>>()
         });
         let path = node.as_deref().unwrap_or(key);
@@ -118,19 +120,32 @@ fn is_of_kind_secret(value: &[u8]) -> bool {
     struct Object {
         kind: String,
         items: Vec<Self>,
+        #[serde(rename = "object")]
+        wrapped: Option<Box<Self>>,
     }
     let is_secret = |kind: &str| matches!(kind, "Secret" | "SecretList");
     if let Some(kind) = kubernetes::kind(value) {
         return is_secret(&kind);
     }
-    if let Ok(object) = serde_json::from_slice::<Object>(value) {
-        return object.items.iter().chain([&object]).any(|object| is_secret(&object.kind));
+    let json = serde_json::from_slice::<Object>(value).ok();
+    let mut objects = json
+        .iter()
+        .flat_map(|object| object.items.iter().chain([object]).chain(object.wrapped.as_deref()));
+    if objects.any(|object| is_secret(&object.kind)) {
+        return true;
     }
-    // YAML, CBOR, damaged JSON, or one of them inside a node of v2: the kind follows its field after a few marks.
+    // In YAML, CBOR, damaged JSON or a string, the kind follows its field after a few marks. Other fields of JSON are references.
     let text = String::from_utf8_lossy(value);
-    text.split("kind").skip(1).any(|rest| {
-        rest.trim_start_matches(['"', '\'', ':', ' ', '\t', 'f', 'F']).starts_with("Secret")
+    text.split("kind").skip(1).filter(|rest| json.is_none() || !rest.starts_with('"')).any(|rest| {
+        rest.trim_start_matches(['"', '\'', '\\', ':', ' ', '\t', 'f', 'F']).starts_with("Secret")
     })
+}
+
+fn of_key(key: &Name, value: &[u8]) -> Value {
+    match key.0.starts_with(V2_NODES).then(|| service::v2::stored_value(value)).flatten() {
+        Some(inner) => Value { editable: None, ..decode(&inner) },
+        None => decode(value),
+    }
 }
 
 fn decode(value: &[u8]) -> Value {

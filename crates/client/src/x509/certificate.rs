@@ -143,7 +143,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// Verifies that the key of `issuer` has signed this certificate.
-    pub(super) fn check_signature(&self, issuer: &Self) -> Result<(), Reason> {
+    pub fn check_signature(&self, issuer: &Self) -> Result<(), Reason> {
         issuer.key.verify(self.scheme.ok_or(Reason::Algorithm)?, self.signed, self.signature)
     }
 

@@ -94,10 +94,11 @@ impl Revocation {
                 return Step::Unfinished(Work::LeaseRevoke(Box::new(self)));
             }
         }
+        let deleted = writer.changes.done.leased_deletes.cast_signed();
         let revision = writer.end();
         applier.lessor.revoke(self.id);
         applier.pending.push((schema::LEASE, Op::Delete(schema::lease_key(self.id))));
-        Step::Done((revision, Ok(Reply::LeaseRevoke)))
+        Step::Done((revision, Ok(Reply::LeaseRevoke { deleted })))
     }
 }
 

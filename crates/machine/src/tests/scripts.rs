@@ -419,7 +419,7 @@ fn shown_reply(reply: &Reply, indent: &str) -> String {
         Reply::Put { prev: None }
         | Reply::Empty
         | Reply::Compaction
-        | Reply::LeaseRevoke
+        | Reply::LeaseRevoke { .. }
         | Reply::LeaseCheckpoint => String::new(),
         Reply::Unread { .. } => panic!("the lab reads all records"),
         Reply::Token { index } => format!("token {index}\n"),

@@ -159,7 +159,8 @@ async fn unary(
     let call = async {
         let metrics = serving.grpc_metrics();
         metrics.received(method, message.len());
-        let payload = metrics.count(method, || serving.services.unary(method, &caller, message)).await?;
+        let payload =
+            metrics.count(method, || serving.services.unary(method, &caller, message)).await?;
         let budget = caller.responses();
         let len = payload.message_len();
         metrics.sent(method, len);
@@ -270,15 +271,23 @@ async fn streaming(
     let shape = Shape::of(method);
     let (sender, receiver) = mpsc::channel(LINES_AHEAD_MAX);
     let (begun, has_begun) = oneshot::channel();
-    let mut out = Lines { serving: Rc::clone(&serving), method, shape: shape.clone(), sender, begun: Some(begun) };
+    let mut out = Lines {
+        serving: Rc::clone(&serving),
+        method,
+        shape: shape.clone(),
+        sender,
+        begun: Some(begun),
+    };
     tokio::task::spawn_local(async move {
-        let call = async || if method.kind() == Kind::ServerStream {
-            let message = decode(&serving, &shape, connection, body).await?;
-            serving.grpc_metrics().received(method, message.len());
-            serving.services.server_stream(method, &caller, message, &mut out).await
-        } else {
-            let documents = Documents::new(Rc::clone(&serving), method, connection, body);
-            serving.services.bidi_stream(method, &caller, documents, &mut out).await
+        let call = async || {
+            if method.kind() == Kind::ServerStream {
+                let message = decode(&serving, &shape, connection, body).await?;
+                serving.grpc_metrics().received(method, message.len());
+                serving.services.server_stream(method, &caller, message, &mut out).await
+            } else {
+                let documents = Documents::new(Rc::clone(&serving), method, connection, body);
+                serving.services.bidi_stream(method, &caller, documents, &mut out).await
+            }
         };
         let result = serving.grpc_metrics().count(method, call).await;
         if let Some(mut span) = span {
@@ -357,7 +366,12 @@ struct Documents {
 }
 
 impl Documents {
-    fn new(serving: Rc<Serving>, method: Method, connection: Connection, body: RequestBody) -> Self {
+    fn new(
+        serving: Rc<Serving>,
+        method: Method,
+        connection: Connection,
+        body: RequestBody,
+    ) -> Self {
         Self {
             serving,
             method,

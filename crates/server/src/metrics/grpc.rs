@@ -133,9 +133,14 @@ impl GrpcMetrics {
     }
 
     /// Counts the start and the end of `call`. If the future is dropped, the call counts as canceled.
-    pub(crate) async fn count<T>(&self, method: Method, call: impl AsyncFnOnce() -> Result<T, Status>) -> Result<T, Status> {
+    pub(crate) async fn count<T>(
+        &self,
+        method: Method,
+        call: impl AsyncFnOnce() -> Result<T, Status>,
+    ) -> Result<T, Status> {
         self.started(method);
-        let mut open = OpenCall { metrics: self, method, code: Code::Canceled, started: Instant::now() };
+        let mut open =
+            OpenCall { metrics: self, method, code: Code::Canceled, started: Instant::now() };
         call().await.inspect(|_| open.code = Code::Ok).inspect_err(|status| open.code = status.code)
     }
 

@@ -12,6 +12,7 @@ use proto::quoratepb::{LoadRequest, LoadResponse, LoadRow};
 
 use super::table::Table;
 use super::{count, micros};
+use crate::api::method::Method;
 
 const WINDOW_SECONDS: u64 = 10;
 const WINDOWS_MAX: u64 = 90;
@@ -61,8 +62,14 @@ impl Windows {
         let current = now.0.as_secs() / WINDOW_SECONDS;
         let first = current
             .saturating_sub(u64::from(request.seconds).div_ceil(WINDOW_SECONDS).min(WINDOWS_MAX));
-        let exact = [&request.client, &request.user, &request.method];
-        let prefix = request.prefix.as_deref().map(count::prefix);
+        let method = request.method.clone().map(|wanted| {
+            let known = Method::ALL
+                .iter()
+                .find(|method| wanted.eq_ignore_ascii_case(method.name().as_bytes()));
+            known.map_or(wanted, |method| method.name().into())
+        });
+        let exact = [&request.client, &request.user, &method];
+        let prefix = request.prefix.as_deref().map(counted_part);
         let is_filtered = prefix.is_some() || exact.iter().any(|name| name.is_some());
         let matches = |(names, _): &(&Names, _)| {
             let is_equal = |(wanted, name): (&Option<Bytes>, _)| {
@@ -72,7 +79,8 @@ impl Windows {
                 && names[3].starts_with(prefix.unwrap_or_default())
         };
         let (mut sums, mut window_requests) = (tables(COMBINATIONS_MAX), Vec::new());
-        let mut is_approximate = prefix != request.prefix.as_deref();
+        let mut is_approximate =
+            request.prefix.as_deref().is_some_and(|wanted| count::prefix(wanted) != wanted);
         for number in (first..=current).rev() {
             let before = sums[0].total[0];
             match self.0.iter().rfind(|window| window.number == number) {
@@ -120,6 +128,12 @@ impl Windows {
         };
         self.0.iter().map(rows).sum()
     }
+}
+
+/// Cuts a filter that goes deeper than calls are counted.
+fn counted_part(wanted: &[u8]) -> &[u8] {
+    let folder = count::prefix(wanted);
+    if count::prefix(&[wanted, b"/"].concat()) == folder { folder } else { wanted }
 }
 
 fn tables(rows_max: usize) -> [Table<Bytes, 6>; 4] {

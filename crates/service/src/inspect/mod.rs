@@ -33,6 +33,7 @@ use crate::context::Context;
 use crate::stats::KnownClients;
 
 const TICK: Duration = Duration::from_secs(1);
+const TICK_LEAD: Duration = Duration::from_millis(20);
 
 /// What all threads of a member share for the service.
 pub struct Inspection {
@@ -148,18 +149,27 @@ fn describe(inspection: &Inspection) -> InfoResponse {
 
 /// Hands the thread's counts over once a second. The first thread also notes the revision.
 pub(crate) async fn run(context: &Context) {
+    let mut may_be_behind = false;
     loop {
-        context.sleep(TICK).await;
+        let slept = context.now();
+        // Just before a second of the clock ends, so that a revision gets the second in which it was applied.
+        let passed = (context.runtime.unix_time() + 2 * TICK_LEAD).subsec_nanos();
+        context.sleep((TICK + TICK_LEAD).saturating_sub(Duration::from_nanos(passed.into()))).await;
         context.inspect.counter.next_second(context);
-        // A member that is catching up would give old revisions the time of its start.
-        if context.node.thread() == 0 && context.status().is_announced() {
-            context
-                .inspect
-                .member
-                .times
-                .lock()
-                .note(times::Mark::now(context), context.status().leader_changes());
+        let status = context.status();
+        // A member that is catching up would give old revisions the present time.
+        if context.node.thread() != 0 || !status.is_announced() {
+            continue;
         }
+        may_be_behind |= status.leader() == 0 || context.since(slept) > 2 * TICK;
+        let is_late = may_be_behind;
+        if may_be_behind && status.leader() != 0 {
+            may_be_behind =
+                !matches!(context.within(TICK, context.read_index()).await, Some(Ok(())));
+        }
+        let mark =
+            times::Mark { is_late: is_late && !status.is_leader(), ..times::Mark::now(context) };
+        context.inspect.member.times.lock().note(mark, status.leader_changes());
     }
 }
 

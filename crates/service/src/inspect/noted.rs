@@ -17,6 +17,8 @@ use crate::context::Context;
 use crate::redact;
 
 const CALLS_MAX: usize = 256;
+/// Kubernetes compacts every five minutes, which would push out everything else within a day.
+const COMPACTIONS_MAX: usize = 3;
 const TEXT_BYTES_MAX: usize = 512;
 const DELETED_KEYS_MIN: i64 = 100;
 
@@ -63,7 +65,10 @@ pub(crate) fn slow(context: &Context, permit: &Permit<'_>, text: &str) {
 
 pub(crate) fn destructive(context: &Context, permit: &Permit<'_>, text: &str) {
     let call = noted(context, permit, text);
-    push(&mut context.inspect.member.noted.lock().destructive, call);
+    let ring = &mut context.inspect.member.noted.lock().destructive;
+    push(ring, call);
+    let mut compactions = 0..COMPACTIONS_MAX;
+    ring.retain(|call| call.method != Method::Compact.name() || compactions.next().is_some());
 }
 
 /// Notes the request that `request` returns if it has deleted many keys.
@@ -82,7 +87,7 @@ pub(crate) fn applied(
 
 fn deleted(reply: &Reply) -> i64 {
     match reply {
-        Reply::DeleteRange { deleted, .. } => *deleted,
+        Reply::DeleteRange { deleted, .. } | Reply::LeaseRevoke { deleted } => *deleted,
         Reply::Txn(txn) => txn.responses.iter().map(|(_, reply)| deleted(reply)).sum(),
         _ => 0,
     }
@@ -97,6 +102,7 @@ fn deletion(
 ) {
     let range = request.delete_range.as_ref();
     let text = range.map(redact::delete_range).or_else(|| request.txn.as_ref().map(redact::txn));
+    let text = text.or_else(|| Some(format!("lease {:016x}", request.lease_revoke.as_ref()?.id)));
     let is_short =
         |range: &&DeleteRangeRequest| range.key.len().max(range.range_end.len()) <= TEXT_BYTES_MAX;
     let ends = range

@@ -7,6 +7,7 @@ use machine::KeyUsage;
 use proto::quoratepb::{Space, UsageResponse};
 
 use super::beginning;
+use crate::admission::reserved::RESERVED;
 
 const DEPTH_MAX: usize = 4;
 const CHILDREN_MAX: usize = 50;
@@ -45,10 +46,12 @@ impl Tree {
         while self.open.len() > 1 && !key.starts_with(&self.innermost().0.name) {
             self.close();
         }
+        // The nodes of v2 have zeros for slashes.
+        let slash = if key.starts_with(RESERVED) { 0 } else { b'/' };
         while self.open.len() <= self.depth {
             // A leading slash belongs to the first folder.
             let start = self.innermost().0.name.len().max(1);
-            let Some(end) = (start..key.len().min(NAME_BYTES_MAX)).find(|at| key[*at] == b'/')
+            let Some(end) = (start..key.len().min(NAME_BYTES_MAX)).find(|at| key[*at] == slash)
             else {
                 break;
             };

@@ -58,13 +58,17 @@ fn load_is_filtered_and_forgotten_after_fifteen_minutes() {
         let row = |client, prefix| ([client, "", "Put", prefix].map(Bytes::from), [1; 6]);
         windows.add(Now(Duration::from_secs(second)), &[row("a", "/x/1/"), row("b", "/y/")]);
     }
-    let request =
-        LoadRequest { seconds: u32::MAX, prefix: Some("/x/".into()), ..LoadRequest::default() };
+    let request = LoadRequest {
+        seconds: u32::MAX,
+        prefix: Some("/x".into()),
+        method: Some("put".into()),
+        ..LoadRequest::default()
+    };
     let sum = windows.sum(&request, Now(Duration::from_secs(2000)));
     assert_eq!((requests(&sum.clients, "a"), sum.clients.len(), sum.period_ms), (900, 1, 900_000));
     assert_eq!(
         (sum.window_requests, sum.is_approximate, windows.rows()),
-        (vec![10; 90], false, 91 * 8)
+        (vec![10; 90], true, 91 * 8)
     );
 }
 
@@ -132,15 +136,20 @@ fn the_first_key_is_found_in_any_beginning_of_a_request_and_is_never_a_value() {
 
 #[test]
 fn times_are_exact_for_an_hour_and_then_to_the_minute() {
-    let (mut times, mark) =
-        (Times::default(), |second: i64| Mark { time_ms: 1000 * second, revision: 10 * second });
+    let (mut times, mark) = (Times::default(), |second: i64| Mark {
+        time_ms: 1000 * second,
+        revision: 10 * second,
+        is_late: second == 70,
+    });
     (1..=10_000).for_each(|second| times.note(mark(second), second.cast_unsigned() / 1000));
-    let request =
-        TimesRequest { revisions: vec![10, 605, 99_985, 100_005, 999_999], time_ms: 9_000_500 };
+    let request = TimesRequest {
+        revisions: vec![10, 695, 705, 99_985, 100_005, 999_999],
+        time_ms: 9_000_500,
+    };
     let response = times.convert(&request, mark(10_001));
     assert_eq!(
         (response.times_ms, response.revision),
-        (vec![0, 119_000, 9_999_000, 10_001_000, 0], 90_000)
+        (vec![0, 0, 119_000, 9_999_000, 10_001_000, 0], 90_000)
     );
     assert_eq!(times.leader_changes(), 4);
 }

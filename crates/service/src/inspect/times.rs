@@ -16,11 +16,17 @@ const REVISIONS_MAX: usize = 1000;
 pub(super) struct Mark {
     pub(super) time_ms: i64,
     pub(super) revision: i64,
+    /// Whether the member was catching up, so that the revisions since the last mark may be much older.
+    pub(super) is_late: bool,
 }
 
 impl Mark {
     pub(super) fn now(context: &Context) -> Self {
-        Self { time_ms: super::unix_ms(context), revision: context.reader().revision() }
+        Self {
+            time_ms: super::unix_ms(context),
+            revision: context.reader().revision(),
+            is_late: false,
+        }
     }
 }
 
@@ -48,6 +54,7 @@ impl Times {
         });
         // The first mark stays: it says from where on times are known.
         if let Some(old @ 1..) = self.marks.len().checked_sub(SECONDS_MAX + 1)
+            && self.marks[old].is_late == self.marks[old + 1].is_late
             && self.marks[old].time_ms / MINUTE_MS == self.marks[old + 1].time_ms / MINUTE_MS
         {
             self.marks.remove(old);
@@ -65,6 +72,7 @@ impl Times {
         let time =
             |revision: &i64| match self.marks.partition_point(|mark| mark.revision < *revision) {
                 place if place == 0 || *revision > now.revision => 0,
+                place if self.marks.get(place).is_some_and(|mark| mark.is_late) => 0,
                 place => self.marks.get(place).unwrap_or(&now).time_ms,
             };
         let before =

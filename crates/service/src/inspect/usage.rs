@@ -1,5 +1,7 @@
 //! `Usage`: one walk at a time, in steps on the threads for long work. It ends when its caller leaves.
 
+use std::cell::Cell;
+use std::pin::pin;
 use std::time::Duration;
 
 use prost::Message as _;
@@ -15,9 +17,8 @@ use crate::context::Context;
 use crate::pressure::Level;
 use crate::runtime::unless;
 
+/// Also while a call waits for its turn, so that its client can tell a paused member from a busy one.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
-/// Others wait for the walk of a client that does not read.
-const UNREAD_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) async fn stream(
     context: &Context,
@@ -26,39 +27,44 @@ pub(crate) async fn stream(
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
     context.check_memory(Level::Critical)?;
-    let turn = unless(context.inspect.member.walks.enter(), out.gone())
-        .await
-        .or(Err(errors::CANCELED))??;
-    let mut work =
-        (context.reader().begin_usage(&request.prefix), Tree::new(&request.prefix, request.depth));
-    let mut reported = context.now();
+    let keys_read = Cell::new(0);
+    let mut measured = pin!(measure(context, permit, request, &keys_read));
+    let payload = loop {
+        if let Some(payload) = context.within(PROGRESS_INTERVAL, &mut measured).await {
+            break payload;
+        }
+        let progress = UsageResponse { keys_read: keys_read.get(), ..UsageResponse::default() };
+        // The walk goes on meanwhile: others would wait for a thread that it is given and does not use.
+        let mut sending = pin!(out.send(Payload::of(&progress)));
+        match unless(&mut measured, &mut sending).await {
+            Ok(payload) => break sending.await.or(Err(errors::CANCELED)).and(payload),
+            Err(sent) => sent.or(Err(errors::CANCELED))?,
+        }
+    };
+    out.send(payload?).await.or(Err(errors::CANCELED))
+}
+
+async fn measure(
+    context: &Context,
+    permit: &Permit<'_>,
+    request: UsageRequest,
+    keys_read: &Cell<u64>,
+) -> Result<Payload, Status> {
+    let _turn = context.inspect.member.walks.enter().await?;
+    let mut walk = context.reader().begin_usage(&request.prefix);
+    let mut tree = Tree::new(&request.prefix, request.depth);
     loop {
-        let (mut walk, mut tree) = work;
-        let step = move || (walk.step(&mut |key, usage| tree.add(key, usage)), (walk, tree));
+        let step = move || (walk.step(&mut |key, usage| tree.add(key, usage)), walk, tree);
         let has_ended;
-        (has_ended, work) = context.workers.inspection.run(step).await?;
+        (has_ended, walk, tree) = context.workers.inspection.run(step).await?;
         if has_ended.map_err(|fault| context.read_fault(&fault.into()))? {
             break;
         }
-        if context.since(reported) >= PROGRESS_INTERVAL {
-            reported = context.now();
-            let progress = Payload::of(&UsageResponse {
-                keys_read: work.1.keys_read,
-                ..UsageResponse::default()
-            });
-            context
-                .within(UNREAD_MAX, out.send(progress))
-                .await
-                .and_then(Result::ok)
-                .ok_or(errors::CANCELED)?;
-        }
+        keys_read.set(tree.keys_read);
     }
-    let (walk, tree) = work;
     let response =
         UsageResponse { revision: walk.revision(), is_partial: walk.is_partial(), ..tree.finish() };
     admission::confirm(context, permit).await?;
     let held = context.reserve_response(permit.responses(), response.encoded_len()).await?;
-    let payload = Payload::of(&response).holding(Some(held));
-    drop((response, walk, turn));
-    out.send(payload).await.or(Err(errors::CANCELED))
+    Ok(Payload::of(&response).holding(Some(held)))
 }

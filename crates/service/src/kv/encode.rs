@@ -171,7 +171,7 @@ fn op_tag(reply: &Reply) -> u32 {
         Reply::Txn(_) => 4,
         Reply::Compaction
         | Reply::LeaseGrant { .. }
-        | Reply::LeaseRevoke
+        | Reply::LeaseRevoke { .. }
         | Reply::LeaseCheckpoint
         | Reply::Alarm(_)
         | Reply::Token { .. }
@@ -211,7 +211,7 @@ impl Encode for Reply {
                 header_len(header) + alarms.iter().map(alarm_len).sum::<usize>()
             }
             Self::Compaction
-            | Self::LeaseRevoke
+            | Self::LeaseRevoke { .. }
             | Self::LeaseCheckpoint
             | Self::Empty
             | Self::Token { .. }
@@ -250,7 +250,7 @@ impl Encode for Reply {
             Self::Range(_)
             | Self::Txn(_)
             | Self::Compaction
-            | Self::LeaseRevoke
+            | Self::LeaseRevoke { .. }
             | Self::LeaseCheckpoint
             | Self::Empty
             | Self::Token { .. }

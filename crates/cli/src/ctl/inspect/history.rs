@@ -5,9 +5,10 @@ use serde::Serialize;
 use super::{HIDE, SHOW_SECRETS, command, paragraphs, secrets, show};
 use crate::backup_flags;
 use crate::command::{Command, Flag, Invocation, Kind, run};
+use crate::ctl::get::range;
 use crate::exit::Failure;
 use crate::inspect::Problem;
-use crate::inspect::calls::Call;
+use crate::inspect::calls::{self, Call};
 use crate::inspect::cluster::Cluster;
 use crate::inspect::history::{Change, Page, Query, REVISIONS_MAX};
 use crate::inspect::name::{Name, Revision};
@@ -38,6 +39,8 @@ struct History {
     page: Page,
     /// Without a key all destructive calls, and otherwise those of the changes.
     calls: Vec<Call>,
+    /// The command for the newest deletion among the changes.
+    undo: Option<String>,
 }
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {
@@ -52,7 +55,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     let since = backup_flags::time(values, &SINCE)?.map(|time| time.0);
     let cluster = Cluster::new(&invocation)?;
     let after = match since {
-        Some(since) => cluster.revision_at(since).await?,
+        Some(since) => cluster.revision_at(since).await,
         None => None,
     };
     let query = Query {
@@ -64,7 +67,17 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         limit,
     };
     let mut page = while_waiting("searching", Box::pin(search(&cluster, &query))).await?;
-    if if values.is_set(DIFF.name) { values.bool(&DIFF) } else { !query.is_prefix } {
+    if since.is_some() && after.is_none() {
+        page.notes.push(
+            "Changes before --since are not left out: no member knows the revision at that time."
+                .to_owned(),
+        );
+    }
+    if page.changes.is_empty() && !query.is_prefix {
+        page.notes.push("For the keys that begin with this one, add --prefix.".to_owned());
+    }
+    let has_diffs = if values.is_set(DIFF.name) { values.bool(&DIFF) } else { !query.is_prefix };
+    if has_diffs {
         for change in &mut page.changes {
             for changed in &mut change.keys {
                 changed.difference = Some(
@@ -76,7 +89,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     let mut calls = Vec::new();
     if let Ok(destructive) = cluster.destructive().await {
         let is_shown = |call: &Call| {
-            key.is_none()
+            (key.is_none() && (!query.only_deletions || call.deleted.is_some()))
                 || page.changes.iter().any(|change| Some(change.revision) == call.revision)
         };
         calls.extend(
@@ -88,7 +101,23 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         );
         page.notes.extend(destructive.notes.into_iter().filter(|_| key.is_none()));
     }
-    show(&cluster, &History { page, calls }, text)
+    let undo = undo(&cluster, &query, &page, &calls).await;
+    show(&cluster, &History { page, calls, undo }, text)
+}
+
+/// Names no more keys than were asked for, and nothing that is compacted.
+async fn undo(cluster: &Cluster, query: &Query, page: &Page, calls: &[Call]) -> Option<String> {
+    let Change { revision, deleted, keys, .. } =
+        page.changes.iter().find(|change| change.deleted > 0)?;
+    cluster.version(&keys.first()?.key, revision.0 - 1).await.ok()?.ok()?;
+    if let (1, Some(only)) = (deleted, keys.iter().find(|changed| changed.action == "deleted")) {
+        return calls::undo(&only.key.0, &[], revision.0);
+    }
+    let whole = calls
+        .iter()
+        .find(|call| (call.revision, call.deleted) == (Some(*revision), Some(*deleted)));
+    let (key, range_end) = range(query.key.0.clone(), None, true, false);
+    whole.and_then(|call| call.undo.clone()).or_else(|| calls::undo(&key, &range_end, revision.0))
 }
 
 /// Goes on where a page has run out of time.
@@ -113,7 +142,7 @@ async fn search(cluster: &Cluster, query: &Query) -> Result<Page, Problem> {
     Ok(page)
 }
 
-fn text(History { page, calls }: &History) -> String {
+fn text(History { page, calls, undo }: &History) -> String {
     let changes = if page.changes.is_empty() {
         "No changes.".to_owned()
     } else {
@@ -136,11 +165,8 @@ fn text(History { page, calls }: &History) -> String {
     } else {
         columns(["TIME", "CLIENT", "USER", "DELETIONS AND ADMINISTRATION"], calls.iter().map(call))
     };
-    let undo = calls
-        .iter()
-        .find(|call| call.deleted.is_some())
-        .and_then(|call| call.undo.as_ref())
-        .map(|undo| format!("To bring back the last deletion: {undo}"));
+    let undo =
+        undo.as_ref().map(|undo| format!("To bring back the newest of these deletions: {undo}"));
     let end = match (page.older, page.compacted) {
         (Some(Revision(older)), _) => Some(format!("For older changes, add --rev {older}.")),
         (None, compacted) => compacted
