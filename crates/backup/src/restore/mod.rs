@@ -11,7 +11,7 @@ mod state;
 pub(crate) mod verify;
 
 use std::fmt::Write as _;
-use std::io::{self, BufWriter};
+use std::io::BufWriter;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
@@ -27,7 +27,7 @@ use state::{Merge, State};
 /// Memory for a listing: about ten million files.
 const LISTING_BYTES_MAX: usize = 512 << 20;
 const PROBLEMS_SHOWN_MAX: usize = 5;
-const OUTPUT_BUFFER_BYTES: usize = 8 << 20;
+const OUTPUT_BUFFER_BYTES: usize = 1 << 20;
 
 /// Is called with the current step, and how much of how much is done.
 pub type Progress<'a> = dyn FnMut(&'static str, u64, u64) + 'a;
@@ -268,7 +268,7 @@ impl Rebuilt {
         let file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path);
         let file = file.map_err(Error::local(path))?;
         let digest = self.state.write(
-            &mut BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, WriteThrough(&file)),
+            &mut BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, &file),
             path,
             progress,
         )?;
@@ -277,21 +277,5 @@ impl Rebuilt {
             write!(text, "{byte:02x}").expect("a string grows");
             text
         }))
-    }
-}
-
-/// Lets the disk work while the rest is made, and not only at the final sync.
-struct WriteThrough<'a>(&'a std::fs::File);
-
-impl io::Write for WriteThrough<'_> {
-    fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
-        let written = self.0.write(buf)?;
-        // Linux starts to write dirty pages, and frees the others. It is only advice.
-        let _unsupported = rustix::fs::fadvise(self.0, 0, None, rustix::fs::Advice::DontNeed);
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }
