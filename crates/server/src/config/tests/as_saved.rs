@@ -138,6 +138,7 @@ fn every_flag_changes_the_configuration_or_gets_a_warning() {
         "--discovery-endpoints=a:1 --discovery-token=t --discovery-user=u --discovery-insecure-transport=false",
         "--discovery-srv=a --enable-distributed-tracing --auto-compaction-retention=1",
         "--log-outputs=/a --enable-log-rotation --advertise-client-urls=http://a:1",
+        "--backup-url=file:///a",
     ];
     let outcome = |line: &[&str]| {
         let loaded = load_line(line).map_err(|exit| exit.code)?;
