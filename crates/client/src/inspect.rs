@@ -1,5 +1,7 @@
 //! The Inspect service, which only Quorate has. Each call concerns the member that responds.
 
+use std::time::Duration;
+
 use proto::quoratepb::{
     InfoRequest, InfoResponse, LoadRequest, LoadResponse, RequestsRequest, RequestsResponse,
     TimesRequest, TimesResponse, UsageRequest, UsageResponse, WatchersRequest, WatchersResponse,
@@ -13,14 +15,17 @@ use crate::{Client, Error};
 
 impl Client {
     /// Sums the records below a prefix. Calls `progress` with the number of keys that were read.
+    /// Fails if the member sends nothing for `silence_max`.
     pub async fn inspect_usage(
         &self,
         request: UsageRequest,
+        silence_max: Duration,
         mut progress: impl FnMut(u64),
     ) -> Result<UsageResponse, Error> {
+        let soon = || self.with_timeout(silence_max);
         // Renews the token only if it has expired: a login needs a quorum, and this call does not.
-        self.inspect_times(TimesRequest::default()).await?;
-        let link = self.pick(Need::Answer).await?;
+        soon().inspect_times(TimesRequest::default()).await?;
+        let link = soon().in_time(self.pick(Need::Answer)).await?;
         let opened = self.stream(
             &link,
             "/quoratepb.Inspect/Usage",
@@ -28,9 +33,9 @@ impl Client {
             Leader::Optional,
         );
         let mut responses: Streaming<UsageResponse> =
-            self.bound(opened).await?.map_err(|status| self.failed(&link, &status))?;
+            soon().bound(opened).await?.map_err(|status| self.failed(&link, &status))?;
         loop {
-            let response = self.bound(responses.message()).await??.ok_or(Error::StreamEnded)?;
+            let response = soon().bound(responses.message()).await??.ok_or(Error::StreamEnded)?;
             if response.total.is_some() {
                 return Ok(response);
             }

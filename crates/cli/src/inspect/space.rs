@@ -76,9 +76,7 @@ impl Cluster {
                 Ok(self
                     .inspected(member)
                     .await?
-                    // For each message: a member reports its progress, also while it waits.
-                    .with_timeout(2 * self.timeout())
-                    .inspect_usage(request, |keys| keys_read.set(keys))
+                    .inspect_usage(request, 2 * self.timeout(), |keys| keys_read.set(keys))
                     .await?)
             };
             match Box::pin(asked).await {
