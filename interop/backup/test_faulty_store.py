@@ -63,10 +63,10 @@ def test_an_answer_on_which_the_library_panics_stops_neither_member_nor_uploads(
     def answer(request):
         yield "HTTP/1.0 200 OK\r\nETag: 1\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n"
         if request.command == "PUT":
-            files[request.path.removeprefix("/dummy/container/")] = email.utils.formatdate(usegmt=True)
+            files[request.path.removeprefix("/dummy/container/")] = email.utils.formatdate(usegmt=True), request.headers["Content-Length"]
         elif request.command == "GET":
-            blobs = [f"<Blob><Name>{name}</Name><Properties><Last-Modified>{date}</Last-Modified><Content-Length>1</Content-Length>"
-                     "<Content-Type/></Properties></Blob>" for name, date in list(files.items())]
+            blobs = [f"<Blob><Name>{name}</Name><Properties><Last-Modified>{date}</Last-Modified><Content-Length>{size}</Content-Length>"
+                     "<Content-Type/></Properties></Blob>" for name, (date, size) in list(files.items())]
             yield f"<EnumerationResults><Blobs>{''.join(blobs)}</Blobs></EnumerationResults>"
         else:
             # The result of a deletion that nobody has asked for.
