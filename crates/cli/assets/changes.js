@@ -46,7 +46,7 @@ export function changes({ prefix = "", exact, only, until, key, revision }) {
 
 /** @param {Call[]} calls */
 function administration(calls) {
-  // Kubernetes compacts every five minutes, which would push everything else out of sight.
+  // Compactions are routine, and would fill the few rows that are shown.
   const rows = [...calls].sort((one, other) => Number(one.method === "Compact") - Number(other.method === "Compact"));
   /** @param {Call} row */
   const action = ({ deleted, revision, method }) =>

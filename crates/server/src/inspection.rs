@@ -43,8 +43,8 @@ pub(crate) fn new(config: &Config) -> Inspection {
     })
 }
 
-/// A chain ends with its first certificate. A bundle of CAs ends with the last one that has signed the member's `own` chain, or
-/// else with the last of all.
+/// Returns the earliest expiry in a chain. For a bundle of CAs, returns the latest among those that have signed the member's
+/// `own` chain, or among all if none has.
 fn expiry(path: &Path, own: Option<&Path>) -> Option<CertificateFile> {
     let files = [Some(path), own].map(|path| read_certificates(path?).ok());
     let [certificates, chain] = files.each_ref().map(|file| {

@@ -336,7 +336,7 @@ impl Survey {
 }
 
 impl Member {
-    /// Without a leader it cannot renew a token, and then says nothing else.
+    /// A member without a leader refuses logins, so that error may be its only answer.
     pub(super) fn is_leaderless(&self) -> bool {
         self.reading
             .as_ref()
