@@ -10,13 +10,12 @@ use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
 use http_body::Frame;
-use node::{Event, Identity, Token};
+use node::{Event, Identity, IncomingSnapshot, SnapshotFormat, Token};
 use prost::Message as _;
 use proto::raftpb;
 use server::peer::handshake::Refused;
 use server::peer::snapshot_receive::{Pieces, Settings};
 use service::budget::Budget;
-use storage::{OpenMode, snap};
 
 use crate::input::Input;
 use crate::world::Member;
@@ -41,14 +40,15 @@ pub fn run(data: &[u8]) {
     assert_eq!(whole, received(&body, piece), "it depends on how it is cut");
     let Ok((message, database)) = whole else { return };
     let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
-    let settings = member.snapshot_settings();
-    store(&settings, index, &database);
-    // A fault is an answer.
-    let Settings { disk, database, backend, machine, .. } = settings;
+    let Settings { disk, database: path, backend, machine } = member.snapshot_settings();
     let status = member.node.status();
     let own = Identity { member: status.member(), cluster: status.cluster() };
-    let prepared = node::prepare_snapshot(&disk, &database, (own, &message), (backend, machine));
-    let Ok(prepared) = prepared else { return };
+    let format = if mode < 0x80 { SnapshotFormat::Etcd } else { SnapshotFormat::Copy };
+    let mut incoming =
+        IncomingSnapshot::create(disk, &path, (format, index), backend).expect("a disk in memory");
+    // A fault is an answer.
+    let Ok(()) = incoming.write(&database) else { return };
+    let Ok(prepared) = incoming.prepare((own, &message), machine) else { return };
     let (message, prepared) = (Box::new(message), Box::new(prepared));
     member.handle([Event::InstallSnapshot { token: Token(0), message, prepared }]);
     member.tick();
@@ -94,12 +94,6 @@ fn received(body: &[u8], piece: usize) -> Result<(raftpb::Message, Vec<u8>), Ref
         }
         Ok((message, database))
     })
-}
-
-fn store(settings: &Settings, index: u64, database: &[u8]) {
-    let path = snap::database_path(&settings.snap_dir, index);
-    let file = settings.disk.open(&path, OpenMode::Create).expect("a disk in memory");
-    file.write_all_at(0, database).expect("a disk in memory");
 }
 
 /// A body whose bytes are all there.

@@ -100,7 +100,6 @@ impl Member {
     pub fn snapshot_settings(&self) -> snapshot_receive::Settings {
         snapshot_receive::Settings {
             disk: Arc::clone(&self.disk),
-            snap_dir: self.data_dir.snap().to_owned(),
             database: self.data_dir.database(),
             machine: machine::Options {
                 cache_bytes: CACHE_BYTES,

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use storage::LogPosition;
 use storage::backend::{Backend, DefragmentFault, Op, WriteBatch};
 
-use crate::checkpoint::Checkpoint;
 use crate::committed::Committed;
 use crate::fault::Fault;
 use crate::mvcc::compact::{Compaction, Step};
@@ -29,8 +28,9 @@ pub enum BackendJob {
     DefragmentStep(Backend),
     /// Saves the key index for the next start.
     Checkpoint(Checkpoint),
-    /// Refuses further commits, and saves what the next start would otherwise compute from the
-    /// whole file.
+    /// Verifies some pages.
+    ScrubStep(Backend),
+    /// Refuses further commits.
     Finish(Backend),
     /// Moves the database of a leader's snapshot to its final path.
     InstallFile(Backend),
@@ -49,6 +49,26 @@ pub enum Defragmentation {
     Abandoned(storage::Fault),
 }
 
+/// The state of a scrub after a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scrub {
+    /// There are more steps.
+    Continues,
+    /// It has ended, and has found no damage.
+    Ended,
+    /// It has ended at a damaged page.
+    Damaged,
+}
+
+/// The state of the work that a job was a step of.
+#[derive(Debug, Clone)]
+pub enum Stepped {
+    /// A defragmentation.
+    Defragmentation(Defragmentation),
+    /// A scrub.
+    Scrub(Scrub),
+}
+
 /// All changes up to an applied index.
 #[derive(Debug)]
 pub struct Commit {
@@ -63,6 +83,10 @@ pub struct Commit {
     /// Only to be dropped.
     pub(crate) large_batches: Vec<Arc<EventBatch>>,
 }
+
+/// A new base for the checkpoint of a store.
+#[derive(Debug)]
+pub struct Checkpoint(pub(crate) Arc<SharedStore>);
 
 /// One step of a compaction.
 #[derive(Debug)]
@@ -90,7 +114,8 @@ pub(crate) enum Done {
         result: Result<Step, Fault>,
     },
     DefragmentStep(Backend, Result<bool, DefragmentFault>),
-    Saved(Result<(), Fault>),
+    ScrubStep(Backend, Result<bool, storage::Fault>),
+    Saved,
     InstallFile(Result<(), storage::Fault>),
     RemoveFile(Result<(), storage::Fault>),
 }
@@ -106,6 +131,8 @@ pub enum JobKind {
     CompactRecords,
     /// Rewrites the backend's file.
     Defragment,
+    /// Verifies pages.
+    Scrub,
     /// Saves data for the next start.
     Checkpoint,
     /// Installs or removes the database of a snapshot.
@@ -130,7 +157,7 @@ impl BackendDone {
             Done::CompactStep { result, .. } => result.is_err(),
             Done::DefragmentStep(_, result) => matches!(result, Err(DefragmentFault::Unknown(_))),
             Done::InstallFile(result) => result.is_err(),
-            Done::Saved(_) | Done::RemoveFile(_) => false,
+            Done::ScrubStep(..) | Done::Saved | Done::RemoveFile(_) => false,
         }
     }
 }
@@ -143,6 +170,7 @@ impl BackendJob {
             Self::CompactStep(step) if step.compaction.is_in_index() => JobKind::CompactIndex,
             Self::CompactStep(_) => JobKind::CompactRecords,
             Self::DefragmentStep(_) => JobKind::Defragment,
+            Self::ScrubStep(_) => JobKind::Scrub,
             Self::Checkpoint(_) | Self::Finish(_) => JobKind::Checkpoint,
             Self::InstallFile(_) | Self::RemoveFile(_) => JobKind::Install,
         }
@@ -162,8 +190,18 @@ impl BackendJob {
                 let stepped = backend.defragment_step();
                 Done::DefragmentStep(backend, stepped)
             }
-            Self::Checkpoint(checkpoint) => Done::Saved(checkpoint.run()),
-            Self::Finish(backend) => Done::Saved(backend.finish().map_err(Fault::from)),
+            Self::ScrubStep(backend) => {
+                let stepped = backend.scrub_step();
+                Done::ScrubStep(backend, stepped)
+            }
+            Self::Checkpoint(Checkpoint(shared)) => {
+                shared.checkpoint.write_base(&shared);
+                Done::Saved
+            }
+            Self::Finish(backend) => {
+                backend.finish();
+                Done::Saved
+            }
             Self::InstallFile(backend) => Done::InstallFile(backend.install_file()),
             Self::RemoveFile(backend) => Done::RemoveFile(backend.remove_file()),
         })
@@ -199,15 +237,9 @@ impl Commit {
         if result.is_err() {
             return Done::Commit { shared, applied, records, result };
         }
+        shared.checkpoint.append(backend, &revisions, &entries);
         committed(Committed { ops: batch.ops, ..content });
-        // Records of keys that are being read go to the cache; others stay there for a short time.
-        for Entry { revision, record, is_read, is_tombstone } in entries {
-            if is_read {
-                shared.cache.insert(revision, record);
-            } else if !is_tombstone {
-                shared.cache.insert_written(revision, record);
-            }
-        }
+        shared.cache.insert_committed(entries);
         if is_large {
             drop_changes(&shared, *revisions.end());
         }
@@ -244,6 +276,7 @@ pub(crate) fn copy_changes(shared: &SharedStore, revisions: &RangeInclusive<i64>
 impl CompactStep {
     fn run(self) -> Done {
         let Self { shared, mut compaction, batch_max } = self;
+        shared.checkpoint.sync_to(&shared.backend, compaction.revision);
         let result = compaction.step(&shared, &shared.backend, batch_max);
         Done::CompactStep { shared, compaction, result }
     }

@@ -47,10 +47,10 @@ impl Database {
         }
     }
 
-    /// Returns the size of the file, without what etcd has reserved or appended.
+    /// Returns the size of the file without compression, and without what etcd has reserved or appended.
     pub fn bytes(&self) -> u64 {
         match self {
-            Self::Ours(backend) => backend.size().physical,
+            Self::Ours(backend) => backend.size().total,
             Self::Etcd(image) => image.image_len(),
         }
     }

@@ -1,18 +1,93 @@
-//! Converts a database in etcd's format, such as a leader's snapshot, to a backend beside the current one.
+//! Fills a backend beside the current one, from a database in etcd's format or from the copy of another backend. The key
+//! index is built on the way, so that the records need not be read again.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use storage::backend::{self, Backend, Op, WriteBatch};
+use storage::backend::{self, Backend, CopyWriter, Op, TableId, WriteBatch};
 use storage::bolt::Bolt;
 use storage::{Disk, LogPosition};
 
 use crate::fault::Fault;
 use crate::membership::Membership;
+use crate::mvcc::history::decode_key;
+use crate::mvcc::key_index::KeyIndex;
+use crate::recover::recover;
+use crate::recovery_pipeline::change;
 use crate::schema::{self, ConfState};
+use crate::{Machine, Options};
 
 /// Size of the records in one commit.
-const BATCH_BYTES: usize = 16 << 20;
+const BATCH_BYTES: usize = 8 << 20;
+
+/// A new backend, and the index of its records.
+#[derive(Debug)]
+pub struct Imported {
+    /// Its records must not change before [`Self::recover`].
+    pub backend: Backend,
+    index: KeyIndex,
+}
+
+impl Imported {
+    /// Like [`Machine::recover`].
+    pub fn recover(self, options: Options) -> Result<Machine, Fault> {
+        recover(self.backend, Some(self.index), options).map(Machine::new)
+    }
+}
+
+/// Imports what [`crate::Snapshot::copy`] returns.
+#[derive(Debug)]
+pub struct CopyImport {
+    writer: CopyWriter,
+    index: KeyIndex,
+}
+
+impl CopyImport {
+    /// Begins to fill a backend of [`Backend::create_beside`].
+    pub fn new(backend: Backend) -> Self {
+        Self { writer: CopyWriter::new(backend), index: KeyIndex::default() }
+    }
+
+    /// Takes the next part of the copy.
+    pub fn write(&mut self, piece: &[u8]) -> Result<(), Fault> {
+        let mut indexed = Ok(());
+        self.writer.write(piece, &mut indexer(&mut self.index, &mut indexed))?;
+        indexed
+    }
+
+    /// Fails unless the copy is complete. The backend is not durable yet.
+    pub fn finish(mut self) -> Result<Imported, Fault> {
+        let mut indexed = Ok(());
+        let backend = self.writer.finish(&mut indexer(&mut self.index, &mut indexed))?;
+        indexed.map(|()| Imported { backend, index: self.index })
+    }
+}
+
+/// Returns a function that adds pairs to `index`, and leaves its first fault in `result`.
+fn indexer(
+    index: &mut KeyIndex,
+    result: &mut Result<(), Fault>,
+) -> impl FnMut(TableId, &[u8], &[u8]) {
+    |table, key, value| {
+        if result.is_ok() {
+            *result = add_to_index(index, table, key, value);
+        }
+    }
+}
+
+fn add_to_index(
+    index: &mut KeyIndex,
+    table: TableId,
+    key: &[u8],
+    value: &[u8],
+) -> Result<(), Fault> {
+    if table != schema::KEY {
+        return Ok(());
+    }
+    let (revision, is_tombstone) = decode_key(key)?;
+    let restored = index.restore(change(revision, is_tombstone, value)?);
+    restored.map_err(|error| Fault::backend(schema::KEY, error.to_string()))
+}
 
 /// Copies the buckets of `image` to a new backend at `beside`, which can later
 /// replace the one at `path`. Everything is durable on return. Takes time in proportion to the
@@ -23,15 +98,16 @@ pub fn import(
     beside: &Path,
     path: &Path,
     options: backend::Options,
-) -> Result<Backend, Fault> {
+) -> Result<Imported, Fault> {
     let buckets = schema::TABLES;
     let backend = Backend::create_beside(Arc::clone(disk), beside, path, buckets, options)?;
     let mut batch = Batch::default();
-    let mut copied = 0;
+    let (mut index, mut copied) = (KeyIndex::default(), 0);
     for (table, name) in schema::tables() {
         let Some(bucket) = image.bucket(name.as_bytes())? else { continue };
         for pair in bucket.pairs() {
             let (key, value) = pair?;
+            add_to_index(&mut index, table, &key, &value)?;
             batch.bytes += key.len() + value.len();
             batch.ops.push((table, Op::Put(key, value)));
             if batch.bytes > BATCH_BYTES {
@@ -45,7 +121,8 @@ pub fn import(
         }
     }
     batch.commit(&backend)?;
-    Ok(backend)
+    backend.make_durable()?;
+    Ok(Imported { backend, index })
 }
 
 /// Commits the members of `membership` and the `applied` entry to a backend that no machine uses yet.
@@ -77,7 +154,7 @@ pub fn set_members(
 
 #[derive(Debug, Default)]
 struct Batch {
-    ops: Vec<(backend::TableId, Op)>,
+    ops: Vec<(TableId, Op)>,
     bytes: usize,
 }
 
@@ -95,8 +172,8 @@ mod tests {
     use storage::mem::MemDisk;
 
     use super::*;
+    use crate::Options as MachineOptions;
     use crate::tests::lab::{self, Lab};
-    use crate::{Machine, Options as MachineOptions};
 
     fn put(lab: &mut Lab, key: String, value: String) {
         let (key, value) = (key.into(), value.into());
@@ -121,7 +198,7 @@ mod tests {
         disk.open(from, OpenMode::CreateNew).expect("new").write_all_at(0, file).expect("room");
         let (beside, path) = (Path::new("beside"), Path::new("db"));
         let image = Bolt::open(&*disk, from)?;
-        import(&disk, &image, beside, path, Options::default()).map(|backend| (memory, backend))
+        import(&disk, &image, beside, path, Options::default()).map(|it| (memory, it.backend))
     }
 
     #[test]

@@ -51,14 +51,16 @@ pub use auth::password::{
     PASSWORD_BYTES_MAX, TooLong, encode_hash, hash_password, verify_password,
 };
 pub use auth::{Access, Auth, ROOT, Status as AuthStatus, is_same_secret, token_index};
-pub use backend_job::{BackendDone, BackendJob, Commit, CompactStep, Defragmentation, JobKind};
+pub use backend_job::{
+    BackendDone, BackendJob, Checkpoint, Commit, CompactStep, Defragmentation, JobKind, Scrub,
+    Stepped,
+};
 pub use changed_keys::changes_a_key_twice;
-pub use checkpoint::Checkpoint;
 pub use command::{Author, granted_lease, legacy_path, revokes_lease};
 pub use committed::Committed;
 pub use database::Database;
 pub use fault::{EntryFault, Fault, ReadError};
-pub use import::{import, set_members};
+pub use import::{CopyImport, Imported, import, set_members};
 pub use label::{EntrySum, History, Label};
 pub use machine::Machine;
 pub use mvcc::hash::{BackendHashing, KeyValueHash, KeyValueHashing};

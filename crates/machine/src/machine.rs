@@ -13,9 +13,9 @@ use storage::backend::{Backend, DefragmentFault, Op, TableId};
 
 use crate::apply::{AppliedEntry, Applier, Progress};
 use crate::backend_job::{
-    self, BackendDone, BackendJob, Commit, CompactStep, Defragmentation, Done,
+    self, BackendDone, BackendJob, Checkpoint, Commit, CompactStep, Defragmentation, Done, Scrub,
+    Stepped,
 };
-use crate::checkpoint::Checkpoint;
 use crate::command;
 use crate::committed::Committed;
 use crate::fault::{EntryFault, Fault};
@@ -40,8 +40,11 @@ const FORGOTTEN_AT_ONCE: usize = 500;
 /// lower priority: if it loses its processor while it holds the store's lock, all requests wait.
 const COMMIT_SLICES_MAX: usize = 8;
 
-/// A new checkpoint is worth writing after revisions for this part of all keys.
-const CHECKPOINT_KEYS_PART: usize = 8;
+/// The checkpoint gets a new base after changes for this part of all records. Replaying them takes a start about as long as
+/// loading the base.
+const JOURNAL_PART_MAX: u64 = 16;
+/// The same for a convenient time.
+const JOURNAL_PART_MIN: u64 = 64;
 
 /// The replicated state, and its way to the disk.
 #[derive(Debug)]
@@ -55,8 +58,11 @@ pub struct Machine {
     is_committing: bool,
     /// Batches with more events than a slice. The next commit drops them, so that this thread does not have to free them.
     large_batches: Vec<Arc<EventBatch>>,
-    /// Revision of the last checkpoint, and the last finished compaction at that time.
-    checkpointed: (i64, i64),
+    /// The last finished compaction when the last checkpoint was taken, or at the start.
+    checkpointed_compaction: i64,
+    /// The number of records, and the size of an efficient commit, as of the last commit.
+    records: u64,
+    commit_bytes_min: u64,
     /// Written with each commit; `None` outside of a member.
     label: Option<Label>,
     /// The last request since the last commit. Its checksum is computed once per commit.
@@ -66,18 +72,23 @@ pub struct Machine {
 impl Machine {
     /// Rebuilds the state that `backend` holds. A compaction that was not finished is done again.
     pub fn recover(backend: Backend, options: Options) -> Result<Self, Fault> {
-        let applier = recover::recover(backend, options)?;
-        Ok(Self {
+        recover::recover(backend, None, options).map(Self::new)
+    }
+
+    pub(crate) fn new(applier: Applier) -> Self {
+        Self {
             current: Arc::new(CurrentStore::new(&applier.store.shared)),
             committed: applier.applied,
             committed_revision: applier.store.shared.current(),
             is_committing: false,
             large_batches: Vec::new(),
-            checkpointed: (0, -1),
+            checkpointed_compaction: applier.compactions.finished(),
+            records: applier.store.shared.backend.usage(schema::KEY).records,
+            commit_bytes_min: 0,
             label: None,
             last_request: None,
             applier,
-        })
+        }
     }
 
     /// Returns the label that [`Machine::set_label`] has set, as it is now.
@@ -256,6 +267,12 @@ impl Machine {
         self.shared().state.read().tail.bytes()
     }
 
+    /// Returns the size of the tail below which a commit is inefficient.
+    pub fn commit_bytes_min(&self) -> usize {
+        let half = self.applier.options.tail_bytes_max / 2;
+        usize::try_from(self.commit_bytes_min).map_or(half, |bytes| bytes.min(half))
+    }
+
     /// Returns whether there are applied changes for which no commit was taken.
     pub fn has_commit(&self) -> bool {
         self.committed != self.applied() || !self.applier.pending.is_empty()
@@ -311,28 +328,32 @@ impl Machine {
         Some(BackendJob::CompactStep(CompactStep { shared, compaction, batch_max }))
     }
 
-    /// Takes a checkpoint of the key index; `None` if the last one is nearly as good, and while a compaction is unfinished,
-    /// because that would make the checkpoint unusable.
-    pub fn take_checkpoint(&mut self) -> Option<BackendJob> {
-        let (revision, compacted) = self.checkpointed;
-        let shared = self.shared();
-        let revisions = usize::try_from(shared.current() - revision).unwrap_or(usize::MAX);
-        let keys = shared.state.read().index.keys();
-        let is_worth_it =
-            compacted != self.finished_compaction() || revisions > keys / CHECKPOINT_KEYS_PART;
+    /// Takes a checkpoint of the key index if a start would take long without it. At a time that `is_convenient`, a
+    /// smaller gain is enough.
+    pub fn take_checkpoint(&mut self, is_convenient: bool) -> Option<BackendJob> {
+        let backlog_max = if is_convenient {
+            self.records / JOURNAL_PART_MIN
+        } else {
+            (self.records / JOURNAL_PART_MAX).max(self.applier.options.journal_changes_min)
+        };
+        let is_worth_it = self.shared().checkpoint.backlog() > backlog_max
+            || is_convenient && self.checkpointed_compaction != self.finished_compaction();
         if is_worth_it { self.save_index() } else { None }
     }
 
     fn save_index(&mut self) -> Option<BackendJob> {
-        // The size of all records would include those of an unfinished entry.
-        if !self.applier.compactions.is_idle() || self.has_unfinished() {
+        // The new file could not be used before the end of that entry.
+        if self.has_unfinished() {
             return None;
         }
-        let shared = Arc::clone(self.shared());
-        let (revision, compacted) = (shared.current(), self.finished_compaction());
-        self.checkpointed = (revision, compacted);
-        let live_bytes = shared.live_bytes();
-        Some(BackendJob::Checkpoint(Checkpoint { shared, revision, compacted, live_bytes }))
+        self.checkpointed_compaction = self.finished_compaction();
+        self.shared().checkpoint.clear_backlog();
+        Some(BackendJob::Checkpoint(Checkpoint(Arc::clone(self.shared()))))
+    }
+
+    /// Takes the next step of a scrub, or the first of a new one.
+    pub fn take_scrub_step(&self) -> BackendJob {
+        BackendJob::ScrubStep(self.shared().backend.clone())
     }
 
     /// Drops some records from the cache that were written some time ago and not read since.
@@ -361,9 +382,9 @@ impl Machine {
         self.applier.compactions.finished()
     }
 
-    /// Takes the result of a job, and returns the state of a defragmentation if the job was a step of one. After a fault the
+    /// Takes the result of a job, and returns the state of a defragmentation or scrub if it was a step of one. After a fault the
     /// member has to stop: applied changes may not be durable, or a restart may not find them.
-    pub fn backend_done(&mut self, done: BackendDone) -> Result<Option<Defragmentation>, Fault> {
+    pub fn backend_done(&mut self, done: BackendDone) -> Result<Option<Stepped>, Fault> {
         match done.0 {
             Done::Commit { shared, applied, records, result } => {
                 result?;
@@ -377,10 +398,10 @@ impl Machine {
                     self.compact_step_done(*compaction, step);
                 }
             }
-            Done::Saved(result) => {
-                if let Err(fault) = result {
-                    tracing::warn!(%fault, "could not save a checkpoint; the next start takes longer");
-                }
+            Done::Saved => {}
+            Done::ScrubStep(backend, result) => {
+                let is_current = self.shared().backend.is(&backend);
+                return Ok(is_current.then(|| Stepped::Scrub(self.scrub_step_done(&result))));
             }
             Done::InstallFile(result) => {
                 result?;
@@ -393,7 +414,9 @@ impl Machine {
                 }
             }
             Done::DefragmentStep(backend, result) => {
-                return self.defragment_step_done(&backend, result);
+                return Ok(self
+                    .defragment_step_done(&backend, result)?
+                    .map(Stepped::Defragmentation));
             }
         }
         Ok(None)
@@ -410,6 +433,8 @@ impl Machine {
 
     fn commit_done(&mut self, applied: LogPosition, records: usize) {
         self.is_committing = false;
+        self.records = self.shared().backend.usage(schema::KEY).records;
+        self.commit_bytes_min = self.shared().backend.commit_bytes_min();
         let shared = self.shared();
         shared.counters.commit(records as u64);
         shared.set_durable_index(applied.index);
@@ -429,6 +454,27 @@ impl Machine {
             shared.set_finished_compaction(compaction.revision);
         }
         self.applier.compactions.step_done(compaction, is_last);
+    }
+
+    fn scrub_step_done(&self, result: &Result<bool, storage::Fault>) -> Scrub {
+        let state = match result {
+            Ok(false) => return Scrub::Continues,
+            Ok(true) => {
+                tracing::info!("scrubbed the database; all pages are intact");
+                Scrub::Ended
+            }
+            Err(fault @ storage::Fault::Damaged { .. }) => {
+                tracing::error!(error = %fault, "the scrub found damage; raising the alarm CORRUPT");
+                Scrub::Damaged
+            }
+            // The alarm stops the whole cluster, and such an error may pass.
+            Err(fault) => {
+                tracing::error!(error = %fault, "the scrub could not read the database; check the disk");
+                Scrub::Ended
+            }
+        };
+        self.shared().counters.scrub(result.is_ok());
+        state
     }
 
     fn defragment_step_done(

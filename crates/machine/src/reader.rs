@@ -59,7 +59,9 @@ impl CurrentStore {
 pub struct Sizes {
     /// Size of the backend's file.
     pub physical: u64,
-    /// Size of its used part.
+    /// Its size without compression. Clients get this one, because they compare it with the quota.
+    pub total: u64,
+    /// The used part of that.
     pub in_use: u64,
     /// Size of the records that no compaction has removed; the quota counts it.
     pub live: u64,
@@ -286,7 +288,12 @@ impl Reader {
     pub fn sizes(&self) -> Sizes {
         let shared = self.shared();
         let size = shared.backend.size();
-        Sizes { physical: size.physical, in_use: size.in_use, live: shared.live_bytes() }
+        Sizes {
+            physical: size.physical,
+            total: size.total,
+            in_use: size.in_use,
+            live: shared.live_bytes(),
+        }
     }
 
     /// Returns the statistics since the start.
@@ -317,7 +324,7 @@ fn get_resident(
     if query.is_count_only() {
         return Ok(Some(RangeReply { count: 1, ..RangeReply::default() }));
     }
-    let record = if query.is_index_only() && !item.found.has_lease {
+    let record = if query.is_index_only() {
         Some(index_record(key, &item.found))
     } else {
         resident(shared, query, &item)

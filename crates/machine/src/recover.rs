@@ -1,8 +1,8 @@
 //! Rebuilds the state from the backend at a start.
 //!
 //! Leases are read first, because keys are attached to them. Then the key bucket is read once, in
-//! revision order, into the key index; with a checkpoint of the index (`checkpoint.rs`), only later
-//! records are. Reading and building take most of a start, in equal parts, so a
+//! revision order, into the key index; with a checkpoint of the index (`checkpoint/`), only the
+//! records that it lacks are. Reading and building take most of a start, in equal parts, so a
 //! [`RecoveryPipeline`] may run them in parallel. Revisions never go down: the current one is the
 //! highest revision of all records and of the compactions, which may have removed the newest
 //! records.
@@ -16,23 +16,26 @@ use storage::backend::{self, Backend, Op, TableId};
 use crate::alarm::Alarms;
 use crate::apply::Applier;
 use crate::auth::{self, Auth};
-use crate::checkpoint::{self, Loaded};
+use crate::checkpoint::{self, Journal, Loaded};
 use crate::fault::Fault;
 use crate::lease::Lessor;
-use crate::mvcc::compact::Compactions;
-use crate::mvcc::history::decode_key;
-use crate::mvcc::key_index::{End, KeyIndex, Restored};
-use crate::mvcc::range::decode;
+use crate::mvcc::compact::{Compactions, Progress};
+use crate::mvcc::key_index::{End, KeyIndex, Sweep};
 use crate::mvcc::shared::{SharedStore, State};
 use crate::mvcc::store::Store;
 use crate::options::Options;
 use crate::quota::Quota;
-use crate::recovery_pipeline::{Change, ChangeSink, Changes, RecoveryPipeline};
+use crate::recovery_pipeline::{ChangeSink, Changes, RecoveryPipeline};
 use crate::revision::Revision;
 use crate::schema::{self, Buckets as _};
 
-/// Rebuilds the state that `backend` holds. A compaction that was not finished is done again.
-pub(crate) fn recover(backend: Backend, options: Options) -> Result<Applier, Fault> {
+/// Rebuilds the state that `backend` holds. A compaction that was not finished is done again. `index` is that
+/// of all its records, if the caller has it.
+pub(crate) fn recover(
+    backend: Backend,
+    index: Option<KeyIndex>,
+    options: Options,
+) -> Result<Applier, Fault> {
     let engine = backend.reader()?;
     let stored = Stored { engine: &engine };
     let (auth, pending) = stored.auth()?;
@@ -44,14 +47,20 @@ pub(crate) fn recover(backend: Backend, options: Options) -> Result<Applier, Fau
         leases.into_iter().skip(usize::from(forgets))
     };
     lessor.recover(leases);
-    let scheduled = stored.compaction(schema::SCHEDULED_COMPACT)?;
-    let finished = stored.compaction(schema::FINISHED_COMPACT)?;
-    let compactions = Compactions::recover(scheduled, finished);
-    let compacted = compactions.finished();
-    let loaded =
-        if compactions.is_idle() { checkpoint::load(&backend, &engine, compacted)? } else { None };
-    let records = stored.records(loaded, &mut lessor, options.recovery_pipeline)?;
-    let compacted_next = scheduled.unwrap_or(-1).max(compacted);
+    let progress = Progress::read(&engine)?;
+    let compactions = Compactions::recover(progress);
+    let (compacted, compacted_next) = (compactions.finished(), progress.begun());
+    let loaded = checkpoint::load(&backend, &engine)?;
+    let has_old_history = loaded.as_ref().is_some_and(|loaded| loaded.compacted < compacted);
+    let mut records = match index {
+        Some(index) => Records::of_index(index, &mut lessor),
+        None => stored.records(loaded, &mut lessor, options.recovery_pipeline)?,
+    };
+    // An unfinished compaction removes it when it is done again.
+    if has_old_history && compactions.is_idle() {
+        let mut sweep = Sweep::for_compaction(compacted).recording_up_to(-1);
+        records.state.index.compact(&mut sweep, usize::MAX);
+    }
     let membership = schema::membership(&engine)?;
     let alarms = stored.alarms()?;
     let conf_state = schema::conf_state(&engine)?;
@@ -62,7 +71,8 @@ pub(crate) fn recover(backend: Backend, options: Options) -> Result<Applier, Fau
     shared.set_current(records.newest.max(compacted_next).max(1));
     shared.set_compacted(compacted_next);
     shared.set_finished_compaction(compacted);
-    shared.add_live_bytes(records.live_bytes);
+    shared.add_live_bytes(shared.backend.usage(schema::KEY).bytes);
+    shared.checkpoint.resume(records.journal, records.changes);
     shared.set_durable_index(applied.index);
     shared.set_membership(Arc::new(membership.clone()));
     *shared.alarms.write() = alarms;
@@ -94,7 +104,10 @@ struct Stored<'a> {
 struct Records {
     state: State,
     newest: i64,
-    live_bytes: u64,
+    /// The number of changes that were added to the index.
+    changes: u64,
+    /// That of the checkpoint, if it has all records.
+    journal: Option<Journal>,
 }
 
 impl Stored<'_> {
@@ -133,11 +146,6 @@ impl Stored<'_> {
         Ok(alarms)
     }
 
-    fn compaction(&self, key: &[u8]) -> Result<Option<i64>, Fault> {
-        let Some(value) = self.engine.get(schema::META, key)? else { return Ok(None) };
-        Ok(Some(decode_key(&value)?.0.main))
-    }
-
     fn records(
         &self,
         loaded: Option<Loaded>,
@@ -145,10 +153,13 @@ impl Stored<'_> {
         pipeline: RecoveryPipeline,
     ) -> Result<Records, Fault> {
         let mut records = Records::default();
-        if let Some(Loaded { index, revision, live_bytes }) = loaded {
-            self.attach_keys(&index, lessor)?;
-            records = Records { newest: revision, live_bytes, ..records };
-            records.state.index = index;
+        if let Some(Loaded { base, leased, changes, revision, journal, .. }) = loaded {
+            for (key, lease) in leased {
+                attach(lessor, &key, lease);
+            }
+            records.state.index = base;
+            changes.into_iter().try_for_each(|changes| records.restore(&changes, lessor))?;
+            records = Records { newest: revision, journal: Some(journal), ..records };
         }
         let from = records.newest + 1;
         let (mut scanned, mut built) = (Ok(()), Ok(()));
@@ -160,36 +171,6 @@ impl Stored<'_> {
         // Records that were built precede those that were still to be read, so report their fault
         // first.
         built.and(scanned).map(|()| records)
-    }
-
-    /// Attaches the keys of an index to their leases. The index only knows which keys have a lease,
-    /// so their records are read.
-    fn attach_keys(&self, index: &KeyIndex, lessor: &mut Lessor) -> Result<(), Fault> {
-        if lessor.is_empty() {
-            return Ok(());
-        }
-        let mut keys = Vec::new();
-        let _all = index.range(
-            b"",
-            End::Unbounded,
-            Revision::end_of(i64::MAX),
-            usize::MAX,
-            |key, found| {
-                if found.has_lease {
-                    keys.push((found.modified, key.to_vec()));
-                }
-                ControlFlow::Continue(())
-            },
-        );
-        // In the order of the file.
-        keys.sort_unstable();
-        for (revision, key) in keys {
-            let record = self.engine.get(schema::KEY, &schema::revision_bytes(revision))?;
-            let record =
-                record.ok_or_else(|| Fault::backend(schema::KEY, "a record is missing"))?;
-            attach(lessor, &key, decode(&record)?.lease);
-        }
-        Ok(())
     }
 
     /// Passes the key bucket from main revision `from` on to `sink`, until it breaks.
@@ -223,21 +204,29 @@ fn proceed_if(is_well: bool) -> ControlFlow<()> {
 }
 
 impl Records {
+    fn of_index(index: KeyIndex, lessor: &mut Lessor) -> Self {
+        let _all = index.range(b"", End::Unbounded, index.newest(), usize::MAX, |key, found| {
+            if found.lease != 0 {
+                attach(lessor, key, found.lease);
+            }
+            proceed_if(!lessor.is_empty())
+        });
+        let (newest, changes) = (index.newest().main, index.keys() as u64);
+        Self { state: State { index, ..State::default() }, newest, changes, journal: None }
+    }
+
     fn restore(&mut self, changes: &Changes, lessor: &mut Lessor) -> Result<(), Fault> {
-        for (key, Change { revision, created, version, lease, is_tombstone }) in changes.with_keys()
-        {
-            let (tombstone, has_lease) = (is_tombstone, lease != 0);
-            let restored = Restored { key, revision, created, version, tombstone, has_lease };
+        for restored in changes.iter() {
             self.state
                 .index
                 .restore(restored)
                 .map_err(|error| Fault::backend(schema::KEY, error.to_string()))?;
-            self.newest = revision.main;
+            (self.newest, self.journal) = (restored.revision.main, None);
+            self.changes += 1;
             if !lessor.is_empty() {
-                attach(lessor, key, lease);
+                attach(lessor, restored.key, restored.lease);
             }
         }
-        self.live_bytes += changes.live_bytes;
         Ok(())
     }
 }

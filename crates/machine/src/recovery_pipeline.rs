@@ -2,11 +2,13 @@
 
 use std::ops::ControlFlow;
 
+use prost::encoding::{decode_varint, encode_varint};
+
 use crate::fault::Fault;
 use crate::mvcc::history::decode_key;
+use crate::mvcc::key_index::Restored;
 use crate::mvcc::range::decode;
 use crate::mvcc::record::KeyValue;
-use crate::mvcc::store::stored_bytes;
 use crate::revision::Revision;
 
 /// Runs the two halves of reading the key bucket. The first gets a sink for its pieces; the second must be called with
@@ -25,54 +27,63 @@ pub fn sequential(
     read(build);
 }
 
-/// Consecutive changes of the key bucket, without values.
+/// Consecutive changes of the key bucket, without values, encoded as in the journal of a checkpoint.
 #[derive(Debug, Default)]
-pub struct Changes {
-    /// All keys, concatenated.
-    keys: Vec<u8>,
-    /// The length of each key, and its change.
-    list: Vec<(usize, Change)>,
-    /// How much space the records take.
-    pub(crate) live_bytes: u64,
-}
-
-/// A change of a key.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Change {
-    pub(crate) revision: Revision,
-    pub(crate) created: i64,
-    pub(crate) version: i64,
-    pub(crate) lease: i64,
-    pub(crate) is_tombstone: bool,
-}
+pub struct Changes(Vec<u8>);
 
 impl Changes {
-    /// Bounds of a piece: large enough that passing it to another thread costs little.
-    const CHANGES_MAX: usize = 2048;
-    const KEY_BYTES_MAX: usize = 128 << 10;
+    /// The size of a piece: large enough that passing it to another thread costs little.
+    const BYTES_MAX: usize = 128 << 10;
+
+    /// Takes the output of [`Self::encode`].
+    pub(crate) fn from_encoded(encoded: Vec<u8>) -> Self {
+        Self(encoded)
+    }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.list.len() >= Self::CHANGES_MAX || self.keys.len() >= Self::KEY_BYTES_MAX
+        self.0.len() >= Self::BYTES_MAX
     }
 
     /// Adds a pair of the key bucket.
     pub(crate) fn add(&mut self, key: &[u8], record: &[u8]) -> Result<(), Fault> {
         let (revision, is_tombstone) = decode_key(key)?;
-        let KeyValue { key, create_revision: created, version, lease, .. } = decode(record)?;
-        self.keys.extend_from_slice(key);
-        let change = Change { revision, created, version, lease, is_tombstone };
-        self.list.push((key.len(), change));
-        self.live_bytes += stored_bytes(record, is_tombstone);
+        Self::encode(revision, is_tombstone, record, &mut self.0)
+    }
+
+    /// Appends the change that `record` makes to `out`.
+    pub(crate) fn encode(
+        revision: Revision,
+        is_tombstone: bool,
+        record: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), Fault> {
+        let Restored { key, created, version, lease, .. } = change(revision, is_tombstone, record)?;
+        for number in [revision.main, revision.sub, created, version, lease] {
+            encode_varint(number.cast_unsigned(), out);
+        }
+        encode_varint((key.len() as u64) << 1 | u64::from(is_tombstone), out);
+        out.extend_from_slice(key);
         Ok(())
     }
 
-    /// Iterates over the changes with their keys.
-    pub(crate) fn with_keys(&self) -> impl Iterator<Item = (&[u8], Change)> {
-        let mut keys = &self.keys[..];
-        self.list.iter().map(move |(key_len, change)| {
-            let (key, rest) = keys.split_at(*key_len);
-            keys = rest;
-            (key, *change)
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Restored<'_>> {
+        let mut rest = &self.0[..];
+        std::iter::from_fn(move || {
+            let mut next = || decode_varint(&mut rest).ok().map(u64::cast_signed);
+            let revision = Revision::new(next()?, next()?);
+            let (created, version, lease, head) = (next()?, next()?, next()?, next()?);
+            let key = rest.split_off(..usize::try_from(head >> 1).ok()?)?;
+            Some(Restored { key, revision, created, version, tombstone: head & 1 == 1, lease })
         })
     }
+}
+
+/// Returns the change that a record makes to the key index.
+pub(crate) fn change(
+    revision: Revision,
+    tombstone: bool,
+    record: &[u8],
+) -> Result<Restored<'_>, Fault> {
+    let KeyValue { key, create_revision: created, version, lease, .. } = decode(record)?;
+    Ok(Restored { key, revision, created, version, tombstone, lease })
 }

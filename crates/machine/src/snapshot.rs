@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use storage::backend::{self, Backend};
+use storage::backend::{self, Backend, Usage};
 pub use storage::bolt::writer::Error as ImageError;
 use storage::bolt::writer::PAGE_BYTES;
 use storage::bolt::{Planner, Writer};
@@ -11,6 +11,9 @@ use storage::bolt::{Planner, Writer};
 use crate::fault::{Fault, ReadError};
 use crate::membership::Membership;
 use crate::schema::{self, ConfState};
+
+/// Records of up to this size are read twice, for an image with pages like those of etcd.
+const PLANNED_BYTES_MAX: u64 = 16 << 20;
 
 /// A consistent view of all buckets. Space that is freed later stays in use while it exists, so
 /// drop it soon.
@@ -75,11 +78,15 @@ impl Snapshot {
         schema::membership(&self.engine)
     }
 
-    /// Makes the database file: reads the lengths of all pairs to plan it. The image keeps the view
-    /// alive.
+    /// Makes the database file. The image keeps the view alive.
     pub fn image(&self) -> Result<Image, ImageError> {
         let mut planner = Planner::new(PAGE_BYTES)?;
         for (table, name) in schema::tables() {
+            let Usage { records, bytes, .. } = self.engine.usage(table);
+            if table == schema::KEY && bytes > PLANNED_BYTES_MAX {
+                planner.large_bucket(name.as_bytes(), (records, bytes), schema::TOMBSTONE_BYTES)?;
+                continue;
+            }
             planner.bucket(name.as_bytes())?;
             let mut result = Ok(());
             self.engine.scan(table, .., |key, value| {
@@ -96,6 +103,11 @@ impl Snapshot {
             engine.range(table, ..)
         });
         Ok(Writer::new(planner.finish(), source))
+    }
+
+    /// Begins a copy in the backend's own format, which needs no plan and no decompression.
+    pub fn copy(&self) -> backend::CopyReader {
+        self.engine.copy()
     }
 
     /// Returns the names of the buckets in byte order.

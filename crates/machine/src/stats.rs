@@ -28,7 +28,7 @@ macro_rules! counters {
 
 counters! {
     puts, put_bytes, deletes, leased_deletes, ranges, txns, events, compactions, compacted_records,
-    compaction_steps, commits, committed_records
+    compaction_steps, commits, committed_records, scrubs, failed_scrubs
 }
 
 impl Counters {
@@ -53,6 +53,10 @@ impl Counters {
         add(&self.compaction_steps, 1);
         add(&self.compacted_records, removed);
         add(&self.compactions, u64::from(is_last));
+    }
+
+    pub(crate) fn scrub(&self, is_intact: bool) {
+        add(if is_intact { &self.scrubs } else { &self.failed_scrubs }, 1);
     }
 
     pub(crate) fn commit(&self, records: u64) {
@@ -105,6 +109,10 @@ pub struct Stats {
     pub commits: u64,
     /// Records in these commits.
     pub committed_records: u64,
+    /// Scrubs that found all pages intact.
+    pub scrubs: u64,
+    /// Scrubs that ended at a damaged or unreadable page.
+    pub failed_scrubs: u64,
     /// Existing keys.
     pub keys: u64,
     /// Keys in the index, including deleted ones that are not compacted.

@@ -4,13 +4,14 @@
 //! waits for the durability of what it writes. The steps of a compaction and of a defragmentation are rate-limited,
 //! so that commits and reads are not starved of a processor. A defragmentation has one step in progress at a time,
 //! and a due commit comes before the next step. The key index is saved occasionally, so that a start after a crash
-//! need not read all records.
+//! has little to add to it.
 
 use std::time::Duration;
 
 use machine::{BackendJob, Defragmentation, Machine};
 
 use crate::config::BackendConfig;
+use crate::scrub::ScrubSchedule;
 use crate::{Answer, Completion, Failure, Now, Token};
 
 /// The number of callers that may wait for a defragmentation; further ones are refused.
@@ -29,6 +30,7 @@ pub(crate) struct BackendScheduler {
     last_commit: Now,
     last_checkpoint: Now,
     is_commit_requested: bool,
+    pub(crate) scrub: ScrubSchedule,
     compact_steps: TokenBucket,
     defragment_steps: TokenBucket,
     /// Callers of the defragmentation in progress; empty if there is none.
@@ -40,10 +42,11 @@ pub(crate) struct BackendScheduler {
 }
 
 impl BackendScheduler {
-    pub(crate) fn new(config: BackendConfig, tick: Duration) -> Self {
+    pub(crate) fn new(config: BackendConfig, tick: Duration, now: Now) -> Self {
         let compact_steps = TokenBucket::new(tick, config.compaction_pause);
         let defragment_steps = TokenBucket::new(tick, config.defragment_pause);
-        Self { config, compact_steps, defragment_steps, ..Self::default() }
+        let scrub = ScrubSchedule::new(&config, now);
+        Self { config, scrub, compact_steps, defragment_steps, ..Self::default() }
     }
 
     /// Makes the next commit due immediately.
@@ -71,7 +74,7 @@ impl BackendScheduler {
         let mut jobs = Vec::new();
         let is_due = self.is_commit_requested
             || now.since(self.last_commit) >= self.config.commit_interval
-            || machine.tail_bytes() >= self.config.commit_bytes
+            || machine.tail_bytes() >= self.config.commit_bytes.max(machine.commit_bytes_min())
             || machine.tail_is_full();
         if is_due && let Some(commit) = machine.take_commit() {
             self.last_commit = now;
@@ -82,9 +85,14 @@ impl BackendScheduler {
         if now.since(self.last_commit) >= UNREAD_KEPT {
             machine.forget_written();
         }
-        if is_idle || now.since(self.last_checkpoint) >= self.config.checkpoint_interval {
+        let is_convenient =
+            is_idle || now.since(self.last_checkpoint) >= self.config.checkpoint_interval;
+        if is_convenient {
             self.last_checkpoint = now;
-            jobs.extend(machine.take_checkpoint());
+        }
+        jobs.extend(machine.take_checkpoint(is_convenient));
+        if self.scrub.take_step(now) {
+            jobs.push(machine.take_scrub_step());
         }
         if self.compact_steps.left > 0
             && let Some(step) = machine.take_compact_step()
@@ -126,7 +134,8 @@ impl BackendScheduler {
 
     /// Forgets the work in progress of a state that was replaced. Callers of its defragmentation wait for one of the
     /// new state.
-    pub(crate) fn reset(&mut self) {
+    pub(crate) fn reset(&mut self, now: Now) {
+        self.scrub = ScrubSchedule::new(&self.config, now);
         self.is_stepping = false;
         let mut waiting = std::mem::take(&mut self.defragmenting);
         waiting.append(&mut self.defragment_next);

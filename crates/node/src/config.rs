@@ -138,6 +138,10 @@ pub struct BackendConfig {
     pub commit_bytes: usize,
     /// The time between checkpoints of the key index, if it has changed enough.
     pub checkpoint_interval: Duration,
+    /// The time between the beginnings of two scrubs; `None` for no scrubs.
+    pub scrub_interval: Option<Duration>,
+    /// The pause between two steps of a scrub.
+    pub scrub_pause: Duration,
     /// The average pause between two steps of a compaction.
     pub compaction_pause: Duration,
     /// The average pause between two steps of a defragmentation. The default leaves about half of the time to other
@@ -154,6 +158,8 @@ impl Default for BackendConfig {
             commit_interval: Duration::from_millis(500),
             commit_bytes: 4 << 20,
             checkpoint_interval: Duration::from_mins(1),
+            scrub_interval: None,
+            scrub_pause: Duration::from_millis(400),
             compaction_pause: Duration::from_millis(100),
             defragment_pause: Duration::from_millis(100),
             defragment_at_start: None,

@@ -21,6 +21,7 @@ mod node;
 mod observer;
 mod request_id;
 mod requests;
+mod scrub;
 mod snapshot;
 mod start;
 mod status;
@@ -40,6 +41,7 @@ pub use node::Node;
 pub use observer::ApplyObserver;
 pub use request_id::RequestIds;
 pub use requests::proposals::Limits;
+pub use snapshot::incoming::{IncomingSnapshot, SnapshotFormat};
 pub use snapshot::prepare::prepare_snapshot;
 pub use snapshot::v2_store::membership_document;
 pub use start::inspect::{

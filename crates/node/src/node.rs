@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use machine::membership::{MembershipChange, Verdict};
 use machine::schema::ConfState;
-use machine::{Machine, Outcome, Progress, Reader, Reply, Slice};
+use machine::{Machine, Outcome, Progress, Reader, Reply, Scrub, Slice, Stepped};
 use prost::Message as _;
 use proto::etcdserverpb::{AlarmType, InternalRaftRequest};
 use proto::raftpb;
@@ -131,7 +131,7 @@ impl Node {
             internal: InternalRequests::new(ids, config.auto_compaction, now, revision),
             machine,
             apply_queue: ApplyQueue::default(),
-            backend: BackendScheduler::new(config.backend.clone(), config.raft.tick),
+            backend: BackendScheduler::new(config.backend.clone(), config.raft.tick, now),
             snapshots,
             wal: WalJobs::default(),
             status: Arc::new(SharedStatus::new(member, cluster)),
@@ -634,7 +634,15 @@ impl Node {
         let is_snapshot_file = done.settles_install();
         match self.machine.backend_done(done) {
             Ok(_) if is_snapshot_file => self.snapshots.install.file_done(effects),
-            Ok(Some(step)) => self.backend.defragment_stepped(step, &mut effects.completions),
+            Ok(Some(Stepped::Scrub(state))) => {
+                self.backend.scrub.stepped(state, self.clock.now());
+                if state == Scrub::Damaged {
+                    self.internal.raise_corrupt_alarm();
+                }
+            }
+            Ok(Some(Stepped::Defragmentation(step))) => {
+                self.backend.defragment_stepped(step, &mut effects.completions)
+            }
             Ok(None) => {}
             Err(fault) => self.fail(fault, effects),
         }
@@ -655,7 +663,7 @@ impl Node {
         self.abort(aborted, effects);
         self.consensus.applied_to(position.index);
         self.snapshots.installed(position.index);
-        self.backend.reset();
+        self.backend.reset(self.clock.now());
         self.snapshots.install.keep(token, backend, effects);
         tracing::info!(index = position.index, term = position.term, "applied snapshot");
     }
@@ -726,7 +734,10 @@ impl Node {
             self.snapshots.trigger.force();
         }
         if self.machine.needs_nospace_alarm() && self.internal.needs_no_space_alarm(&self.machine) {
-            self.propose_internal(Purpose::NoSpaceAlarm, encode::no_space_alarm(self.config.id));
+            self.propose_internal(
+                Purpose::NoSpaceAlarm,
+                encode::alarm(self.config.id, AlarmType::Nospace),
+            );
         }
         if applied.outcome.result == Ok(Reply::Compaction) {
             // The compaction on disk waits until its entry is durable.

@@ -28,6 +28,8 @@ const PARTIAL_MESSAGES_MIN: usize = 12;
 const LOG_UNITS: usize = 512;
 /// Proposals that `--proposals-in-flight-max` has to allow for each further unit.
 const PROPOSALS_PER_LOG_UNIT: usize = 128;
+/// A start verifies all of a database of up to this size, which takes a fraction of a second.
+const VERIFIED_BYTES_MAX: u64 = 64 << 20;
 
 /// Returns the options of the services. `responses` bounds the memory for responses.
 pub fn services(config: &Config, responses: Budget) -> Result<service::Options, jwt::Error> {
@@ -228,6 +230,8 @@ pub fn machine(config: &Config) -> machine::Options {
             clock_step: 2 * heartbeat,
             revoke_retry: config.raft.request_timeout(),
             checkpoints: config.features.is_enabled(Feature::LeaseCheckpoint),
+            revokes_in_flight_max: log_units(config.memory.proposals_in_flight_max).div_ceil(2),
+            ..lease::Options::default()
         },
         recovery_pipeline: parallel_recovery::in_parallel,
         ..machine::Options::default()
@@ -240,11 +244,19 @@ pub fn backend(config: &Config) -> node::BackendConfig {
     node::BackendConfig {
         options: storage::backend::Options {
             cache_bytes: config.memory.engine_cache_bytes as u64,
-            ..storage::backend::Options::default()
+            verified_bytes_max: VERIFIED_BYTES_MAX,
+            training_bytes: if config.store.compresses_values {
+                defaults.options.training_bytes
+            } else {
+                0
+            },
+            ..defaults.options
         },
         commit_interval: config.store.batch_interval.unwrap_or(defaults.commit_interval),
         commit_bytes: defaults.commit_bytes.min(config.memory.write_behind_bytes / 2),
         checkpoint_interval: defaults.checkpoint_interval,
+        scrub_interval: config.store.scrub_interval,
+        scrub_pause: defaults.scrub_pause,
         compaction_pause: config.store.compaction_sleep_interval,
         defragment_pause: defaults.defragment_pause,
         defragment_at_start: config.store.bootstrap_defrag_threshold_bytes,

@@ -461,7 +461,6 @@ fn snapshot_settings(
 ) -> snapshot_receive::Settings {
     snapshot_receive::Settings {
         disk: Arc::clone(disk),
-        snap_dir: data_dir.snap().to_owned(),
         database: data_dir.database(),
         machine: node_options::machine(config),
         backend: node_options::backend(config).options,

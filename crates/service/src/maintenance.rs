@@ -54,7 +54,7 @@ pub(crate) fn status(context: &Context) -> Payload {
     Payload::of(&StatusResponse {
         header: Some(context.header(reader.revision())),
         version: ETCD_VERSION.to_owned(),
-        db_size: sizes.physical.cast_signed(),
+        db_size: sizes.total.cast_signed(),
         db_size_in_use: sizes.in_use.cast_signed(),
         db_size_quota: context.options.quota_bytes,
         leader: status.leader(),

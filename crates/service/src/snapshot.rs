@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use futures_util::future::try_join;
 use machine::{Image, ReadError};
 use proto::etcdserverpb::SnapshotResponse;
 use sha2::{Digest, Sha256};
@@ -24,7 +25,7 @@ const DURABLE_POLL: Duration = Duration::from_millis(2);
 /// engine that are freed while it is open cannot be reused.
 const UNREAD_MAX: Duration = Duration::from_mins(1);
 /// Bytes of the image that are read at a time.
-const AHEAD_BYTES: usize = 256 << 10;
+const AHEAD_BYTES: usize = 512 << 10;
 
 pub(crate) async fn stream(
     context: &Context,
@@ -35,25 +36,25 @@ pub(crate) async fn stream(
     let version = version.map_or_else(String::new, |version| version.to_string());
     let started = context.now();
     wait_until_durable(context).await?;
-    let _held = context.reserve_response(permit.responses(), 2 * AHEAD_BYTES).await?;
+    let _held = context.reserve_response(permit.responses(), 3 * AHEAD_BYTES).await?;
     let reader = context.reader().clone();
-    let mut making =
+    let making =
         run_step(context, move || Ok(Box::new(Making::new(reader.snapshot()?.image()?, version))))
             .await?;
     // The image may have data from after the caller lost the right.
     Box::pin(admission::confirm(context, permit)).await?;
-    loop {
-        // In steps, so that a slow client occupies no thread.
-        let (lent, messages) = run_step(context, move || making.step()).await?;
-        making = lent;
-        for message in messages {
-            send(out, Payload::framed(message), context.sleep(UNREAD_MAX)).await?;
-            // The thread has other calls to serve.
-            context.runtime.yield_now().await;
-        }
-        if making.is_complete {
-            break;
-        }
+    // In steps, so that a slow client occupies no thread. Each runs while the messages of the one before are sent.
+    let (mut making, mut messages) = run_step(context, move || making.step()).await?;
+    while !messages.is_empty() {
+        let sent = async {
+            for message in messages {
+                send(out, Payload::framed(message), context.sleep(UNREAD_MAX)).await?;
+                // The thread has other calls to serve.
+                context.runtime.yield_now().await;
+            }
+            Ok(())
+        };
+        ((making, messages), ()) = try_join(run_step(context, move || making.step()), sent).await?;
     }
     context.stats.snapshot.observe(context.since(started));
     Ok(())
@@ -104,30 +105,24 @@ struct Making {
     /// Bytes of the image that are not in a message yet.
     remaining: u64,
     version: String,
-    /// Holds a piece of the image.
-    piece: Vec<u8>,
     is_complete: bool,
 }
 
 impl Making {
     fn new(image: Image, version: String) -> Self {
         let remaining = image.image_len();
-        let (digest, piece) = (Sha256::new(), Vec::new());
-        Self { image, digest, remaining, version, piece, is_complete: false }
+        Self { image, digest: Sha256::new(), remaining, version, is_complete: false }
     }
 
-    /// Makes the messages, framed, of about the next [`AHEAD_BYTES`]; the last message has the checksum.
+    /// Makes the messages, framed, of about the next [`AHEAD_BYTES`]; the last message has the checksum, and none follows.
     fn step(mut self: Box<Self>) -> Result<(Box<Self>, Vec<Bytes>), ImageError> {
-        let mut ahead = BytesMut::with_capacity(AHEAD_BYTES * 2);
-        while ahead.len() < AHEAD_BYTES && !self.is_complete {
-            if self.image.next_piece(&mut self.piece)? {
-                ahead.extend_from_slice(&self.piece);
-            } else {
-                self.is_complete = true;
-            }
+        if self.is_complete {
+            return Ok((self, Vec::new()));
         }
+        let mut ahead = Vec::new();
+        self.is_complete = !self.image.fill_piece(&mut ahead, AHEAD_BYTES)?;
         self.digest.update(&ahead);
-        let mut ahead = ahead.freeze();
+        let mut ahead = Bytes::from(ahead);
         let mut messages = Vec::with_capacity(ahead.len() / BLOB_BYTES + 2);
         while !ahead.is_empty() {
             let blob = ahead.split_to(ahead.len().min(BLOB_BYTES));

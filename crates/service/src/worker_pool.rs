@@ -48,9 +48,9 @@ impl LongWork {
 /// One serving thread's access to all pools.
 #[derive(Debug)]
 pub struct Workers {
-    /// Reads of a few values.
+    /// Reads of a few values; on the peer thread, snapshots for and from other members.
     pub short: WorkerPool,
-    /// What other members wait for: snapshots for them, and comparisons with their data. Goes before all other long work.
+    /// What other members wait for: comparisons with their data. Goes before all other long work.
     pub cluster: WorkerPool,
     /// Pages of large lists. Each connection has a share of its own.
     pub lists: WorkerPool,

@@ -187,8 +187,9 @@ impl<'a, C: Clients> Rounds<'a, C> {
             let file =
                 made_of(&reader, &mut message).map_err(|error| Violation(error.to_string()))?;
             let transfer = Transfer { from, from_life: 0, message, file };
-            let stored = store(&self.members[to], &transfer).map_err(machine::Fault::from);
-            let prepared = stored.and_then(|()| prepare(&self.members[to], &transfer));
+            let stored = store(&self.members[to], &transfer);
+            let prepared =
+                stored.and_then(|incoming| prepare(&self.members[to], &transfer, incoming));
             let prepared = Box::new(prepared.map_err(|fault| Violation(fault.to_string()))?);
             self.give(
                 to,

@@ -308,6 +308,7 @@ fn config(seed: u64, rng: &mut Rng) -> Config {
             // A part of the seeds applies entries a few keys at a time.
             slice_keys: if seed.is_multiple_of(4) { 1 + (seed / 4 % 8) as usize } else { 4096 },
             quota_bytes: rng.pick(&[0, 0, 0, 0, 30 << 10]),
+            journal_changes_min: rng.pick(&[10, 100, 100_000]),
             compaction_batch: rng.pick(&[2, 20, 1000]),
             lease: machine::lease::Options {
                 ttl_min: TTL_MIN,
@@ -319,12 +320,15 @@ fn config(seed: u64, rng: &mut Rng) -> Config {
         backend: BackendConfig {
             options: storage::backend::Options {
                 cache_bytes: 1 << 20,
-                verify_on_open: true,
+                verified_bytes_max: rng.pick(&[0, 0, 0, u64::MAX]),
+                training_bytes: rng.pick(&[0, 8 << 10, 8 << 10, 2 << 20]),
                 step_bytes: rng.pick(&[500, 8 << 10, 4 << 20]),
             },
             commit_interval: Duration::from_millis(rng.pick(&[20, 200, 2_000])),
             commit_bytes: rng.pick(&[1 << 10, 4 << 20]),
             checkpoint_interval: Duration::from_millis(rng.pick(&[50, 500, 60_000])),
+            scrub_interval: rng.pick(&[None, Some(Duration::from_secs(3))]),
+            scrub_pause: TICK,
             // Short, so that crashes happen during steps rather than between them.
             compaction_pause: Duration::from_millis(10),
             defragment_pause: Duration::from_millis(10),

@@ -146,7 +146,11 @@ impl Workload {
             _ => self.rng.within(1..40),
         };
         let name = format!("{}.", self.serial);
-        let bytes = name.bytes().cycle().take(usize::try_from(len).unwrap_or(1).max(name.len()));
+        // The rest of long ones is the same in all, and has no short period, so that a dictionary pays off.
+        let mut shared = Rng::new(0);
+        let letters = std::iter::repeat_with(|| shared.pick(b"abcdefghijklmnop"));
+        let bytes =
+            name.bytes().chain(letters).take(usize::try_from(len).unwrap_or(1).max(name.len()));
         bytes.collect::<Vec<u8>>().into()
     }
 

@@ -43,11 +43,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     backend.defragment()?;
     println!("defragment: {:?}, then {:?}", start.elapsed(), backend.size());
     drop(backend);
-    for verify_on_open in [true, false] {
+    for verified_bytes_max in [u64::MAX, 0] {
         let start = Instant::now();
-        let options = Options { verify_on_open, ..options };
+        let options = Options { verified_bytes_max, ..options };
         let backend = Backend::open(Arc::new(OsDisk), &path, TABLES, options)?;
-        println!("open with verify {verify_on_open}: {:?}", start.elapsed());
+        println!("open with verify {}: {:?}", verified_bytes_max > 0, start.elapsed());
         scan(&backend)?;
     }
     OsDisk.remove_file(&path)?;

@@ -80,6 +80,8 @@ pub trait File: Send + Sync + Debug {
     fn write_all_at(&self, offset: u64, data: &[u8]) -> io::Result<()>;
     /// Makes written data and the length durable.
     fn sync_data(&self) -> io::Result<()>;
+    /// Lets the disk begin with what was written, so that a later sync has less to wait for. Promises nothing.
+    fn start_writeback(&self) {}
     /// Reserves space for `len` bytes and extends the file to it with zeros.
     fn allocate(&self, len: u64) -> io::Result<()>;
     /// Returns whether the file still has a name, hard links included. True on a disk that does

@@ -192,6 +192,10 @@ impl File for OsFile {
         self.file.sync_data()
     }
 
+    fn start_writeback(&self) {
+        start_writeback(&self.file);
+    }
+
     fn allocate(&self, len: u64) -> io::Result<()> {
         if len == 0 {
             return Ok(());
@@ -235,6 +239,13 @@ impl File for OsFile {
             Err(errno) => Err(errno.into()),
         }
     }
+}
+
+/// [`File::start_writeback`] for any file. The next sync reports errors of the disk.
+#[expect(unsafe_code, reason = "rustix lacks this call")]
+pub fn start_writeback(file: &fs::File) {
+    // SAFETY: the descriptor is open, and no memory is passed.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
 /// Removes the file of a Unix socket that has no listener any more.

@@ -178,14 +178,14 @@ pub(super) async fn restore(mut backup: Backup, target: Target) -> Result<Machin
         .await?
         .write_snapshot(&path, progress)?;
     let (disk, image): (Arc<dyn Disk>, _) = (Arc::new(MemDisk::new()), Bolt::open(&OsDisk, &path)?);
-    let backend = machine::import(
+    let imported = machine::import(
         &disk,
         &image,
         Path::new("new"),
         Path::new("db"),
         backend::Options::default(),
     );
-    Ok(Machine::recover(backend.unwrap(), machine::Options::default()).unwrap())
+    Ok(imported.unwrap().recover(machine::Options::default()).unwrap())
 }
 
 pub(super) fn held(machine: &Machine) -> Held {

@@ -11,6 +11,7 @@ use crate::exit::Failure;
 /// What a run does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Workload {
+    Fill,
     Put,
     Get,
     Txn,
@@ -33,7 +34,7 @@ const fn keys(default: &'static str) -> Flag {
 }
 
 const fn value_bytes(default: &'static str) -> Flag {
-    number("value-bytes", default, "size of a value; values are random bytes")
+    number("value-bytes", default, "size of a value")
 }
 
 const fn watchers(default: &'static str) -> Flag {
@@ -57,6 +58,15 @@ const PREFIX: Flag = Flag::with(
     "/quorate-bench/",
     "where the run creates a random prefix for its keys",
 );
+const OBJECTS: Flag =
+    Flag::switch("objects", "write values that resemble Kubernetes' pods instead of random bytes");
+const REUSE: Flag = Flag::with(
+    "reuse",
+    Kind::String,
+    "",
+    "prefix of an earlier run with --keep, whose keys are used and kept",
+);
+const TTL: Flag = number("ttl", "3600", "TTL of the leases in seconds, at most an hour");
 const KEEP: Flag = Flag::switch("keep", "leave the keys and leases in the cluster");
 const SERVER_PIDS: Flag = Flag::with(
     "server-pids",
@@ -69,7 +79,8 @@ macro_rules! workload {
     ($kind:ident, $name:literal, $short:literal, [$($flag:expr),*]) => {
         Command::leaf($name, $short, |invocation| Box::pin(bench(Workload::$kind, invocation)))
             .flags(&[
-                $($flag,)* CONNECTIONS, DURATION, KEEP, PREFIX, RATE, SERVER_PIDS, THREADS, TOTAL
+                $($flag,)* CONNECTIONS, DURATION, KEEP, OBJECTS, PREFIX, RATE, SERVER_PIDS, THREADS,
+                TOTAL
             ])
     };
 }
@@ -84,10 +95,16 @@ pub(super) static ROOT: Command = Command {
         inherited: global::FLAGS,
         children: &[
             workload!(
+                Fill,
+                "fill",
+                "Writes each key once, up to 100 in a transaction",
+                [clients("8"), keys("100000"), value_bytes("3000")]
+            ),
+            workload!(
                 Get,
                 "get",
                 "Reads single keys",
-                [clients("256"), keys("10000"), SERIALIZABLE, value_bytes("256")]
+                [clients("256"), keys("10000"), REUSE, SERIALIZABLE, value_bytes("256")]
             ),
             workload!(
                 Kubernetes,
@@ -99,7 +116,7 @@ pub(super) static ROOT: Command = Command {
                 Lease,
                 "lease",
                 "Renews leases",
-                [clients("64"), number("keys", "5000", "number of leases, with one key each")]
+                [clients("64"), number("keys", "5000", "number of leases, with one key each"), TTL]
             ),
             workload!(
                 List,
@@ -117,7 +134,7 @@ pub(super) static ROOT: Command = Command {
                 Txn,
                 "txn",
                 "Writes single keys if their revision is the expected one",
-                [clients("64"), READS, keys("10000"), value_bytes("256")]
+                [clients("64"), READS, keys("10000"), REUSE, value_bytes("256")]
             ),
             workload!(
                 Watch,
@@ -133,6 +150,7 @@ pub(super) static ROOT: Command = Command {
 
 /// The values of the flags. Numbers that the workload has no flag for are 0.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(super) struct Options {
     pub(super) workload: Workload,
     pub(super) name: &'static str,
@@ -141,10 +159,14 @@ pub(super) struct Options {
     pub(super) value_bytes: usize,
     pub(super) watchers: usize,
     pub(super) limit: usize,
+    pub(super) ttl_seconds: usize,
     pub(super) get_percent: usize,
     pub(super) is_serializable: bool,
     pub(super) compacts: bool,
     pub(super) prefix: String,
+    /// The whole prefix of an earlier run.
+    pub(super) reused: Option<String>,
+    pub(super) writes_objects: bool,
     pub(super) keeps_keys: bool,
     pub(super) server_pids: Vec<u32>,
 }
@@ -185,8 +207,9 @@ impl Options {
             threads: given(number("threads", 0..=256)?).unwrap_or_else(|| (cpus / 2).max(1)),
             rate: given(number("rate", 0..=100_000_000)?).and_then(|rate| rate.try_into().ok()),
             total,
-            duration: (total.is_none() || values.is_set(DURATION.name))
-                .then(|| values.duration(&DURATION)),
+            duration: (total.is_none() && workload != Workload::Fill
+                || values.is_set(DURATION.name))
+            .then(|| values.duration(&DURATION)),
         };
         if load.duration == Some(Duration::ZERO) {
             return Err(Failure::bad_arguments("--duration must be positive"));
@@ -195,6 +218,7 @@ impl Options {
         let compares = matches!(workload, Workload::Txn | Workload::Kubernetes);
         let pids = values.text(&SERVER_PIDS).split(',').filter(|pid| !pid.is_empty());
         let pids: Result<_, _> = pids.map(str::parse).collect();
+        let reused = Some(values.text(&REUSE).to_owned()).filter(|prefix| !prefix.is_empty());
         Ok(Self {
             workload,
             name: command.name(),
@@ -203,11 +227,14 @@ impl Options {
             value_bytes: number("value-bytes", if watchers > 0 { 8 } else { 0 }..=16 << 20)?,
             watchers,
             limit: number("limit", 0..=100_000_000)?,
+            ttl_seconds: number("ttl", 1..=3600)?,
             get_percent: number("get-percent", 0..=100)?,
             is_serializable: values.bool(&SERIALIZABLE),
             compacts: values.bool(&COMPACT),
             prefix: values.text(&PREFIX).to_owned(),
-            keeps_keys: values.bool(&KEEP),
+            keeps_keys: values.bool(&KEEP) || reused.is_some(),
+            reused,
+            writes_objects: values.bool(&OBJECTS),
             server_pids: pids
                 .map_err(|error| Failure::bad_arguments(format!("--server-pids: {error}")))?,
         })

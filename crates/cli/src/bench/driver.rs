@@ -66,9 +66,13 @@ impl Run {
         let lanes = lanes::open(&client, &options.load, timeout).await?;
         let has_node_leases = options.workload == Workload::Kubernetes;
         let node_leases = if has_node_leases { kubernetes::nodes(&options) } else { 0 };
+        let keys = |folder: &str, count, value_bytes| {
+            let keys = Keys::new(format!("{prefix}{folder}/"), count, value_bytes);
+            if options.writes_objects { keys.with_objects() } else { keys }
+        };
         Ok(Self {
-            keys: Keys::new(format!("{prefix}keys/"), options.keys, options.value_bytes),
-            node_leases: Keys::new(format!("{prefix}nodes/"), node_leases, kubernetes::LEASE_BYTES),
+            keys: keys("keys", options.keys, options.value_bytes),
+            node_leases: keys("nodes", node_leases, kubernetes::LEASE_BYTES),
             options,
             client,
             timeout,
@@ -102,7 +106,16 @@ impl Run {
         let load = &self.options.load;
         let (doing, total, duration, rate) = match phase {
             Phase::Setup(operation, total) => (operation.name(), Some(total), None, None),
-            Phase::Measured => (self.options.name, load.total, load.duration, load.rate),
+            Phase::Measured => {
+                let batches =
+                    (self.options.workload == Workload::Fill).then(|| self.keys.batches());
+                (
+                    self.options.name,
+                    load.total.into_iter().chain(batches).min(),
+                    load.duration,
+                    load.rate,
+                )
+            }
         };
         let (next, began) = (AtomicUsize::new(0), Instant::now());
         let plan = Arc::new(Plan { next, began, total, duration, rate });

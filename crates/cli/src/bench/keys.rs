@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use client::{RawConnection, prefix_end};
-use proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{
@@ -16,11 +16,14 @@ use proto::etcdserverpb::{
 };
 
 use super::driver::OperationError;
+use super::objects;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const TXN: &str = "/etcdserverpb.KV/Txn";
 /// Values are cut from so many random bytes, which is more than a compressor's window.
 const NOISE_BYTES: usize = 16 << 20;
+/// Bounds the time for making short objects.
+const OBJECTS_MAX: usize = 20_000;
 /// A prime above any number of keys, so that its multiples visit each key once before any is repeated.
 const STRIDE: u128 = 2_654_435_761;
 /// Keys and bytes of a transaction that fills the store: within etcd's default limits.
@@ -35,6 +38,8 @@ pub(super) struct Keys {
     pub(super) count: usize,
     value_bytes: usize,
     noise: Bytes,
+    /// A value begins at a multiple of this in `noise`.
+    alignment: usize,
     puts: AtomicUsize,
     /// The revision of each key's last change, for keys that were filled in.
     revisions: OnceLock<Vec<AtomicI64>>,
@@ -52,7 +57,23 @@ impl Keys {
     pub(super) fn new(prefix: String, count: usize, value_bytes: usize) -> Self {
         let len = (count * value_bytes).min(NOISE_BYTES) + value_bytes + 8;
         let noise = (0..len.div_ceil(8)).flat_map(|index| random(index).to_le_bytes()).collect();
-        Self { prefix, count, value_bytes, noise, puts: 0.into(), revisions: OnceLock::new() }
+        Self {
+            prefix,
+            count,
+            value_bytes,
+            noise,
+            alignment: 1,
+            puts: 0.into(),
+            revisions: OnceLock::new(),
+        }
+    }
+
+    /// Replaces the random bytes by objects.
+    pub(super) fn with_objects(self) -> Self {
+        let alignment = self.value_bytes.max(1);
+        let objects = (0..=self.noise.len() / alignment).take(OBJECTS_MAX);
+        let noise = objects.flat_map(|number| objects::pod(number, alignment)).collect();
+        Self { noise, alignment, ..self }
     }
 
     /// Returns how many puts were made.
@@ -88,6 +109,7 @@ impl Keys {
     ) -> PutRequest {
         self.puts.fetch_add(1, Relaxed);
         let begin = random(!seed) % (self.noise.len() - self.value_bytes);
+        let begin = begin - begin % self.alignment;
         let mut value = self.noise.slice(begin..begin + self.value_bytes);
         if let Some(epoch) = epoch {
             let nanos = u64::try_from(epoch.elapsed().as_nanos()).unwrap_or(0);
@@ -171,7 +193,11 @@ impl Keys {
         put: PutRequest,
     ) -> Result<(), OperationError> {
         let known = self.revision(index);
+        // The revision of a reused key is not known before its first update.
+        let result =
+            if known.load(Relaxed) == 0 { CompareResult::Greater } else { CompareResult::Equal };
         let compare = Compare {
+            result: result.into(),
             key: put.key.clone(),
             target: CompareTarget::Mod.into(),
             target_union: Some(TargetUnion::ModRevision(known.load(Relaxed))),

@@ -8,6 +8,7 @@ mod housekeeping;
 mod keys;
 mod kubernetes;
 mod lanes;
+mod objects;
 mod operations;
 mod process;
 mod quota;
@@ -50,9 +51,14 @@ async fn bench(workload: Workload, invocation: Invocation) -> Result<(), Failure
         return Err(Failure::new(BAD_FEATURE, "the formats of bench are table and json"));
     }
     let client = context.client().await?;
-    let prefix = format!("{}{:016x}/", options.prefix, RandomState::new().hash_one(0));
     let timeout = context.command_timeout;
-    housekeeping::check_access(&client.with_timeout(timeout), &prefix).await?;
+    let prefix = if let Some(prefix) = &options.reused {
+        prefix.clone()
+    } else {
+        let prefix = format!("{}{:016x}/", options.prefix, RandomState::new().hash_one(0));
+        housekeeping::check_access(&client.with_timeout(timeout), &prefix).await?;
+        prefix
+    };
     let run = Arc::new(Run::new(options, client, prefix, timeout).await?);
     let (mut interruption, mut hangup) = (Interruption::catch()?, signal(SignalKind::hangup())?);
     let measured = tokio::select! {

@@ -11,9 +11,6 @@ use super::driver::{OperationError, Run};
 use super::keys::{Keys, put, random};
 use super::kubernetes;
 
-/// Long enough for any pause of a run; leases that a killed run leaves behind expire after it.
-const LEASE_TTL_SECONDS: i64 = 3600;
-
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Operation {
     Fill,
@@ -44,6 +41,7 @@ impl Operation {
     pub(super) fn of(options: &Options, number: usize) -> Self {
         match options.workload {
             Workload::Put | Workload::Watch => Self::Put,
+            Workload::Fill => Self::Fill,
             Workload::Get => Self::Get,
             Workload::Txn if random(number.reverse_bits()) % 100 < options.get_percent => Self::Get,
             Workload::Txn => Self::Update,
@@ -85,7 +83,7 @@ impl Worker {
                 Some(batch) => run.node_leases.fill(to, batch).await,
             },
             Operation::Grant => {
-                let grant = LeaseGrantRequest { ttl: LEASE_TTL_SECONDS, id: 0 };
+                let grant = LeaseGrantRequest { ttl: options.ttl_seconds.try_into()?, id: 0 };
                 let granted: LeaseGrantResponse =
                     to.call("/etcdserverpb.Lease/LeaseGrant", &grant).await?;
                 run.leases.lock().push(granted.id);

@@ -25,7 +25,14 @@ pub(super) async fn measure(run: &Arc<Run>) -> Result<Report, Failure> {
     // A wrong process id is reported before any key is written.
     cpu_time(&options.server_pids)?;
     match options.workload {
-        Workload::Put | Workload::Watch => {}
+        _ if options.reused.is_some() => {
+            let last = run.keys.get(&run.lanes()[0].connection, options.keys - 1, false);
+            let remedy = "--reuse needs the prefix, --keys and --value-bytes of the earlier run";
+            run.in_time(last)
+                .await
+                .map_err(|error| Failure::new(ERROR, format!("{error}: {remedy}")))?;
+        }
+        Workload::Fill | Workload::Put | Workload::Watch => {}
         Workload::Lease => run.drive(Phase::Setup(Operation::Grant, options.keys)).await?,
         Workload::Get | Workload::Txn | Workload::List | Workload::Kubernetes => {
             let batches = run.keys.batches() + run.node_leases.batches();

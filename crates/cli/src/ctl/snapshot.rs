@@ -1,7 +1,7 @@
 //! `snapshot save`: writes a member's backend to a file, completely or not at all.
 
 use std::fs::{File, OpenOptions};
-use std::io::Write as _;
+use std::io::{BufWriter, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -53,6 +53,9 @@ pub(super) const SNAPSHOT: Command = Command {
 
 /// A backup is readable by its owner only.
 const MODE: u32 = 0o600;
+const WRITE_BYTES: usize = 512 << 10;
+/// The disk begins to write after each so many bytes. Otherwise it would be idle until the end.
+const WRITEBACK_BYTES: u64 = 8 << 20;
 
 async fn save(invocation: Invocation) -> Result<(), Failure> {
     let path = invocation.arguments.first().filter(|_| invocation.arguments.len() == 1);
@@ -121,16 +124,20 @@ async fn fetch_to(client: &Client, endpoint: &str, path: &Path) -> Result<String
 }
 
 /// Writes all pieces and verifies the digest at the end. Returns the size.
-async fn receive(client: &Client, snapshot: &mut Snapshot, mut file: File) -> Result<u64, String> {
+async fn receive(client: &Client, snapshot: &mut Snapshot, file: File) -> Result<u64, String> {
+    let mut writer = BufWriter::with_capacity(WRITE_BYTES, &file);
     let mut checksum = Checksum::default();
     let mut progress = progress("receiving");
     let pieces = async {
         while let Some(piece) = snapshot.next().await.map_err(|error| error.to_string())? {
-            file.write_all(&piece).map_err(|error| error.to_string())?;
+            writer.write_all(&piece).map_err(|error| error.to_string())?;
             checksum.update(&piece);
+            if checksum.size() % WRITEBACK_BYTES < piece.len() as u64 {
+                storage::os::start_writeback(&file);
+            }
             progress(checksum.size(), checksum.size() + snapshot.remaining_bytes());
         }
-        Ok(())
+        writer.flush().map_err(|error| error.to_string())
     };
     let pieces = client.bound(pieces).await.map_err(|error| error.to_string()).flatten();
     pieces.map_err(|error: String| format!("could not write snapshot: {error}"))?;

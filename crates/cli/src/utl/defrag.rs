@@ -40,7 +40,7 @@ fn defragment(path: &Path) -> Result<(), Box<dyn std::error::Error>> {
             // The old file is only read.
             offline.finish_install()?;
             backend.defragment()?;
-            backend.finish()?;
+            backend.finish();
         }
         Database::Etcd(_) => {
             let copy = Rewrite::new(offline.database.clone());

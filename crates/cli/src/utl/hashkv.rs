@@ -58,15 +58,17 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
 fn hash(database: Database, revision: i64) -> Result<KeyValueHash, Box<dyn std::error::Error>> {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     let temporary = std::env::temp_dir().join(format!("quorate-hashkv-{}", std::process::id()));
-    let backend = match database {
-        Database::Ours(backend) => backend,
+    let options = machine::Options::default();
+    let (backend, machine) = match database {
+        Database::Ours(backend) => (backend.clone(), Machine::recover(backend, options)),
         Database::Etcd(image) => {
-            machine::import(&disk, &image, &temporary, &temporary, Options::default())
-                // Removes an incomplete copy. The error of the conversion is the one to report.
-                .inspect_err(|_fault| drop(disk.remove_file(&temporary)))?
+            let imported =
+                machine::import(&disk, &image, &temporary, &temporary, Options::default())
+                    // Removes an incomplete copy. The error of the conversion is the one to report.
+                    .inspect_err(|_fault| drop(disk.remove_file(&temporary)))?;
+            (imported.backend.clone(), imported.recover(options))
         }
     };
-    let machine = Machine::recover(backend.clone(), machine::Options::default());
     let hash = machine.map(|machine| machine.reader().hash_kv(revision));
     backend.remove_file()?;
     Ok(hash??.0)

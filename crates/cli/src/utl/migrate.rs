@@ -101,7 +101,7 @@ fn migrate(
             offline.finish_install()?;
             backend.allow_writes()?;
             backend.commit(&WriteBatch::new(vec![(schema::META, op)]))?;
-            backend.finish()?;
+            backend.finish();
         }
         Database::Etcd(_) => {
             let mut rewrite = Rewrite::new(offline.database.clone());

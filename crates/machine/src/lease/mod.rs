@@ -35,18 +35,8 @@ pub type Now = Duration;
 /// The longest TTL in seconds that can be granted.
 pub const TTL_MAX: i64 = 9_000_000_000;
 
-/// Maximum number of revocations of expired leases that are proposed and not yet applied.
-pub const REVOKES_IN_FLIGHT_MAX: usize = 16;
-
-/// Maximum number of revocations of expired leases that are proposed within half a second.
-pub const EXPIRED_PER_WINDOW_MAX: usize = 500;
-const EXPIRED_WINDOW_MS: u64 = 500;
-
-/// Number of leases from which on a new primary spreads their expiries.
-const PILE_UP_MIN: usize = 1000;
-/// Maximum number of spread expiries per second: fewer than can be revoked, so that other leases
-/// can expire, too.
-const SPREAD_PER_SECOND: usize = 750;
+/// The rate of revocations is limited in so many parts of a second.
+const WINDOWS_PER_SECOND: usize = 2;
 
 /// Maximum number of checkpoints in one entry.
 pub const CHECKPOINTS_MAX: usize = 1000;
@@ -62,6 +52,10 @@ pub struct Options {
     pub clock_step: Duration,
     /// Time after which a revocation that was proposed and not applied is proposed again.
     pub revoke_retry: Duration,
+    /// Maximum number of revocations of expired leases that are proposed and not yet applied. Other writes wait behind them.
+    pub revokes_in_flight_max: usize,
+    /// Maximum number of them that are proposed in a second.
+    pub revokes_per_second_max: usize,
     /// Whether the primary stores remaining TTLs through the log.
     pub checkpoints: bool,
 }
@@ -72,6 +66,8 @@ impl Default for Options {
             ttl_min: 2,
             clock_step: Duration::from_millis(100),
             revoke_retry: Duration::from_secs(7),
+            revokes_in_flight_max: 256,
+            revokes_per_second_max: 20_000,
             checkpoints: false,
         }
     }
@@ -267,8 +263,8 @@ impl Lessor {
         self.now = self.now.max(to_millis(now));
     }
 
-    /// Becomes primary: every lease gets its remaining TTL from now on, and `extend`. From 1,000
-    /// leases on, expiries are spread so that at most 750 are in any second.
+    /// Becomes primary: every lease gets its remaining TTL from now on, and `extend`. Expiries are
+    /// spread if they are more than can be revoked in a second.
     pub fn promote(&mut self, now: Now, extend: Duration) {
         self.tick(now);
         let extend = to_millis(extend) + self.clock_step();
@@ -306,14 +302,12 @@ impl Lessor {
         Renewal::Renewed { ttl: lease.ttl, clear_checkpoint }
     }
 
-    /// Takes up to `max` expired leases to propose their revocation now. At most
-    /// [`REVOKES_IN_FLIGHT_MAX`] are in progress, and at most [`EXPIRED_PER_WINDOW_MAX`] are taken
-    /// in half a second; the others wait. Call it at each tick and after applying revocations.
+    /// Takes up to `max` expired leases to propose their revocation now. Those beyond the limits of
+    /// [`Options`] wait. Call it at each tick and after applying revocations.
     pub fn expired(&mut self, now: Now, max: usize) -> Vec<i64> {
         self.tick(now);
-        let retry = to_millis(self.options.revoke_retry);
         let Some(primary) = &mut self.primary else { return Vec::new() };
-        let expired = primary.take_expired(&self.table, retry, self.now, max);
+        let expired = primary.take_expired(&self.table, &self.options, self.now, max);
         self.stats.expired += expired.len() as u64;
         expired
     }
@@ -397,5 +391,4 @@ fn to_millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX).min(1 << 47)
 }
 
-const _: () = assert!(SPREAD_PER_SECOND < PILE_UP_MIN, "a spread leaves room for others");
 const _: () = assert!(TTL_MAX as u64 * 1000 < 1 << 44, "expiries fit the wheel");

@@ -8,10 +8,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::table::{Lease, Table};
 use super::wheel::{Due, Wheel};
-use super::{
-    CHECKPOINT_INTERVAL_MS, EXPIRED_PER_WINDOW_MAX, EXPIRED_WINDOW_MS, Options, PILE_UP_MIN,
-    REVOKES_IN_FLIGHT_MAX, SPREAD_PER_SECOND,
-};
+use super::{CHECKPOINT_INTERVAL_MS, Options, WINDOWS_PER_SECOND, to_millis};
 
 /// The state of a primary lessor, by lease slot.
 #[derive(Debug)]
@@ -53,9 +50,10 @@ impl Primary {
             .iter()
             .map(|(slot, lease)| (now + extend + millis(lease.seconds_left()), lease.id, slot))
             .collect();
-        if order.len() >= PILE_UP_MIN {
+        if order.len() >= options.revokes_per_second_max {
             order.sort_unstable();
-            spread(&mut order);
+            // Fewer than can be revoked, so that other leases can expire, too.
+            spread(&mut order, options.revokes_per_second_max / 4 * 3);
         }
         for (expiry, _, slot) in order {
             primary.add(slot, expiry, options, now);
@@ -120,7 +118,7 @@ impl Primary {
     pub(super) fn take_expired(
         &mut self,
         table: &Table,
-        retry: u64,
+        options: &Options,
         now: u64,
         max: usize,
     ) -> Vec<i64> {
@@ -133,18 +131,18 @@ impl Primary {
             }
             waits
         });
-        if now - self.window_began >= EXPIRED_WINDOW_MS {
+        if now - self.window_began >= 1000 / WINDOWS_PER_SECOND as u64 {
             self.window_began = now;
             self.window_used = 0;
         }
         let mut out = Vec::new();
         while out.len() < max
-            && self.window_used < EXPIRED_PER_WINDOW_MAX
-            && self.in_flight.len() < REVOKES_IN_FLIGHT_MAX
+            && self.window_used < options.revokes_per_second_max / WINDOWS_PER_SECOND
+            && self.in_flight.len() < options.revokes_in_flight_max
         {
             let Some(slot) = self.wheel.take_ready() else { break };
             out.push(table.lease(slot).id);
-            self.in_flight.push((slot, now + retry));
+            self.in_flight.push((slot, now + to_millis(options.revoke_retry)));
             self.window_used += 1;
         }
         out
@@ -202,12 +200,12 @@ impl Primary {
     }
 }
 
-/// Limits the expiries per second to [`SPREAD_PER_SECOND`]: each lease expires at least a second
+/// Limits the expiries to `per_second`: each lease expires at least a second
 /// after the one that many positions before it. The order stays the same, and no lease expires
 /// earlier.
-fn spread(order: &mut [(u64, i64, u32)]) {
-    for place in SPREAD_PER_SECOND..order.len() {
-        let earliest = order[place - SPREAD_PER_SECOND].0 + 1000;
+fn spread(order: &mut [(u64, i64, u32)], per_second: usize) {
+    for place in per_second..order.len() {
+        let earliest = order[place - per_second].0 + 1000;
         let expiry = &mut order[place].0;
         *expiry = earliest.max(*expiry);
     }

@@ -4,10 +4,9 @@
 //! A lease takes about 55 bytes. An attached key takes its own bytes and about 45 more: a node
 //! holds the key, its lease and its links in the lease's circular list, and an index finds it.
 
-use std::collections::BTreeSet;
 use std::hash::{BuildHasher, Hash};
 
-use hashbrown::DefaultHashBuilder;
+use hashbrown::{DefaultHashBuilder, HashTable};
 use slab::Slab;
 
 const NIL: u32 = u32::MAX;
@@ -41,29 +40,43 @@ struct Attachment {
 
 /// Finds slots by the hash of their key, without a copy of the key.
 ///
-/// It is a tree because a hash table grows in one step: with millions of keys, that stops the
-/// member for longer than the election timeout.
+/// It has many hash tables because each grows in one step: a single one with millions of keys would
+/// stop the member for longer than the election timeout.
 #[derive(Debug, Default)]
 struct SlotIndex {
-    /// Pairs of hash and slot.
-    entries: BTreeSet<(u32, u32)>,
+    /// Pairs of hash and slot. There are no tables before the first key.
+    tables: Vec<HashTable<(u32, u32)>>,
     hasher: DefaultHashBuilder,
+}
+
+const TABLES: usize = 256;
+
+/// Returns the number of the table for a hash, and the hash within that table, which uses the highest and the lowest bits.
+fn locate(hash: u32) -> (usize, u64) {
+    (hash as usize % TABLES, (u64::from(hash) << 32) | (u64::from(hash) / TABLES as u64))
 }
 
 impl SlotIndex {
     fn insert(&mut self, key: impl Hash, slot: u32) {
-        self.entries.insert((self.hash(key), slot));
+        let hash = self.hash(key);
+        let (table, within) = locate(hash);
+        self.tables.resize_with(TABLES, HashTable::new);
+        self.tables[table].insert_unique(within, (hash, slot), |(hash, _)| locate(*hash).1);
     }
 
     fn remove(&mut self, key: impl Hash, slot: u32) {
-        self.entries.remove(&(self.hash(key), slot));
+        let (table, within) = locate(self.hash(key));
+        if let Ok(entry) = self.tables[table].find_entry(within, |(_, found)| *found == slot) {
+            entry.remove();
+        }
     }
 
     /// Returns the slot of `key`. Other keys can have the same hash: `has_key` compares the keys.
     fn find(&self, key: impl Hash, has_key: impl Fn(usize) -> bool) -> Option<u32> {
         let hash = self.hash(key);
-        let same_hash = self.entries.range((hash, 0)..=(hash, u32::MAX));
-        same_hash.map(|&(_, slot)| slot).find(|&slot| has_key(slot as usize))
+        let (table, within) = locate(hash);
+        let is_it = |&(found, slot): &(u32, u32)| found == hash && has_key(slot as usize);
+        self.tables.get(table)?.find(within, is_it).map(|&(_, slot)| slot)
     }
 
     fn hash(&self, key: impl Hash) -> u32 {
@@ -243,6 +256,6 @@ mod tests {
             assert_eq!(table.detach(&id.to_be_bytes()), Some(slot));
             table.remove(slot);
         }
-        assert!(table.by_id.entries.is_empty() && table.by_key.entries.is_empty());
+        assert!(table.by_id.tables.iter().chain(&table.by_key.tables).all(HashTable::is_empty));
     }
 }

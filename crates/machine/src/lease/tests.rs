@@ -150,7 +150,13 @@ fn stored_lease(text: &str) -> leasepb::Lease {
 
 /// Without slack for the clock, so that scripts show round numbers.
 fn options(checkpoints: bool) -> Options {
-    Options { clock_step: Duration::ZERO, checkpoints, ..Options::default() }
+    Options {
+        clock_step: Duration::ZERO,
+        checkpoints,
+        revokes_in_flight_max: 16,
+        revokes_per_second_max: 1000,
+        ..Options::default()
+    }
 }
 
 impl goldenscript::Runner for Runner {

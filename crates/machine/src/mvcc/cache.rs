@@ -1,7 +1,7 @@
 //! The value cache: records by revision, bounded in bytes. It only saves disk reads; results never
 //! depend on it.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::fmt;
 use std::hash::{BuildHasherDefault, Hasher};
 
@@ -10,6 +10,7 @@ use quick_cache::sync::Cache;
 use quick_cache::sync::DefaultLifecycle;
 use quick_cache::{OptionsBuilder, Weighter};
 
+use super::tail::{Entry, position};
 use crate::{Record, Revision};
 
 /// The cost of an entry beside its record.
@@ -61,6 +62,8 @@ type RevisionHashes = BuildHasherDefault<RevisionHasher>;
 
 /// The part of the cache that is reserved for records that were written and not read.
 const WRITTEN_PART: u64 = 8;
+/// The part that records may take whose keys have changed since. Watchers and paged lists read them for a short time.
+const REPLACED_PART: u64 = 8;
 
 /// Caches records that were read recently, newer records of the same keys, and the last ones
 /// written.
@@ -71,26 +74,43 @@ const WRITTEN_PART: u64 = 8;
 pub(crate) struct ValueCache {
     records: Cache<Revision, Record, ByBytes, RevisionHashes>,
     written: Mutex<Written>,
+    /// Used by the backend thread only.
+    replaced: Mutex<Replaced>,
     bytes_max: u64,
 }
 
 /// Records that were not read since they were written.
 #[derive(Default)]
 struct Written {
-    records: BTreeMap<Revision, Record>,
+    /// In order. One that was read leaves an empty slot.
+    records: VecDeque<(Revision, Option<Record>)>,
+    bytes: u64,
+}
+
+/// The revisions and weights of cached records whose keys have changed, oldest first.
+#[derive(Default)]
+struct Replaced {
+    records: VecDeque<(Revision, u64)>,
     bytes: u64,
 }
 
 impl Written {
     fn remove(&mut self, revision: Revision) -> Option<Record> {
-        let record = self.records.remove(&revision)?;
-        self.bytes -= ByBytes.weight(&revision, &record);
-        Some(record)
+        let at = position(&self.records, revision, |(revision, _)| *revision)?;
+        self.records[at].1.take().inspect(|record| self.bytes -= record.len() as u64)
+    }
+
+    fn shrink_to(&mut self, bytes_max: u64) {
+        while self.bytes > bytes_max && self.remove_oldest() {}
     }
 
     fn remove_oldest(&mut self) -> bool {
-        let oldest = self.records.first_key_value().map(|(revision, _)| *revision);
-        oldest.and_then(|revision| self.remove(revision)).is_some()
+        let Some((_, record)) = self.records.pop_front() else {
+            self.records.shrink_to_fit();
+            return false;
+        };
+        self.bytes -= ENTRY_BYTES + record.map_or(0, |record| record.len() as u64);
+        true
     }
 }
 
@@ -113,7 +133,7 @@ impl ValueCache {
             .expect("both capacities are given");
         let lifecycle = DefaultLifecycle::default();
         let records = Cache::with_options(options, ByBytes, RevisionHashes::default(), lifecycle);
-        Self { records, written: Mutex::default(), bytes_max }
+        Self { records, written: Mutex::default(), replaced: Mutex::default(), bytes_max }
     }
 
     /// Returns the record of a revision if it is cached.
@@ -144,20 +164,51 @@ impl ValueCache {
     /// Offers a record that was read; a large one may not be cached.
     pub(crate) fn insert(&self, revision: Revision, record: Record) {
         self.records.insert(revision, record);
-        self.shrink_written(&mut self.written.lock());
-    }
-
-    /// Offers a record that was written and is not being read.
-    pub(crate) fn insert_written(&self, revision: Revision, record: Record) {
         let mut written = self.written.lock();
-        written.bytes += ByBytes.weight(&revision, &record);
-        written.records.insert(revision, record);
-        self.shrink_written(&mut written);
+        if written.bytes > self.bytes_max / WRITTEN_PART {
+            written.shrink_to(self.written_bytes_max());
+        }
     }
 
-    fn shrink_written(&self, written: &mut Written) {
-        let free = self.bytes_max.saturating_sub(self.records.weight());
-        while written.bytes > free.max(self.bytes_max / WRITTEN_PART) && written.remove_oldest() {}
+    /// Offers the records of a commit. Those of keys that are being read replace their predecessors; others stay for a
+    /// short time.
+    pub(crate) fn insert_committed(&self, entries: Vec<Entry>) {
+        let bytes_max = self.written_bytes_max();
+        for Entry { revision, is_tombstone, previous, record } in entries {
+            let is_read = previous.is_some_and(|previous| self.replace(previous));
+            match (is_tombstone, is_read) {
+                (true, _) => {}
+                (false, true) => self.records.insert(revision, record),
+                (false, false) => {
+                    let mut written = self.written.lock();
+                    written.bytes += ByBytes.weight(&revision, &record);
+                    written.records.push_back((revision, Some(record)));
+                    written.shrink_to(bytes_max);
+                }
+            }
+        }
+        let bytes_max = self.written_bytes_max();
+        self.written.lock().shrink_to(bytes_max);
+    }
+
+    /// Lets a record leave soon, before current ones. Returns whether it is cached because it was read.
+    fn replace(&self, revision: Revision) -> bool {
+        let Some(record) = self.records.peek(&revision) else { return false };
+        let (weight, mut replaced) = (ByBytes.weight(&revision, &record), self.replaced.lock());
+        replaced.records.push_back((revision, weight));
+        replaced.bytes += weight;
+        while replaced.bytes > self.bytes_max / REPLACED_PART
+            && let Some((oldest, weight)) = replaced.records.pop_front()
+        {
+            replaced.bytes -= weight;
+            self.records.remove(&oldest);
+        }
+        true
+    }
+
+    /// Returns the room for written records. Takes the locks of all shards.
+    fn written_bytes_max(&self) -> u64 {
+        self.bytes_max.saturating_sub(self.records.weight()).max(self.bytes_max / WRITTEN_PART)
     }
 
     /// Removes up to `count` records that were written and not read.
@@ -175,13 +226,32 @@ impl ValueCache {
 mod tests {
     use super::*;
 
+    fn entry(main: i64, previous: Option<i64>) -> Entry {
+        let previous = previous.map(|main| Revision::new(main, 0));
+        Entry {
+            revision: Revision::new(main, 0),
+            is_tombstone: false,
+            previous,
+            record: vec![0; 1 << 10].into(),
+        }
+    }
+
+    #[test]
+    fn old_versions_of_a_key_that_is_read_do_not_fill_the_cache() {
+        let cache = ValueCache::new(1 << 20);
+        cache.insert(Revision::new(1, 0), Record::new());
+        cache.insert_committed((2..=2000).map(|main| entry(main, Some(main - 1))).collect());
+        assert!((1990..=2000).all(|main| cache.contains(Revision::new(main, 0))));
+        assert!(cache.bytes() < (1 << 20) / REPLACED_PART + 2048, "{}", cache.bytes());
+    }
+
     #[test]
     fn what_is_only_written_has_the_room_that_reads_leave() {
         const BYTES_MAX: u64 = 1 << 20;
         let cache = ValueCache::new(BYTES_MAX);
         let revision = |main| Revision::new(main, 0);
         let record = Record::from(vec![0; 1 << 10]);
-        (1..2000).for_each(|main| cache.insert_written(revision(main), record.clone()));
+        cache.insert_committed((1..2000).map(|main| entry(main, None)).collect());
         assert!((BYTES_MAX - 2048..=BYTES_MAX).contains(&cache.bytes()), "{}", cache.bytes());
         assert!(cache.get(revision(1)).is_none(), "the oldest went first");
         assert!(cache.get(revision(1999)).is_some() && cache.contains(revision(1999)));

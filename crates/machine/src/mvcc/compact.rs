@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
-use storage::backend::{Backend, Op, WriteBatch};
+use storage::backend::{self, Backend, Op, WriteBatch};
 
 use super::hash::{Hasher, KeyValueHash};
 use super::history::decode_key;
@@ -56,9 +56,33 @@ pub(crate) struct Compactions {
     is_running: bool,
 }
 
+/// What a database says of its compactions.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Progress {
+    scheduled: Option<i64>,
+    pub(crate) finished: Option<i64>,
+}
+
+impl Progress {
+    pub(crate) fn read(engine: &backend::Reader) -> Result<Self, Fault> {
+        let read = |key| -> Result<Option<i64>, Fault> {
+            engine.get(schema::META, key)?.map(|value| Ok(decode_key(&value)?.0.main)).transpose()
+        };
+        Ok(Self {
+            scheduled: read(schema::SCHEDULED_COMPACT)?,
+            finished: read(schema::FINISHED_COMPACT)?,
+        })
+    }
+
+    /// Returns the revision up to which records may have been removed, or −1.
+    pub(crate) fn begun(self) -> i64 {
+        self.scheduled.max(self.finished).unwrap_or(-1)
+    }
+}
+
 impl Compactions {
     /// Makes the state after a restart from the stored revisions. An unfinished compaction begins again.
-    pub(crate) fn recover(scheduled: Option<i64>, finished: Option<i64>) -> Self {
+    pub(crate) fn recover(Progress { scheduled, finished }: Progress) -> Self {
         let (revision, previous) = (scheduled.unwrap_or(-1), finished.unwrap_or(-1));
         let unfinished = revision > previous;
         let waiting = unfinished.then(|| Compaction::new(revision, previous, 0, false));

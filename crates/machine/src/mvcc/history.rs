@@ -99,7 +99,7 @@ fn read_engine(
         let (key, value) = pair?;
         let (revision, is_tombstone) = decode_key(&key)?;
         let record = value;
-        if collector.push(Entry { revision, is_tombstone, is_read: false, record }) {
+        if collector.push(Entry { revision, is_tombstone, previous: None, record }) {
             return Ok(true);
         }
     }

@@ -129,19 +129,15 @@ impl WriteTxn<'_> {
         let revision = self.next_revision();
         let (record, previous) = {
             let mut state = self.store.shared.state.write();
-            let Put { created, version, previous } = state.index.put(key, revision, lease != 0);
+            let Put { created, version, previous } = state.index.put(key, revision, lease);
             let mod_revision = revision.main;
             let fields =
                 KeyValue { key, create_revision: created, mod_revision, version, value, lease };
             let record = fields.encode();
-            let is_read = previous.is_some_and(|former| match state.tail.entry(former) {
-                Some(entry) => entry.is_read,
-                None => self.store.shared.cache.contains(former),
-            });
             state.tail.push(Entry {
                 revision,
                 is_tombstone: false,
-                is_read,
+                previous,
                 record: record.clone(),
             });
             (record, previous)
@@ -204,7 +200,12 @@ impl WriteTxn<'_> {
             let Some(previous) = state.index.tombstone(key, revision) else {
                 return false;
             };
-            state.tail.push(Entry { revision, is_tombstone: true, is_read: false, record });
+            state.tail.push(Entry {
+                revision,
+                is_tombstone: true,
+                previous: Some(previous),
+                record,
+            });
             previous
         };
         let previous = self.before(key, Some(previous));

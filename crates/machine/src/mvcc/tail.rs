@@ -20,8 +20,8 @@ const BLOCK_ENTRIES: usize = 4096;
 pub(crate) struct Entry {
     pub(crate) revision: Revision,
     pub(crate) is_tombstone: bool,
-    /// Whether the key's previous record was being read, so that this one should be cached.
-    pub(crate) is_read: bool,
+    /// The key's record before this one.
+    pub(crate) previous: Option<Revision>,
     pub(crate) record: Record,
 }
 
@@ -57,7 +57,9 @@ impl Tail {
         if revision < self.first()? {
             return None;
         }
-        self.iter_from(revision).next().filter(|entry| entry.revision == revision)
+        let block =
+            self.blocks.get(self.blocks.partition_point(|block| ends_before(block, revision)))?;
+        block.get(position(block, revision, |entry| entry.revision)?)
     }
 
     /// Returns the lowest revision. All changes below it are in the engine.
@@ -98,6 +100,20 @@ impl Tail {
     }
 }
 
+/// Finds `wanted` among items with ascending revisions.
+pub(super) fn position<T>(
+    items: &VecDeque<T>,
+    wanted: Revision,
+    revision: impl Fn(&T) -> Revision,
+) -> Option<usize> {
+    // Most revisions have one change. A search would miss the CPU's cache a dozen times.
+    let guess = usize::try_from(wanted.main - revision(items.front()?).main).ok()?;
+    if items.get(guess).is_some_and(|item| revision(item) == wanted) {
+        return Some(guess);
+    }
+    items.binary_search_by_key(&wanted, revision).ok()
+}
+
 fn ends_before(block: &VecDeque<Entry>, revision: Revision) -> bool {
     block.back().is_some_and(|last| last.revision < revision)
 }
@@ -110,7 +126,7 @@ mod tests {
         Entry {
             revision: Revision::new(main, 0),
             is_tombstone: false,
-            is_read: false,
+            previous: None,
             record: "r".into(),
         }
     }

@@ -151,10 +151,15 @@ fn holds_for_all(
     slice: &mut Slice,
 ) -> Result<Option<bool>, ReadError> {
     let target = CompareTarget::try_from(compare.target).ok();
-    let needs_record = matches!(target, Some(CompareTarget::Value | CompareTarget::Lease));
+    let needs_record = target == Some(CompareTarget::Value);
     let keys = Keys::new(&compare.key, &compare.range_end);
     if let Keys::One(key) = keys {
-        return Ok(Some(match view.lookup(key)? {
+        let item = if needs_record {
+            view.lookup(key)?
+        } else {
+            view.find(key)?.map(|found| Item { found, record: None })
+        };
+        return Ok(Some(match item {
             None => holds_without_keys(compare, target),
             Some(item) => holds_for(view, compare, target, needs_record, item)?,
         }));
@@ -208,6 +213,7 @@ fn holds_for(
         create_revision: found.created,
         mod_revision: found.modified.main,
         version: found.version,
+        lease: found.lease,
         ..KeyValue::default()
     };
     Ok(holds(compare, target, &known))

@@ -93,6 +93,13 @@ impl<'a> View<'a> {
         Ok(found.map(|found| Item { found, record: state.tail.get(found.modified).cloned() }))
     }
 
+    /// Like [`Self::lookup`], without the search in the tail.
+    pub(crate) fn find(&self, key: &[u8]) -> Result<Option<Found>, Refusal> {
+        let state = self.shared.state.read();
+        self.shared.check_compacted(self.at)?;
+        Ok(state.index.get(key, self.at).filter(|_| !self.hides(key)))
+    }
+
     /// Returns the record of a key.
     pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Record>, ReadError> {
         match self.lookup(key)? {
@@ -230,22 +237,21 @@ impl<'a> View<'a> {
     }
 }
 
-/// Makes the record that a keys-only range returns for a key without a lease.
+/// Makes the record that a keys-only range returns for a key.
 pub(crate) fn index_record(key: &[u8], found: &Found) -> Record {
     KeyValue {
         key,
         create_revision: found.created,
         mod_revision: found.modified.main,
         version: found.version,
+        lease: found.lease,
         ..KeyValue::default()
     }
     .encode()
 }
 
-/// Makes an item from the arguments of a visitor. With `is_index_only`, only records of keys with a
-/// lease have to be read, because the index does not contain the lease's id.
+/// Makes an item from the arguments of a visitor. With `is_index_only`, no record has to be read.
 pub(crate) fn item(key: &[u8], found: Found, record: Option<&Record>, is_index_only: bool) -> Item {
-    let is_known = is_index_only && !found.has_lease;
-    let record = if is_known { Some(index_record(key, &found)) } else { record.cloned() };
+    let record = if is_index_only { Some(index_record(key, &found)) } else { record.cloned() };
     Item { found, record }
 }

@@ -101,7 +101,7 @@ impl Lab {
     fn between_slices(&mut self) {
         let revision = self.machine.reader().revision();
         assert!(self.machine.take_events().is_none_or(|events| events.last() <= revision));
-        assert!(self.machine.take_checkpoint().is_none());
+        assert!(self.machine.take_checkpoint(true).is_none());
         if self.works_between_slices {
             self.commit();
             self.compact_step();
@@ -126,7 +126,7 @@ impl Lab {
     pub(crate) fn checkpoint(&mut self) {
         match self.checkpoint.take() {
             Some(job) => self.run(job),
-            None => self.checkpoint = self.machine.take_checkpoint(),
+            None => self.checkpoint = self.machine.take_checkpoint(true),
         }
     }
 

@@ -26,13 +26,13 @@ pub(crate) fn cluster_version(version: &str) -> InternalRaftRequest {
     }
 }
 
-/// Raises the alarm that a member's quota is exceeded.
-pub(crate) fn no_space_alarm(member: u64) -> InternalRaftRequest {
+/// Raises an alarm for a member.
+pub(crate) fn alarm(member: u64, alarm: AlarmType) -> InternalRaftRequest {
     InternalRaftRequest {
         alarm: Some(AlarmRequest {
             action: AlarmAction::Activate.into(),
             member_id: member,
-            alarm: AlarmType::Nospace.into(),
+            alarm: alarm.into(),
         }),
         ..Default::default()
     }

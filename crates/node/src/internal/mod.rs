@@ -1,4 +1,4 @@
-//! Requests that a member proposes itself: its name and client URLs, the cluster version, the NOSPACE alarm, expired
+//! Requests that a member proposes itself: its name and client URLs, the cluster version, alarms, expired
 //! leases and automatic compactions.
 
 pub(crate) mod auto_compaction;
@@ -28,6 +28,7 @@ pub(crate) struct InternalRequests {
     attributes: Task,
     cluster_version: Task,
     no_space_alarm: Task,
+    corrupt_alarm: Task,
     peer_versions: PeerVersions,
     compactor: AutoCompactor,
 }
@@ -56,6 +57,7 @@ impl InternalRequests {
             attributes: Task::Open,
             cluster_version: Task::Open,
             no_space_alarm: Task::Open,
+            corrupt_alarm: Task::Done,
             peer_versions: PeerVersions::Unknown,
             compactor: AutoCompactor::new(auto_compaction, now, revision),
         }
@@ -87,6 +89,9 @@ impl InternalRequests {
             let request = encode::attributes(member.id, &member.name, &member.client_urls);
             due.push((Purpose::Attributes, request));
         }
+        if self.corrupt_alarm == Task::Open {
+            due.push((Purpose::CorruptAlarm, encode::alarm(member.id, AlarmType::Corrupt)));
+        }
         if status.is_leader() && status.has_committed_in_term && self.cluster_version == Task::Open
         {
             let peers = if membership.members().len() == 1 {
@@ -101,6 +106,11 @@ impl InternalRequests {
             }
         }
         due
+    }
+
+    /// Makes the CORRUPT alarm for this member due until it is applied.
+    pub(crate) fn raise_corrupt_alarm(&mut self) {
+        self.corrupt_alarm = Task::Open;
     }
 
     /// Returns whether the NOSPACE alarm has to be raised.
@@ -143,7 +153,8 @@ impl InternalRequests {
             tracing::warn!(?purpose, %refusal, "internal request refused");
         }
         if let Some(task) = self.task(purpose) {
-            *task = if purpose == Purpose::Attributes { Task::Done } else { Task::Open };
+            let is_done = matches!(purpose, Purpose::Attributes | Purpose::CorruptAlarm);
+            *task = if is_done { Task::Done } else { Task::Open };
         }
         if let Purpose::Compaction(revision) = purpose
             && matches!(outcome.result, Ok(_) | Err(Refusal::Compacted))
@@ -169,6 +180,7 @@ impl InternalRequests {
             Purpose::Attributes => Some(&mut self.attributes),
             Purpose::ClusterVersion => Some(&mut self.cluster_version),
             Purpose::NoSpaceAlarm => Some(&mut self.no_space_alarm),
+            Purpose::CorruptAlarm => Some(&mut self.corrupt_alarm),
             Purpose::LeaseRevoke | Purpose::LeaseCheckpoint | Purpose::Compaction(_) => None,
         }
     }

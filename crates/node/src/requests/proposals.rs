@@ -52,6 +52,8 @@ pub(crate) enum Purpose {
     ClusterVersion,
     /// To raise an alarm because the quota is exceeded.
     NoSpaceAlarm,
+    /// The alarm that its database is damaged.
+    CorruptAlarm,
     /// To revoke an expired lease.
     LeaseRevoke,
     /// To record the remaining TTLs of leases.
@@ -74,7 +76,7 @@ impl Purpose {
             | Self::LeaseRevoke
             | Self::LeaseCheckpoint
             | Self::Compaction(_) => true,
-            Self::Attributes | Self::NoSpaceAlarm => false,
+            Self::Attributes | Self::NoSpaceAlarm | Self::CorruptAlarm => false,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Raft snapshots: those that this member records, those on their way to followers, and one from the leader that
 //! replaces the state.
 
+pub(crate) mod incoming;
 pub(crate) mod install;
 pub(crate) mod prepare;
 pub(crate) mod send;
@@ -57,6 +58,7 @@ impl Snapshots {
         let position = machine.applied();
         let is_due = self.trigger.is_due(position.index);
         if is_due {
+            self.outgoing.add(self.trigger.bytes());
             self.trigger.capture(SnapshotRecord {
                 position,
                 conf_state: consensus.conf_state(),

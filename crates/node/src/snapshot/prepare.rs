@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use machine::membership::Membership;
 use machine::schema::ConfState;
-use machine::{Database, History, Label, Machine};
+use machine::{Database, History, Imported, Label};
 use proto::raftpb;
 use storage::bolt::Bolt;
 use storage::{Disk, Fault, LogPosition, OrFault as _, backend, snap};
@@ -35,6 +36,21 @@ pub fn prepare_snapshot(
         .inspect_err(|_fault| drop(disk.remove_file(&beside)))
 }
 
+/// Like [`prepare_snapshot`], for a backend at `path` that was received as a copy.
+pub(super) fn prepare_copy(
+    (imported, path): (Imported, &Path),
+    (own, message): (Identity, &raftpb::Message),
+    options: machine::Options,
+) -> Result<PreparedState, machine::Fault> {
+    let snapshot = message.snapshot.clone().unwrap_or_default();
+    check_members(&Database::Ours(imported.backend.clone()).membership()?, &snapshot, path)?;
+    recover(
+        imported,
+        Label::new(own.member, own.cluster, History::from_wire(message.history)),
+        options,
+    )
+}
+
 fn import(
     disk: &Arc<dyn Disk>,
     [received, beside, database]: [&Path; 3],
@@ -47,19 +63,38 @@ fn import(
     let trusted =
         if source.storage_version()?.is_none() { decode_membership(&snapshot.data) } else { None };
     let membership = trusted.map_or_else(|| source.membership(), Ok)?;
-    let (found, expected) =
-        (ConfState::of(&membership), ConfState::from(&snapshot.metadata.conf_state));
-    if found != expected {
-        let what = format!("it has {found}, but the leader's log has {expected}");
-        return Err(Fault::unusable(received, what, REMEDY).into());
-    }
+    check_members(&membership, snapshot, received)?;
     let LogPosition { index, term } = source.applied()?;
     let applied =
         LogPosition { index, term: if term == 0 { snapshot.metadata.term } else { term } };
-    let backend = machine::import(disk, &image, beside, database, backend_options)?;
-    machine::set_members(&backend, &membership, applied)?;
-    let mut machine = Machine::recover(backend.clone(), machine_options)?;
+    let imported = machine::import(disk, &image, beside, database, backend_options)?;
+    machine::set_members(&imported.backend, &membership, applied)?;
+    recover(imported, label, machine_options)
+}
+
+fn check_members(
+    membership: &Membership,
+    snapshot: &raftpb::Snapshot,
+    path: &Path,
+) -> Result<(), Fault> {
+    let (found, expected) =
+        (ConfState::of(membership), ConfState::from(&snapshot.metadata.conf_state));
+    if found == expected {
+        return Ok(());
+    }
+    let what = format!("it has {found}, but the leader's log has {expected}");
+    Err(Fault::unusable(path, what, REMEDY))
+}
+
+fn recover(
+    imported: Imported,
+    label: Label,
+    options: machine::Options,
+) -> Result<PreparedState, machine::Fault> {
+    let backend = imported.backend.clone();
+    let mut machine = imported.recover(options)?;
     machine.set_label(label);
     machine.commit()?;
+    backend.make_durable()?;
     Ok(PreparedState { machine, backend })
 }

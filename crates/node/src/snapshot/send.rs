@@ -13,9 +13,8 @@ use crate::Now;
 /// installing it.
 const HOLD_AFTER: Duration = Duration::from_secs(30);
 
-/// The number of snapshot records for which the WAL keeps the entries after a sent snapshot; a receiver that takes
-/// longer needs another snapshot. There are at most 256 MiB of entries between two records.
-const RECORDS_MAX: usize = 16;
+/// The size of the entries after a sent snapshot that the WAL keeps; a receiver that takes longer needs another snapshot.
+const HELD_BYTES_MAX: usize = 4 << 30;
 
 /// Snapshots that were sent, by receiver.
 #[derive(Debug, Default)]
@@ -28,14 +27,14 @@ struct Outgoing {
     index: u64,
     /// Until when the entries after it are kept, once it has arrived.
     until: Option<Now>,
-    /// The number of this member's own snapshot records since it was sent.
-    records: usize,
+    /// The size of the entries since it was sent.
+    bytes: usize,
 }
 
 impl OutgoingSnapshots {
     /// Records that a snapshot at `index` is being sent to `peer`.
     pub(crate) fn begin(&mut self, peer: u64, index: u64) {
-        self.to.insert(peer, Outgoing { index, until: None, records: 0 });
+        self.to.insert(peer, Outgoing { index, until: None, bytes: 0 });
     }
 
     /// Records whether it has arrived.
@@ -53,11 +52,15 @@ impl OutgoingSnapshots {
         self.to.values().map(|sent| sent.index).min()
     }
 
-    /// Counts a snapshot record; returns the index after which the WAL has to keep entries, if it has to.
+    /// Counts the entries between two snapshot records.
+    pub(crate) fn add(&mut self, bytes: usize) {
+        self.to.values_mut().for_each(|sent| sent.bytes += bytes);
+    }
+
+    /// Returns the index after which the WAL has to keep entries, if it has to.
     pub(crate) fn wal_held_from(&mut self, now: Now) -> Option<u64> {
         self.log_held_from(now);
-        self.to.values_mut().for_each(|sent| sent.records += 1);
-        let held = self.to.values().filter(|sent| sent.records <= RECORDS_MAX);
+        let held = self.to.values().filter(|sent| sent.bytes <= HELD_BYTES_MAX);
         held.map(|sent| sent.index).min()
     }
 }
@@ -81,12 +84,13 @@ mod tests {
     }
 
     #[test]
-    fn the_wal_is_kept_for_a_number_of_records() {
+    fn the_wal_is_kept_up_to_a_size() {
         let mut outgoing = OutgoingSnapshots::default();
         assert_eq!(outgoing.wal_held_from(Now::default()), None);
         outgoing.begin(2, 50);
-        for _ in 0..RECORDS_MAX {
+        for _ in 0..=1024 {
             assert_eq!(outgoing.wal_held_from(Now::default()), Some(50));
+            outgoing.add(HELD_BYTES_MAX / 1024);
         }
         assert_eq!(outgoing.wal_held_from(Now::default()), None);
         assert_eq!(outgoing.log_held_from(Now::default()), Some(50), "the log in memory");

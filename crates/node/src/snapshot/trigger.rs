@@ -58,6 +58,11 @@ impl SnapshotTrigger {
         self.bytes += bytes;
     }
 
+    /// Returns the size of the entries since the last record.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Makes a record due regardless of the number of entries.
     pub(crate) fn force(&mut self) {
         self.is_forced = true;

@@ -319,11 +319,11 @@ fn create_state(
 
 /// Defragments the backend's file if that frees at least `threshold` bytes.
 fn defragment(backend: &Backend, threshold: u64) -> Result<(), Fault> {
-    let Size { physical, in_use } = backend.size();
-    let is_worth_it = physical.saturating_sub(in_use) >= threshold;
+    let Size { total, in_use, .. } = backend.size();
+    let is_worth_it = total.saturating_sub(in_use) >= threshold;
     let what = if is_worth_it { "defragmenting" } else { "Skipping defragmentation" };
     tracing::info!(
-        "current-db-size-bytes" = physical,
+        "current-db-size-bytes" = total,
         "current-db-size-in-use-bytes" = in_use,
         "bootstrap-defrag-threshold-bytes" = threshold,
         "{what}"

@@ -128,7 +128,7 @@ pub fn create_member(
     let new = new_cluster(&Database::Ours(backend.clone()), (name, cluster), 0)?;
     let applied = LogPosition { index: new.entries.len() as u64, term: BOOTSTRAP_TERM };
     machine::set_members(backend, &Membership::of(new.members.clone()), applied)?;
-    backend.finish()?;
+    backend.finish();
     write_log(disk, data_dir, new)
 }
 

@@ -100,9 +100,9 @@ pub(super) fn convert(
 ) -> Result<(Backend, Machine), machine::Fault> {
     let (converted, database) = (converted_path(data_dir), data_dir.database());
     let imported = machine::import(disk, image, &converted, &database, config.backend.options);
-    let recovered = imported.and_then(|backend| {
-        machine::set_members(&backend, membership, applied)?;
-        Ok((backend.clone(), Machine::recover(backend, config.machine_options())?))
+    let recovered = imported.and_then(|imported| {
+        machine::set_members(&imported.backend, membership, applied)?;
+        Ok((imported.backend.clone(), imported.recover(config.machine_options())?))
     });
     // The first fault is the one to report.
     recovered.inspect_err(|_fault| drop(disk.remove_file(&converted)))

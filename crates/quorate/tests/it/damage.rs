@@ -148,3 +148,34 @@ async fn a_backend_of_garbage_is_refused() {
         assert!(refused.log().contains(&path.display().to_string()), "{}", refused.log());
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_database_starts_unread_after_a_crash_and_the_scrub_finds_its_damage() {
+    let mut server = Setup::new().flag("--value-compression=false").start();
+    fill(&server).await;
+    let client = Client::connect(&server).await;
+    for number in 0..90 {
+        client.put(format!("large-{number}"), "l".repeat(1_000_000)).await.expect("acknowledged");
+    }
+    server.kill();
+    let path = server.data_dir().join("member/snap/db");
+    let mut bytes = std::fs::read(&path).expect("readable");
+    for position in find_all(&bytes[..8 << 20], &value(150)) {
+        bytes[position] ^= 1;
+    }
+    std::fs::write(&path, &bytes).expect("written");
+
+    let setup = || Setup::new().data_dir(server.data_dir());
+    let mut unaware = setup().flag("--scrub-interval=0").start();
+    let client = Client::connect(&unaware).await;
+    assert_eq!(client.get("key-0000").await.expect("intact"), Some(value(0).into()));
+    unaware.kill();
+
+    let mut scrubbing = setup().flag("--scrub-interval=1s").start();
+    let client = Client::connect(&scrubbing).await;
+    scrubbing.wait_for_line("the scrub found damage");
+    let refusal = client.put("any", "").await.expect_err("the alarm is in the log before it");
+    assert!(refusal.message().contains("corrupt cluster"), "{refusal}");
+    scrubbing.kill();
+    assert_eq!(setup().spawn().wait_code(), 1);
+}

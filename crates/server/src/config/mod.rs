@@ -209,6 +209,7 @@ impl Raft {
 
 /// The store and its maintenance.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub struct Store {
     /// Size limit in bytes; `None` is without limit.
     pub quota_bytes: Option<u64>,
@@ -228,6 +229,10 @@ pub struct Store {
     pub compaction_batch_limit: usize,
     /// Pause between two steps.
     pub compaction_sleep_interval: Duration,
+    /// Whether values are compressed in the database.
+    pub compresses_values: bool,
+    /// Interval at which all pages of the database are verified; `None` is off.
+    pub scrub_interval: Option<Duration>,
     /// Interval at which data is compared with peers; `None` is off.
     pub corrupt_check_interval: Option<Duration>,
     /// Interval at which compaction hashes are compared, with the gate `CompactHashCheck`.

@@ -308,6 +308,8 @@ fn store(values: &Values) -> Result<Store, String> {
             .duration("compaction-sleep-interval")
             .positive()
             .unwrap_or_else(|| compaction_sleep(compaction_batch_limit)),
+        compresses_values: values.bool("value-compression"),
+        scrub_interval: values.duration("scrub-interval").positive(),
         corrupt_check_interval: values.duration("corrupt-check-time").positive(),
         compact_hash_check_interval: values.duration("compact-hash-check-time").or_zero(),
     })

@@ -344,6 +344,8 @@ const MEMORY: &[Flag] = flags! {
         "Memory to stay within; 0 for that of the container or machine. Below 2 GiB, the defaults of the next flags shrink with it.";
     "value-cache-bytes": Uint = "67108864", Top, "Bytes of hot values kept for reads.";
     "engine-cache-bytes": Uint = "4194304", Top, "Bytes of pages the engine keeps.";
+    "value-compression": Bool = "true", Top, "Compress values in the database.";
+    "scrub-interval": Duration = "24h", Top, "Interval of checks of all database pages, 0 for none.";
     "write-behind-bytes": Uint = "16777216", Top, "Bytes that may be applied but not committed.";
     "catchup-memory-bytes": Uint = "33554432", Top,
         "Bytes of applied entries kept in memory for slow followers; older ones are read from the log.";

@@ -291,7 +291,8 @@ impl ResponseStream for MessageWriter {
         {
             return self.send(payload).await;
         }
-        let mut joined = BytesMut::new();
+        let short = payloads.iter().map(Payload::message_len).filter(|len| *len <= PIECE_BYTES);
+        let mut joined = BytesMut::with_capacity(short.map(|len| FRAME_LEN + len).sum());
         for mut payload in payloads.drain(..) {
             if payload.message_len() > PIECE_BYTES {
                 self.send_paced(joined.split().freeze()).await?;

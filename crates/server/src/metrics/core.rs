@@ -60,7 +60,7 @@ fn store(services: &Services) -> Vec<Family> {
             "Total number of ranges seen by this member.";
         counter "etcd_mvcc_txn_total" = stats.txns as f64,
             "Total number of txns seen by this member.";
-        gauge "etcd_mvcc_db_total_size_in_bytes" = sizes.physical as f64,
+        gauge "etcd_mvcc_db_total_size_in_bytes" = sizes.total as f64,
             "Total size of the underlying database physically allocated in bytes.";
         gauge "etcd_mvcc_db_total_size_in_use_in_bytes" = sizes.in_use as f64,
             "Total size of the underlying database logically in use in bytes.";
@@ -81,6 +81,12 @@ fn store(services: &Services) -> Vec<Family> {
             "Bytes applied and not yet committed to the engine.";
         gauge "quorate_value_cache_bytes" = stats.cache_bytes as f64,
             "Bytes of the records in the value cache.";
+        gauge "quorate_store_file_bytes" = sizes.physical as f64,
+            "Length of the database file, in which values are compressed.";
+        counter "quorate_scrubs_total" = stats.scrubs as f64,
+            "Scrubs that found all pages of the database intact.";
+        counter "quorate_scrub_failures_total" = stats.failed_scrubs as f64,
+            "Scrubs that ended at a damaged or unreadable page.";
         gauge "quorate_store_live_bytes" = sizes.live as f64,
             "Bytes of live records, which the quota counts.";
         gauge "etcd_mvcc_db_open_read_transactions" = stats.open_views as f64,

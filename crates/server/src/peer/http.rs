@@ -21,6 +21,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use jiff::Timestamp;
+use node::SnapshotFormat;
 use prost::Message as _;
 use proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveResponse, ResponseHeader,
@@ -32,6 +33,7 @@ use service::api::errors;
 use service::budget::{Budget, Reservation};
 use service::runtime::{HashReported, MemberRequest, MemberResponse};
 use service::{Remote, Services};
+use storage::backend::COPY_VERSION;
 use tokio::sync::Notify;
 
 use super::bounded_decode;
@@ -44,7 +46,7 @@ use super::handshake::{
 use super::member_client::{self, AtRevision, HashResponse, PROMOTE_PATH};
 use super::probe;
 use super::shared_socket::{Io, SharedSocket};
-use super::snapshot_receive::{self, Receiver};
+use super::snapshot_receive::{self, COPY_HEADER, COPY_PATH, Receiver};
 use super::stream_writer;
 use super::transport::Transport;
 use crate::config::ETCD_VERSION;
@@ -258,6 +260,9 @@ impl PeerHttp {
         if stream.is_some() {
             answer.headers_mut().insert(SERVER_VERSION, HeaderValue::from_static(ETCD_VERSION));
         }
+        if path == probe::PATH {
+            answer.headers_mut().insert(COPY_HEADER, HeaderValue::from_static(COPY_VERSION));
+        }
         if ["/raft", "/members", "/downgrade"].iter().any(|begin| path.starts_with(begin)) {
             let cluster = header_value(&hex(self.transport.own().cluster));
             answer.headers_mut().insert(CLUSTER_ID, cluster);
@@ -277,7 +282,10 @@ impl PeerHttp {
         }
         match path {
             "/raft" => self.message(headers, body).await,
-            "/raft/snapshot" => self.snapshot(headers, body, connection).await,
+            "/raft/snapshot" => {
+                self.snapshot(SnapshotFormat::Etcd, headers, body, connection).await
+            }
+            COPY_PATH => self.snapshot(SnapshotFormat::Copy, headers, body, connection).await,
             // By probes, other members measure round trips and clock drift.
             probe::PATH => Ok(json(format!("{{\"OK\":true,\"Now\":\"{}\"}}\n", Timestamp::now()))),
             "/members" => Ok(self.members()),
@@ -376,6 +384,7 @@ impl PeerHttp {
     /// Receives a snapshot from the leader.
     async fn snapshot(
         &self,
+        format: SnapshotFormat,
         headers: &HeaderMap,
         body: Incoming,
         connection: &PeerConnection,
@@ -388,7 +397,7 @@ impl PeerHttp {
             connection.slot.keep();
             Ok(())
         };
-        self.snapshots.receive(body, check).await.map(|()| no_content())
+        self.snapshots.receive(format, body, check).await.map(|()| no_content())
     }
 
     /// Reads a body of at most `bytes_max`. Fails if it does not arrive in time or exceeds the budget.
@@ -566,6 +575,7 @@ fn method_of(path: &str) -> Option<&'static str> {
     match path {
         "/raft"
         | "/raft/snapshot"
+        | COPY_PATH
         | member_client::LEASES_PATH
         | member_client::LEASE_TIMES_PATH => Some("POST"),
         "/members" | "/version" | member_client::HASH_PATH | DOWNGRADE_PATH => Some("GET"),

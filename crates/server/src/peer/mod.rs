@@ -120,7 +120,7 @@ impl PeerThread {
         let transport = Rc::new(Transport::new(
             own,
             services.reader().clone(),
-            services.workers().cluster.clone(),
+            services.workers().short.clone(),
             (node_inbox, self.streams),
             settings,
             self.known_members,

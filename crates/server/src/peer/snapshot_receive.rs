@@ -1,12 +1,12 @@
-//! Receives a snapshot from a leader (`docs/reference/peer-protocol.md` §5): stores it in a file, imports it into a new
-//! backend, and passes that to the node, which installs it if raft accepts it.
+//! Receives a snapshot from a leader (`docs/reference/peer-protocol.md` §5): makes a new backend of it, and passes that
+//! to the node, which installs it if raft accepts it.
 //!
-//! One snapshot is received at a time, with one piece of it in memory. It leaves the log enough free disk space. A
+//! One snapshot is received at a time, with a few pieces of it in memory. It leaves the log enough free disk space. A
 //! snapshot that is truncated, invalid or does not match its message changes nothing. An unfinished one is replaced by
 //! that of a newer leader, or by a newer one of the same sender, because raft would ignore it.
 
 use std::cell::RefCell;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,14 +15,13 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use http_body::Body;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use node::Identity;
+use node::{Identity, IncomingSnapshot, SnapshotFormat};
 use proto::raftpb::{self, MessageType};
 use service::Services;
 use service::api::status::Status;
 use service::budget::{Budget, Reservation};
-use service::histogram::Histogram;
+use storage::Disk;
 use storage::backend;
-use storage::{Disk, File, OpenMode, snap};
 use tokio::sync::{Mutex, MutexGuard, Notify};
 
 use super::bounded_decode;
@@ -43,22 +42,17 @@ const PIECE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Time in which a replaced snapshot has to end. A write in progress is finished first.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Free disk space that is left to the log, without which the member would stop.
-const FREE_BYTES_MIN: u64 = 1 << 30;
+/// The path for snapshots of [`SnapshotFormat::Copy`].
+pub const COPY_PATH: &str = "/raft/snapshot/copy";
 
-/// On a small disk, one part in this many of the free space is left instead, if that is less.
-const FREE_PART_MIN: u64 = 8;
-
-/// The name of an incomplete file. It is removed at the next start.
-const TEMPORARY: &str = "tmp.snap.db";
+/// The header by which the response to a probe says which version of that format the member takes.
+pub const COPY_HEADER: &str = "x-quorate-copy";
 
 /// Where snapshots are stored, and how they are opened.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The disk.
     pub disk: Arc<dyn Disk>,
-    /// The directory of snapshots and of the backend.
-    pub snap_dir: PathBuf,
     /// The backend's file.
     pub database: PathBuf,
     /// Options of the machine.
@@ -120,6 +114,7 @@ impl Receiver {
     /// Receives a snapshot if `check` accepts its message, and waits until it is installed or ignored.
     pub async fn receive(
         self: &Rc<Self>,
+        format: SnapshotFormat,
         body: Incoming,
         check: impl Fn(&raftpb::Message) -> Result<(), Refused>,
     ) -> Result<(), Refused> {
@@ -133,7 +128,7 @@ impl Receiver {
         // Without a member with this id, nothing is counted.
         let stats = self.network.known(message.from).unwrap_or_default();
         let task = tokio::task::spawn_local(async move {
-            let taken = receiver.take(message, body, &stats);
+            let taken = receiver.take(message, format, body, &stats);
             stats.snapshots_received.counted(taken).await
         });
         task.await.unwrap_or_else(|ended| Err(Refused::failed(ended)))
@@ -142,6 +137,7 @@ impl Receiver {
     async fn take(
         &self,
         message: raftpb::Message,
+        format: SnapshotFormat,
         body: Pieces,
         stats: &PeerStats,
     ) -> Result<(), Refused> {
@@ -153,17 +149,21 @@ impl Receiver {
         let started = Instant::now();
         let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
         let from = format!("{:x}", message.from);
-        tracing::info!(from, index, "receiving database snapshot");
-        let bytes = self.store(index, (body, &replaced), stats).await?;
+        tracing::info!(from, index, ?format, "receiving database snapshot");
+        let Settings { disk, database, machine, backend } = self.settings.clone();
+        let target = self
+            .blocking(move || {
+                Ok(IncomingSnapshot::create(disk, &database, (format, index), backend)?)
+            })
+            .await?;
+        let (target, bytes) = self.store(target, (body, &replaced), stats).await?;
         let received = started.elapsed();
         self.network.database_save.observe(received);
-        let Settings { disk, database, machine, backend, .. } = self.settings.clone();
         let status = self.services.status();
         let (own, copy) =
             (Identity { member: status.member(), cluster: status.cluster() }, message.clone());
-        let prepare =
-            move || node::prepare_snapshot(&disk, &database, (own, &copy), (backend, machine));
-        let prepared = self.long(prepare).await?;
+        let prepared = self.blocking(move || target.prepare((own, &copy), machine)).await?;
+        self.network.database_fsync.observe(started.elapsed().saturating_sub(received));
         // Not rejected if the inbox is full: the node takes care of the files in any case.
         let send = async |event| self.inbox.send_snapshot(event).await;
         let installed = self.services.node().install(message, prepared, send);
@@ -199,120 +199,54 @@ impl Receiver {
         turn.map_err(|_elapsed| busy())
     }
 
-    async fn long<T: Send + 'static>(
+    /// Runs `work` at the normal priority: the cluster lacks a member until it is done.
+    async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, machine::Fault> + Send + 'static,
     ) -> Result<T, Refused> {
-        let done = self.services.workers().cluster.run(work).await;
+        let done = self.services.workers().short.run(work).await;
         done.map_err(|status| Refused::failed(status.message))?.map_err(|fault| {
             tracing::warn!(%fault, "cannot take a snapshot");
             Refused::failed(fault)
         })
     }
 
-    /// Writes the database to its file and syncs it. Returns its length. Removes an incomplete file.
+    /// Writes the database to `target`, each piece while the next one arrives. Also returns its length.
     async fn store(
         &self,
-        index: u64,
-        coming: (Pieces, &Notify),
-        stats: &PeerStats,
-    ) -> Result<u64, Refused> {
-        let Settings { disk, snap_dir, .. } = self.settings.clone();
-        let temporary = snap_dir.join(TEMPORARY);
-        let stored = self.store_as((index, &temporary), coming, stats).await;
-        if stored.is_err() {
-            let removed = self.long(move || {
-                disk.remove_file(&temporary).map_err(|error| fault("remove", &temporary, error))
-            });
-            drop(removed.await);
-        }
-        stored
-    }
-
-    async fn store_as(
-        &self,
-        (index, temporary): (u64, &Path),
+        mut target: IncomingSnapshot,
         (mut body, replaced): (Pieces, &Notify),
         stats: &PeerStats,
-    ) -> Result<u64, Refused> {
-        let Settings { disk, snap_dir, .. } = self.settings.clone();
-        let temporary = temporary.to_owned();
-        let created = Arc::clone(&disk);
-        let path = temporary.clone();
-        let (mut file, mut free) = self.long(move || create(&*created, &path)).await?;
-        let free_min = FREE_BYTES_MIN.min(free / FREE_PART_MIN);
-        let mut written = 0;
-        loop {
-            let piece = tokio::select! {
-                biased;
-                () = replaced.notified() => {
-                    return Err(Refused::failed("a newer snapshot has come"));
-                }
-                piece = in_time(body.piece(PIECE_BYTES)) => piece?,
-            };
-            let Some(piece) = piece else { break };
-            let (at, path, disk) = (written, temporary.clone(), Arc::clone(&disk));
-            written += piece.len() as u64;
+    ) -> Result<(IncomingSnapshot, u64), Refused> {
+        let (mut next, mut bytes) = (Some(Bytes::new()), 0);
+        while let Some(piece) = next {
+            bytes += piece.len() as u64;
             stats.received(piece.len());
-            (file, free) = self.long(move || write(&*disk, file, &path, at, &piece)).await?;
-            // The backend that is made from it needs as much space again.
-            if free < free_min + written {
-                tracing::warn!(written, free, "refused a database snapshot: the disk is too small");
-                return Err(Refused::failed("not enough free space for the snapshot"));
-            }
+            let arrival = async {
+                tokio::select! {
+                    biased;
+                    () = replaced.notified() => Err(Refused::failed("a newer snapshot has come")),
+                    piece = in_time(body.piece(PIECE_BYTES)) => piece,
+                }
+            };
+            let write = self.blocking(move || target.write(&piece).map(|()| target));
+            let (written, arrived) = tokio::join!(write, arrival);
+            (target, next) = match (written?, arrived) {
+                (target, Ok(next)) => (target, next),
+                (target, Err(refused)) => {
+                    // Removing a large file takes too long for this thread.
+                    drop(self.services.workers().short.run(move || drop(target)).await);
+                    return Err(refused);
+                }
+            };
         }
-        let target = snap::database_path(&snap_dir, index);
-        let network = Arc::clone(&self.network);
-        let finish = move || finish(&*disk, &*file, &temporary, &target, &network.database_fsync);
-        self.long(finish).await?;
-        Ok(written)
+        Ok((target, bytes))
     }
 }
 
 async fn in_time<T>(part: impl Future<Output = Result<T, Refused>>) -> Result<T, Refused> {
     let part = tokio::time::timeout(PIECE_TIMEOUT, part).await;
     part.unwrap_or_else(|_elapsed| Err(Refused::failed("the sender does not go on")))
-}
-
-fn fault(operation: &'static str, path: &Path, source: std::io::Error) -> machine::Fault {
-    storage::Fault::io(operation, path, source).into()
-}
-
-/// A file, and the free disk space.
-type Growing = (Box<dyn File>, u64);
-
-fn create(disk: &dyn Disk, path: &Path) -> Result<Growing, machine::Fault> {
-    let file = disk.open(path, OpenMode::Create).map_err(|error| fault("create", path, error))?;
-    file.set_len(0).map_err(|error| fault("empty", path, error))?;
-    Ok((file, free_bytes(disk, path)?))
-}
-
-fn write(
-    disk: &dyn Disk,
-    file: Box<dyn File>,
-    path: &Path,
-    at: u64,
-    piece: &[u8],
-) -> Result<Growing, machine::Fault> {
-    file.write_all_at(at, piece).map_err(|error| fault("write", path, error))?;
-    Ok((file, free_bytes(disk, path)?))
-}
-
-fn free_bytes(disk: &dyn Disk, path: &Path) -> Result<u64, machine::Fault> {
-    disk.available_bytes(path).map_err(|error| fault("measure free space for", path, error))
-}
-
-fn finish(
-    disk: &dyn Disk,
-    file: &dyn File,
-    path: &Path,
-    target: &Path,
-    fsync: &Histogram,
-) -> Result<(), machine::Fault> {
-    let started = Instant::now();
-    file.sync_data().map_err(|error| fault("sync", path, error))?;
-    fsync.observe(started.elapsed());
-    disk.rename(path, target).map_err(|error| fault("rename", path, error))
 }
 
 /// The body of a request.
@@ -372,7 +306,7 @@ where
 
     /// Returns about `bytes`, or what is left; `None` at the end.
     pub async fn piece(&mut self, bytes: usize) -> Result<Option<Bytes>, Refused> {
-        let mut piece = BytesMut::new();
+        let mut piece = BytesMut::with_capacity(bytes + bytes / 8);
         while piece.len() < bytes {
             if self.rest.is_empty() && !self.more().await? {
                 break;

@@ -1,7 +1,7 @@
 //! Sends snapshots to followers that need entries which the log no longer has (`docs/reference/peer-protocol.md` §5):
-//! raft's message, followed by the whole store as an etcd database file.
+//! raft's message, followed by the whole store as an etcd database file, or as stored records if the receiver takes those.
 //!
-//! The file is produced from a view of the backend while it is sent, on the threads for long work. It is never
+//! The file is produced from a view of the backend while it is sent. It is never
 //! completely in memory, and the index in the message is that of the same view. If an error occurs, the connection is
 //! aborted, so the receiver does not take a part for the whole.
 
@@ -14,17 +14,21 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, StatusCode};
 use machine::{Image, Reader};
-use node::Event;
+use node::{Event, SnapshotFormat};
 use prost::Message as _;
 use proto::raftpb;
 use service::worker_pool::WorkerPool;
+use storage::backend::{COPY_VERSION, CopyReader};
 use tokio::sync::mpsc;
 
 use super::connect;
 use super::handshake::Recipient;
 use super::inbox::NodeInbox;
 use super::pipeline::Settings;
+use super::probe;
+use super::snapshot_receive::{COPY_HEADER, COPY_PATH};
 use super::urls::Urls;
+use crate::config::Url;
 use crate::http::body::{Aborted, ResponseBody};
 use crate::metrics::PeerStats;
 
@@ -35,7 +39,7 @@ const DURABLE_TIMEOUT: Duration = Duration::from_secs(30);
 const DURABLE_POLL: Duration = Duration::from_millis(2);
 
 /// Bytes of the file that are produced at once, and how many such pieces may wait for the connection.
-const PIECE_BYTES: usize = 256 << 10;
+const PIECE_BYTES: usize = 1 << 20;
 const PIECES_WAITING_MAX: usize = 4;
 
 /// Time in which a receiver has to accept a piece.
@@ -46,6 +50,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Time after which a failure is reported, and the snapshot sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// Time for a response that needs no work.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Bytes of a response.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
@@ -61,8 +68,8 @@ pub struct SnapshotSender {
     pub node_inbox: NodeInbox,
     /// The store.
     pub reader: Reader,
-    /// The threads that produce the file.
-    pub long_work: WorkerPool,
+    /// The threads that produce the file. They have the normal priority: the cluster lacks a member until it has arrived.
+    pub workers: WorkerPool,
     /// The traffic counters of the receiver.
     pub stats: Arc<PeerStats>,
 }
@@ -70,8 +77,27 @@ pub struct SnapshotSender {
 /// The beginning of the file, and its source.
 struct SnapshotFile {
     head: Bytes,
-    image: Image,
+    source: Source,
     index: u64,
+}
+
+enum Source {
+    Etcd(Box<Image>),
+    Copy(CopyReader),
+}
+
+impl Source {
+    /// Returns the next piece; nothing at the end.
+    fn read(&mut self) -> io::Result<Bytes> {
+        let mut piece = Vec::new();
+        match self {
+            Self::Etcd(image) => {
+                image.fill_piece(&mut piece, PIECE_BYTES).map_err(io::Error::other)?;
+            }
+            Self::Copy(copy) => piece = copy.read(PIECE_BYTES).map_err(io::Error::other)?,
+        }
+        Ok(piece.into())
+    }
 }
 
 impl SnapshotSender {
@@ -101,15 +127,17 @@ impl SnapshotSender {
             return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "it has no usable URL"));
         };
         let peer = message.to;
-        let SnapshotFile { head, image, index } = self.make(message).await?;
+        let format = self.format_for(&url).await;
+        let SnapshotFile { head, source, index } = self.make(message, format).await?;
         let mut headers = self.settings.introduction.clone();
         let binary = HeaderValue::from_static("application/octet-stream");
         headers.insert(CONTENT_TYPE, binary);
         let mut connection = self.settings.connector.open(&url).await?;
         let (pieces, body) = mpsc::channel(PIECES_WAITING_MAX);
         let body = ResponseBody::from(body);
-        let request = connect::streamed(Method::POST, &url, "/raft/snapshot", headers, body);
-        let feed = feed(self.long_work.clone(), Arc::clone(&self.stats), (head, image), pieces);
+        let path = if format == SnapshotFormat::Copy { COPY_PATH } else { "/raft/snapshot" };
+        let request = connect::streamed(Method::POST, &url, path, headers, body);
+        let feed = feed(self.workers.clone(), Arc::clone(&self.stats), (head, source), pieces);
         // The response may arrive early, when the snapshot is refused.
         let fed = async {
             feed.await?;
@@ -123,8 +151,7 @@ impl SnapshotSender {
         };
         let answer = answer.inspect_err(|_failed| self.urls.advance(&url))?;
         let status = answer.status();
-        let text =
-            connect::collect(answer.into_body(), ANSWER_BYTES_MAX, Duration::from_secs(5)).await?;
+        let text = connect::collect(answer.into_body(), ANSWER_BYTES_MAX, SHORT_TIMEOUT).await?;
         match status {
             StatusCode::NO_CONTENT => Ok(index),
             StatusCode::FORBIDDEN if Recipient::Member.reports_removal(&text) => {
@@ -138,8 +165,24 @@ impl SnapshotSender {
         }
     }
 
+    /// Asks the receiver whether it takes stored records. Every member takes etcd's format.
+    async fn format_for(&self, url: &Url) -> SnapshotFormat {
+        let answer =
+            self.settings.connector.get(url, probe::PATH, ANSWER_BYTES_MAX, SHORT_TIMEOUT).await;
+        let version = answer.ok().and_then(|(mut headers, _)| headers.remove(COPY_HEADER));
+        if version.is_some_and(|version| version == COPY_VERSION) {
+            SnapshotFormat::Copy
+        } else {
+            SnapshotFormat::Etcd
+        }
+    }
+
     /// Waits until the entries of the snapshot are durable, then opens a view of the backend.
-    async fn make(&self, mut message: raftpb::Message) -> io::Result<SnapshotFile> {
+    async fn make(
+        &self,
+        mut message: raftpb::Message,
+        format: SnapshotFormat,
+    ) -> io::Result<SnapshotFile> {
         let offered = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
         let durable = async {
             while self.reader.durable_index() < offered {
@@ -161,39 +204,35 @@ impl SnapshotSender {
             };
             let data = node::membership_document(&membership);
             message.snapshot = Some(raftpb::Snapshot { data, metadata });
-            let image = view.image().map_err(io::Error::other)?;
+            let source = match format {
+                SnapshotFormat::Etcd => {
+                    Source::Etcd(Box::new(view.image().map_err(io::Error::other)?))
+                }
+                SnapshotFormat::Copy => Source::Copy(view.copy()),
+            };
             let mut head = BytesMut::new();
             head.put_u64(message.encoded_len() as u64);
             message.encode_raw(&mut head);
-            Ok(SnapshotFile { head: head.freeze(), image, index: view.index() })
+            Ok(SnapshotFile { head: head.freeze(), source, index: view.index() })
         };
-        self.long_work.run(work).await.map_err(|_stopped| io::Error::other("the member stops"))?
+        self.workers.run(work).await.map_err(|_stopped| io::Error::other("the member stops"))?
     }
 }
 
 /// Produces the file and passes it to the connection, piece by piece. An error aborts the connection.
 async fn feed(
-    long_work: WorkerPool,
+    workers: WorkerPool,
     stats: Arc<PeerStats>,
-    (head, mut image): (Bytes, Image),
+    (head, mut source): (Bytes, Source),
     pieces: mpsc::Sender<Result<Bytes, Aborted>>,
 ) -> io::Result<()> {
     let gone = || io::Error::new(io::ErrorKind::BrokenPipe, "the connection is gone");
     stats.sent(head.len());
     pieces.send(Ok(head)).await.map_err(|_gone| gone())?;
     loop {
-        let work = move || {
-            let mut whole = BytesMut::with_capacity(2 * PIECE_BYTES);
-            let mut piece = Vec::new();
-            while whole.len() < PIECE_BYTES && image.next_piece(&mut piece)? {
-                whole.extend_from_slice(&piece);
-            }
-            Ok::<_, machine::ImageError>((image, whole.freeze()))
-        };
-        let made =
-            long_work.run(work).await.map_err(|_stopped| io::Error::other("the member stops"));
-        let made = made.and_then(|made| made.map_err(io::Error::other));
-        let (rest, whole) = match made {
+        let work = move || source.read().map(|piece| (source, piece));
+        let made = workers.run(work).await.map_err(|_stopped| io::Error::other("the member stops"));
+        let (rest, whole) = match made.flatten() {
             Ok(made) => made,
             Err(error) => {
                 // Fails when the receiver is gone, which needs no error.
@@ -204,7 +243,7 @@ async fn feed(
         if whole.is_empty() {
             return Ok(());
         }
-        image = rest;
+        source = rest;
         stats.sent(whole.len());
         match tokio::time::timeout(PIECE_TIMEOUT, pieces.send(Ok(whole))).await {
             Ok(sent) => sent.map_err(|_gone| gone())?,

@@ -39,7 +39,7 @@ const REMOTES_MAX: usize = 64;
 pub struct Transport {
     own: Own,
     reader: Reader,
-    long_work: WorkerPool,
+    workers: WorkerPool,
     node_inbox: NodeInbox,
     streams: Arc<Streams>,
     settings: Rc<Settings>,
@@ -85,13 +85,13 @@ impl Transport {
     pub fn new(
         own: Own,
         reader: Reader,
-        long_work: WorkerPool,
+        workers: WorkerPool,
         (node_inbox, streams): (NodeInbox, Arc<Streams>),
         settings: Settings,
         known_members: Vec<KnownMember>,
     ) -> Self {
         let (settings, state) = (Rc::new(settings), RefCell::default());
-        Self { own, reader, long_work, node_inbox, streams, settings, known_members, state }
+        Self { own, reader, workers, node_inbox, streams, settings, known_members, state }
     }
 
     /// The ids of this member and its cluster.
@@ -319,7 +319,7 @@ impl Transport {
             settings: Rc::clone(&self.settings),
             node_inbox: self.node_inbox.clone(),
             reader: self.reader.clone(),
-            long_work: self.long_work.clone(),
+            workers: self.workers.clone(),
             stats: Arc::clone(&peer.stats),
         };
         let sending = tokio::task::spawn_local(sending.run(message)).abort_handle();

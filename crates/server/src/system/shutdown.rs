@@ -65,7 +65,8 @@ impl StopSignals {
 /// Ends the process with the signal that stopped it, so that its parent sees the reason. The first process of a
 /// container cannot be killed by its own signals and exits with 0.
 pub fn end_by(signal: Signal) -> ! {
-    if std::process::id() != 1 {
+    // A build that records a profile for `cargo xtask package` writes it only when it exits.
+    if std::process::id() != 1 && option_env!("QUORATE_BUILD_RECORDS_PROFILE").is_none() {
         // Returns only if it fails.
         let _failed = signal_hook::low_level::emulate_default_handler(signal.0);
     }

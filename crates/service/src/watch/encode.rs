@@ -34,6 +34,9 @@ struct EventPieces {
 impl Pieces for EventPieces {
     fn next(&mut self) -> NextPiece<'_> {
         let Self { ready, buffer, events } = self;
+        if ready.is_empty() && !events.is_empty() {
+            buffer.reserve(SHARED_BYTES_MIN + SHARED_BYTES_MIN / 2);
+        }
         while ready.is_empty()
             && buffer.len() < SHARED_BYTES_MIN
             && let Some(event) = events.pop_front()

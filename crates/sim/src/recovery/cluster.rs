@@ -14,6 +14,7 @@ use proto::mvccpb::KeyValue;
 use crate::check::{Violation, check};
 use crate::cluster::{Member, Process};
 use crate::disk::SimDisk;
+use crate::rng::Rng;
 use crate::rounds::{Clients, Rounds};
 
 /// Ticks for which clients go on after all members have served them: longer than a commit interval.
@@ -151,7 +152,7 @@ impl Cluster<'_> {
         self.clients.calls.insert(token.0, Call::Put(key.clone()));
         let request = InternalRaftRequest {
             header: Some(RequestHeader { id, ..Default::default() }),
-            put: Some(PutRequest { key, value: "value".into(), ..Default::default() }),
+            put: Some(PutRequest { value: value_of(&key), key, ..Default::default() }),
             ..Default::default()
         };
         self.give(
@@ -219,6 +220,12 @@ impl Ledger {
         }
         Ok(())
     }
+}
+
+/// Returns the value of a key: random, so that it is stored as it is, and so long that a few fill a page.
+pub(super) fn value_of(key: &[u8]) -> Bytes {
+    let mut rng = Rng::new(crc32c::crc32c(key).into());
+    (0..100).flat_map(|_| rng.word().to_le_bytes()).collect()
 }
 
 fn keys(process: &Process) -> Result<Keys, Violation> {

@@ -1,10 +1,11 @@
-//! Restores, and members that return with old disks.
+//! Restores, and members that return with old or damaged disks.
 //!
 //! These break what raft assumes, and a restore ends the one log that [`crate::world`] checks
 //! against. So a quarter of the seeds runs a second, simpler cluster with the settings of the first.
 //! It knows which history each disk really belongs to, which the members have to find out.
 
 mod cluster;
+mod rot;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,6 +35,8 @@ pub enum Drill {
     FormAgain,
     /// Puts a follower back to an older copy of its disk.
     PutBack,
+    /// Starts a member that has a damaged page.
+    Rot,
 }
 
 impl Drill {
@@ -46,6 +49,7 @@ impl Drill {
             Self::RestoreTwice,
             Self::FormAgain,
             Self::PutBack,
+            Self::Rot,
         ];
         rng.chance(25).then(|| rng.pick(&all))
     }
@@ -62,6 +66,9 @@ impl Drill {
         cluster.serve(&all)?;
         if self == Self::PutBack {
             return put_back(&mut cluster, &all);
+        }
+        if self == Self::Rot {
+            return rot::run(&mut cluster, &all);
         }
         let backup = Backup::take(&mut cluster, all[0], &mut rng)?;
         cluster.serve(&all)?;

@@ -128,7 +128,7 @@ enum Step {
         message: Box<raftpb::Message>,
     },
     StoreSnapshot(Box<Transfer>),
-    PrepareSnapshot(Box<Transfer>),
+    PrepareSnapshot(Box<Transfer>, Box<node::IncomingSnapshot>),
 }
 
 /// The phase of a run.

@@ -300,6 +300,8 @@ impl World {
     /// Flips bits of durable data.
     fn damage(&mut self, member: usize) {
         self.summary.damage_found = Some(false);
+        // The alarm would hide what reads return. `recovery/rot.rs` checks the scrub.
+        self.members[member].config.backend.scrub_interval = None;
         for _ in 0..=self.rng.below(2) {
             let seed = self.rng.word();
             let place = self.members[member].disk.flip_bit(seed);

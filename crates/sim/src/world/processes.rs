@@ -87,7 +87,9 @@ impl World {
                 self.store_snapshot(member, transfer);
                 Ok(())
             }
-            Step::PrepareSnapshot(transfer) => self.prepare_snapshot(member, transfer),
+            Step::PrepareSnapshot(transfer, incoming) => {
+                self.prepare_snapshot(member, transfer, *incoming)
+            }
         }
     }
 
@@ -340,6 +342,10 @@ impl World {
             Stop::Requested => {
                 self.notice_end(member);
                 self.exit(member);
+            }
+            Stop::Fault(_) if self.is_damaged(member) => {
+                self.summary.damage_found = Some(true);
+                self.lose_process(member, true);
             }
             Stop::Fault(fault) => {
                 if self.members[member].disk.faults_struck() == 0 {

@@ -4,19 +4,19 @@
 //! Each step happens at its own time, on the disks of both members, so that crashes can happen in
 //! between.
 
-use std::path::Path;
 use std::time::Duration;
 
-use node::{Answer, Completion, Event, Identity, PreparedState, Token};
+use node::{
+    Answer, Completion, Event, Identity, IncomingSnapshot, PreparedState, SnapshotFormat, Token,
+};
 use proto::raftpb;
-use storage::{Disk, Fault, OpenMode, OrFault as _, snap};
 
 use super::{Due, Step, World};
 use crate::check::Violation;
 use crate::cluster::Member;
 
-/// The file to which a snapshot is received.
-const TEMPORARY: &str = "tmp.snap.db";
+/// A receiver stores a file in pieces of this size.
+const PIECE_BYTES: usize = 10_000;
 
 /// How often a sender checks whether the snapshot's index is durable.
 const DURABLE_POLL: Duration = Duration::from_millis(5);
@@ -130,13 +130,11 @@ impl World {
     /// Writes the file to the receiver's disk.
     pub(super) fn store_snapshot(&mut self, to: usize, transfer: Box<Transfer>) {
         let stored = store(&self.members[to], &transfer);
-        self.trace.line(self.queue.now(), || format!("m{} stores: {stored:?}", to + 1));
-        if stored.is_err() {
-            self.refuse_snapshot(to, &transfer);
-            return;
-        }
+        self.trace
+            .line(self.queue.now(), || format!("m{} stores: {:?}", to + 1, stored.as_ref().err()));
+        let Ok(incoming) = stored else { return self.refuse_snapshot(to, &transfer) };
         let pause = self.disk_pause_of(to);
-        self.soon(to, pause, Step::PrepareSnapshot(transfer));
+        self.soon(to, pause, Step::PrepareSnapshot(transfer, Box::new(incoming)));
     }
 
     fn refuse_snapshot(&mut self, to: usize, transfer: &Transfer) {
@@ -151,8 +149,9 @@ impl World {
         &mut self,
         to: usize,
         transfer: Box<Transfer>,
+        incoming: IncomingSnapshot,
     ) -> Result<(), Violation> {
-        let prepared = match prepare(&self.members[to], &transfer) {
+        let prepared = match prepare(&self.members[to], &transfer, incoming) {
             Ok(prepared) => prepared,
             Err(fault) if self.members[to].disk.faults_struck() == 0 => {
                 return Err(Violation(format!("a snapshot cannot be taken: {fault}")));
@@ -206,6 +205,13 @@ pub(crate) fn made_of(
     let metadata = raftpb::SnapshotMetadata { conf_state, index: view.index(), term: view.term() };
     let data = node::membership_document(&membership);
     message.snapshot = Some(raftpb::Snapshot { data, metadata });
+    if format_at(view.index()) == SnapshotFormat::Copy {
+        let (mut copy, mut file) = (view.copy(), Vec::new());
+        while let piece @ [_, ..] = &copy.read(PIECE_BYTES)?[..] {
+            file.extend_from_slice(piece);
+        }
+        return Ok(file);
+    }
     let mut image = view.image()?;
     let (mut file, mut piece) = (Vec::new(), Vec::new());
     while image.next_piece(&mut piece)? {
@@ -214,42 +220,30 @@ pub(crate) fn made_of(
     Ok(file)
 }
 
-fn index_of(transfer: &Transfer) -> u64 {
-    transfer.message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index)
+/// Half of the snapshots have each format.
+fn format_at(index: u64) -> SnapshotFormat {
+    if index.is_multiple_of(2) { SnapshotFormat::Copy } else { SnapshotFormat::Etcd }
 }
 
-pub(crate) fn store(member: &Member, transfer: &Transfer) -> Result<(), Fault> {
-    let disk = member.disk.mount();
-    let dir = member.snap_dir();
-    let path = dir.join(TEMPORARY);
-    let stored = write_file(&*disk, &path, &transfer.file);
-    if stored.is_err() {
-        // Another attempt begins with a new file.
-        drop(disk.remove_file(&path));
-        return stored;
-    }
-    disk.rename(&path, &snap::database_path(&dir, index_of(transfer))).or_fault("rename", &path)
-}
-
-fn write_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), Fault> {
-    let file = disk.open(path, OpenMode::Create).or_fault("create", path)?;
-    file.set_len(0).or_fault("empty", path)?;
-    file.write_all_at(0, content).or_fault("write", path)?;
-    file.sync_data().or_fault("sync", path)
+pub(crate) fn store(
+    member: &Member,
+    transfer: &Transfer,
+) -> Result<IncomingSnapshot, machine::Fault> {
+    let index = transfer.message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
+    let (disk, options) = (member.disk.mount(), member.config.backend.options);
+    let mut incoming =
+        IncomingSnapshot::create(disk, &member.database(), (format_at(index), index), options)?;
+    transfer.file.chunks(PIECE_BYTES).try_for_each(|piece| incoming.write(piece))?;
+    Ok(incoming)
 }
 
 /// Processes a received file like the server.
 pub(crate) fn prepare(
     member: &Member,
     transfer: &Transfer,
+    incoming: IncomingSnapshot,
 ) -> Result<PreparedState, machine::Fault> {
     let status = member.process.as_ref().expect("it takes a step").node.status();
     let own = Identity { member: status.member(), cluster: status.cluster() };
-    let options = (member.config.backend.options, member.config.machine_options());
-    node::prepare_snapshot(
-        &member.disk.mount(),
-        &member.database(),
-        (own, &transfer.message),
-        options,
-    )
+    incoming.prepare((own, &transfer.message), member.config.machine_options())
 }

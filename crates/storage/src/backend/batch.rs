@@ -5,7 +5,9 @@ use std::ops::Bound;
 use bytes::Bytes;
 use redb::{CursorError, ReadableTable, Table};
 
+use super::compression::Compressor;
 use super::record;
+use super::usage::Usage;
 
 /// A run of at least this many ascending puts after a table's last key uses a cursor, which does
 /// not pay off for shorter ones.
@@ -54,13 +56,6 @@ pub struct WriteBatch {
     pub is_thinning: bool,
 }
 
-/// Change of the space that records need.
-#[derive(Debug, Default, Clone, Copy)]
-pub(super) struct Change {
-    pub(super) added: u64,
-    pub(super) removed: u64,
-}
-
 impl WriteBatch {
     /// Makes a batch of any changes.
     pub fn new(ops: Vec<(TableId, Op)>) -> Self {
@@ -88,8 +83,8 @@ pub(super) fn apply(
     table: &mut Table<'_, &'static [u8], &'static [u8]>,
     ops: &[&Op],
     is_thinning: bool,
-) -> Result<Change, redb::Error> {
-    let mut change = Change::default();
+    (compressor, usage): (&mut Compressor, &mut Usage),
+) -> Result<(), redb::Error> {
     let mut stored = Vec::new();
     // The greatest key in the table.
     let mut last = table.last()?.map(|(key, _)| Bytes::copy_from_slice(key.value()));
@@ -98,7 +93,7 @@ pub(super) fn apply(
         let run = append_run(last.as_deref(), rest);
         if run >= APPEND_RUN_MIN {
             let (appended, after) = rest.split_at(run);
-            append(table, appended, &mut stored, &mut change)?;
+            append(table, appended, &mut stored, (compressor, usage))?;
             if let Some(Op::Put(key, _)) = appended.last() {
                 last = Some(key.clone());
             }
@@ -108,16 +103,16 @@ pub(super) fn apply(
         let run = if is_thinning { delete_run(rest) } else { 0 };
         if run >= DELETE_RUN_MIN {
             let (deleted, after) = rest.split_at(run);
-            thin_out(table, deleted, &mut change)?;
+            thin_out(table, deleted, usage)?;
             rest = after;
             continue;
         }
         match op {
             Op::Put(key, value) => {
-                record::encode(key, value, &mut stored);
-                change.added += record::footprint(key.len(), stored.len());
+                record::compress(key, value, compressor, &mut stored);
+                usage.add(key, value.len(), &stored);
                 if let Some(old) = table.insert(&key[..], &stored[..])? {
-                    change.removed += record::footprint(key.len(), old.value().len());
+                    usage.remove(key, old.value());
                 }
                 if last.as_ref().is_none_or(|last| last < key) {
                     last = Some(key.clone());
@@ -125,13 +120,13 @@ pub(super) fn apply(
             }
             Op::Delete(key) => {
                 if let Some(old) = table.remove(&key[..])? {
-                    change.removed += record::footprint(key.len(), old.value().len());
+                    usage.remove(key, old.value());
                 }
             }
         }
         rest = after;
     }
-    Ok(change)
+    Ok(())
 }
 
 /// Counts the leading puts of `ops` whose keys ascend, beginning after `last`.
@@ -158,7 +153,7 @@ fn ascending_run(last: Option<&[u8]>, ops: &[&Op], is_kind: impl Fn(&Op) -> bool
 fn thin_out(
     table: &mut Table<'_, &'static [u8], &'static [u8]>,
     run: &[&Op],
-    change: &mut Change,
+    usage: &mut Usage,
 ) -> Result<(), redb::Error> {
     let [first, .., last] = run else { return Ok(()) };
     let mut deleted = run.iter().map(|op| &op.key()[..]).peekable();
@@ -166,7 +161,7 @@ fn thin_out(
         while deleted.next_if(|deleted| *deleted < key).is_some() {}
         let is_deleted = deleted.next_if(|deleted| *deleted == key).is_some();
         if is_deleted {
-            change.removed += record::footprint(key.len(), stored.len());
+            usage.remove(key, stored);
         }
         !is_deleted
     })?;
@@ -178,13 +173,13 @@ fn append(
     table: &mut Table<'_, &'static [u8], &'static [u8]>,
     run: &[&Op],
     stored: &mut Vec<u8>,
-    change: &mut Change,
+    (compressor, usage): (&mut Compressor, &mut Usage),
 ) -> Result<(), redb::Error> {
     let mut cursor = table.upper_bound_mut(Bound::<&[u8]>::Unbounded)?;
     for op in run {
         if let Op::Put(key, value) = op {
-            record::encode(key, value, stored);
-            change.added += record::footprint(key.len(), stored.len());
+            record::compress(key, value, compressor, stored);
+            usage.add(key, value.len(), stored);
             cursor.insert_before(&key[..], &stored[..]).map_err(unordered)?;
         }
     }

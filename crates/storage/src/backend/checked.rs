@@ -1,29 +1,26 @@
-//! The engine's file, with a checksum in memory for every block read or written.
+//! The engine's file, with a checksum in memory for every block.
 //!
 //! The engine verifies its own page checksums only when it checks the whole file, and may panic on
-//! a damaged page. So with [`super::Options::verify_on_open`] it checks the whole file once,
-//! through this module; from then on each block read from the disk must equal the one that was read
-//! or written before. A block that does not is reported as an error with its offset before the
-//! engine uses it. This costs four bytes of memory per 4 KiB of file. After a clean shutdown the
-//! checksums are known from the start (`saved_sums.rs`), and comparing them replaces the check.
+//! a damaged page. So each block that is read from the disk must equal the one that was read or
+//! written before; one that does not is an error before the engine sees it. A start takes the
+//! checksums from `saved_sums.rs`, or learns them while the engine checks the whole file.
 
 use std::io;
+use std::path::Path;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
-use parking_lot::RwLock;
-use redb::StorageBackend;
+use parking_lot::{Mutex, RwLock};
 
-use super::deferred::DeferredFile;
-use crate::disk::File;
+use super::header::Header;
+use super::saved_sums::SavedSums;
+use super::write_buffer::{BLOCK_BYTES, WriteBuffer};
+use crate::disk::{Disk, File};
+use crate::fault::OrFault as _;
+use crate::length;
 
-/// The unit of checksums: the engine's page size, because it reads and writes whole pages (except
-/// its header).
-pub(super) const BLOCK_BYTES: usize = 4096;
 /// A block that was not read or written yet.
 const UNKNOWN: u32 = 0;
-/// Blocks that are read at a time to verify a whole file.
-const PIECE_BLOCKS: usize = 64;
 
 /// A block has changed on the disk; travels inside an [`io::Error`].
 #[derive(Debug, thiserror::Error)]
@@ -32,12 +29,18 @@ pub(super) struct ChangedBlock {
     pub(super) offset: u64,
 }
 
-/// The checksums of a file's blocks.
-#[derive(Debug, Default)]
-pub(super) struct Blocks {
-    /// One checksum per block. Grows under the write lock; the engine never reads and writes the
-    /// same block at the same time.
+/// A database file. One thread at a time writes to it.
+#[derive(Debug)]
+pub(super) struct CheckedFile {
+    /// Locked.
+    file: Box<dyn File>,
+    buffer: WriteBuffer,
+    len: AtomicU64,
+    /// One checksum per block. Only the writing thread locks it for writing, so no thread waits while that one saves it.
     sums: RwLock<Vec<AtomicU32>>,
+    saved: Mutex<Option<SavedSums>>,
+    /// Whether a sync waits for the disk. It need not while a crash discards the file anyway.
+    is_durable: AtomicBool,
     /// Whether writes are ignored, those of the engine on closing included.
     is_sealed: AtomicBool,
     /// The offset of the first block that was found changed. After it the engine refuses all work,
@@ -45,32 +48,51 @@ pub(super) struct Blocks {
     pub(super) changed: OnceLock<u64>,
 }
 
-impl Blocks {
-    /// Makes the blocks of a file with known checksums.
-    pub(super) fn of_sums(sums: Vec<u32>) -> Self {
-        let sums = sums.into_iter().map(AtomicU32::new).collect();
-        Self { sums: RwLock::new(sums), ..Self::default() }
+impl CheckedFile {
+    /// Wraps `file`, with the checksums that are known.
+    pub(super) fn new(file: Box<dyn File>, sums: Vec<AtomicU32>) -> io::Result<Self> {
+        let checked = Self {
+            file,
+            buffer: WriteBuffer::default(),
+            len: AtomicU64::new(0),
+            sums: RwLock::new(sums),
+            saved: Mutex::default(),
+            is_durable: AtomicBool::new(true),
+            is_sealed: AtomicBool::new(false),
+            changed: OnceLock::new(),
+        };
+        checked.resize(checked.file.len()?);
+        Ok(checked)
     }
 
-    /// Reads `file`, and returns whether all blocks with a known checksum have it.
-    pub(super) fn match_file(&self, file: &dyn File) -> io::Result<bool> {
-        let mut piece = vec![0; PIECE_BLOCKS * BLOCK_BYTES];
-        for (number, sums) in self.sums().chunks(PIECE_BLOCKS).enumerate() {
-            let Some(last) = sums.iter().rposition(|sum| *sum != UNKNOWN) else { continue };
-            let offset = (number * piece.len()) as u64;
-            let piece = &mut piece[..(last + 1) * BLOCK_BYTES];
-            file.read_exact_at(offset, piece)?;
-            let mut blocks = sums.iter().zip(piece.chunks(BLOCK_BYTES));
-            if blocks.any(|(sum, block)| *sum != UNKNOWN && *sum != sum_of(block)) {
-                return Ok(false);
+    pub(super) fn header(&self) -> io::Result<Header> {
+        Header::read(&*self.file)
+    }
+
+    /// Saves the checksums beside `path` with every sync from now on: in the file that they were `loaded` from, or in a
+    /// new one.
+    pub(super) fn keep_sums(&self, disk: &dyn Disk, path: &Path, loaded: Option<SavedSums>) {
+        let create = || {
+            SavedSums::create(disk, path, &self.header().or_fault("read", path)?, &self.sums.read())
+        };
+        match loaded.map_or_else(create, Ok) {
+            Ok(saved) => *self.saved.lock() = Some(saved),
+            Err(fault) => {
+                tracing::warn!(%fault, "could not save checksums; the next start takes longer");
             }
         }
-        Ok(true)
     }
 
-    /// Returns the checksums of all blocks.
-    pub(super) fn sums(&self) -> Vec<u32> {
-        self.sums.read().iter().map(|sum| sum.load(Ordering::Relaxed)).collect()
+    /// Makes the next start check the whole file, because it has damage.
+    fn distrust(&self) {
+        let saved = self.saved.lock().take();
+        if let Some(Err(error)) = saved.map(SavedSums::invalidate) {
+            tracing::warn!(%error, "could not mark the database as damaged");
+        }
+    }
+
+    pub(super) fn set_durable(&self, is_durable: bool) {
+        self.is_durable.store(is_durable, Ordering::Relaxed);
     }
 
     /// Ignores all further writes.
@@ -81,115 +103,98 @@ impl Blocks {
     fn is_sealed(&self) -> bool {
         self.is_sealed.load(Ordering::Relaxed)
     }
-}
 
-/// A [`File`] with the interface that the engine needs.
-#[derive(Debug)]
-pub(super) struct CheckedFile {
-    file: Arc<DeferredFile>,
-    /// The file's length, shared with the code that reports sizes.
-    len: Arc<AtomicU64>,
-    blocks: Arc<Blocks>,
-}
-
-impl CheckedFile {
-    /// Wraps `file`. `blocks` are empty, or known from an earlier time that the file was open.
-    pub(super) fn new(
-        file: Arc<DeferredFile>,
-        blocks: Arc<Blocks>,
-    ) -> io::Result<(Self, Arc<AtomicU64>)> {
-        let bytes = file.len()?;
-        let len = Arc::new(AtomicU64::new(bytes));
-        let checked = Self { file, len: Arc::clone(&len), blocks };
-        checked.resize(bytes)?;
-        Ok((checked, len))
-    }
-
-    fn resize(&self, len: u64) -> io::Result<()> {
-        let blocks = usize::try_from(len.div_ceil(BLOCK_BYTES as u64)).map_err(io::Error::other)?;
-        let mut sums = self.blocks.sums.write();
-        // If the last block was cut, its checksum has changed.
-        let is_cut = !len.is_multiple_of(BLOCK_BYTES as u64);
-        if let Some(last) = sums.get(blocks.wrapping_sub(1)).filter(|_| is_cut) {
-            last.store(UNKNOWN, Ordering::Relaxed);
-        }
-        sums.resize_with(blocks, AtomicU32::default);
+    fn resize(&self, len: u64) {
+        self.sums.write().resize_with(length(len) / BLOCK_BYTES, AtomicU32::default);
         self.len.store(len, Ordering::Relaxed);
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.len.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        let Some(first) = first_block(offset, out)? else {
+            return self.file.read_exact_at(offset, out);
+        };
+        self.buffer.read(&*self.file, first, out)?;
+        for (number, block) in (first..).zip(out.chunks(BLOCK_BYTES)) {
+            if !self.accept(number, sum_of(block)) {
+                let offset = (number * BLOCK_BYTES) as u64;
+                self.changed.get_or_init(|| offset);
+                self.distrust();
+                return Err(io::Error::new(io::ErrorKind::InvalidData, ChangedBlock { offset }));
+            }
+        }
         Ok(())
     }
 
-    /// Calls `visit` with checksum, offset and bytes of each block that `data` at `offset` covers
-    /// completely. The checksums of other blocks become unknown if `is_write`.
-    fn for_each_block(
-        &self,
-        offset: u64,
-        data: &[u8],
-        is_write: bool,
-        mut visit: impl FnMut(&AtomicU32, u64, &[u8]) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let sums = self.blocks.sums.read();
-        let mut at = usize::try_from(offset).map_err(io::Error::other)?;
-        let mut rest = data;
-        while !rest.is_empty() {
-            let block_left = BLOCK_BYTES - at % BLOCK_BYTES;
-            let (part, after) = rest.split_at(block_left.min(rest.len()));
-            if let Some(sum) = sums.get(at / BLOCK_BYTES) {
-                if part.len() == BLOCK_BYTES {
-                    visit(sum, at as u64, part)?;
-                } else if is_write {
-                    sum.store(UNKNOWN, Ordering::Relaxed);
-                }
-            }
-            at += part.len();
-            rest = after;
+    /// Returns whether `sum` is the checksum of a block. It becomes that if none is known.
+    fn accept(&self, block: usize, sum: u32) -> bool {
+        self.sums.read().get(block).is_some_and(|known| {
+            let learned =
+                known.compare_exchange(UNKNOWN, sum, Ordering::Relaxed, Ordering::Relaxed);
+            learned.is_ok() || learned == Err(sum)
+        })
+    }
+
+    pub(super) fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        if self.is_sealed() {
+            return Ok(());
         }
+        let Some(first) = first_block(offset, data)? else {
+            return self.file.write_all_at(offset, data);
+        };
+        for (number, block) in (first..).zip(data.chunks(BLOCK_BYTES)) {
+            let sums = self.sums.read();
+            let sum = sums.get(number).ok_or(io::ErrorKind::UnexpectedEof)?;
+            sum.store(sum_of(block), Ordering::Relaxed);
+            if let Some(saved) = &mut *self.saved.lock() {
+                saved.note(number);
+            }
+        }
+        self.buffer.write(&*self.file, first, data)
+    }
+
+    pub(super) fn set_len(&self, len: u64) -> io::Result<()> {
+        if self.is_sealed() {
+            return Ok(());
+        }
+        self.buffer.flush(&*self.file)?;
+        self.file.set_len(len)?;
+        self.resize(len);
         Ok(())
+    }
+
+    pub(super) fn sync_data(&self) -> io::Result<()> {
+        if self.is_sealed() {
+            return Ok(());
+        }
+        self.buffer.flush(&*self.file)?;
+        if !self.is_durable.load(Ordering::Relaxed) {
+            self.file.start_writeback();
+            return Ok(());
+        }
+        self.file.sync_data()?;
+        match &mut *self.saved.lock() {
+            Some(saved) => saved.sync(&self.header()?, &self.sums.read()),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns the first block of a page; `None` for the header, whose checksums the engine verifies itself.
+fn first_block(offset: u64, data: &[u8]) -> io::Result<Option<usize>> {
+    let offset = length(offset);
+    if offset + data.len() <= BLOCK_BYTES {
+        Ok(None)
+    } else if offset.is_multiple_of(BLOCK_BYTES) && data.len().is_multiple_of(BLOCK_BYTES) {
+        Ok(Some(offset / BLOCK_BYTES))
+    } else {
+        Err(io::Error::new(io::ErrorKind::InvalidData, "a page does not consist of whole blocks"))
     }
 }
 
 fn sum_of(block: &[u8]) -> u32 {
     crc32c::crc32c(block).max(UNKNOWN + 1)
-}
-
-impl StorageBackend for CheckedFile {
-    fn len(&self) -> io::Result<u64> {
-        self.file.len()
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(offset, out)?;
-        self.for_each_block(offset, out, false, |known, offset, block| {
-            let sum = sum_of(block);
-            match known.compare_exchange(UNKNOWN, sum, Ordering::Relaxed, Ordering::Relaxed) {
-                Err(known) if known != sum => {
-                    self.blocks.changed.get_or_init(|| offset);
-                    Err(io::Error::new(io::ErrorKind::InvalidData, ChangedBlock { offset }))
-                }
-                Ok(_) | Err(_) => Ok(()),
-            }
-        })
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        if self.blocks.is_sealed() {
-            return Ok(());
-        }
-        self.file.set_len(len)?;
-        self.resize(len)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.file.sync_data()
-    }
-
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        if self.blocks.is_sealed() {
-            return Ok(());
-        }
-        self.for_each_block(offset, data, true, |known, _, block| {
-            known.store(sum_of(block), Ordering::Relaxed);
-            Ok(())
-        })?;
-        self.file.write_all_at(offset, data)
-    }
 }

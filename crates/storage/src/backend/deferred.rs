@@ -3,26 +3,25 @@
 //! The engine writes whenever it opens a file: it marks the file as in use, and repairs it after a
 //! crash. Until [`DeferredFile::release`] these changes are visible to the engine only, so a file
 //! can be read on a full or read-only disk, and a start that is refused leaves it as it was. The
-//! changes are a few pages, whatever the size of the file.
+//! changes are a few pages and the map of free pages.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
+use redb::StorageBackend;
 
-use crate::disk::File;
+use super::checked::CheckedFile;
 use crate::length;
 
-/// A file, and the changes that have not reached it.
-#[derive(Debug)]
+/// A file, and the changes that have not reached it. Clones share both.
+#[derive(Debug, Clone)]
 pub(super) struct DeferredFile {
-    file: Arc<dyn File>,
-    /// The length of `file` before any change.
-    stored_len: u64,
+    pub(super) file: Arc<CheckedFile>,
     /// In the engine's order, on which its recovery after a crash depends.
-    changes: RwLock<Vec<Change>>,
-    is_released: AtomicBool,
+    changes: Arc<RwLock<Vec<Change>>>,
+    is_released: Arc<AtomicBool>,
 }
 
 #[derive(Debug)]
@@ -34,9 +33,8 @@ enum Change {
 
 impl DeferredFile {
     /// Wraps `file`. If it `is_released`, changes go to it from the beginning.
-    pub(super) fn new(file: Arc<dyn File>, is_released: bool) -> io::Result<Self> {
-        let (stored_len, is_released) = (file.len()?, AtomicBool::new(is_released));
-        Ok(Self { file, stored_len, changes: RwLock::default(), is_released })
+    pub(super) fn new(file: Arc<CheckedFile>, is_released: bool) -> Self {
+        Self { file, changes: Arc::default(), is_released: Arc::new(is_released.into()) }
     }
 
     /// Makes the changes so far, and lets later ones through. No other thread may use the file
@@ -45,7 +43,7 @@ impl DeferredFile {
         let changes = self.changes.read();
         for change in changes.iter() {
             match change {
-                Change::Write { offset, data } => self.file.write_all_at(*offset, data)?,
+                Change::Write { offset, data } => self.file.write(*offset, data)?,
                 Change::SetLen(len) => self.file.set_len(*len)?,
                 Change::Sync => self.file.sync_data()?,
             }
@@ -59,31 +57,34 @@ impl DeferredFile {
     fn is_released(&self) -> bool {
         self.is_released.load(Ordering::Acquire)
     }
+}
 
-    pub(super) fn len(&self) -> io::Result<u64> {
-        if self.is_released() {
-            return self.file.len();
-        }
-        Ok(self.changes.read().iter().fold(self.stored_len, |len, change| match change {
+impl StorageBackend for DeferredFile {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.changes.read().iter().fold(self.file.len(), |len, change| match change {
             Change::Write { offset, data } => len.max(offset + data.len() as u64),
             Change::SetLen(len) => *len,
             Change::Sync => len,
         }))
     }
 
-    pub(super) fn read_exact_at(&self, start: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         if self.is_released() {
-            return self.file.read_exact_at(start, out);
+            return self.file.read(offset, out);
         }
-        let end = start.saturating_add(out.len() as u64);
+        let (start, end) = (offset, offset.saturating_add(out.len() as u64));
         if end > self.len()? {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         // The position in `out` that is nearest to an offset of the file.
         let within = |offset: u64| length(offset.clamp(start, end) - start);
-        let (stored, beyond) = out.split_at_mut(within(self.stored_len));
-        if !stored.is_empty() {
-            self.file.read_exact_at(start, stored)?;
+        let (stored, beyond) = out.split_at_mut(within(self.file.len()));
+        // A page that was written may replace a free one, whose checksum can be wrong.
+        let is_replaced = self.changes.read().iter().any(|change| {
+            matches!(change, Change::Write { offset, data } if *offset <= start && end <= offset + data.len() as u64)
+        });
+        if !stored.is_empty() && !is_replaced {
+            self.file.read(start, stored)?;
         }
         beyond.fill(0);
         for change in self.changes.read().iter() {
@@ -102,15 +103,15 @@ impl DeferredFile {
         Ok(())
     }
 
-    pub(super) fn write_all_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         if self.is_released() {
-            return self.file.write_all_at(offset, data);
+            return self.file.write(offset, data);
         }
         self.changes.write().push(Change::Write { offset, data: data.to_vec() });
         Ok(())
     }
 
-    pub(super) fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> io::Result<()> {
         if self.is_released() {
             return self.file.set_len(len);
         }
@@ -118,7 +119,7 @@ impl DeferredFile {
         Ok(())
     }
 
-    pub(super) fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> io::Result<()> {
         if self.is_released() {
             return self.file.sync_data();
         }
@@ -146,14 +147,14 @@ mod tests {
             let (disk, path) = (MemDisk::new(), Path::new("db"));
             disk.insert(path, stored.clone());
             let file = disk.open(path, OpenMode::ReadWrite).unwrap();
-            let file = DeferredFile::new(file.into(), false).unwrap();
+            let file = DeferredFile::new(Arc::new(CheckedFile::new(file, Vec::new()).unwrap()), false);
             let mut expected = stored.clone();
             for (offset, data) in changes {
                 if data.len() < 4 {
                     file.set_len(offset as u64).unwrap();
                     expected.resize(offset, 0);
                 } else {
-                    file.write_all_at(offset as u64, &data).unwrap();
+                    file.write(offset as u64, &data).unwrap();
                     expected.resize(expected.len().max(offset + data.len()), 0);
                     expected[offset..offset + data.len()].copy_from_slice(&data);
                 }
@@ -161,10 +162,10 @@ mod tests {
             for start in 0..expected.len() {
                 let expected = &expected[start..expected.len().min(start + 9)];
                 let mut found = vec![0xff; expected.len()];
-                file.read_exact_at(start as u64, &mut found).unwrap();
+                file.read(start as u64, &mut found).unwrap();
                 prop_assert_eq!(found, expected);
             }
-            prop_assert!(file.read_exact_at(expected.len() as u64, &mut [0]).is_err());
+            prop_assert!(file.read(expected.len() as u64, &mut [0]).is_err());
             prop_assert_eq!(disk.contents(path), Some(stored));
             file.release().unwrap();
             prop_assert_eq!(disk.contents(path), Some(expected));

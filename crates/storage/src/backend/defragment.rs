@@ -11,16 +11,16 @@
 //! file, now without a name, until they are dropped.
 
 use std::ffi::OsString;
-use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use redb::ReadableDatabase;
+use bytes::Bytes;
 
-use super::batch::{Change, Op, TableId, WriteBatch, unordered};
-use super::engine::{Engine, Raw, definition, fault};
+use super::Home;
+use super::batch::{Op, TableId, WriteBatch};
+use super::engine::Engine;
 use super::reader::View;
-use super::{Home, record};
+use super::walk::{Visited, Walk};
 use crate::datadir::{remove_if_exists, rename};
 use crate::fault::Fault;
 
@@ -62,19 +62,11 @@ pub(super) struct Rewrite {
 #[derive(Debug)]
 enum Stage {
     /// Records before the position are copied.
-    Copy(Place),
+    Copy(Walk),
     /// All records are copied; those before the position are verified.
-    Verify(Place),
+    Verify(Walk),
     /// The new file is complete and has to be renamed.
     Swap,
-}
-
-/// A position in the sequence of all records of all tables.
-#[derive(Debug, Default)]
-struct Place {
-    table: usize,
-    /// The last key passed in this table.
-    after: Option<Vec<u8>>,
 }
 
 /// The result of a step.
@@ -82,7 +74,7 @@ struct Place {
 pub(super) enum Progress {
     Continues(Box<Rewrite>),
     /// The new file has replaced the old one.
-    Done(View),
+    Done(Box<View>),
 }
 
 impl Rewrite {
@@ -91,7 +83,7 @@ impl Rewrite {
         let temporary = temporary_path(&home.path);
         remove_if_exists(&*home.disk, &temporary)?;
         let engine = Engine::create(home, &temporary)?;
-        let stage = Stage::Copy(Place::default());
+        let stage = Stage::Copy(Walk::default());
         Ok(Self {
             temporary,
             engine,
@@ -111,7 +103,7 @@ impl Rewrite {
         for (table, op) in &batch.ops {
             self.committed_bytes += op.bytes();
             let is_copied = match &self.stage {
-                Stage::Copy(place) => place.is_behind(*table, op.key()),
+                Stage::Copy(walk) => walk.has_passed(table.0.into(), op.key()),
                 Stage::Verify(_) | Stage::Swap => true,
             };
             if is_copied {
@@ -120,7 +112,7 @@ impl Rewrite {
             }
         }
         if self.record_bytes > home.options.step_bytes
-            && let Err(fault) = self.catch_up(home)
+            && let Err(fault) = self.catch_up()
         {
             self.failed = Some(fault);
         }
@@ -141,35 +133,35 @@ impl Rewrite {
         if let Some(fault) = self.failed.take() {
             return Err(fault.into());
         }
-        self.catch_up(home)?;
+        self.catch_up()?;
         // Writers that add more than a step between two steps would otherwise never be overtaken.
         let bytes_max = home.options.step_bytes.max(2 * std::mem::take(&mut self.committed_bytes));
         match &mut self.stage {
-            Stage::Copy(place) => {
-                if copy(&self.engine, &self.temporary, home, (place, bytes_max), before)? {
-                    // Reopened, the engine reads from the disk what it verifies.
-                    self.engine = self.engine.reopen(home, &self.temporary)?;
-                    self.stage = Stage::Verify(Place::default());
+            Stage::Copy(walk) => {
+                let (batch, has_ended) = read(before, home, walk, bytes_max)?;
+                self.engine.carry_out(&batch, &self.temporary)?;
+                if has_ended {
+                    self.stage = Stage::Verify(Walk::default());
                 }
             }
-            Stage::Verify(place) => {
-                if verify(&self.engine, &self.temporary, home, (place, bytes_max))? {
+            Stage::Verify(walk) => {
+                if self.engine.verify(walk, bytes_max, &self.temporary)? {
                     self.stage = Stage::Swap;
                 }
             }
-            Stage::Swap => return self.swap(home).map(Progress::Done),
+            Stage::Swap => return self.swap(home).map(Box::new).map(Progress::Done),
         }
         Ok(Progress::Continues(self))
     }
 
     /// Applies the noted changes to the new file.
-    fn catch_up(&mut self, home: &Home) -> Result<(), Fault> {
+    fn catch_up(&mut self) -> Result<(), Fault> {
         let ops = std::mem::take(&mut self.record);
         self.record_bytes = 0;
         if ops.is_empty() {
             return Ok(());
         }
-        self.engine.carry_out(home.tables, &WriteBatch::new(ops), &self.temporary)
+        self.engine.carry_out(&WriteBatch::new(ops), &self.temporary)
     }
 
     fn swap(self, home: &Home) -> Result<View, DefragmentFault> {
@@ -179,29 +171,8 @@ impl Rewrite {
         // After a fault from here on it is unknown which file has the name. Even a failed rename
         // may have reached the disk in part.
         rename(&*home.disk, &temporary, &home.path).map_err(DefragmentFault::Unknown)?;
+        view.engine().keep_sums(home);
         Ok(view)
-    }
-}
-
-impl Place {
-    /// Returns whether the position is after `key`.
-    fn is_behind(&self, table: TableId, key: &[u8]) -> bool {
-        match usize::from(table.0).cmp(&self.table) {
-            std::cmp::Ordering::Less => true,
-            std::cmp::Ordering::Equal => self.after.as_deref().is_some_and(|after| key <= after),
-            std::cmp::Ordering::Greater => false,
-        }
-    }
-
-    fn rest(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
-        let start = self.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        (start, Bound::Unbounded)
-    }
-
-    /// Moves to after `last` in the same table, or to the next table if there is none.
-    fn advance(&mut self, last: Option<Vec<u8>>) {
-        self.table += usize::from(last.is_none());
-        self.after = last;
     }
 }
 
@@ -224,80 +195,24 @@ pub(super) fn create(home: &Home) -> Result<Engine, Fault> {
     }
     let engine = created?;
     rename(&*home.disk, &temporary, &home.path)?;
+    engine.keep_sums(home);
     Ok(engine)
 }
 
-/// Copies and verifies some records from `place` on to `engine` at `path`. Returns whether it has
-/// reached the end.
-///
-/// Each step is a commit: a transaction larger than the cache would write its pages early, and then
-/// read and write them again.
-fn copy(
-    engine: &Engine,
-    path: &Path,
-    home: &Home,
-    (place, bytes_max): (&mut Place, u64),
+/// Reads the next records of `walk`, and returns whether it has ended. Values are compressed again, so that the new file
+/// has no dictionary with parts of deleted ones.
+fn read(
     before: &View,
-) -> Result<bool, Fault> {
-    let transaction = engine.begin(path)?;
-    let mut change = Change::default();
-    while let Some(source) = before.tables().get(place.table)
-        && change.added < bytes_max
-    {
-        let name = home.tables[place.table];
-        let mut target = transaction.open_table(definition(name)).map_err(fault("write", path))?;
-        let pairs = source.range::<&[u8]>(place.rest()).map_err(fault("read", before.path()))?;
-        let end = Bound::<&[u8]>::Unbounded;
-        let mut cursor = target.upper_bound_mut(end).map_err(fault("write", path))?;
-        let from = (name, before.path());
-        let last = walk(pairs, from, &mut change.added, bytes_max, |key, stored| {
-            cursor.insert_before(key, stored).map_err(unordered).map_err(fault("write", path))
-        })?;
-        cursor.close().map_err(fault("write", path))?;
-        place.advance(last);
-    }
-    engine.commit(transaction, change, path)?;
-    Ok(place.table == home.tables.len())
-}
-
-/// Verifies some records of the new file from `place` on. Returns whether it has reached the end.
-fn verify(
-    engine: &Engine,
-    path: &Path,
     home: &Home,
-    (place, bytes_max): (&mut Place, u64),
-) -> Result<bool, Fault> {
-    let transaction = engine.database.begin_read().map_err(fault("read", path))?;
-    let mut bytes = 0;
-    while let Some(name) = home.tables.get(place.table)
-        && bytes < bytes_max
-    {
-        let table = transaction.open_table(definition(name)).map_err(fault("read", path))?;
-        let pairs = table.range::<&[u8]>(place.rest()).map_err(fault("read", path))?;
-        let last = walk(pairs, (name, path), &mut bytes, bytes_max, |_, _| Ok(()))?;
-        place.advance(last);
-    }
-    Ok(place.table == home.tables.len())
-}
-
-/// Verifies the records of a table in the file at `path` and passes them to `visit`, until `bytes`
-/// reaches `bytes_max`. Returns the last key if there may be more.
-fn walk(
-    pairs: redb::Range<'_, Raw, Raw>,
-    (table, path): (&str, &Path),
-    bytes: &mut u64,
+    walk: &mut Walk,
     bytes_max: u64,
-    mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), Fault>,
-) -> Result<Option<Vec<u8>>, Fault> {
-    for pair in pairs {
-        let (key, stored) = pair.map_err(fault("read", path))?;
-        let (key, stored) = (key.value(), stored.value());
-        record::decode(key, stored).ok_or_else(|| record::mismatch(path, table, key))?;
-        visit(key, stored)?;
-        *bytes += record::footprint(key.len(), stored.len());
-        if *bytes >= bytes_max {
-            return Ok(Some(key.to_vec()));
-        }
-    }
-    Ok(None)
+) -> Result<(WriteBatch, bool), Fault> {
+    let mut ops = Vec::new();
+    let has_ended = walk.step(before.source(), home.tables, bytes_max, |record| {
+        let Visited { table, key, stored, value } = record;
+        let table = TableId(table.try_into().expect("each table has an id"));
+        ops.push((table, Op::Put(Bytes::copy_from_slice(key), before.value(table, key, stored)?)));
+        Ok(key.len() + value.len())
+    })?;
+    Ok((WriteBatch::new(ops), has_ended))
 }

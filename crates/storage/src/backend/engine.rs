@@ -3,38 +3,38 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use redb::{Database, ReadableTable, TableDefinition, WriteTransaction};
+use parking_lot::Mutex;
+use redb::{
+    Database, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend as _, Table,
+    TableDefinition, WriteTransaction,
+};
 
-use super::batch::{self, Change, WriteBatch};
-use super::checked::{Blocks, ChangedBlock, CheckedFile};
+use super::batch::{self, WriteBatch};
+use super::checked::{ChangedBlock, CheckedFile};
+use super::compression::{Compressor, Dictionaries};
 use super::deferred::DeferredFile;
-use super::{Home, REMEDY, record, saved_sums};
-use crate::bolt;
+use super::header::Header;
+use super::record::{self, Value};
+use super::saved_sums::{self, SavedSums};
+use super::usage::Usage;
+use super::walk::Walk;
+use super::{Home, REMEDY};
 use crate::datadir::open_locked;
-use crate::disk::{Disk, File, Lock, OpenMode};
+use crate::disk::{Lock, OpenMode};
 use crate::fault::{Fault, OrFault};
 
 /// Keys and values as bytes.
 pub(super) type Raw = &'static [u8];
 
 /// The table with the backend's own data.
-const OWN_TABLE: TableDefinition<'static, Raw, Raw> = TableDefinition::new("_backend");
+const OWN_TABLE: &str = "_backend";
 /// Its key for the version of the layout, 4 bytes little-endian.
 const FORMAT_KEY: &[u8] = b"format";
-/// Its key for the total size of all records, 8 bytes little-endian.
-const RECORD_BYTES_KEY: &[u8] = b"record_bytes";
 /// The layout of `docs/formats/backend.md`.
-const FORMAT: u32 = 1;
-
-/// The first bytes of the engine's files.
-pub(super) const MAGIC: [u8; 9] = *b"redb\x1a\x0a\xa9\x0d\x0a";
-/// Offset of the page layout in the engine's header: three numbers of four bytes, little-endian.
-const GEOMETRY_OFFSET: usize = 12;
-/// Bytes per page, header pages per region, other pages per region: set when a file is created,
-/// equal in all of ours.
-const GEOMETRY: [u32; 3] = [4096, 0, 1 << 20];
+const FORMAT: u32 = 2;
+/// The table of dictionaries by number.
+const DICTIONARIES: &str = "_dictionaries";
 
 /// Returns the engine's definition of a table.
 pub(super) fn definition(name: &str) -> TableDefinition<'_, Raw, Raw> {
@@ -44,214 +44,267 @@ pub(super) fn definition(name: &str) -> TableDefinition<'_, Raw, Raw> {
 /// An open database file.
 #[derive(Debug)]
 pub(super) struct Engine {
-    pub(super) database: Database,
-    /// Locked.
-    file: Arc<DeferredFile>,
-    file_bytes: Arc<AtomicU64>,
-    record_bytes: AtomicU64,
-    blocks: Arc<Blocks>,
+    database: Database,
+    deferred: DeferredFile,
+    /// The caller's tables, and that of dictionaries.
+    pub(super) tables: Vec<&'static str>,
+    /// Of each of them, at the newest commit.
+    pub(super) usage: Mutex<Vec<Usage>>,
+    pub(super) dictionaries: Dictionaries,
+    /// Used by the writing thread only.
+    compressor: Mutex<Compressor>,
+    /// The source of the checksums, until it may be written to.
+    loaded_sums: Mutex<Option<SavedSums>>,
+}
+
+/// A write transaction. Dropping it changes nothing.
+pub(super) struct Write<'a> {
+    engine: &'a Engine,
+    path: &'a Path,
+    transaction: WriteTransaction,
+    usage: Vec<Usage>,
 }
 
 impl Engine {
     /// Creates a database in the new file `path`, with the tables and settings of `home`.
     pub(super) fn create(home: &Home, path: &Path) -> Result<Self, Fault> {
         let file = open_locked(&*home.disk, path, OpenMode::CreateNew, Lock::Flock)?;
-        let file = DeferredFile::new(file.into(), true).or_fault("open", path)?;
-        Self::open_known(home, path, Arc::new(file), false, Arc::default())
+        let file = CheckedFile::new(file, Vec::new()).or_fault("open", path)?;
+        Self::open_file(home, path, DeferredFile::new(Arc::new(file), true), false)
     }
 
     /// Opens and locks the database at `path` by `mode`. Nothing is written to it before
     /// [`Self::release`].
     pub(super) fn open(home: &Home, path: &Path, mode: OpenMode) -> Result<Self, Fault> {
         let file = open_locked(&*home.disk, path, mode, Lock::Flock)?;
-        check_geometry(&*file, path)?;
-        let verifies = home.options.verify_on_open;
-        let known = if verifies { known_blocks(&*home.disk, &*file, path)? } else { None };
-        let file = Arc::new(DeferredFile::new(file.into(), false).or_fault("open", path)?);
-        Self::open_known(home, path, file, verifies && known.is_none(), known.unwrap_or_default())
+        let header = Header::read_checked(&*file, path)?;
+        let bytes = file.len().or_fault("measure", path)?;
+        let load = || {
+            SavedSums::load(&*home.disk, path, mode, &header).inspect_err(|reason| {
+                let (sums, megabytes) = (saved_sums::path_for(path), bytes / 1_000_000);
+                let path = sums.display();
+                tracing::info!(%path, %reason, megabytes, "no usable checksums; checking the whole database");
+            })
+        };
+        let loaded = (bytes > home.options.verified_bytes_max).then(load);
+        let (saved, sums) = loaded.and_then(Result::ok).unzip();
+        let file = CheckedFile::new(file, sums.unwrap_or_default()).or_fault("open", path)?;
+        let engine =
+            Self::open_file(home, path, DeferredFile::new(Arc::new(file), false), saved.is_none())?;
+        *engine.loaded_sums.lock() = saved;
+        Ok(engine)
+    }
+
+    pub(super) fn file(&self) -> &CheckedFile {
+        &self.deferred.file
+    }
+
+    /// Saves the checksums with each commit from now on. The file must be at its final path.
+    pub(super) fn keep_sums(&self, home: &Home) {
+        let loaded = self.loaded_sums.lock().take();
+        self.file().keep_sums(&*home.disk, &home.path, loaded);
     }
 
     /// Writes what opening has changed, and all later changes.
     pub(super) fn release(&self, path: &Path) -> Result<(), Fault> {
-        self.file.release().or_fault("write", path)
+        self.deferred.release().or_fault("write", path)
     }
 
     /// Closes the database, which truncates unused space at its end, and reopens it without checking
     /// it as a whole: each block that is read must be the one that was written.
     pub(super) fn reopen(self, home: &Home, path: &Path) -> Result<Self, Fault> {
-        let Self { database, file, blocks, .. } = self;
-        database.close().map_err(fault("close", path))?;
-        Self::open_known(home, path, file, false, blocks)
+        self.database.close().map_err(fault("close", path))?;
+        Self::open_file(home, path, self.deferred, false)
     }
 
-    fn open_known(
+    fn open_file(
         home: &Home,
         path: &Path,
-        file: Arc<DeferredFile>,
+        deferred: DeferredFile,
         verifies: bool,
-        blocks: Arc<Blocks>,
     ) -> Result<Self, Fault> {
-        let (checked, file_bytes) =
-            CheckedFile::new(Arc::clone(&file), Arc::clone(&blocks)).or_fault("open", path)?;
         let database = Database::builder()
             .set_cache_size(usize::try_from(home.options.cache_bytes).unwrap_or(usize::MAX))
             .set_check_integrity_on_open(verifies)
-            .create_with_backend(checked)
+            .create_with_backend(deferred.clone())
             .map_err(fault("open", path))?;
-        let engine = Self { database, file, file_bytes, record_bytes: AtomicU64::new(0), blocks };
-        engine.prepare(path, home.tables)?;
+        let engine = Self {
+            database,
+            deferred,
+            tables: [home.tables, &[DICTIONARIES]].concat(),
+            usage: Mutex::default(),
+            dictionaries: Dictionaries::default(),
+            compressor: Mutex::new(Compressor::new(home.options.training_bytes)),
+            loaded_sums: Mutex::default(),
+        };
+        engine.prepare(path)?;
+        engine.load_dictionaries(path)?;
         Ok(engine)
-    }
-
-    /// Stops all writes to the file, and saves its checksums for the next start.
-    pub(super) fn seal(&self, disk: &dyn Disk, path: &Path) -> Result<(), Fault> {
-        self.blocks.seal();
-        saved_sums::save(disk, path, &self.blocks)
     }
 
     /// Returns the reason for `fault`: a block that was found changed before, if there is one.
     pub(super) fn cause_of(&self, fault: Fault, path: &Path) -> Fault {
-        self.blocks.changed.get().map_or(fault, |&offset| changed(&ChangedBlock { offset }, path))
+        self.file().changed.get().map_or(fault, |&offset| changed(&ChangedBlock { offset }, path))
     }
 
-    /// Creates missing tables and reads the backend's own data.
-    fn prepare(&self, path: &Path, tables: &[&str]) -> Result<(), Fault> {
-        let transaction = self.begin(path)?;
-        for name in tables {
-            transaction.open_table(definition(name)).map_err(fault("open", path))?;
+    /// Creates missing tables, and reads the backend's own data. Format 1 has no usage of tables, so that is counted.
+    fn prepare(&self, path: &Path) -> Result<(), Fault> {
+        let mut write = self.begin(path)?;
+        let format =
+            write.get(FORMAT_KEY, |bytes| bytes.try_into().ok().map(u32::from_le_bytes))?;
+        if format > Some(FORMAT) {
+            let remedy = "use that release, or restore the member from a snapshot";
+            return Err(Fault::unusable(path, "it was written by a newer release", remedy));
         }
-        let format = remembered(&transaction, FORMAT_KEY, path)?;
-        let record_bytes = remembered(&transaction, RECORD_BYTES_KEY, path)?.unwrap_or(0);
-        if format.is_some_and(|format| format > u64::from(FORMAT)) {
-            return Err(Fault::unusable(
-                path,
-                "it was written by a newer release",
-                "use that release, or restore the member from a snapshot",
-            ));
+        for name in &self.tables {
+            let stored = write.get(&usage_key(name), Usage::decode)?;
+            write.usage.push(stored.map_or_else(|| write.count(name), Ok)?);
         }
-        self.record_bytes.store(record_bytes, Ordering::Relaxed);
-        self.commit(transaction, Change::default(), path)
+        write.put(OWN_TABLE, FORMAT_KEY, &FORMAT.to_le_bytes())?;
+        write.commit()
     }
 
-    /// Begins a write transaction. Dropping it changes nothing.
-    pub(super) fn begin(&self, path: &Path) -> Result<WriteTransaction, Fault> {
+    fn load_dictionaries(&self, path: &Path) -> Result<(), Fault> {
+        let source = (&self.read(path)?, path);
+        let loaded = Walk::default().step(source, &[DICTIONARIES], u64::MAX, |record| {
+            self.use_dictionary(record.key, record.value, path).map(|()| record.stored_bytes())
+        });
+        loaded.map(drop)
+    }
+
+    /// Takes a record of the table of dictionaries into use.
+    pub(super) fn use_dictionary(
+        &self,
+        key: &[u8],
+        value: Value<'_>,
+        path: &Path,
+    ) -> Result<(), Fault> {
+        let mismatch = || record::mismatch(path, DICTIONARIES, key);
+        let (&[number], Value::Plain(content)) = (key, value) else { return Err(mismatch()) };
+        let added = self.dictionaries.add(number, content);
+        let used = added.and_then(|()| self.compressor.lock().use_dictionary(number, content));
+        used.ok_or_else(mismatch)
+    }
+
+    pub(super) fn read(&self, path: &Path) -> Result<ReadTransaction, Fault> {
+        self.database.begin_read().map_err(fault("read", path))
+    }
+
+    pub(super) fn begin<'a>(&'a self, path: &'a Path) -> Result<Write<'a>, Fault> {
         let mut transaction = self.database.begin_write().map_err(fault("write", path))?;
         // Costs two syncs instead of one, and writes the allocator's state with each commit. In
         // return, opening after a crash need not read the whole file to find the free pages.
         transaction.set_quick_repair(true);
-        Ok(transaction)
+        Ok(Write { engine: self, path, transaction, usage: self.usage.lock().clone() })
     }
 
     /// Applies `batch` with one durable commit.
-    pub(super) fn carry_out(
-        &self,
-        tables: &[&str],
-        batch: &WriteBatch,
-        path: &Path,
-    ) -> Result<(), Fault> {
-        let transaction = self.begin(path)?;
-        let mut total = Change::default();
-        for (name, ops) in tables.iter().zip(batch.by_table(tables.len())) {
-            if ops.is_empty() {
-                continue;
-            }
-            let mut table =
-                transaction.open_table(definition(name)).map_err(fault("write", path))?;
-            let change =
-                batch::apply(&mut table, &ops, batch.is_thinning).map_err(fault("write", path))?;
-            total.added += change.added;
-            total.removed += change.removed;
+    pub(super) fn carry_out(&self, batch: &WriteBatch, path: &Path) -> Result<(), Fault> {
+        let trained = self.compressor.lock().train();
+        if let Some((number, content)) = trained {
+            // In a commit of its own, so that no later value depends on whether `batch` fails.
+            let write = self.begin(path)?;
+            write.put(DICTIONARIES, &[number], &content)?;
+            write.commit()?;
+            self.use_dictionary(&[number], Value::Plain(&content), path)?;
         }
-        self.commit(transaction, total, path)
+        let mut write = self.begin(path)?;
+        for (number, ops) in batch.by_table(self.tables.len()).iter().enumerate() {
+            if !ops.is_empty() {
+                let (mut table, usage) = write.table(number)?;
+                batch::apply(
+                    &mut table,
+                    ops,
+                    batch.is_thinning,
+                    (&mut self.compressor.lock(), usage),
+                )
+                .map_err(fault("write", path))?;
+            }
+        }
+        write.commit()
     }
 
-    /// Makes `transaction` durable.
-    pub(super) fn commit(
-        &self,
-        transaction: WriteTransaction,
-        change: Change,
-        path: &Path,
-    ) -> Result<(), Fault> {
-        let before = self.record_bytes.load(Ordering::Relaxed);
-        let record_bytes = before.saturating_add(change.added).saturating_sub(change.removed);
-        remember(&transaction, record_bytes).map_err(fault("write", path))?;
-        transaction.commit().map_err(fault("commit", path))?;
-        self.record_bytes.store(record_bytes, Ordering::Relaxed);
+    /// Verifies the next records of `walk` in the file; returns whether all are verified. No commit may run meanwhile.
+    ///
+    /// A second instance of the engine reads them. This one would answer from its cache, and would refuse all work after
+    /// it has met damage.
+    pub(super) fn verify(&self, walk: &mut Walk, bytes: u64, path: &Path) -> Result<bool, Fault> {
+        let file = DeferredFile::new(Arc::clone(&self.deferred.file), false);
+        let header = self.file().header().or_fault("read", path)?;
+        file.write(0, &header.into_closed()).or_fault("read", path)?;
+        let second = Database::builder().set_cache_size(0).open_read_only_with_backend(file);
+        let second = second.map_err(fault("read", path))?;
+        let transaction = second.begin_read().map_err(fault("read", path))?;
+        walk.step((&transaction, path), &self.tables, bytes, |record| Ok(record.stored_bytes()))
+    }
+}
+
+impl Write<'_> {
+    /// Opens one of [`Engine::tables`]. The caller counts its changes.
+    pub(super) fn table(
+        &mut self,
+        number: usize,
+    ) -> Result<(Table<'_, Raw, Raw>, &mut Usage), Fault> {
+        let table = self.transaction.open_table(definition(self.engine.tables[number]));
+        Ok((table.map_err(fault("write", self.path))?, &mut self.usage[number]))
+    }
+
+    fn open(&self, name: &str) -> Result<Table<'_, Raw, Raw>, Fault> {
+        self.transaction.open_table(definition(name)).map_err(fault("write", self.path))
+    }
+
+    /// Reads a value of the backend's own table.
+    fn get<T>(&self, key: &[u8], decode: fn(&[u8]) -> Option<T>) -> Result<Option<T>, Fault> {
+        let table = self.open(OWN_TABLE)?;
+        let Some(stored) = table.get(key).map_err(fault("read", self.path))? else {
+            return Ok(None);
+        };
+        let decoded = match record::decode(key, stored.value()) {
+            Some(Value::Plain(value)) => decode(value),
+            Some(Value::Compressed(_)) | None => None,
+        };
+        decoded.map(Some).ok_or_else(|| record::mismatch(self.path, OWN_TABLE, key))
+    }
+
+    /// Writes a value that is neither compressed nor counted.
+    fn put(&self, table: &str, key: &[u8], value: &[u8]) -> Result<(), Fault> {
+        let mut stored = Vec::new();
+        record::encode(key, value, &mut stored);
+        self.open(table)?.insert(key, &stored[..]).map(drop).map_err(fault("write", self.path))
+    }
+
+    /// Reads all of a table, and creates it if it is missing.
+    fn count(&self, name: &str) -> Result<Usage, Fault> {
+        let mut usage = Usage::default();
+        for pair in self.open(name)?.iter().map_err(fault("read", self.path))? {
+            let (key, stored) = pair.map_err(fault("read", self.path))?;
+            let (key, stored) = (key.value(), stored.value());
+            let value = record::decode(key, stored);
+            usage.add(
+                key,
+                value.ok_or_else(|| record::mismatch(self.path, name, key))?.len(),
+                stored,
+            );
+        }
+        Ok(usage)
+    }
+
+    /// Makes the transaction durable.
+    pub(super) fn commit(self) -> Result<(), Fault> {
+        let before = self.engine.usage.lock().clone();
+        for (number, (name, usage)) in self.engine.tables.iter().zip(&self.usage).enumerate() {
+            if before.get(number) != Some(usage) {
+                self.put(OWN_TABLE, &usage_key(name), &usage.encode())?;
+            }
+        }
+        self.transaction.commit().map_err(fault("commit", self.path))?;
+        *self.engine.usage.lock() = self.usage;
         Ok(())
     }
-
-    pub(super) fn file_bytes(&self) -> u64 {
-        self.file_bytes.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn record_bytes(&self) -> u64 {
-        self.record_bytes.load(Ordering::Relaxed)
-    }
 }
 
-/// Returns the saved checksums of `file` if it has not changed since. Otherwise either of the two
-/// may be damaged, and checking the whole file decides.
-fn known_blocks(
-    disk: &dyn Disk,
-    file: &dyn File,
-    path: &Path,
-) -> Result<Option<Arc<Blocks>>, Fault> {
-    let saved = saved_sums::load(disk, path).unwrap_or_else(|fault| {
-        tracing::warn!(%fault, "the saved sums cannot be read; checking the whole database");
-        None
-    });
-    let Some(blocks) = saved else { return Ok(None) };
-    Ok(blocks.match_file(file).or_fault("read", path)?.then_some(blocks))
-}
-
-fn remember(transaction: &WriteTransaction, record_bytes: u64) -> Result<(), redb::Error> {
-    let mut table = transaction.open_table(OWN_TABLE)?;
-    let mut stored = Vec::new();
-    record::encode(FORMAT_KEY, &FORMAT.to_le_bytes(), &mut stored);
-    table.insert(FORMAT_KEY, &stored[..])?;
-    record::encode(RECORD_BYTES_KEY, &record_bytes.to_le_bytes(), &mut stored);
-    table.insert(RECORD_BYTES_KEY, &stored[..])?;
-    Ok(())
-}
-
-const BOLT_REMEDY: &str = "start the server on its data directory, which converts it";
-
-/// Refuses a bbolt file of etcd with a clear message, and a file with an unexpected page layout:
-/// the engine has no checksum of these numbers and may panic if one is wrong. The engine would also
-/// make a new database of an empty file.
-fn check_geometry(file: &dyn File, path: &Path) -> Result<(), Fault> {
-    let mut head = [0; GEOMETRY_OFFSET + 12];
-    if file.len().or_fault("measure", path)? < head.len() as u64 {
-        return Err(Fault::damaged(path, 0, "it is too short for a database", REMEDY));
-    }
-    file.read_exact_at(0, &mut head).or_fault("read", path)?;
-    if bolt::is_head(&head) {
-        return Err(Fault::unusable(path, "it is a database of etcd (bbolt)", BOLT_REMEDY));
-    }
-    let geometry = GEOMETRY.map(u32::to_le_bytes);
-    if head.starts_with(&MAGIC) && head[GEOMETRY_OFFSET..] != *geometry.as_flattened() {
-        let what = "the engine's header says that pages lie where none were written";
-        return Err(Fault::damaged(path, GEOMETRY_OFFSET as u64, what, REMEDY));
-    }
-    Ok(())
-}
-
-/// Reads a number from the backend's own table.
-fn remembered(
-    transaction: &WriteTransaction,
-    key: &[u8],
-    path: &Path,
-) -> Result<Option<u64>, Fault> {
-    let table = transaction.open_table(OWN_TABLE).map_err(fault("open", path))?;
-    let found = table.get(key).map_err(fault("open", path))?;
-    let Some(stored) = found else { return Ok(None) };
-    let value = record::decode(key, stored.value());
-    let number = value.and_then(|value| {
-        let mut bytes = [0; 8];
-        bytes.get_mut(..value.len())?.copy_from_slice(value);
-        Some(u64::from_le_bytes(bytes))
-    });
-    number.map(Some).ok_or_else(|| record::mismatch(path, "_backend", key))
+fn usage_key(table: &str) -> Vec<u8> {
+    format!("usage/{table}").into_bytes()
 }
 
 /// Returns a function that converts an error of the engine during `operation`.

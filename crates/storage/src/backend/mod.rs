@@ -9,14 +9,20 @@
 
 mod batch;
 mod checked;
+mod compression;
+mod copy;
 mod deferred;
 mod defragment;
 mod engine;
+mod header;
 mod reader;
 mod record;
 mod saved_sums;
 #[cfg(test)]
 mod tests;
+mod usage;
+mod walk;
+mod write_buffer;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,12 +30,15 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 
 pub use batch::{Op, TableId, WriteBatch};
+pub use copy::{COPY_VERSION, CopyReader, CopyVisitor, CopyWriter};
 pub use defragment::DefragmentFault;
 pub use reader::{Range, Reader};
+pub use usage::Usage;
 
 use defragment::{Progress, Rewrite, temporary_path};
 use engine::Engine;
 use reader::View;
+use walk::Walk;
 
 use crate::datadir::{remove_if_exists, rename, sync_parent};
 use crate::disk::{Disk, OpenMode};
@@ -41,23 +50,34 @@ use crate::remedy::DATABASE as REMEDY;
 pub struct Options {
     /// Memory for cached pages, read and written ones together.
     pub cache_bytes: u64,
-    /// Whether opening reads and verifies the whole file, which is faster after
-    /// [`Backend::finish`]. Without it, damage that happened while the process was down is found only by the
-    /// checksums of records, and damage to the engine's own pages may end the process.
-    pub verify_on_open: bool,
-    /// How many bytes a step of a defragmentation copies or verifies, and how many bytes of
+    /// Opening verifies all of a file of up to this size. Blocks of a larger one are verified when they are read, unless
+    /// its saved checksums cannot be used.
+    pub verified_bytes_max: u64,
+    /// Bytes of values on which a dictionary is trained. With 0, values are written without compression.
+    pub training_bytes: usize,
+    /// How many bytes a step of a defragmentation, a copy or a scrub handles, and how many bytes of
     /// concurrent commits are kept in memory between steps.
     pub step_bytes: u64,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { cache_bytes: 4 << 20, verify_on_open: true, step_bytes: 4 << 20 }
+        Self {
+            cache_bytes: 4 << 20,
+            verified_bytes_max: u64::MAX,
+            training_bytes: 2 << 20,
+            step_bytes: 4 << 20,
+        }
     }
 }
 
 /// The file's first page, which is in use even without records.
 const HEADER_BYTES: u64 = 4096;
+
+/// Each commit writes the map of free pages, up to 512 KiB for 4 GiB of file. That is little beside this part of the file.
+const COMMIT_PART: u64 = 1024;
+/// Limits the memory for a commit that waits for this part.
+const COMMIT_PART_BYTES_MAX: u64 = 32 << 20;
 
 /// Space used by the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -65,7 +85,9 @@ pub struct Size {
     /// The file's length. The engine extends the file ahead of use; on most file systems unused
     /// parts take no space.
     pub physical: u64,
-    /// The size of the engine's header and the records, to a few percent: what remains after
+    /// The length that it would have without compression.
+    pub total: u64,
+    /// The size of the engine's header and the records without compression: about what remains of `total` after
     /// [`Backend::defragment`].
     pub in_use: u64,
 }
@@ -82,12 +104,12 @@ pub fn is_missing(disk: &dyn Disk, path: &Path) -> Result<bool, Fault> {
 /// Returns whether the file at `path` says that it is a backend.
 pub fn is_database(disk: &dyn Disk, path: &Path) -> Result<bool, Fault> {
     let file = disk.open(path, OpenMode::Read).or_fault("open", path)?;
-    let mut head = [0; engine::MAGIC.len()];
+    let mut head = [0; header::MAGIC.len()];
     if file.len().or_fault("measure", path)? < head.len() as u64 {
         return Ok(false);
     }
     file.read_exact_at(0, &mut head).or_fault("read", path)?;
-    Ok(head == engine::MAGIC)
+    Ok(head == header::MAGIC)
 }
 
 /// An open backend. Clones share it.
@@ -126,6 +148,8 @@ struct Writer {
     failed: Option<Fault>,
     /// The temporary path of a file that is not installed yet.
     beside: Option<PathBuf>,
+    /// How far the scrub has come.
+    scrub: Walk,
 }
 
 impl Backend {
@@ -167,7 +191,10 @@ impl Backend {
     /// yet.
     pub fn allow_writes(&self) -> Result<(), Fault> {
         let Home { disk, path, .. } = &self.shared.home;
-        let engine = Arc::clone(self.shared.view.read().engine());
+        let engine = self.engine();
+        if self.is_installed() {
+            engine.keep_sums(&self.shared.home);
+        }
         engine.release(path)?;
         // The file may have got its name just before a crash.
         sync_parent(&**disk, path)
@@ -175,7 +202,7 @@ impl Backend {
 
     /// Creates an empty file at `beside`, replacing any file there, that [`Backend::install_file`]
     /// will move to `path`. Until then this backend works, and a restart finds the old file at
-    /// `path`.
+    /// `path`. Commits are not durable before [`Backend::make_durable`].
     pub fn create_beside(
         disk: Arc<dyn Disk>,
         beside: &Path,
@@ -186,8 +213,20 @@ impl Backend {
         remove_if_exists(&*disk, beside)?;
         let home = Home { disk, path: path.to_owned(), tables, options, views: Arc::new(()) };
         let engine = Engine::create(&home, beside)?;
+        engine.file().set_durable(false);
         let writer = Writer { beside: Some(beside.to_owned()), ..Writer::default() };
         Self::with_engine(home, engine, writer)
+    }
+
+    /// Makes all commits to a backend of [`Backend::create_beside`] durable, later ones too.
+    pub fn make_durable(&self) -> Result<(), Fault> {
+        let engine = self.engine();
+        engine.file().set_durable(true);
+        engine.file().sync_data().or_fault("sync", &self.shared.home.path)
+    }
+
+    fn engine(&self) -> Arc<Engine> {
+        Arc::clone(self.shared.view.read().engine())
     }
 
     fn with_engine(home: Home, engine: Engine, writer: Writer) -> Result<Self, Fault> {
@@ -203,7 +242,15 @@ impl Backend {
         let Home { disk, path, .. } = &self.shared.home;
         let mut writer = self.shared.writer.lock();
         let Some(beside) = writer.beside.take() else { return Ok(()) };
-        rename(&**disk, &beside, path).inspect_err(|fault| writer.failed = Some(fault.clone()))
+        let renamed = self.make_durable().and_then(|()| rename(&**disk, &beside, path));
+        renamed.inspect_err(|fault| writer.failed = Some(fault.clone()))?;
+        self.engine().keep_sums(&self.shared.home);
+        Ok(())
+    }
+
+    /// Returns whether the file is at its final path.
+    pub fn is_installed(&self) -> bool {
+        self.shared.writer.lock().beside.is_none()
     }
 
     /// Returns whether both are the same backend.
@@ -233,8 +280,8 @@ impl Backend {
         // A failed commit ends the defragmentation, because it is not known what the commit
         // changed.
         let rewrite = writer.rewrite.take();
-        let engine = Arc::clone(self.shared.view.read().engine());
-        let committed = engine.carry_out(home.tables, batch, &home.path);
+        let engine = self.engine();
+        let committed = engine.carry_out(batch, &home.path);
         committed.map_err(|fault| engine.cause_of(fault, &home.path))?;
         self.replace(View::open(engine, home)?);
         writer.rewrite = rewrite;
@@ -244,16 +291,24 @@ impl Backend {
         Ok(())
     }
 
-    /// Refuses further commits, and saves the checksums by which the next [`Backend::open`]
-    /// verifies the file. Readers continue to work.
-    pub fn finish(&self) -> Result<(), Fault> {
-        let Home { disk, path, .. } = &self.shared.home;
+    /// Refuses further commits, and leaves the file as it is from now on. Readers continue to work.
+    pub fn finish(&self) {
+        let closed =
+            Fault::unusable(&self.shared.home.path, "it was closed", "start the member again");
+        self.shared.writer.lock().failed.get_or_insert(closed);
+        self.engine().file().seal();
+    }
+
+    /// Reads and verifies some more of the pages in use; returns whether all were verified. After that, or after a fault,
+    /// the next step begins again. The backend continues to work after a fault, until it needs the damaged page.
+    pub fn scrub_step(&self) -> Result<bool, Fault> {
+        let Home { path, options, .. } = &self.shared.home;
         let mut writer = self.shared.writer.lock();
-        if writer.failed.is_some() || writer.beside.is_some() {
-            return Ok(());
+        let result = self.engine().verify(&mut writer.scrub, options.step_bytes, path);
+        if !matches!(result, Ok(false)) {
+            writer.scrub = Walk::default();
         }
-        writer.failed = Some(Fault::unusable(path, "it was closed", "start the member again"));
-        self.shared.view.read().engine().seal(&**disk, path)
+        result
     }
 
     /// Returns the disk and the path of the file.
@@ -270,8 +325,24 @@ impl Backend {
     /// Returns the file's size. Cheap.
     pub fn size(&self) -> Size {
         let view = self.shared.view.read();
-        let engine = view.engine();
-        Size { physical: engine.file_bytes(), in_use: HEADER_BYTES + engine.record_bytes() }
+        let (physical, usage) = (view.engine().file().len(), view.engine().usage.lock());
+        let usage = &usage[..self.shared.home.tables.len()];
+        let total = physical + usage.iter().map(Usage::saved).sum::<u64>();
+        Size {
+            physical,
+            total,
+            in_use: HEADER_BYTES + usage.iter().map(Usage::footprint).sum::<u64>(),
+        }
+    }
+
+    /// Returns how much a table holds. Cheap.
+    pub fn usage(&self, table: TableId) -> Usage {
+        self.shared.view.read().engine().usage.lock()[usize::from(table.0)]
+    }
+
+    /// Returns the size of changes from which on a commit is efficient. It grows with the file.
+    pub fn commit_bytes_min(&self) -> u64 {
+        (self.shared.view.read().engine().file().len() / COMMIT_PART).min(COMMIT_PART_BYTES_MAX)
     }
 
     /// Returns how many states can be read: the newest one, and older ones that readers still hold.
@@ -310,7 +381,7 @@ impl Backend {
                 Ok(false)
             }
             Ok(Progress::Done(view)) => {
-                self.replace(view);
+                self.replace(*view);
                 Ok(true)
             }
             Err(error) => {

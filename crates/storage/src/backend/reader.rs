@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable};
+use redb::{ReadOnlyTable, ReadTransaction, ReadableTable};
 
 use super::engine::{Engine, Raw, definition, fault};
-use super::{Home, TableId, record};
+use super::record::{self, Value};
+use super::{CopyReader, Home, TableId, Usage};
 use crate::fault::Fault;
 
 /// All tables at one commit.
@@ -18,7 +19,8 @@ use crate::fault::Fault;
 pub(super) struct View {
     // Invariant: dropped before the engine; tables of a closed engine cannot be read.
     tables: Vec<ReadOnlyTable<Raw, Raw>>,
-    names: &'static [&'static str],
+    transaction: ReadTransaction,
+    usage: Vec<Usage>,
     path: PathBuf,
     engine: Arc<Engine>,
     /// Held only to be counted.
@@ -34,34 +36,54 @@ impl std::fmt::Debug for View {
 impl View {
     pub(super) fn open(engine: Arc<Engine>, home: &Home) -> Result<Self, Fault> {
         let Home { path, tables: names, views, .. } = home;
-        let transaction = engine.database.begin_read().map_err(fault("read", path))?;
+        let transaction = engine.read(path)?;
         let tables = names
             .iter()
             .map(|name| transaction.open_table(definition(name)).map_err(fault("read", path)));
         let tables = tables.collect::<Result<_, _>>()?;
-        Ok(Self { tables, names, path: path.clone(), engine, _counted: Arc::clone(views) })
+        let usage = engine.usage.lock().clone();
+        Ok(Self {
+            tables,
+            transaction,
+            usage,
+            path: path.clone(),
+            engine,
+            _counted: Arc::clone(views),
+        })
     }
 
     pub(super) fn engine(&self) -> &Arc<Engine> {
         &self.engine
     }
 
-    pub(super) fn tables(&self) -> &[ReadOnlyTable<Raw, Raw>] {
-        &self.tables
-    }
-
-    pub(super) fn path(&self) -> &Path {
-        &self.path
+    /// Returns what a [`super::walk::Walk`] reads.
+    pub(super) fn source(&self) -> (&ReadTransaction, &Path) {
+        (&self.transaction, &self.path)
     }
 
     pub(super) fn fault(&self, error: impl Into<redb::Error>) -> Fault {
         self.engine.cause_of(fault("read", &self.path)(error), &self.path)
     }
 
-    /// Checks and returns a stored value.
-    fn value<'a>(&self, table: TableId, key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], Fault> {
-        let name = self.names[usize::from(table.0)];
-        record::decode(key, stored).ok_or_else(|| record::mismatch(&self.path, name, key))
+    fn mismatch(&self, table: TableId, key: &[u8]) -> Fault {
+        record::mismatch(&self.path, self.engine.tables[usize::from(table.0)], key)
+    }
+
+    /// Checks a stored value.
+    fn check<'a>(&self, table: TableId, key: &[u8], stored: &'a [u8]) -> Result<Value<'a>, Fault> {
+        record::decode(key, stored).ok_or_else(|| self.mismatch(table, key))
+    }
+
+    /// Checks a stored value, and returns a copy of its original bytes.
+    pub(super) fn value(&self, table: TableId, key: &[u8], stored: &[u8]) -> Result<Bytes, Fault> {
+        let (value, mut buffer) = (self.check(table, key, stored)?, Vec::new());
+        if let Value::Plain(value) = value {
+            return Ok(Bytes::copy_from_slice(value));
+        }
+        value
+            .original(&self.engine.dictionaries, &mut buffer)
+            .ok_or_else(|| self.mismatch(table, key))?;
+        Ok(buffer.into())
     }
 }
 
@@ -82,8 +104,7 @@ impl Reader {
     pub fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         let found = self.table(table).get(key).map_err(|e| self.view.fault(e))?;
         let Some(stored) = found else { return Ok(None) };
-        let value = self.view.value(table, key, stored.value())?;
-        Ok(Some(Bytes::copy_from_slice(value)))
+        self.view.value(table, key, stored.value()).map(Some)
     }
 
     /// Returns the pair with the least key.
@@ -96,7 +117,7 @@ impl Reader {
         let found = self.table(table).last().map_err(|e| self.view.fault(e))?;
         let Some((key, stored)) = found else { return Ok(None) };
         let value = self.view.value(table, key.value(), stored.value())?;
-        Ok(Some(record::detach(key.value(), value)))
+        Ok(Some((Bytes::copy_from_slice(key.value()), value)))
     }
 
     /// Iterates over copies of the pairs in `range`, in key order. Holds the view until it is
@@ -116,15 +137,28 @@ impl Reader {
         range: impl RangeBounds<&'k [u8]>,
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
+        let mut buffer = Vec::new();
         let pairs = self.table(table).range::<&[u8]>(range).map_err(|e| self.view.fault(e))?;
         for pair in pairs {
             let (key, stored) = pair.map_err(|e| self.view.fault(e))?;
-            let value = self.view.value(table, key.value(), stored.value())?;
+            let value = self.view.check(table, key.value(), stored.value())?;
+            let value = value.original(&self.view.engine.dictionaries, &mut buffer);
+            let value = value.ok_or_else(|| self.view.mismatch(table, key.value()))?;
             if visit(key.value(), value).is_break() {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Returns how much a table holds.
+    pub fn usage(&self, table: TableId) -> Usage {
+        self.view.usage[usize::from(table.0)]
+    }
+
+    /// Begins a copy of everything for a [`super::CopyWriter`].
+    pub fn copy(&self) -> CopyReader {
+        CopyReader::new(Arc::clone(&self.view))
     }
 
     fn table(&self, table: TableId) -> &ReadOnlyTable<Raw, Raw> {
@@ -157,7 +191,7 @@ impl Iterator for Range {
         let pair = self.state.as_mut()?.next()?;
         let result = pair.map_err(|e| self.view.fault(e)).and_then(|(key, stored)| {
             let value = self.view.value(self.table, key.value(), stored.value())?;
-            Ok(record::detach(key.value(), value))
+            Ok((Bytes::copy_from_slice(key.value()), value))
         });
         if result.is_err() {
             self.state = None;

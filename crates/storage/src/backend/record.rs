@@ -1,55 +1,75 @@
-//! How a value is stored: its checksum, then the value.
-//!
-//! | bytes | content |
-//! |---|---|
-//! | 0–3 | CRC-32C of key and value, little-endian |
-//! | 4– | value |
+//! How a value is stored: the CRC-32C of the key and of all that follows, little-endian, and then the value. If that is
+//! compressed, all bits of the checksum are inverted.
 
 use std::fmt::Write;
 use std::path::Path;
 
-use bytes::Bytes;
-
 use super::REMEDY;
+use super::compression::{Compressed, Compressor, Dictionaries};
 use crate::fault::Fault;
 
-const SUM_BYTES: usize = 4;
-/// Bytes per record in the engine's leaf pages: the ends of key and value.
-const LEAF_ENTRY_BYTES: u64 = 8;
+pub(super) const SUM_BYTES: usize = 4;
 /// Bytes of a key to show in a message.
 const SHOWN_BYTES_MAX: usize = 32;
 
-fn sum(key: &[u8], value: &[u8]) -> [u8; SUM_BYTES] {
-    crc32c::crc32c_append(crc32c::crc32c(key), value).to_le_bytes()
+/// A value as it is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Value<'a> {
+    Plain(&'a [u8]),
+    Compressed(Compressed<'a>),
 }
 
-/// Replaces `stored` by the stored form of `value`.
+impl<'a> Value<'a> {
+    /// Returns the original bytes, in `buffer` if they are compressed; `None` if they are damaged.
+    pub(super) fn original(
+        self,
+        dictionaries: &Dictionaries,
+        buffer: &'a mut Vec<u8>,
+    ) -> Option<&'a [u8]> {
+        match self {
+            Self::Plain(value) => Some(value),
+            Self::Compressed(value) => dictionaries.decompress(value, buffer).map(|()| &buffer[..]),
+        }
+    }
+
+    /// Returns the length without compression.
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::Plain(value) => value.len(),
+            Self::Compressed(value) => value.len,
+        }
+    }
+}
+
+fn sum(key: &[u8], value: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(key), value)
+}
+
+/// Replaces `stored` by the stored form of `value`, without compression.
 pub(super) fn encode(key: &[u8], value: &[u8], stored: &mut Vec<u8>) {
     stored.clear();
-    stored.extend_from_slice(&sum(key, value));
+    stored.extend_from_slice(&sum(key, value).to_le_bytes());
     stored.extend_from_slice(value);
 }
 
+/// Like [`encode`], with compression if that is worth it.
+pub(super) fn compress(key: &[u8], value: &[u8], with: &mut Compressor, stored: &mut Vec<u8>) {
+    stored.resize(SUM_BYTES, 0);
+    if !with.compress(value, stored) {
+        return encode(key, value, stored);
+    }
+    let (head, compressed) = stored.split_at_mut(SUM_BYTES);
+    head.copy_from_slice(&(!sum(key, compressed)).to_le_bytes());
+}
+
 /// Returns the value, or `None` if the checksum does not match.
-pub(super) fn decode<'a>(key: &[u8], stored: &'a [u8]) -> Option<&'a [u8]> {
+pub(super) fn decode<'a>(key: &[u8], stored: &'a [u8]) -> Option<Value<'a>> {
     let (stored_sum, value) = stored.split_first_chunk::<SUM_BYTES>()?;
-    (*stored_sum == sum(key, value)).then_some(value)
-}
-
-/// Copies key and value into one allocation of their own.
-pub(super) fn detach(key: &[u8], value: &[u8]) -> (Bytes, Bytes) {
-    let mut joined = Vec::with_capacity(key.len() + value.len());
-    joined.extend_from_slice(key);
-    joined.extend_from_slice(value);
-    let mut key_bytes = Bytes::from(joined);
-    let value_bytes = key_bytes.split_off(key.len());
-    (key_bytes, value_bytes)
-}
-
-/// Returns how many bytes of the file a record needs, without its share of branch pages and of free
-/// space in pages.
-pub(super) fn footprint(key_len: usize, stored_len: usize) -> u64 {
-    (key_len + stored_len) as u64 + LEAF_ENTRY_BYTES
+    match u32::from_le_bytes(*stored_sum) ^ sum(key, value) {
+        0 => Some(Value::Plain(value)),
+        u32::MAX => Compressed::parse(value).map(Value::Compressed),
+        _ => None,
+    }
 }
 
 /// Makes the fault of a record in the file at `path` whose checksum does not match.
@@ -72,7 +92,7 @@ mod tests {
         encode(b"1234", b"56789", &mut stored);
         // The check value of CRC-32C: the checksum of "123456789".
         assert_eq!(stored, b"\x83\x92\x06\xe356789");
-        assert_eq!(decode(b"1234", &stored), Some(&b"56789"[..]));
+        assert_eq!(decode(b"1234", &stored), Some(Value::Plain(b"56789")));
     }
 
     #[test]

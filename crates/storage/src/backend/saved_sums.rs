@@ -1,86 +1,174 @@
-//! The checksums of all blocks, in a file beside the database. Written at a clean shutdown, so that
-//! the next start can verify the database with one sequential read. Layout: `docs/formats/checkpoint.md`.
+//! The checksums of all blocks, in a file beside the database, so that a start need not read the database. Layout:
+//! `docs/formats/checkpoint.md`.
 //!
-//! They are valid only for exactly the file of which they were taken. The engine's header
-//! identifies it: it names the last commit and contains a checksum of its root, which covers all
-//! other pages. Opening the database for writing changes the header.
+//! The file is updated in place, and synced before the engine switches to a new commit. The engine never overwrites a
+//! block of its current commit, so the checksums of those blocks are right after a crash at any time. Those of free
+//! blocks may be wrong; the engine writes such a block before it reads it.
 
+use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::{Buf as _, BufMut as _};
 
-use super::checked::{BLOCK_BYTES, Blocks};
+use super::header::{Header, SLOT_BYTES};
 use crate::datadir::replace_file;
-use crate::disk::{Disk, OpenMode};
+use crate::disk::{Disk, File, OpenMode};
 use crate::fault::{Fault, OrFault};
-use crate::length;
 
-const MAGIC: [u8; 8] = *b"qrt sums";
-const VERSION: u32 = 1;
-/// Magic number, version, and the checksum of the rest.
-const HEAD_BYTES: usize = 16;
-/// The part of the engine's header that identifies the last commit.
-const ENGINE_HEADER_BYTES: usize = 320;
+/// The magic number and the version.
+const SIGNATURE: &[u8] = b"qrt sums\x02\0\0\0";
+/// The unit that a disk writes completely or not at all. Each ends with a checksum of its own.
+const SECTOR_BYTES: usize = 512;
+const CONTENT_BYTES: usize = SECTOR_BYTES - size_of::<u32>();
+const SUMS_PER_SECTOR: usize = CONTENT_BYTES / size_of::<u32>();
+/// Sectors that are read or written at a time.
+const PIECE_SECTORS: usize = 512;
+
+/// The open file.
+#[derive(Debug)]
+pub(super) struct SavedSums {
+    file: Box<dyn File>,
+    /// The first sector, as it is in the file.
+    head: Vec<u8>,
+    /// The number of sectors after the first.
+    sectors: usize,
+    /// Those of them that are out of date.
+    changed: BTreeSet<usize>,
+}
 
 /// Returns the path of the checksums for the database at `path`.
 pub(super) fn path_for(path: &Path) -> PathBuf {
     path.with_added_extension("sums")
 }
 
-/// Saves the checksums of the database at `path`, which must not be written to any more.
-pub(super) fn save(disk: &dyn Disk, path: &Path, blocks: &Blocks) -> Result<(), Fault> {
-    let sums = blocks.sums();
-    let mut content = engine_header(disk, path)?.to_vec();
-    content.reserve_exact(sums.len() * size_of::<u32>());
-    for sum in sums {
-        content.put_u32_le(sum);
+impl SavedSums {
+    /// Replaces the file of the database at `path`.
+    pub(super) fn create(
+        disk: &dyn Disk,
+        path: &Path,
+        header: &Header,
+        sums: &[AtomicU32],
+    ) -> Result<Self, Fault> {
+        let (path, sectors) = (path_for(path), sums.len().div_ceil(SUMS_PER_SECTOR));
+        let head = head(header, sectors);
+        replace_file(disk, &path, |file| {
+            file.write_all_at(0, &head)?;
+            write_sectors(file, sums, 0..sectors)
+        })?;
+        let file = disk.open(&path, OpenMode::ReadWrite).or_fault("open", &path)?;
+        Ok(Self { file, head, sectors, changed: BTreeSet::new() })
     }
-    let mut head = MAGIC.to_vec();
-    head.put_u32_le(VERSION);
-    head.put_u32_le(crc32c::crc32c(&content));
-    let target = path_for(path);
-    replace_file(disk, &target, |file| {
-        file.write_all_at(0, &head)?;
-        file.write_all_at(HEAD_BYTES as u64, &content)
-    })
+
+    /// Reads the checksums of the database at `path`, which begins with `header`. The error says why there are none.
+    pub(super) fn load(
+        disk: &dyn Disk,
+        path: &Path,
+        mode: OpenMode,
+        header: &Header,
+    ) -> io::Result<(Self, Vec<AtomicU32>)> {
+        let file = disk.open(&path_for(path), mode)?;
+        let mut head = vec![0; SECTOR_BYTES];
+        file.read_exact_at(0, &mut head)?;
+        if !head.starts_with(SIGNATURE) {
+            return Err(io::Error::other("another release wrote it, or the database had damage"));
+        }
+        let mut fields = &content(0, &head)?[SIGNATURE.len()..];
+        let sectors = crate::length(fields.get_u64_le());
+        if !fields.chunks(SLOT_BYTES).take(2).any(|slot| Some(slot) == header.current_slot()) {
+            return Err(io::Error::other("it belongs to another state of the database"));
+        }
+        let present = sectors.min(crate::length(file.len()?) / SECTOR_BYTES);
+        let (mut sums, mut piece) = (Vec::with_capacity(present * SUMS_PER_SECTOR), Vec::new());
+        for first in (0..sectors).step_by(PIECE_SECTORS) {
+            piece.resize(PIECE_SECTORS.min(sectors - first) * SECTOR_BYTES, 0);
+            file.read_exact_at(offset(first), &mut piece)?;
+            for (number, sector) in (first..).zip(piece.chunks(SECTOR_BYTES)) {
+                let (words, _) = content(offset(number), sector)?.as_chunks();
+                sums.extend(words.iter().map(|word| AtomicU32::new(u32::from_le_bytes(*word))));
+            }
+        }
+        Ok((Self { file, head, sectors, changed: BTreeSet::new() }, sums))
+    }
+
+    /// Notes that the checksum of a block has changed.
+    pub(super) fn note(&mut self, block: usize) {
+        self.changed.insert(block / SUMS_PER_SECTOR);
+    }
+
+    /// Makes the file durable and valid for both commits of `header`.
+    pub(super) fn sync(&mut self, header: &Header, sums: &[AtomicU32]) -> io::Result<()> {
+        let sectors = sums.len().div_ceil(SUMS_PER_SECTOR);
+        let head = head(header, sectors);
+        if self.changed.is_empty() && head == self.head {
+            return Ok(());
+        }
+        self.changed.extend(self.sectors..sectors);
+        write_sectors(&*self.file, sums, self.changed.range(..sectors).copied())?;
+        self.file.write_all_at(0, &head)?;
+        self.file.sync_data()?;
+        self.changed.clear();
+        (self.head, self.sectors) = (head, sectors);
+        Ok(())
+    }
+
+    /// Makes the next start check the whole database.
+    pub(super) fn invalidate(self) -> io::Result<()> {
+        self.file.write_all_at(0, &[0; SECTOR_BYTES])?;
+        self.file.sync_data()
+    }
 }
 
-/// Loads the checksums of the database at `path`; `None` if there are none, or if they are of
-/// another state.
-pub(super) fn load(disk: &dyn Disk, path: &Path) -> Result<Option<Arc<Blocks>>, Fault> {
-    let saved = path_for(path);
-    if !disk.exists(&saved).or_fault("look for", &saved)? {
-        return Ok(None);
-    }
-    let file = disk.open(&saved, OpenMode::Read).or_fault("open", &saved)?;
-    let database = disk.open(path, OpenMode::Read).or_fault("open", path)?;
-    let blocks = length(database.len().or_fault("measure", path)?).div_ceil(BLOCK_BYTES);
-    let expected = HEAD_BYTES + ENGINE_HEADER_BYTES + blocks * size_of::<u32>();
-    if length(file.len().or_fault("measure", &saved)?) != expected {
-        return Ok(None);
-    }
-    let mut bytes = vec![0; expected];
-    file.read_exact_at(0, &mut bytes).or_fault("read", &saved)?;
-    let (mut head, content) = bytes.split_at(HEAD_BYTES);
-    let is_ours = head.copy_to_bytes(MAGIC.len())[..] == MAGIC && head.get_u32_le() == VERSION;
-    if !is_ours || head.get_u32_le() != crc32c::crc32c(content) {
-        tracing::warn!(path = %saved.display(), "the saved sums are damaged; checking the whole database");
-        return Ok(None);
-    }
-    let (header, mut sums) = content.split_at(ENGINE_HEADER_BYTES);
-    if header != engine_header(disk, path)? {
-        return Ok(None);
-    }
-    let sums = (0..blocks).map(|_| sums.get_u32_le()).collect();
-    Ok(Some(Arc::new(Blocks::of_sums(sums))))
+fn head(header: &Header, sectors: usize) -> Vec<u8> {
+    let mut head = SIGNATURE.to_vec();
+    head.put_u64_le(sectors as u64);
+    head.put_slice(header.slots());
+    end_sector(0, &mut head);
+    head
 }
 
-fn engine_header(disk: &dyn Disk, path: &Path) -> Result<[u8; ENGINE_HEADER_BYTES], Fault> {
-    let mut header = [0; ENGINE_HEADER_BYTES];
-    let file = disk.open(path, OpenMode::Read).or_fault("open", path)?;
-    file.read_exact_at(0, &mut header).or_fault("read", path)?;
-    Ok(header)
+/// Writes the sectors with the ascending `numbers`, adjacent ones with one call.
+fn write_sectors(
+    file: &dyn File,
+    sums: &[AtomicU32],
+    numbers: impl Iterator<Item = usize>,
+) -> io::Result<()> {
+    let numbers: Vec<usize> = numbers.collect();
+    let runs = numbers.chunk_by(|left, right| left + 1 == *right);
+    for run in runs.flat_map(|run| run.chunks(PIECE_SECTORS)) {
+        let mut piece = Vec::with_capacity(run.len() * SECTOR_BYTES);
+        for &number in run {
+            for sum in sums[number * SUMS_PER_SECTOR..].iter().take(SUMS_PER_SECTOR) {
+                piece.put_u32_le(sum.load(Ordering::Relaxed));
+            }
+            end_sector(offset(number), &mut piece);
+        }
+        file.write_all_at(offset(run[0]), &piece)?;
+    }
+    Ok(())
+}
+
+fn offset(number: usize) -> u64 {
+    ((number + 1) * SECTOR_BYTES) as u64
+}
+
+/// Pads the last sector of `bytes`, and appends its checksum.
+fn end_sector(offset: u64, bytes: &mut Vec<u8>) {
+    let start = bytes.len() / SECTOR_BYTES * SECTOR_BYTES;
+    bytes.resize(start + CONTENT_BYTES, 0);
+    bytes.extend(sector_sum(offset, &bytes[start..]));
+}
+
+fn content(offset: u64, sector: &[u8]) -> io::Result<&[u8]> {
+    let (content, sum) = sector.split_at(CONTENT_BYTES);
+    let is_intact = sum == sector_sum(offset, content);
+    is_intact.then_some(content).ok_or_else(|| io::Error::other("it is damaged"))
+}
+
+/// The offset is included so that a sector at the wrong place is noticed.
+fn sector_sum(offset: u64, content: &[u8]) -> [u8; 4] {
+    crc32c::crc32c_append(crc32c::crc32c(&offset.to_le_bytes()), content).to_le_bytes()
 }
 
 #[cfg(test)]
@@ -90,12 +178,13 @@ mod tests {
 
     #[test]
     fn saved_sums_have_the_bytes_that_are_documented() {
-        let disk = MemDisk::new();
-        let path = Path::new("/db");
-        disk.insert(path, vec![7; BLOCK_BYTES + 1]);
-        save(&disk, path, &Blocks::of_sums(vec![1, 0x0102_0304])).unwrap();
+        let (disk, path) = (MemDisk::new(), Path::new("/db"));
+        disk.insert(path, vec![7; 4097]);
+        let header = Header::read(&*disk.open(path, OpenMode::Read).unwrap()).unwrap();
+        SavedSums::create(&disk, path, &header, &[1.into(), 0x0102_0304.into()]).unwrap();
         let bytes = disk.contents(&path_for(path)).unwrap();
         assert_eq!(bytes, include_bytes!("../../testdata/backend/db.sums"));
-        assert_eq!(load(&disk, path).unwrap().unwrap().sums(), [1, 0x0102_0304]);
+        let (_, sums) = SavedSums::load(&disk, path, OpenMode::Read, &header).unwrap();
+        assert!(sums.into_iter().take(3).map(AtomicU32::into_inner).eq([1, 0x0102_0304, 0]));
     }
 }

@@ -64,6 +64,8 @@ pub(super) struct Tree<P> {
     next_page: u64,
     leaf: Vec<(P, P)>,
     leaf_bytes: usize,
+    /// A shorter leaf takes further pairs, whatever the size of a page.
+    pub(super) leaf_bytes_min: usize,
     /// First keys and pages of the nodes whose parent is not closed, by level, leaves first.
     levels: Vec<Vec<(P, u64)>>,
 }
@@ -77,6 +79,7 @@ impl<P: Part> Tree<P> {
             next_page,
             leaf: Vec::new(),
             leaf_bytes: HEADER_BYTES,
+            leaf_bytes_min: 0,
             levels: Vec::new(),
         }
     }
@@ -88,7 +91,10 @@ impl<P: Part> Tree<P> {
 
     pub(super) fn push(&mut self, key: P, value: P, sink: &mut impl NodeSink<P>) {
         let bytes = pair_bytes(key.len(), value.len());
-        if self.leaf.len() >= ELEMENTS_MIN && self.leaf_bytes + bytes > self.filled() {
+        if self.leaf.len() >= ELEMENTS_MIN
+            && self.leaf_bytes >= self.leaf_bytes_min
+            && self.leaf_bytes + bytes > self.filled()
+        {
             self.close_leaf(sink);
         }
         self.leaf.push((key, value));

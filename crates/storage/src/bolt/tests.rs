@@ -91,6 +91,27 @@ fn assert_reads_back(image: &[u8], buckets: &Buckets) {
 }
 
 #[test]
+fn a_large_bucket_needs_only_its_size_and_wastes_little() {
+    // The third makes each leaf one byte longer than its pages.
+    for (count, value_len) in [(1, 1), (40_000, 0), (900, 45_027), (3000, 3000), (5, 1 << 20)] {
+        let buckets = vec![("large", numbered(count, value_len)), ("small", numbered(9, 900))];
+        let (mut planner, bytes) =
+            (Planner::new(PAGE_BYTES).unwrap(), count * (8 + value_len as u64));
+        planner.large_bucket(b"large", (count, bytes), 8).unwrap();
+        planner.bucket(b"small").unwrap();
+        (0..9).for_each(|_| planner.pair(8, 900).unwrap());
+        let bolt = open(&write(planner.finish(), &buckets).unwrap()).unwrap();
+        bolt.check().unwrap();
+        assert!(
+            bolt.buckets()
+                .map(|found| pairs(&found.unwrap().1))
+                .eq(buckets.into_iter().map(|it| it.1))
+        );
+        assert!(bolt.image_len() < (bytes + 16 * count) * 104 / 100 + 100_000);
+    }
+}
+
+#[test]
 fn a_snapshot_of_etcd_reads_as_etcd_reads_it() {
     let bolt = open(GOLDEN).unwrap();
     assert_eq!(bolt.image_len() + 32, GOLDEN.len() as u64);

@@ -7,7 +7,10 @@
 //!
 //! Order of the pages: the two meta pages; for each bucket, by name, its tree, with branches after
 //! their children; last the leaf with the buckets. The image is that of a just committed
-//! transaction, without a list of free pages, because there are none.
+//! transaction, without a list of free pages: bbolt takes all that no tree reaches as free.
+//!
+//! A large bucket can do without the first pass ([`Planner::large_bucket`]). Its leaves are so long that their padding
+//! hardly counts, so its total size gives a close bound for its pages. Those that it does not need stay free.
 
 use std::path::Path;
 
@@ -30,6 +33,9 @@ const PIECE_BYTES_MIN: usize = 32 << 10;
 const TXID: u64 = 2;
 /// A bucket is stored inline if its leaf takes at most this part of a page.
 const INLINE_DIVISOR: usize = 4;
+
+/// The minimum length of a leaf of a large bucket. bbolt splits it when it is first changed.
+const LARGE_LEAF_BYTES: usize = 128 << 10;
 
 /// Why an image cannot be written.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -86,6 +92,8 @@ struct BucketLayout {
 enum Place {
     /// Root page, and first page after the tree.
     Tree { root: u64, end: u64 },
+    /// A tree with long leaves that ends before `end`. Its root is known when it is written.
+    Reserved { end: u64 },
     /// Length of its leaf, header included.
     Inline { bytes: usize },
 }
@@ -112,6 +120,27 @@ impl Planner {
         let name = Bytes::copy_from_slice(name);
         let leaf_bytes = HEADER_BYTES;
         self.current = Some(Current { name, leaf_bytes, pairs: Vec::new(), tree: None });
+        Ok(())
+    }
+
+    /// Adds a whole bucket by the number of its pairs, which is not 0, and the length of all their keys and values.
+    pub fn large_bucket(
+        &mut self,
+        name: &[u8],
+        (pairs, bytes): (u64, u64),
+        key_bytes_max: usize,
+    ) -> Result<(), Error> {
+        self.bucket(name)?;
+        self.current = None;
+        let (page_size, content) =
+            (u64::from(self.page_size), bytes + pairs * pair_bytes(0, 0) as u64);
+        let leaves = content / (LARGE_LEAF_BYTES - HEADER_BYTES) as u64 + 1;
+        let leaf_pages = (content + leaves * HEADER_BYTES as u64).div_ceil(page_size) + leaves;
+        // Branches are more than half full, except the last two of each level.
+        let branches = (leaves * pair_bytes(key_bytes_max, 0) as u64 * 2).div_ceil(page_size);
+        self.next_page += leaf_pages + branches + 2 * u64::from(leaves.ilog2() + 1);
+        let place = Place::Reserved { end: self.next_page };
+        self.done.push(BucketLayout { name: Bytes::copy_from_slice(name), place });
         Ok(())
     }
 
@@ -166,7 +195,7 @@ impl BucketLayout {
     /// Returns its size in the leaf of all buckets.
     fn entry_bytes(&self) -> usize {
         let inline = match self.place {
-            Place::Tree { .. } => 0,
+            Place::Tree { .. } | Place::Reserved { .. } => 0,
             Place::Inline { bytes } => bytes,
         };
         pair_bytes(self.name.len(), BUCKET_HEADER_BYTES + inline)
@@ -210,6 +239,11 @@ enum Step<I> {
     /// The bucket of this index is next.
     Bucket(usize),
     Pairs(Growing<I>),
+    /// So many free pages come before the bucket `next`.
+    Free {
+        pages: u64,
+        next: usize,
+    },
     Root,
     End,
 }
@@ -246,9 +280,15 @@ where
     /// Replaces the content of `piece` by the next part of the image: whole pages of at least 32
     /// KiB, except at the end. Returns false after the end. After an error the image is unusable.
     pub fn next_piece(&mut self, piece: &mut Vec<u8>) -> Result<bool, Error> {
+        self.fill_piece(piece, PIECE_BYTES_MIN)
+    }
+
+    /// Like [`Self::next_piece`], with at least `bytes_min`.
+    pub fn fill_piece(&mut self, piece: &mut Vec<u8>, bytes_min: usize) -> Result<bool, Error> {
         piece.clear();
+        piece.reserve(bytes_min + bytes_min / 2);
         std::mem::swap(piece, &mut self.pages.out);
-        let result = self.fill();
+        let result = self.fill(bytes_min);
         std::mem::swap(piece, &mut self.pages.out);
         result?;
         Ok(!piece.is_empty())
@@ -294,8 +334,8 @@ where
         Ok(file.sync_data().or_fault("sync", path)?)
     }
 
-    fn fill(&mut self) -> Result<(), Error> {
-        while self.pages.out.len() < PIECE_BYTES_MIN {
+    fn fill(&mut self, bytes_min: usize) -> Result<(), Error> {
+        while self.pages.out.len() < bytes_min {
             let step = std::mem::replace(&mut self.step, Step::End);
             self.step = match step {
                 Step::Meta => {
@@ -304,7 +344,12 @@ where
                     Step::Bucket(0)
                 }
                 Step::Bucket(index) => self.begin_bucket(index),
-                Step::Pairs(growing) => self.grow(growing)?,
+                Step::Pairs(growing) => self.grow(growing, bytes_min)?,
+                Step::Free { pages: 0, next } => Step::Bucket(next),
+                Step::Free { pages, next } => {
+                    self.pages.out.resize(self.pages.out.len() + self.pages.page_size, 0);
+                    Step::Free { pages: pages - 1, next }
+                }
                 Step::Root => {
                     self.root()?;
                     Step::End
@@ -323,24 +368,35 @@ where
         let pairs = (self.source)(&planned.name);
         let before = self.layout.buckets[..bucket].iter().rev();
         let first = before.map(|bucket| bucket.place).find_map(|place| match place {
-            Place::Tree { end, .. } => Some(end),
+            Place::Tree { end, .. } | Place::Reserved { end } => Some(end),
             Place::Inline { .. } => None,
         });
-        let tree = Tree::new(self.layout.page_size, first.unwrap_or(2));
+        let mut tree = Tree::new(self.layout.page_size, first.unwrap_or(2));
+        if let Place::Reserved { .. } = planned.place {
+            tree.leaf_bytes_min = LARGE_LEAF_BYTES;
+        }
         Step::Pairs(Growing { bucket, pairs, tree, last: Bytes::new() })
     }
 
     /// Adds pairs to a tree until the piece is full or the bucket ends.
-    fn grow(&mut self, mut growing: Growing<I>) -> Result<Step<I>, Error> {
-        let planned = &self.layout.buckets[growing.bucket];
-        let Place::Tree { root, end } = planned.place else { return Err(planned.changed()) };
-        while self.pages.out.len() < PIECE_BYTES_MIN {
+    fn grow(&mut self, mut growing: Growing<I>, bytes_min: usize) -> Result<Step<I>, Error> {
+        let planned = &mut self.layout.buckets[growing.bucket];
+        let (Place::Tree { end, .. } | Place::Reserved { end }) = planned.place else {
+            return Err(planned.changed());
+        };
+        while self.pages.out.len() < bytes_min {
             let Some(pair) = growing.pairs.next() else {
                 // The plan has pairs here, so an empty source is a change, too.
-                if growing.last.is_empty() || growing.tree.finish(&mut self.pages) != (root, end) {
+                if growing.last.is_empty() {
                     return Err(planned.changed());
                 }
-                return Ok(Step::Bucket(growing.bucket + 1));
+                let (root, used) = growing.tree.finish(&mut self.pages);
+                let fits = planned.place == Place::Reserved { end } && used <= end;
+                if !fits && planned.place != (Place::Tree { root, end: used }) {
+                    return Err(planned.changed());
+                }
+                planned.place = Place::Tree { root, end };
+                return Ok(Step::Free { pages: end - used, next: growing.bucket + 1 });
             };
             let (key, value) = pair?;
             check_lengths(key.len(), value.len())?;
@@ -363,6 +419,7 @@ where
         for planned in &self.layout.buckets {
             let (root, inline) = match planned.place {
                 Place::Tree { root, .. } => (root, None),
+                Place::Reserved { .. } => unreachable!("all trees are written"),
                 Place::Inline { bytes } => (0, Some(bytes)),
             };
             let mut value = root.to_le_bytes().to_vec();

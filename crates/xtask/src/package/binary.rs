@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::licenses;
+use super::{licenses, training};
 use crate::workspace;
 
 /// What a binary is built for. musl, since a static glibc still loads libraries of its own release to resolve names.
@@ -75,16 +75,40 @@ impl Platform {
         licenses::texts(self.target)
     }
 
-    /// Returns the path of the binary.
-    pub(super) fn build(&self, target_dir: &Path) -> Result<PathBuf> {
+    /// Returns whether its binaries run on this machine.
+    pub(super) fn is_native(&self) -> bool {
+        self.rpm_architecture == env::consts::ARCH
+    }
+
+    /// Builds a binary that counts what it runs, and records its `profile`.
+    pub(super) fn train(&self, target_dir: &Path, profile: &Path) -> Result<()> {
+        training::merger()?;
+        let counts = target_dir.join("counts");
+        let binary =
+            self.compile(target_dir, Some(format!("-Cprofile-generate={}", counts.display())))?;
+        training::train(&binary, &counts, profile)
+    }
+
+    /// Returns the path of the binary. A `profile` fits only the platform that it was recorded on.
+    pub(super) fn build(&self, target_dir: &Path, profile: Option<&Path>) -> Result<PathBuf> {
+        let profile = profile.filter(|_| self.is_native());
+        self.compile(
+            target_dir,
+            profile.map(|profile| format!("-Cprofile-use={}", profile.display())),
+        )
+    }
+
+    fn compile(&self, target_dir: &Path, flag: Option<String>) -> Result<PathBuf> {
         let suffix = self.target.replace('-', "_");
         // Paths of this machine would be in the texts of panics.
         let home = env::var_os("CARGO_HOME").map(PathBuf::from);
         let home = home.or_else(|| Some(env::home_dir()?.join(".cargo"))).context("no home")?;
-        let flags = [
+        let mut flags = vec![
             format!("--remap-path-prefix={}=cargo", home.display()),
             format!("--remap-path-prefix={}=quorate", workspace::root().display()),
         ];
+        let records = flag.as_ref().is_some_and(|flag| flag.starts_with("-Cprofile-generate"));
+        flags.extend(flag);
         let mut cargo = workspace::cargo();
         cargo
             .args([
@@ -96,6 +120,7 @@ impl Platform {
                 self.target,
             ])
             .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"))
+            .envs(records.then_some(("QUORATE_BUILD_RECORDS_PROFILE", "1")))
             .env("CARGO_PROFILE_DIST_STRIP", "debuginfo")
             .env(format!("CARGO_TARGET_{}_LINKER", suffix.to_uppercase()), self.linker)
             .env(format!("CC_{suffix}"), self.c_compiler)

@@ -2,11 +2,12 @@
 //!
 //! For each architecture an archive, a `.deb` and a `.rpm`; one container image for all of them; the Helm chart; checksums.
 //! The static parts are in `packaging/`. `dpkg-deb`, `rpmbuild` and GNU tar write the formats that are theirs. The same commit
-//! gives the same files: times are the commit's, owners are root, entries are sorted.
+//! and profile give the same files: times are the commit's, owners are root, entries are sorted.
 
 mod binary;
 mod image;
 mod licenses;
+mod training;
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -21,10 +22,11 @@ use crate::harness::options::Options;
 use crate::workspace;
 
 const USAGE: &str = "\
-usage: cargo xtask package [--target TARGET] [--binary FILE]
+usage: cargo xtask package [--target TARGET] [--binary FILE] [--profile FILE|none]
 
   --target TARGET   only for x86_64-unknown-linux-musl or aarch64-unknown-linux-musl, not for both
   --binary FILE     a static binary for TARGET that exists already
+  --profile FILE    optimize by the profile of an earlier run, or by none, instead of recording one
 ";
 
 /// The names by which the binary is etcd's programs.
@@ -45,7 +47,7 @@ struct Release {
 
 /// Builds the packages.
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let options = Options::parse(USAGE, &["--target", "--binary"], arguments)?;
+    let options = Options::parse(USAGE, &["--target", "--binary", "--profile"], arguments)?;
     let platforms = match options.text("--target") {
         Some(target) => vec![Platform::of(target).context(USAGE)?],
         None => binary::PLATFORMS.iter().collect(),
@@ -53,13 +55,18 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let metadata = workspace::metadata()?;
     let target_dir =
         PathBuf::from(metadata["target_directory"].as_str().context("no target_directory")?);
+    let mut profile = None;
     let binaries = match (options.text("--binary"), platforms.as_slice()) {
         (Some(binary), [_]) => vec![PathBuf::from(binary)],
         (Some(_), _) => bail!("{USAGE}"),
         // All are asked for before the first one is built, which takes minutes.
         (None, _) => {
             platforms.iter().try_for_each(|platform| platform.check())?;
-            platforms.iter().map(|platform| platform.build(&target_dir)).collect::<Result<_>>()?
+            profile = self::profile(&options, &platforms, &target_dir)?;
+            platforms
+                .iter()
+                .map(|platform| platform.build(&target_dir, profile.as_deref()))
+                .collect::<Result<_>>()?
         }
     };
     let release = Release::new(&target_dir)?;
@@ -71,7 +78,29 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     }
     image::write(&release, &platforms, &binaries)?;
     release.chart()?;
+    if let Some(profile) = profile {
+        let name = format!("quorate-{}.profdata", release.version);
+        install(&profile, &release.output.join(name), 0o644)?;
+    }
     release.checksums()
+}
+
+/// Returns the profile for the platform of this machine.
+fn profile(
+    options: &Options<'_>,
+    platforms: &[&Platform],
+    target_dir: &Path,
+) -> Result<Option<PathBuf>> {
+    let path = target_dir.join("quorate.profdata");
+    match (options.text("--profile"), platforms.iter().find(|platform| platform.is_native())) {
+        (Some("none"), _) | (_, None) => return Ok(None),
+        // A copy, because the file may be among the packages that are replaced.
+        (Some(file), _) => {
+            fs::write(&path, fs::read(file).with_context(|| format!("reading {file}"))?)?
+        }
+        (None, Some(platform)) => platform.train(target_dir, &path)?,
+    }
+    Ok(Some(path))
 }
 
 impl Release {

@@ -44,7 +44,8 @@ async fn large(mut server: Server) -> Result<Vec<Row>> {
     for (end, signal) in [("`kill -9`", Signal::KILL), ("a graceful stop", Signal::TERM)] {
         let mut starts = Vec::new();
         for _ in 0..STARTS {
-            starts.push(server.restart(signal).await?);
+            server.stop(signal).await?;
+            starts.push(server.start_again().await?);
         }
         starts.sort_unstable();
         rows.push(row(

@@ -8,6 +8,8 @@ mod connections;
 mod deletions;
 mod flood_sender;
 mod floods;
+mod large;
+mod leases;
 mod memory;
 mod page;
 mod requests;
@@ -30,26 +32,45 @@ use crate::harness::process;
 use crate::workspace;
 
 const USAGE: &str = "\
-usage: cargo xtask perf [GROUP...] [--reference PATH] [--subject PATH]
+usage: cargo xtask perf [GROUP...] [--reference PATH|none] [--subject PATH] [--keys NUMBER]
 
-Groups: one, three, memory, connections, proxy, floods, beside, deletions, v2. The reference is etcd or another build of Quorate; the subject is built with the
-profile `dist`. Without arguments, all groups are measured and the documents are updated.";
-const GROUPS: [&str; 9] =
-    ["one", "three", "memory", "connections", "proxy", "floods", "beside", "deletions", "v2"];
+Groups: one, three, memory, large, objects, connections, proxy, floods, beside, deletions, v2, leases. The reference is etcd
+or another build of Quorate; the subject is built with the profile `dist`. --keys is for large, objects and leases.
+Without arguments, all groups but leases are measured and the documents are updated.";
+const GROUPS: [&str; 11] = [
+    "one",
+    "three",
+    "memory",
+    "large",
+    "objects",
+    "connections",
+    "proxy",
+    "floods",
+    "beside",
+    "deletions",
+    "v2",
+];
+/// A group that has to be named, because etcd needs half an hour for it.
+const LEASES: &str = "leases";
 
 /// The reference and the subject, whose `bench` loads both.
 type Pair = [Rc<Software>; 2];
 
 /// Measures the groups and prints their tables.
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let named = arguments.iter().take_while(|argument| GROUPS.contains(argument)).count();
+    let named =
+        arguments.iter().take_while(|word| GROUPS.contains(word) || **word == LEASES).count();
     let (groups, flags) = arguments.split_at(named);
     let groups = if groups.is_empty() { &GROUPS } else { groups };
-    let options = Options::parse(USAGE, &["--reference", "--subject"], flags)?;
+    let options = Options::parse(USAGE, &["--reference", "--subject", "--keys"], flags)?;
     let subject = options.path("--subject").or_else(|_absent| build_subject())?;
     let subject = Software::of(&subject)?;
     let mut pairs = Vec::new();
     for group in groups {
+        if options.text("--reference") == Some("none") {
+            pairs.push([Rc::clone(&subject), Rc::clone(&subject)]);
+            continue;
+        }
         let reference = match (options.path("--reference"), *group) {
             (Ok(given), _) => given,
             (Err(_), "v2") => etcd("etcd-2.0", "reference-2.0")?,
@@ -63,7 +84,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let (started, mut tables) = (Instant::now(), Vec::new());
     for (group, pair) in groups.iter().zip(&pairs) {
         workspace::warn(&format!("{group} (after {} s)", started.elapsed().as_secs()));
-        let table = LocalSet::new().block_on(&runtime, measure(group, pair));
+        let table = LocalSet::new().block_on(&runtime, measure(group, pair, &options));
         let table = table.with_context(|| format!("group {group}"))?;
         workspace::say(&format!("\n{}\n", table.markdown()));
         tables.push((*group, table));
@@ -74,11 +95,15 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-async fn measure(group: &str, pair: &Pair) -> Result<Table> {
+async fn measure(group: &str, pair: &Pair, options: &Options<'_>) -> Result<Table> {
     match group {
         "one" => requests::measure(pair, 1, requests::ONE_MEMBER).await,
         "three" => requests::measure(pair, 3, requests::THREE_MEMBERS).await,
         "memory" => memory::measure(pair).await,
+        "large" | "objects" => {
+            large::measure(pair, options.number("--keys", large::KEYS)?, group == "objects").await
+        }
+        LEASES => leases::measure(pair, options.number("--keys", leases::LEASES)?).await,
         "connections" => connections::measure(pair).await,
         "proxy" => requests::measure(pair, 1, requests::PROXY).await,
         "beside" => beside::measure(pair).await,

@@ -22,7 +22,7 @@ use crate::harness::{certificates, process};
 use crate::workspace;
 
 /// Large enough for every load. Everything else has its default.
-const QUOTA: &str = "--quota-backend-bytes=8000000000";
+const QUOTA: &str = "--quota-backend-bytes=1000000000000";
 /// A member listens before its start is complete.
 const START_SETTLES: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_mins(5);
@@ -146,10 +146,14 @@ impl Server {
             .map_or_else(|| self.cluster.network.place(place).client, |proxy| proxy.address)
     }
 
-    /// Ends the only member with `signal` and starts it again. Returns the time from the start to a linearizable read.
-    pub(super) async fn restart(&mut self, signal: Signal) -> Result<Duration> {
+    /// Ends the only member with `signal`.
+    pub(super) async fn stop(&mut self, signal: Signal) -> Result<()> {
         self.cluster.signal(0, signal)?;
-        self.cluster.wait_for_end(0).await?;
+        self.cluster.wait_for_end(0).await
+    }
+
+    /// Starts it again. Returns the time from the start to a linearizable read.
+    pub(super) async fn start_again(&mut self) -> Result<Duration> {
         let started = Instant::now();
         self.cluster.rerun(0)?;
         self.wait_for_listener().await?;
@@ -162,6 +166,11 @@ impl Server {
 
     /// Runs `quorate bench` and returns its report. The keys stay.
     pub(super) async fn bench(&self, target: Target, arguments: &str) -> Result<Value> {
+        let mut bench = self.bench_command(target, arguments).await?;
+        serde_json::from_str(&workspace::output(&mut bench)?).context("the report of bench")
+    }
+
+    pub(super) async fn bench_command(&self, target: Target, arguments: &str) -> Result<Command> {
         let (leader, count) = (self.cluster.wait_for_leader().await?, self.cluster.members.len());
         let (scheme, members) = match target {
             Target::All | Target::Proxy => ("http", (0..count).collect()),
@@ -184,7 +193,7 @@ impl Server {
         ]);
         bench.args(endpoints.map(|endpoint| format!("--endpoints={endpoint}")));
         bench.args(self.pids().map(|pid| format!("--server-pids={pid}")));
-        serde_json::from_str(&workspace::output(&mut bench)?).context("the report of bench")
+        Ok(bench)
     }
 
     /// Writes `count` keys, numbered with twelve digits, in transactions.

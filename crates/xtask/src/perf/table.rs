@@ -1,5 +1,6 @@
 //! Figures of the reference and the subject, side by side.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -13,6 +14,8 @@ pub(super) type Row = (String, Vec<f64>);
 pub(super) struct Table {
     headings: &'static [&'static str],
     pub(super) servers: [String; 2],
+    /// Whether there is no reference.
+    is_alone: bool,
     /// Names, with each figure for both servers.
     rows: Vec<(String, Vec<[f64; 2]>)>,
 }
@@ -21,7 +24,13 @@ impl Table {
     pub(super) fn new(headings: &'static [&'static str], pair: &Pair) -> Self {
         let reference =
             if pair[0].is_ours { "reference" } else { &format!("etcd {}", pair[0].version) };
-        Self { headings, servers: [reference.to_owned(), "Quorate".to_owned()], rows: Vec::new() }
+        let is_alone = Rc::ptr_eq(&pair[0], &pair[1]);
+        Self {
+            headings,
+            is_alone,
+            servers: [reference.to_owned(), "Quorate".to_owned()],
+            rows: Vec::new(),
+        }
     }
 
     /// Adds the rows that `measure` returns for the reference (0), and then for the subject (1).
@@ -29,7 +38,8 @@ impl Table {
         &mut self,
         mut measure: impl AsyncFnMut(usize) -> Result<Vec<Row>>,
     ) -> Result<()> {
-        let (reference, subject) = (measure(0).await?, measure(1).await?);
+        let reference = measure(0).await?;
+        let subject = if self.is_alone { reference.clone() } else { measure(1).await? };
         ensure!(reference.len() == subject.len(), "the servers have different rows");
         for ((name, reference), (_, subject)) in reference.into_iter().zip(subject) {
             let figures = reference.into_iter().zip(subject).map(Into::into).collect();
@@ -50,6 +60,19 @@ impl Table {
 
     pub(super) fn markdown(&self) -> String {
         let line = |cells: Vec<String>| format!("| {} |", cells.join(" | "));
+        if self.is_alone {
+            let rule = format!("|---|{}", "--:|".repeat(self.headings.len() - 1));
+            let rows = self.rows.iter().map(|(name, figures)| {
+                line(
+                    [name.clone()]
+                        .into_iter()
+                        .chain(figures.iter().map(|both| rounded(both[1])))
+                        .collect(),
+                )
+            });
+            let head = [format!("| {} |", self.headings.join(" | ")), rule];
+            return head.into_iter().chain(rows).collect::<Vec<_>>().join("\n");
+        }
         let [reference, subject] = &self.servers;
         let mut headings = vec![self.headings[0].to_owned()];
         for heading in &self.headings[1..] {
@@ -102,6 +125,9 @@ mod tests {
 | load | µs: etcd | Quorate | ratio | rate: etcd | Quorate |
 |---|--:|--:|--:|--:|--:|
 | put | 200 | 50.0 | **0.25** | 1,234,567 | 0.13 |";
-        assert_eq!(Table { headings: &["load", "µs", "rate"], servers, rows }.markdown(), expected);
+        assert_eq!(
+            Table { headings: &["load", "µs", "rate"], is_alone: false, servers, rows }.markdown(),
+            expected
+        );
     }
 }

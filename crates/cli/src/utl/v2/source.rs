@@ -82,8 +82,9 @@ impl Source {
             }
             return Ok((self.store, backend, 0));
         };
-        let backend = machine::import(&self.disk, database, &beside, &path, options)?;
-        let mut machine = Machine::recover(backend.clone(), machine::Options::default())?;
+        let imported = machine::import(&self.disk, database, &beside, &path, options)?;
+        let backend = imported.backend.clone();
+        let mut machine = imported.recover(machine::Options::default())?;
         self.replay(|entry| apply(&mut machine, entry))?;
         machine.commit()?;
         let revision = machine.reader().revision();

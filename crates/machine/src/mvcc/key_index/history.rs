@@ -16,10 +16,11 @@
 //! | further changes      | tokens | main relative to the change before                  |
 //!
 //! A token is a flagged varint (main difference; bit 0 tombstone, bit 1 more follows) and, if so flagged, a varint
-//! (sub × 2, and 1 if the record has a lease).
+//! (sub × 2, and 1 if the record has a lease). The lease follows in 8 bytes, little-endian.
 
 use std::ops::ControlFlow;
 
+use bytes::Buf as _;
 use slab::Slab;
 
 use super::{Found, varint};
@@ -58,7 +59,7 @@ pub(super) struct Change {
 /// The effect of a change on its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    Put { has_lease: bool },
+    Put { lease: i64 },
     Tombstone,
 }
 
@@ -81,11 +82,16 @@ impl Change {
         self.kind == Kind::Tombstone
     }
 
+    /// Returns the lease that the key has after it, or 0.
+    pub(super) fn lease(&self) -> i64 {
+        self.found().map_or(0, |found| found.lease)
+    }
+
     /// What a reader sees if this is the last change visible to it.
     pub(super) fn found(&self) -> Option<Found> {
         let Self { revision: modified, created, version, kind } = *self;
         match kind {
-            Kind::Put { has_lease } => Some(Found { modified, created, version, has_lease }),
+            Kind::Put { lease } => Some(Found { modified, created, version, lease }),
             Kind::Tombstone => None,
         }
     }
@@ -106,6 +112,11 @@ pub(super) struct Packed {
 }
 
 impl Packed {
+    /// Makes an empty one that need not grow for an inline history and one more change.
+    pub(super) fn with_room() -> Self {
+        Self { flags: 0, bytes: Vec::with_capacity(2 * INLINE_BYTES_MAX) }
+    }
+
     /// Becomes the history with only the change `first`.
     pub(super) fn start(&mut self, first: &Change) {
         self.bytes.clear();
@@ -473,17 +484,20 @@ fn write_first(out: &mut Vec<u8>, first: &Change) -> u8 {
 
 fn write_token(out: &mut Vec<u8>, base: i64, change: &Change) {
     let Revision { main, sub } = change.revision;
-    let (tombstone, has_lease) = match change.kind {
-        Kind::Put { has_lease } => (0, has_lease),
-        Kind::Tombstone => (TOMBSTONE, false),
+    let (tombstone, lease) = match change.kind {
+        Kind::Put { lease } => (0, lease),
+        Kind::Tombstone => (TOMBSTONE, 0),
     };
     // A sub revision is never negative, also not one from the disk: see `KeyIndex::restore`.
-    let more = sub.cast_unsigned() << 1 | u64::from(has_lease);
+    let more = sub.cast_unsigned() << 1 | u64::from(lease != 0);
     let flags = tombstone | if more == 0 { 0 } else { HAS_MORE };
     // Wraps because the create revision comes unchecked from the disk.
     varint::write_flagged(out, flags, main.wrapping_sub(base).cast_unsigned());
     if more != 0 {
         varint::write(out, more);
+    }
+    if lease != 0 {
+        out.extend(lease.to_le_bytes());
     }
 }
 
@@ -492,6 +506,11 @@ fn read_token(bytes: &[u8], at: &mut usize, base: i64) -> (Revision, Kind) {
     let (flags, main) = varint::read_flagged(bytes, at);
     let more = if flags & HAS_MORE == 0 { 0 } else { varint::read(bytes, at) };
     let revision = Revision::new(base.wrapping_add(main.cast_signed()), (more >> 1).cast_signed());
+    let mut lease = 0;
+    if more & 1 != 0 {
+        lease = (&bytes[*at..]).get_i64_le();
+        *at += size_of::<i64>();
+    }
     let is_put = flags & TOMBSTONE == 0;
-    (revision, if is_put { Kind::Put { has_lease: more & 1 != 0 } } else { Kind::Tombstone })
+    (revision, if is_put { Kind::Put { lease } } else { Kind::Tombstone })
 }

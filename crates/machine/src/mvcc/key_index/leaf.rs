@@ -16,10 +16,12 @@
 use std::cmp::Ordering;
 use std::ops::{ControlFlow, Range};
 
-use super::history::{ALIVE, Change, Histories, Kind, Packed, Rest, Stored};
+use prost::encoding::{encode_varint, encoded_len_varint};
+
+use super::history::{ALIVE, Change, Histories, Kind, Packed, Rest, SPILLED, Stored};
 use super::sweep::Sweep;
 use super::varint;
-use super::{ChangeVisitor, Count, Found, Visit};
+use super::{ChangeVisitor, Count, Found, LeasedKeys, Visit};
 use crate::revision::Revision;
 
 /// Maximum size of a leaf, without its first key (which may be long, and is then the prefix of the
@@ -38,6 +40,16 @@ const FLAGS: u64 = (1 << FLAG_BITS) - 1;
 pub(super) struct Leaf {
     bytes: Vec<u8>,
     keys: usize,
+}
+
+/// What is saved with a leaf, so that loading most leaves only copies them.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Summary {
+    pub(super) keys: usize,
+    /// The number of existing keys.
+    pub(super) live: usize,
+    /// Whether no key has a lease or a spilled history.
+    pub(super) is_plain: bool,
 }
 
 /// Offsets of the parts of an entry.
@@ -121,7 +133,7 @@ impl Leaf {
         write: Write,
         histories: &mut Histories,
     ) -> Written {
-        let mut packed = Packed::default();
+        let mut packed = Packed::with_room();
         match self.search(key) {
             Slot::Present(entry) => {
                 let stored = self.stored(&entry);
@@ -155,8 +167,24 @@ impl Leaf {
         }
     }
 
+    /// Returns what [`Leaf::load`] has to know beside the bytes.
+    pub(super) fn summary(&self, histories: &Histories) -> Summary {
+        let mut summary = Summary { keys: self.keys, live: 0, is_plain: true };
+        for entry in self.entries(0) {
+            summary.live += usize::from(entry.flags & ALIVE != 0);
+            // A history with a lease is longer than the lease's id.
+            let has_lease = entry.end - entry.history > size_of::<i64>()
+                && histories.last(self.stored(&entry)).lease() != 0;
+            summary.is_plain &= entry.flags & SPILLED == 0 && !has_lease;
+        }
+        summary
+    }
+
     /// Appends all entries as stored, but with long histories inline.
-    pub(super) fn save(&self, histories: &Histories, out: &mut Vec<u8>) {
+    pub(super) fn save(&self, summary: Summary, histories: &Histories, out: &mut Vec<u8>) {
+        if summary.is_plain {
+            return out.extend_from_slice(&self.bytes);
+        }
         for entry in self.entries(0) {
             let stored = self.stored(&entry);
             match histories.inline(stored) {
@@ -169,19 +197,28 @@ impl Leaf {
         }
     }
 
-    /// Makes a leaf from the output of [`Leaf::save`].
-    pub(super) fn load(bytes: &[u8], histories: &mut Histories) -> Self {
-        let mut leaf = Self { bytes: bytes.to_vec(), keys: 0 };
-        let mut next = 0;
-        let mut packed = Packed::default();
-        while next < leaf.bytes.len() {
-            let entry = leaf.entry(next);
-            leaf.keys += 1;
-            next = entry.end;
+    /// Makes a leaf from the output of [`Leaf::save`], and adds its keys with a lease to `leased`.
+    pub(super) fn load(
+        bytes: &[u8],
+        summary: Summary,
+        histories: &mut Histories,
+        leased: &mut LeasedKeys,
+    ) -> Self {
+        let mut leaf =
+            Self { bytes: Vec::with_capacity(size_class(bytes.len())), keys: summary.keys };
+        leaf.bytes.extend_from_slice(bytes);
+        let (mut next, mut key, mut packed) = (0, Vec::new(), Packed::default());
+        while !summary.is_plain && next < leaf.bytes.len() {
+            let mut entry = leaf.entry(next);
             if histories.spill_long(leaf.stored(&entry), &mut packed) {
                 leaf.set_history(&entry, &packed);
-                next = leaf.entry(entry.start).end;
+                entry = leaf.entry(next);
             }
+            key.truncate(entry.shared);
+            key.extend_from_slice(leaf.suffix(&entry));
+            let lease = histories.last(leaf.stored(&entry)).lease();
+            leased.extend((lease != 0).then(|| (key.as_slice().into(), lease)));
+            next = entry.end;
         }
         leaf.fit();
         leaf
@@ -456,9 +493,9 @@ impl Leaf {
 
     fn set_history(&mut self, entry: &Entry, packed: &Packed) {
         self.splice(entry.history..entry.end, &packed.bytes);
-        let mut header = Vec::with_capacity(2);
-        write_header(&mut header, packed.flags, packed.bytes.len());
-        self.splice(entry.header.clone(), &header);
+        let (fields, mut header) = (header_fields(packed.flags, packed.bytes.len()), [0; 10]);
+        encode_varint(fields, &mut &mut header[..]);
+        self.splice(entry.header.clone(), &header[..encoded_len_varint(fields)]);
     }
 
     /// Replaces `range` by `with`.
@@ -536,13 +573,13 @@ impl Leaf {
 fn write_entry(out: &mut Vec<u8>, shared: usize, suffix: &[u8], stored: Stored<'_>) {
     varint::write_len(out, shared);
     varint::write_len(out, suffix.len());
-    write_header(out, stored.flags, stored.bytes.len());
+    varint::write(out, header_fields(stored.flags, stored.bytes.len()));
     out.extend_from_slice(suffix);
     out.extend_from_slice(stored.bytes);
 }
 
-fn write_header(out: &mut Vec<u8>, flags: u8, history_len: usize) {
-    varint::write(out, (history_len as u64) << FLAG_BITS | u64::from(flags));
+fn header_fields(flags: u8, history_len: usize) -> u64 {
+    (history_len as u64) << FLAG_BITS | u64::from(flags)
 }
 
 #[inline]

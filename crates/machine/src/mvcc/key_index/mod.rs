@@ -28,7 +28,7 @@ mod tests;
 use std::ops::ControlFlow;
 
 pub(crate) use keep::{Keep, KeepCursor};
-pub(crate) use saved::Loader;
+pub(crate) use saved::{LeasedKeys, Loader};
 pub(crate) use sweep::Sweep;
 
 use crate::revision::Revision;
@@ -56,8 +56,8 @@ pub(crate) struct Found {
     pub(crate) created: i64,
     /// Puts since then, that one included.
     pub(crate) version: i64,
-    /// Whether the last put attached the key to a lease.
-    pub(crate) has_lease: bool,
+    /// The lease that the last put attached the key to, or 0.
+    pub(crate) lease: i64,
 }
 
 /// The result of a put.
@@ -93,8 +93,8 @@ pub(crate) struct Restored<'a> {
     pub(crate) version: i64,
     /// Whether this is a tombstone.
     pub(crate) tombstone: bool,
-    /// Whether the record names a lease; false for a tombstone.
-    pub(crate) has_lease: bool,
+    /// The record's lease, or 0; ignored for a tombstone.
+    pub(crate) lease: i64,
 }
 
 /// Records were not read in ascending order of revision, or one is negative: the backend is
@@ -158,12 +158,12 @@ struct Count<'a> {
 }
 
 impl KeyIndex {
-    /// Writes a put; `has_lease` says whether its record names a lease. `revision` must be above
+    /// Writes a put whose record has `lease`, or 0. `revision` must be above
     /// all earlier ones.
-    pub(crate) fn put(&mut self, key: &[u8], revision: Revision, has_lease: bool) -> Put {
+    pub(crate) fn put(&mut self, key: &[u8], revision: Revision, lease: i64) -> Put {
         self.check(revision);
         self.newest = revision;
-        let kind = Kind::Put { has_lease };
+        let kind = Kind::Put { lease };
         let written = self.write(key, revision, Write::Live(kind));
         let before = written.before.and_then(|change| change.found());
         let after = written.after.unwrap_or_else(|| Change::first(revision, kind));
@@ -188,7 +188,7 @@ impl KeyIndex {
     /// and version, because earlier ones may have been compacted. A tombstone of a deleted key is
     /// ignored, and so are changes that the history already has.
     pub(crate) fn restore(&mut self, record: Restored<'_>) -> Result<(), OutOfOrder> {
-        let Restored { key, revision, created, version, tombstone, has_lease } = record;
+        let Restored { key, revision, created, version, tombstone, lease } = record;
         if revision <= self.newest && self.newest != Revision::default()
             || revision.main < 0
             || revision.sub < 0
@@ -196,7 +196,7 @@ impl KeyIndex {
             return Err(OutOfOrder { revision, newest: self.newest });
         }
         self.newest = revision;
-        let kind = if tombstone { Kind::Tombstone } else { Kind::Put { has_lease } };
+        let kind = if tombstone { Kind::Tombstone } else { Kind::Put { lease } };
         let first = Change { revision, created, version, kind };
         self.write(key, revision, Write::Restored { first });
         Ok(())

@@ -3,9 +3,12 @@
 use std::ops::ControlFlow;
 
 use super::history::Histories;
-use super::leaf::Leaf;
+use super::leaf::{Leaf, Summary};
 use super::tree::Child;
 use super::{KeyIndex, Revision, varint};
+
+/// Keys with their leases.
+pub(crate) type LeasedKeys = Vec<(Box<[u8]>, i64)>;
 
 /// Builds an index from the output of [`KeyIndex::save`].
 #[derive(Debug, Default)]
@@ -13,6 +16,7 @@ pub(crate) struct Loader {
     leaves: Vec<Child>,
     histories: Histories,
     keys: usize,
+    leased: LeasedKeys,
 }
 
 impl KeyIndex {
@@ -31,10 +35,13 @@ impl KeyIndex {
             }
             keys += leaf.keys().max(1);
             bytes.clear();
-            leaf.save(&self.histories, &mut bytes);
+            let summary = leaf.summary(&self.histories);
+            leaf.save(summary, &self.histories, &mut bytes);
             varint::write_len(out, low.len());
             out.extend_from_slice(low);
             varint::write(out, newest.cast_unsigned());
+            varint::write_len(out, summary.keys);
+            varint::write_len(out, summary.live << 1 | usize::from(summary.is_plain));
             varint::write_len(out, bytes.len());
             out.extend_from_slice(&bytes);
             ControlFlow::Continue(())
@@ -55,17 +62,20 @@ impl Loader {
         while at < bytes.len() {
             let low = take(bytes, &mut at);
             let newest = varint::read(bytes, &mut at).cast_signed();
-            let leaf = Leaf::load(take(bytes, &mut at), &mut self.histories);
+            let (keys, live) = (varint::read_len(bytes, &mut at), varint::read_len(bytes, &mut at));
+            let summary = Summary { keys, live: live >> 1, is_plain: live & 1 == 1 };
+            let leaf =
+                Leaf::load(take(bytes, &mut at), summary, &mut self.histories, &mut self.leased);
             self.keys += leaf.keys();
-            self.leaves.push(Child::of_leaf((low.into(), leaf), newest));
+            self.leaves.push(Child::of_leaf(low.into(), summary.live, newest, leaf));
         }
     }
 
     /// Returns the index, ready for all changes after main revision `at`.
-    pub(crate) fn finish(self, at: i64) -> KeyIndex {
-        let Self { leaves, histories, keys } = self;
+    pub(crate) fn finish(self, at: i64) -> (KeyIndex, LeasedKeys) {
+        let Self { leaves, histories, keys, leased } = self;
         let newest = Revision::new(at, i64::MAX);
-        KeyIndex { root: Child::of_leaves(leaves), histories, newest, keys }
+        (KeyIndex { root: Child::of_leaves(leaves), histories, newest, keys }, leased)
     }
 }
 

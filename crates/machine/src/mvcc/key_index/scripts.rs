@@ -39,7 +39,7 @@ impl Script {
     /// `put <key> <revision>`
     fn put(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String, Box<dyn Error>> {
         let (key, revision) = (position(args)?, revision(position(args)?)?);
-        let Put { created, version, previous } = self.index.put(key.as_bytes(), revision, false);
+        let Put { created, version, previous } = self.index.put(key.as_bytes(), revision, 0);
         let previous = previous.map_or_else(|| "none".into(), text);
         Ok(format!("created {created}, version {version}, previous {previous}\n"))
     }
@@ -57,8 +57,8 @@ impl Script {
         let created: Option<i64> = args.take_key("created").map(str::parse).transpose()?;
         let version = args.take_key("version").map(str::parse).transpose()?.unwrap_or_default();
         let (tombstone, created) = (created.is_none(), created.unwrap_or_default());
-        let has_lease = false;
-        let record = Restored { key, revision, created, version, tombstone, has_lease };
+        let lease = 0;
+        let record = Restored { key, revision, created, version, tombstone, lease };
         Ok(match self.index.restore(record) {
             Ok(()) => String::new(),
             Err(refusal) => format!("refused: {refusal}\n"),

@@ -10,9 +10,9 @@ use super::*;
 /// The revision that sees everything.
 const CURRENT: Revision = Revision::end_of(i64::MAX);
 
-/// Which puts of these tests attach their key to a lease.
-fn has_lease(put: Revision) -> bool {
-    (put.main + put.sub) % 3 == 0
+/// The lease of a put in these tests: none, or one with either sign.
+fn lease(put: Revision) -> i64 {
+    [put.main, 0, 0, -1, 0, 0][usize::try_from((put.main + put.sub) % 6).unwrap()]
 }
 
 /// The generations of one key, as etcd keeps them: plain lists.
@@ -66,7 +66,7 @@ impl Model {
             modified,
             created: generation.created,
             version: generation.first_version + i64::try_from(seen).unwrap() - 1,
-            has_lease: has_lease(modified),
+            lease: lease(modified),
         })
     }
 
@@ -130,7 +130,7 @@ impl Pair {
     }
 
     fn put(&mut self, key: &[u8], revision: Revision) {
-        let put = self.index.put(key, revision, has_lease(revision));
+        let put = self.index.put(key, revision, lease(revision));
         assert_eq!(put, self.model.put(key, revision));
     }
 
@@ -392,7 +392,7 @@ fn deleting_everything_gives_the_memory_back() {
     for round in 0..40 {
         for key in keys.iter().skip(round % 2) {
             main += 1;
-            index.put(key, Revision::new(main, 0), false);
+            index.put(key, Revision::new(main, 0), 0);
         }
     }
     assert!(index.memory_bytes() > 20_000 * 40, "histories have been spilled");
@@ -423,7 +423,7 @@ fn a_key_written_once_costs_little_more_than_what_it_does_not_share() {
         let mut index = KeyIndex::default();
         for (key, main) in std::iter::zip(&keys, 2..) {
             assert_eq!(key.len(), 41);
-            index.put(key, Revision::new(main, 0), false);
+            index.put(key, Revision::new(main, 0), 0);
         }
         let bytes = index.memory_bytes() / KEYS;
         assert!(bytes <= bytes_max, "{bytes} bytes per key");
@@ -537,11 +537,7 @@ fn writes_between_the_chunks_of_a_pass_do_not_disturb_it() {
 fn a_reader_stops_and_goes_on_behind_the_last_key() {
     let mut index = KeyIndex::default();
     for main in 0..1_000_i64 {
-        index.put(
-            format!("{:x}", main * 7_919 % 1_009).as_bytes(),
-            Revision::new(main + 2, 0),
-            false,
-        );
+        index.put(format!("{:x}", main * 7_919 % 1_009).as_bytes(), Revision::new(main + 2, 0), 0);
     }
     let whole = range(&index, b"", End::Unbounded, CURRENT);
     let (mut pieces, mut start) = (Vec::new(), Vec::new());
@@ -570,7 +566,7 @@ fn reads_of_the_past_look_at_few_keys_at_once() {
     let mut index = KeyIndex::default();
     // All keys but one are younger than what is read: none of them is visited.
     for (number, main) in std::iter::zip(0..KEYS, 2..) {
-        index.put(format!("{number:06}").as_bytes(), Revision::new(main, 0), false);
+        index.put(format!("{number:06}").as_bytes(), Revision::new(main, 0), 0);
     }
     let mut pieces = 0;
     let mut seen = 0;
@@ -620,10 +616,8 @@ fn a_restored_index_answers_like_the_one_it_was_read_from() {
     let mut restored = KeyIndex::default();
     for (&revision, (key, found)) in &records {
         let (created, version) = found.map_or((0, 0), |found| (found.created, found.version));
-        let (tombstone, has_lease) = (found.is_none(), found.is_some_and(|found| found.has_lease));
-        restored
-            .restore(Restored { key, revision, created, version, tombstone, has_lease })
-            .unwrap();
+        let (tombstone, lease) = (found.is_none(), found.map_or(0, |found| found.lease));
+        restored.restore(Restored { key, revision, created, version, tombstone, lease }).unwrap();
     }
     for at in (at..=pair.main).map(Revision::end_of) {
         let all = range(&restored, b"", End::Unbounded, at);
@@ -662,12 +656,12 @@ fn an_index_that_is_written_to_while_it_is_saved_comes_back_whole() {
         loader.add(&leaves);
         (0..100).for_each(|_| change(&mut pair));
     }
-    let mut index = loader.finish(at);
+    let (mut index, _leased) = loader.finish(at);
     for (key, revision, found) in later.iter().filter(|(_, revision, _)| revision.main > at) {
         let (created, version) = found.map_or((0, 0), |found| (found.created, found.version));
         let (key, revision, tombstone) = (&key[..], *revision, found.is_none());
-        let has_lease = !tombstone && has_lease(revision);
-        let restored = Restored { key, revision, created, version, tombstone, has_lease };
+        let lease = if tombstone { 0 } else { lease(revision) };
+        let restored = Restored { key, revision, created, version, tombstone, lease };
         index.restore(restored).expect("in order");
     }
     pair.index = index;
@@ -686,7 +680,7 @@ fn damaged_records_are_refused_or_held_as_they_are() {
         created,
         version,
         tombstone: false,
-        has_lease: false,
+        lease: 0,
     };
     index.restore(record(5, 1, i64::MAX, i64::MAX)).unwrap();
     for refused in
@@ -710,7 +704,7 @@ fn a_cursor_finds_each_survivor_once_it_is_asked_for() {
     for main in 2..30_000_i64 {
         for sub in 0..i64::try_from(1 + random.below(3)).unwrap() {
             let revision = Revision::new(main * 1_000, sub);
-            index.put(format!("{}", random.below(1 << 30)).as_bytes(), revision, false);
+            index.put(format!("{}", random.below(1 << 30)).as_bytes(), revision, 0);
             kept.insert(revision);
         }
     }

@@ -88,7 +88,7 @@ impl Child {
                 let place = written.inserted.unwrap_or(Place::Between);
                 // It is unknown which half of the leaf has changed last.
                 let newest = self.newest.max(revision.main);
-                let split = leaf.is_overfull().then(|| Self::of_leaf(leaf.split(place), newest));
+                let split = leaf.is_overfull().then(|| Self::of_split(leaf.split(place), newest));
                 (written, split)
             }
             Node::Branch(branch) => {
@@ -265,8 +265,12 @@ impl Child {
         level.pop().unwrap_or_default()
     }
 
-    pub(super) fn of_leaf((low, leaf): (Box<[u8]>, Leaf), newest: i64) -> Self {
-        Self { low, live: leaf.live(), newest, node: Node::Leaf(leaf) }
+    fn of_split((low, leaf): (Box<[u8]>, Leaf), newest: i64) -> Self {
+        Self::of_leaf(low, leaf.live(), newest, leaf)
+    }
+
+    pub(super) fn of_leaf(low: Box<[u8]>, live: usize, newest: i64, leaf: Leaf) -> Self {
+        Self { low, live, newest, node: Node::Leaf(leaf) }
     }
 
     fn of_branch(children: Vec<Self>) -> Self {

@@ -42,6 +42,7 @@ fn each_workload_counts_its_operations_and_leaves_only_the_keys_of_others() {
         ("put --keys 6000", &[("put", 40)][..]),
         ("get --keys 150 --serializable", &[("get", 40)]),
         ("txn --keys 5 --threads 2", &[("txn", 40)]),
+        ("fill --keys 250 --objects", &[("writing keys", 3)]),
         ("list --keys 150 --limit 60", &[("list", 40)]),
         ("watch --watchers 11", &[("event", 440), ("put", 40)]),
         ("lease --keys 7 --rate 500", &[("keep-alive", 40)]),
@@ -53,6 +54,22 @@ fn each_workload_counts_its_operations_and_leaves_only_the_keys_of_others() {
     }
     assert_eq!(ctl.keys(), ["/quorate-bench/other"]);
     assert_eq!(ctl.ok("lease list"), "found 0 leases\n");
+}
+
+#[test]
+fn a_run_uses_and_keeps_the_keys_of_an_earlier_one() {
+    let server = Setup::new().start();
+    let (ctl, store) = (Ctl::at(server.url()), "--keys 70 --value-bytes 500 --objects -w json");
+    let filled: Value =
+        serde_json::from_str(&ctl.bench().ok(&format!("fill --keep {store}"))).unwrap();
+    let prefix = filled["prefix"].as_str().unwrap();
+    for workload in ["txn", "get"] {
+        let report = ctl.bench().ok(&format!("{workload} --total 200 --reuse {prefix} {store}"));
+        assert_eq!(counts(&report), [(workload.to_owned(), 200)]);
+    }
+    let refused = ctl.bench().start(&format!("txn --reuse /other/ {store}")).wait();
+    assert!(refused.err.contains("--reuse needs the prefix"), "{refused:?}");
+    assert_eq!(ctl.keys().len(), 70);
 }
 
 #[test]

@@ -263,7 +263,10 @@ fn a_power_cut_loses_nothing_acknowledged_and_leaves_nothing_half_done() {
         disk.0.lock().operations_left = 0;
         let found = disk.after_crash(&mut random);
         // With and without trust in what the engine saved about itself.
-        let options = Options { verify_on_open: seed % 2 == 0, ..Options::default() };
+        let options = Options {
+            verified_bytes_max: if seed % 4 == 0 { u64::MAX } else { 0 },
+            ..Options::default()
+        };
         let reopened = Backend::open(Arc::new(found.clone()), path(), TABLES, options);
         let backend = reopened.unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
         let model = contents(&backend).unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));

@@ -88,79 +88,125 @@ fn assert_damage_is_found(make_ready: impl Fn(&Backend)) {
     assert!(found > 10, "only {found}");
 }
 
-#[test]
-fn after_an_orderly_end_damage_in_any_block_is_found_by_opening() {
+/// Returns the database and its checksums as a killed process leaves them, and their content.
+fn killed() -> ([Vec<u8>; 2], Model) {
     let disk = MemDisk::new();
-    let (backend, model) = filled(&disk);
-    backend.finish().unwrap();
-    assert!(backend.commit(&WriteBatch::new(vec![(META, put("more", "x"))])).is_err());
-    assert_eq!(contents(&backend).unwrap(), model, "readers go on");
-    drop(backend);
-    let database = disk.contents(path()).unwrap();
-    let sums = disk.contents(&saved_sums::path_for(path())).unwrap();
+    let (_running, model) = filled(&disk);
+    ([path(), &saved_sums::path_for(path())].map(|path| disk.contents(path).unwrap()), model)
+}
+
+fn disk_with(database: &[u8], sums: &[u8]) -> MemDisk {
+    let disk = MemDisk::new();
+    disk.insert(path(), database.to_vec());
+    disk.insert(&saved_sums::path_for(path()), sums.to_vec());
+    disk
+}
+
+fn open_as_large(disk: &MemDisk) -> Result<Backend, Fault> {
+    let options = Options { verified_bytes_max: 0, step_bytes: 50_000, ..Options::default() };
+    Backend::open(Arc::new(disk.clone()), path(), TABLES, options)
+}
+
+fn scrub(backend: &Backend) -> Result<(), Fault> {
+    while !backend.scrub_step()? {}
+    Ok(())
+}
+
+/// Damages a value of the third commit, which opening does not need.
+fn with_damaged_value(mut database: Vec<u8>) -> Vec<u8> {
+    let mut stored = Vec::new();
+    record::encode(&2200_u32.to_be_bytes(), &[9; 120], &mut stored);
+    while let Some(at) = database.windows(stored.len()).position(|part| part == stored) {
+        database[at + 50] ^= 1;
+    }
+    database
+}
+
+#[test]
+fn after_a_crash_a_damaged_block_is_found_by_the_scrub_if_a_read_would_find_it() {
+    let ([database, sums], model) = killed();
     let mut found = 0;
-    for at in (4096 + 77..database.len()).step_by(4096) {
+    for at in (4096 + 2..database.len()).step_by(4096) {
         let mut bytes = database.clone();
-        bytes[at] ^= 4;
-        let damaged = MemDisk::new();
-        damaged.insert(path(), bytes);
-        damaged.insert(&saved_sums::path_for(path()), sums.clone());
-        let saved = saved_sums::load(&damaged, path()).unwrap().expect("of this file");
-        let file = damaged.open(path(), OpenMode::Read).unwrap();
-        let is_known = saved.sums()[at / 4096] != 0;
-        assert_eq!(saved.match_file(&*file).unwrap(), !is_known, "byte {at}");
-        let result = open(damaged).map(|backend| contents(&backend).expect("it was verified"));
-        found += u32::from(assert_right_or_fault(result, &model, &format!("byte {at}")));
+        bytes[at] ^= 0x40;
+        let Ok(backend) = open_as_large(&disk_with(&bytes, &sums)) else { continue };
+        let is_found = scrub(&backend).is_err();
+        assert_eq!(
+            is_found,
+            assert_right_or_fault(contents(&backend), &model, "read"),
+            "byte {at}"
+        );
+        found += u32::from(is_found);
     }
-    assert!(found > 10, "only {found}");
-    // The saved checksums are invalid after the file was opened for writing.
-    assert_eq!(contents(&open(disk.clone()).unwrap()).unwrap(), model);
-    assert!(saved_sums::load(&disk, path()).unwrap().is_none());
+    assert!(found > 50, "only {found} blocks were left to the scrub");
 }
 
 #[test]
-fn damaged_sums_do_not_count() {
-    let disk = MemDisk::new();
-    let (backend, model) = filled(&disk);
-    backend.finish().unwrap();
+fn after_the_scrub_has_found_damage_commits_work_and_opening_fails() {
+    let ([database, sums], _) = killed();
+    let disk = disk_with(&with_damaged_value(database), &sums);
+    // Opening, closing and stopping keep the checksums usable.
+    drop(open_as_large(&disk).unwrap());
+    open_as_large(&disk).unwrap().finish();
+    let backend = open_as_large(&disk).unwrap();
+    assert!(matches!(scrub(&backend), Err(Fault::Damaged { .. })));
+    commit(&backend, vec![(META, put("alarm", "raised"))]);
     drop(backend);
-    let saved = disk.contents(&saved_sums::path_for(path())).unwrap();
-    for at in (0..saved.len()).step_by(3) {
-        let mut damaged = saved.clone();
-        damaged[at] ^= 1;
-        disk.insert(&saved_sums::path_for(path()), damaged);
-        assert!(saved_sums::load(&disk, path()).unwrap().is_none(), "byte {at}");
-    }
-    disk.insert(&saved_sums::path_for(path()), saved[..saved.len() - 4].to_vec());
-    assert_eq!(contents(&open(disk).unwrap()).unwrap(), model);
+    assert!(matches!(open_as_large(&disk), Err(Fault::Damaged { .. })));
 }
 
 #[test]
-fn a_flipped_bit_in_a_value_is_found_without_verification_too() {
-    let disk = MemDisk::new();
-    let backend = open(disk.clone()).unwrap();
-    let value = "a value that can be found in the file";
-    commit(&backend, vec![(KEY, put("key", value))]);
-    drop(backend);
-    let mut bytes = disk.contents(path()).unwrap();
-    let places: Vec<_> =
-        (0..bytes.len()).filter(|at| bytes[*at..].starts_with(value.as_bytes())).collect();
-    assert!(!places.is_empty(), "the value is stored as it is");
-    for place in places {
-        bytes[place] = b'A';
+fn without_usable_checksums_opening_checks_everything() {
+    let ([database, sums], model) = killed();
+    let damaged = with_damaged_value(database.clone());
+    let later = disk_with(&database, &sums);
+    drop(open_as_large(&later).unwrap());
+    let of_later_commit = later.contents(&saved_sums::path_for(path())).unwrap();
+    let mut unusable = vec![of_later_commit, Vec::new(), sums[..512].to_vec()];
+    unusable.extend((0..1024).step_by(73).map(|at| {
+        let mut flipped = sums.clone();
+        flipped[at] ^= 1;
+        flipped
+    }));
+    for sums in unusable {
+        assert!(open_as_large(&disk_with(&damaged, &sums)).is_err());
+        assert_eq!(contents(&open_as_large(&disk_with(&database, &sums)).unwrap()).unwrap(), model);
     }
-    disk.insert(path(), bytes);
-    let options = Options { verify_on_open: false, ..Options::default() };
-    let backend = Backend::open(Arc::new(disk), path(), TABLES, options).unwrap();
+}
+
+#[test]
+fn checksums_follow_a_defragmentation() {
+    let disk = MemDisk::new();
+    filled(&disk).0.defragment().unwrap();
+    disk.insert(path(), with_damaged_value(disk.contents(path()).unwrap()));
+    assert!(scrub(&open_as_large(&disk).unwrap()).is_err());
+}
+
+#[test]
+fn a_value_that_was_damaged_before_it_was_written_is_found_by_its_own_checksum() {
+    let backend = open(MemDisk::new()).unwrap();
+    let engine = backend.engine();
+    let mut write = engine.begin(path()).unwrap();
+    write.table(0).unwrap().0.insert(&b"key"[..], &b"sum?value"[..]).unwrap();
+    write.commit().unwrap();
+    commit(&backend, vec![(META, put("new", "view"))]);
     let reader = backend.reader().unwrap();
     let fault = reader.get(KEY, b"key").unwrap_err().to_string();
     assert!(fault.contains("checksum mismatch in table key, key 6b6579"), "{fault}");
     assert!(reader.range(KEY, ..).next().unwrap().is_err());
     assert!(reader.last(KEY).is_err());
     assert!(reader.scan(KEY, .., |_, _| ControlFlow::Continue(())).is_err());
-    assert!(backend.defragment().is_err());
+    assert!(backend.defragment().is_err() && scrub(&backend).is_err());
     // The file of before stays in use.
     commit(&backend, vec![(META, put("still", "here"))]);
+}
+
+#[test]
+fn a_finished_backend_is_read_but_not_changed() {
+    let (backend, model) = filled(&MemDisk::new());
+    backend.finish();
+    assert!(backend.commit(&WriteBatch::new(vec![(META, put("more", "x"))])).is_err());
+    assert_eq!(contents(&backend).unwrap(), model);
 }
 
 #[test]
@@ -205,18 +251,6 @@ fn a_database_of_etcd_is_named_in_the_message() {
     assert!(matches!(error, Fault::Unusable { .. }), "{error:?}");
     assert!(error.to_string().contains("it is a database of etcd (bbolt)"), "{error}");
     assert_eq!(disk.contents(path()).unwrap(), image, "it is as it was");
-}
-
-#[test]
-fn the_last_block_keeps_its_checksum_when_the_file_is_opened() {
-    use super::super::checked::{Blocks, CheckedFile};
-    use super::super::deferred::DeferredFile;
-    let disk = MemDisk::new();
-    disk.insert(path(), vec![1; 2 * 4096]);
-    let file = DeferredFile::new(disk.open(path(), OpenMode::Read).unwrap().into(), false).unwrap();
-    let blocks = Arc::new(Blocks::of_sums(vec![5, 6]));
-    CheckedFile::new(Arc::new(file), Arc::clone(&blocks)).unwrap();
-    assert_eq!(blocks.sums(), [5, 6]);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The backend on a disk in memory: batches, views, damage, power cuts.
 
+mod compression;
 mod crash;
 mod damage;
 
@@ -129,7 +130,8 @@ fn readers_see_one_moment_also_across_a_defragmentation() {
 #[test]
 fn defragmenting_gives_space_back() {
     let disk = MemDisk::new();
-    let backend = open(disk.clone()).unwrap();
+    let options = Options { training_bytes: 0, ..Options::default() };
+    let backend = Backend::open(Arc::new(disk.clone()), path(), TABLES, options).unwrap();
     let key = |i: u32| Bytes::copy_from_slice(&i.to_be_bytes());
     commit(&backend, (0..9000).map(|i| (KEY, put(key(i), vec![1; 1000]))).collect());
     let full = backend.size();
@@ -143,7 +145,7 @@ fn defragmenting_gives_space_back() {
     let after = backend.size();
     assert!(after.physical < 1 << 20, "{after:?}");
     assert_eq!(after.in_use, emptied.in_use);
-    assert_eq!(disk.list(Path::new("/")).unwrap(), ["db"]);
+    assert_eq!(disk.list(Path::new("/")).unwrap(), ["db", "db.sums"]);
     assert_eq!(disk.contents(path()).unwrap().len() as u64, after.physical);
     commit(&backend, vec![(KEY, put("x", "y"))]);
     drop(backend);
@@ -191,17 +193,14 @@ fn tables_of_a_newer_list_are_added() {
 #[test]
 fn a_file_of_a_newer_layout_is_refused() {
     let disk = MemDisk::new();
-    let home = Home {
-        disk: Arc::new(disk.clone()),
-        path: path().to_owned(),
-        tables: TABLES,
-        options: Options::default(),
-        views: Arc::default(),
-    };
-    let engine = Engine::create(&home, path()).unwrap();
-    let transaction = engine.begin(path()).unwrap();
+    let file = disk.open(path(), OpenMode::Create).unwrap();
+    let file = Arc::new(checked::CheckedFile::new(file, Vec::new()).unwrap());
+    let engine = redb::Database::builder()
+        .create_with_backend(deferred::DeferredFile::new(file, true))
+        .unwrap();
+    let transaction = engine.begin_write().unwrap();
     let mut stored = Vec::new();
-    record::encode(b"format", &2_u32.to_le_bytes(), &mut stored);
+    record::encode(b"format", &3_u32.to_le_bytes(), &mut stored);
     let own = redb::TableDefinition::<&[u8], &[u8]>::new("_backend");
     transaction.open_table(own).unwrap().insert(&b"format"[..], &stored[..]).unwrap();
     transaction.commit().unwrap();
@@ -245,7 +244,7 @@ fn commits_go_on_between_the_steps_of_a_defragmentation_and_are_in_the_new_file(
     drop(backend);
     model.insert((META, "after".into()), "1".into());
     assert_eq!(contents(&open()).unwrap(), model);
-    assert_eq!(disk.list(Path::new("/")).unwrap(), ["db"]);
+    assert_eq!(disk.list(Path::new("/")).unwrap(), ["db", "db.sums"]);
 }
 
 #[test]
@@ -284,7 +283,7 @@ fn a_defragmentation_ends_although_writers_add_more_than_a_step_between_steps() 
 fn any_batch() -> impl Strategy<Value = WriteBatch> {
     let table = prop::sample::select(vec![KEY, META]);
     let key = (0_u16..300).prop_map(|key| Bytes::copy_from_slice(&key.to_be_bytes()));
-    let value = vec(any::<u8>(), 0..200).prop_map(Bytes::from);
+    let value = prop_oneof![vec(any::<u8>(), 0..200), vec(0_u8..4, 250..600)].prop_map(Bytes::from);
     let op = prop_oneof![
         3 => (key.clone(), value).prop_map(|(key, value)| Op::Put(key, value)),
         1 => key.prop_map(Op::Delete),
@@ -310,7 +309,7 @@ proptest! {
         step_bytes in 1_u64..2_000,
     ) {
         let disk = MemDisk::new();
-        let options = Options { step_bytes, ..Options::default() };
+        let options = Options { step_bytes, verified_bytes_max: 0, ..Options::default() };
         let open = || Backend::open(Arc::new(disk.clone()), path(), TABLES, options);
         let mut backend = open().unwrap();
         let mut model = Model::new();

@@ -1,0 +1,132 @@
+//! Stores the database of a leader's snapshot while it arrives.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use machine::{CopyImport, schema};
+use proto::raftpb;
+use storage::backend::{self, Backend};
+use storage::{Disk, Fault, File, OpenMode, OrFault as _, snap};
+
+use super::prepare::{prepare_copy, prepare_snapshot};
+use crate::{Identity, PreparedState};
+
+/// Free disk space that is left to the log, without which the member would stop.
+const FREE_BYTES_MIN: u64 = 1 << 30;
+
+/// On a small disk, one part in this many of the free space is left instead, if that is less.
+const FREE_PART_MIN: u64 = 8;
+
+/// The name of an incomplete file of etcd's format. The next start removes it.
+const TEMPORARY: &str = "tmp.snap.db";
+
+/// The format of a snapshot's database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SnapshotFormat {
+    /// A bbolt file. It is converted when it is complete, because its pages come in any order.
+    Etcd,
+    /// The stored records of a backend: [`machine::Snapshot::copy`].
+    Copy,
+}
+
+/// A database that is being received. Dropping it removes its file.
+#[derive(Debug)]
+pub struct IncomingSnapshot {
+    sink: Sink,
+    file: UnfinishedFile,
+    database: PathBuf,
+    options: backend::Options,
+    free_min: u64,
+}
+
+#[derive(Debug)]
+enum Sink {
+    Etcd { file: Box<dyn File>, written: u64, complete: PathBuf },
+    Copy(Box<CopyImport>),
+}
+
+#[derive(Debug)]
+struct UnfinishedFile {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    is_kept: bool,
+}
+
+impl Drop for UnfinishedFile {
+    fn drop(&mut self) {
+        if !self.is_kept {
+            // If this fails, the next start removes it.
+            drop(self.disk.remove_file(&self.path));
+        }
+    }
+}
+
+impl IncomingSnapshot {
+    /// Creates the file for the snapshot at `index`, beside `database`.
+    pub fn create(
+        disk: Arc<dyn Disk>,
+        database: &Path,
+        (format, index): (SnapshotFormat, u64),
+        options: backend::Options,
+    ) -> Result<Self, Fault> {
+        let dir = database.parent().unwrap_or(database);
+        let free_min = FREE_BYTES_MIN.min(free_bytes(&*disk, dir)? / FREE_PART_MIN);
+        let is_copy = format == SnapshotFormat::Copy;
+        let path = if is_copy { snap::import_path(dir, index) } else { dir.join(TEMPORARY) };
+        let file = UnfinishedFile { disk: Arc::clone(&disk), path, is_kept: false };
+        let path = &file.path;
+        let sink = if is_copy {
+            let backend = Backend::create_beside(disk, path, database, schema::TABLES, options)?;
+            Sink::Copy(Box::new(CopyImport::new(backend)))
+        } else {
+            let file = disk.open(path, OpenMode::Create).or_fault("create", path)?;
+            file.set_len(0).or_fault("empty", path)?;
+            Sink::Etcd { file, written: 0, complete: snap::database_path(dir, index) }
+        };
+        Ok(Self { sink, file, database: database.to_owned(), options, free_min })
+    }
+
+    /// Stores the next part of the database.
+    pub fn write(&mut self, piece: &[u8]) -> Result<(), machine::Fault> {
+        let UnfinishedFile { disk, path, .. } = &self.file;
+        let mut needed = self.free_min;
+        match &mut self.sink {
+            Sink::Copy(import) => import.write(piece)?,
+            Sink::Etcd { file, written, .. } => {
+                file.write_all_at(*written, piece).or_fault("write", path)?;
+                *written += piece.len() as u64;
+                // The backend that is made from it may need as much space again.
+                needed += *written;
+            }
+        }
+        if free_bytes(&**disk, path)? < needed {
+            let what = "there is not enough free space for the snapshot";
+            return Err(Fault::unusable(path, what, "free some space, or enlarge the disk").into());
+        }
+        Ok(())
+    }
+
+    /// Recovers the machine of the member `own` from all that came with `message`. Its backend is durable on return.
+    pub fn prepare(
+        self,
+        (own, message): (Identity, &raftpb::Message),
+        options: machine::Options,
+    ) -> Result<PreparedState, machine::Fault> {
+        let Self { sink, mut file, database, .. } = self;
+        let prepared = match sink {
+            Sink::Copy(import) => {
+                prepare_copy((import.finish()?, &file.path), (own, message), options)
+            }
+            // The file needs no sync: no start reads it.
+            Sink::Etcd { complete, .. } => {
+                file.disk.rename(&file.path, &complete).or_fault("rename", &file.path)?;
+                prepare_snapshot(&file.disk, &database, (own, message), (self.options, options))
+            }
+        };
+        prepared.inspect(|_prepared| file.is_kept = true)
+    }
+}
+
+fn free_bytes(disk: &dyn Disk, path: &Path) -> Result<u64, Fault> {
+    disk.available_bytes(path).or_fault("measure free space for", path)
+}

@@ -1,0 +1,116 @@
+//! Compressed values, their dictionaries, and copies that keep them compressed.
+
+use sha2::{Digest as _, Sha256};
+
+use super::*;
+
+const OPTIONS: Options = Options {
+    cache_bytes: 1 << 20,
+    verified_bytes_max: 0,
+    training_bytes: 100_000,
+    step_bytes: 50_000,
+};
+
+fn open(disk: &MemDisk, options: Options) -> Backend {
+    Backend::open(Arc::new(disk.clone()), path(), TABLES, options).unwrap()
+}
+
+/// Returns letters that repeat nothing, so that only a dictionary makes them much shorter.
+fn letters(seed: &str, len: usize) -> Vec<u8> {
+    let bytes = (0..len).flat_map(|part| Sha256::digest(format!("{seed} {part}")));
+    bytes.map(|byte| b'a' + byte % 26).take(len).collect()
+}
+
+/// Commits similar values of 1,000 bytes, ten at a time. Returns what compression saves of the last ten.
+fn fill(backend: &Backend, model: &mut Model, kind: &str, commits: usize) -> u64 {
+    let (shared, mut before) = (letters(kind, 950), 0);
+    for commit in 0..commits {
+        let keys = (0..10).map(|number| format!("{kind} {commit:04} {number}"));
+        let ops =
+            keys.map(|key| (KEY, put(key.clone(), [&shared[..], &letters(&key, 50)].concat())));
+        let batch = WriteBatch::new(ops.collect());
+        before = backend.usage(KEY).saved();
+        backend.commit(&batch).unwrap();
+        apply(model, &batch);
+    }
+    backend.usage(KEY).saved() - before
+}
+
+fn has(disk: &MemDisk, text: &[u8]) -> bool {
+    disk.contents(path()).unwrap().windows(text.len()).any(|part| part == text)
+}
+
+#[test]
+fn dictionaries_follow_the_data_and_readers_get_the_original_bytes() {
+    let (disk, mut model) = (MemDisk::new(), Model::new());
+    let backend = open(&disk, OPTIONS);
+    assert!((3000..5000).contains(&fill(&backend, &mut model, "pod", 1)), "without a dictionary");
+    assert!(fill(&backend, &mut model, "pod", 20) > 8500);
+    assert!(fill(&backend, &mut model, "node", 60) > 8500);
+    drop(backend);
+    let backend = open(&disk, Options { training_bytes: 0, ..OPTIONS });
+    assert_eq!(fill(&backend, &mut model, "plain", 1), 0);
+    assert_eq!(contents(&backend).unwrap(), model);
+    let bytes: usize = model.iter().map(|((_, key), value)| key.len() + value.len()).sum();
+    assert_eq!(backend.usage(KEY).bytes, bytes as u64);
+    assert!(backend.size().total > backend.size().in_use);
+    commit(&backend, model.into_keys().map(|(table, key)| (table, Op::Delete(key))).collect());
+    assert_eq!(backend.usage(KEY), Usage::default());
+}
+
+#[test]
+fn a_defragmentation_compresses_old_values_and_keeps_nothing_of_deleted_ones() {
+    let (disk, mut kept, mut deleted) = (MemDisk::new(), Model::new(), Model::new());
+    fill(&open(&disk, Options { training_bytes: 0, ..OPTIONS }), &mut kept, "pod", 50);
+    let backend = open(&disk, OPTIONS);
+    fill(&backend, &mut deleted, "secret", 20);
+    commit(&backend, deleted.into_keys().map(|(table, key)| (table, Op::Delete(key))).collect());
+    let secret = &letters("secret", 950)[400..420];
+    assert!(has(&disk, secret), "in a dictionary");
+    backend.defragment().unwrap();
+    assert!(!has(&disk, secret));
+    assert!(backend.usage(KEY).saved() > backend.usage(KEY).bytes / 2);
+    assert_eq!(contents(&backend).unwrap(), kept);
+}
+
+fn stream(backend: &Backend) -> Vec<u8> {
+    let mut copy = backend.reader().unwrap().copy();
+    std::iter::repeat_with(|| copy.read(1000).unwrap())
+        .take_while(|it| !it.is_empty())
+        .flatten()
+        .collect()
+}
+
+fn receive(stream: &[u8]) -> Result<Backend, Fault> {
+    let (disk, options) = (Arc::new(MemDisk::new()), Options { step_bytes: 5000, ..OPTIONS });
+    let mut writer =
+        CopyWriter::new(Backend::create_beside(disk, Path::new("/new"), path(), TABLES, options)?);
+    stream.chunks(777).try_for_each(|piece| writer.write(piece, &mut |_, _, _| ()))?;
+    writer.finish(&mut |_, _, _| ())
+}
+
+#[test]
+fn a_copy_has_the_same_values_and_continues_with_their_dictionary() {
+    let (backend, mut model) = (open(&MemDisk::new(), OPTIONS), Model::new());
+    fill(&backend, &mut model, "pod", 20);
+    let copy = receive(&stream(&backend)).unwrap();
+    assert_eq!(copy.usage(KEY), backend.usage(KEY));
+    assert!(fill(&copy, &mut model, "pod", 1) > 4000, "they had no dictionary before");
+    assert_eq!(contents(&copy).unwrap(), model);
+}
+
+#[test]
+fn a_copy_has_the_documented_bytes_and_is_refused_after_any_change() {
+    let backend = open(&MemDisk::new(), OPTIONS);
+    commit(&backend, vec![(META, put("1234", "56789"))]);
+    let (whole, head) = (stream(&backend), b"\x02\x04\0\0\0\x09\0\0\0");
+    let end = u64::from(crc32c::crc32c(head)).to_le_bytes();
+    assert_eq!(whole, [&head[..], b"1234\x83\x92\x06\xe356789\xff", &end].concat());
+    receive(&whole).unwrap();
+    assert!(receive(&[&whole[..], b"x"].concat()).is_err());
+    for at in 0..whole.len() {
+        let mut flipped = whole.clone();
+        flipped[at] ^= 1;
+        assert!(receive(&flipped).is_err() && receive(&whole[..at]).is_err(), "byte {at}");
+    }
+}

@@ -1,0 +1,63 @@
+//! Collects the engine's writes, and writes adjacent blocks with one call.
+//!
+//! The engine writes page by page, in the order of a hash table. That costs the kernel several times as much.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use parking_lot::RwLock;
+
+use crate::disk::File;
+
+/// The engine's smallest page. All others are multiples of it.
+pub(super) const BLOCK_BYTES: usize = 4096;
+const BLOCKS_MAX: usize = 1024;
+/// Linux caches a file in units as large as its writes, and a later write of one block costs more in a larger unit.
+const WRITE_BYTES_MAX: usize = 128 << 10;
+
+/// The blocks that have not reached the file.
+#[derive(Debug, Default)]
+pub(super) struct WriteBuffer {
+    /// Only the writing thread locks it for writing, so no thread waits during a flush.
+    blocks: RwLock<BTreeMap<usize, Box<[u8]>>>,
+}
+
+impl WriteBuffer {
+    /// Reads the page that begins with block `first`. A page is in the buffer completely or not at all.
+    pub(super) fn read(&self, file: &dyn File, first: usize, out: &mut [u8]) -> io::Result<()> {
+        let is_buffered = (first..).zip(out.chunks_mut(BLOCK_BYTES)).all(|(number, out)| {
+            self.blocks.read().get(&number).inspect(|block| out.copy_from_slice(block)).is_some()
+        });
+        if is_buffered { Ok(()) } else { file.read_exact_at((first * BLOCK_BYTES) as u64, out) }
+    }
+
+    /// Writes the page that begins with block `first`.
+    pub(super) fn write(&self, file: &dyn File, first: usize, data: &[u8]) -> io::Result<()> {
+        for (number, block) in (first..).zip(data.chunks(BLOCK_BYTES).map(Box::from)) {
+            self.blocks.write().insert(number, block);
+        }
+        if self.blocks.read().len() >= BLOCKS_MAX {
+            self.flush(file)?;
+            file.start_writeback();
+        }
+        Ok(())
+    }
+
+    pub(super) fn flush(&self, file: &dyn File) -> io::Result<()> {
+        let (locked, mut run) = (self.blocks.read(), Vec::new());
+        let mut blocks = locked.iter().peekable();
+        while let Some((number, block)) = blocks.next() {
+            run.extend_from_slice(block);
+            let end = (number + 1) * BLOCK_BYTES;
+            let is_last = blocks.peek().is_none_or(|(next, _)| **next != number + 1);
+            if is_last || end.is_multiple_of(WRITE_BYTES_MAX) {
+                file.write_all_at((end - run.len()) as u64, &run)?;
+                run.clear();
+            }
+        }
+        drop(locked);
+        // The blocks are freed after the lock is released.
+        let _written = std::mem::take(&mut *self.blocks.write());
+        Ok(())
+    }
+}

@@ -1,0 +1,98 @@
+//! Records which code runs under `quorate bench`, so that the compiler can optimize for it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use rustix::process::Signal;
+
+use crate::harness::cluster::{Cluster, Directory, Software};
+use crate::harness::network::Network;
+use crate::workspace;
+
+/// The compiler optimizes code that never runs for size, so these cover more than the most frequent requests. Their keys
+/// together exceed the value cache.
+const LOADS: [&str; 10] = [
+    "put --total=40000",
+    "get --total=80000",
+    "get --total=30000 --clients=32 --connections=32",
+    "txn --total=60000 --get-percent=60",
+    "txn --total=2000 --get-percent=50 --clients=1",
+    "lease --total=80000",
+    "watch --total=300",
+    "list --total=10",
+    "get --total=30000 --keys=50000 --value-bytes=3000 --objects --keep",
+    "kubernetes --duration=6s --compact",
+];
+
+/// Returns the program that merges profiles, which has to be the compiler's own.
+pub(super) fn merger() -> Result<PathBuf> {
+    let mut rustc = Command::new("rustc");
+    let library =
+        workspace::output(rustc.current_dir(workspace::root()).arg("--print=target-libdir"))?;
+    let merger = Path::new(library.trim()).with_file_name("bin/llvm-profdata");
+    ensure!(merger.exists(), "run: rustup component add llvm-tools");
+    Ok(merger)
+}
+
+/// Loads clusters of `binary`, which writes its counts to the directory `counts`, and merges those into `profile`.
+pub(super) fn train(binary: &Path, counts: &Path, profile: &Path) -> Result<()> {
+    if counts.exists() {
+        fs::remove_dir_all(counts)?;
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    for members in [1, 3] {
+        workspace::warn(&format!("training with a cluster of {members}"));
+        runtime.block_on(load(binary, members))?;
+    }
+    workspace::output(Command::new(merger()?).args(["merge", "-o"]).args([profile, counts]))
+        .map(drop)
+}
+
+async fn load(binary: &Path, members: usize) -> Result<()> {
+    let (directory, software) = (Directory::new("training")?, Software::of(binary)?);
+    let mut cluster = Cluster::new(Network::loopback(members + 1), directory.path(), None);
+    for _ in 0..members {
+        cluster.add(&software)?;
+    }
+    let mut urls: Vec<String> =
+        cluster.addresses().iter().map(|address| format!("http://{address}")).collect();
+    // A single member is loaded over TLS, at the port of one more member.
+    if let [url] = &mut urls[..] {
+        let secured = format!("https://{}", cluster.network.place(members).client);
+        cluster
+            .flags
+            .extend([format!("--listen-client-urls={url},{secured}"), "--auto-tls".to_owned()]);
+        *url = secured;
+    }
+    cluster.start().await?;
+    let run = |words: &str, endpoints: &str| {
+        let mut command = Command::new(binary);
+        command.current_dir(directory.path()).args(words.split(' '));
+        workspace::output(command.args([
+            "--insecure-skip-tls-verify",
+            "--command-timeout=5m",
+            "--endpoints",
+            endpoints,
+        ]))
+    };
+    for load in LOADS {
+        run(&format!("bench {load}"), &urls.join(","))?;
+    }
+    for command in ["ctl snapshot save snapshot", "ctl endpoint hashkv", "ctl defrag"] {
+        run(command, &urls[0])?;
+    }
+    stop(&mut cluster).await?;
+    cluster.start().await?;
+    stop(&mut cluster).await
+}
+
+/// A process writes its counts when it exits.
+async fn stop(cluster: &mut Cluster) -> Result<()> {
+    for member in cluster.running() {
+        cluster.signal(member, Signal::TERM)?;
+        cluster.wait_for_end(member).await?;
+    }
+    Ok(())
+}
