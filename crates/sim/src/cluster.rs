@@ -234,14 +234,9 @@ impl Member {
         if self.drift < 0 { passed.saturating_sub(drift) } else { passed + drift }
     }
 
-    /// Returns the directory of snapshots and of the database.
-    pub fn snap_dir(&self) -> PathBuf {
-        self.config.data_dir.join("member/snap")
-    }
-
     /// Returns the database's path.
     pub fn database(&self) -> PathBuf {
-        self.process.as_ref().map_or_else(PathBuf::new, |process| process.data_dir.database())
+        self.config.data_dir.join("member/snap/db")
     }
 
     /// Ends the process at once. Work that it does on being dropped, such as closing the engine,

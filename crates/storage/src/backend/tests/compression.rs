@@ -1,5 +1,7 @@
 //! Compressed values, their dictionaries, and copies that keep them compressed.
 
+use std::collections::BTreeSet;
+
 use sha2::{Digest as _, Sha256};
 
 use super::*;
@@ -36,8 +38,9 @@ fn fill(backend: &Backend, model: &mut Model, kind: &str, commits: usize) -> u64
     backend.usage(KEY).saved() - before
 }
 
-fn has(disk: &MemDisk, text: &[u8]) -> bool {
-    disk.contents(path()).unwrap().windows(text.len()).any(|part| part == text)
+fn has_part_of(disk: &MemDisk, text: &[u8]) -> bool {
+    let parts: BTreeSet<_> = text.chunks_exact(20).collect();
+    disk.contents(path()).unwrap().windows(20).any(|part| parts.contains(part))
 }
 
 #[test]
@@ -65,10 +68,10 @@ fn a_defragmentation_compresses_old_values_and_keeps_nothing_of_deleted_ones() {
     let backend = open(&disk, OPTIONS);
     fill(&backend, &mut deleted, "secret", 20);
     commit(&backend, deleted.into_keys().map(|(table, key)| (table, Op::Delete(key))).collect());
-    let secret = &letters("secret", 950)[400..420];
-    assert!(has(&disk, secret), "in a dictionary");
+    let secret = &letters("secret", 950);
+    assert!(has_part_of(&disk, secret), "in a dictionary");
     backend.defragment().unwrap();
-    assert!(!has(&disk, secret));
+    assert!(!has_part_of(&disk, secret));
     assert!(backend.usage(KEY).saved() > backend.usage(KEY).bytes / 2);
     assert_eq!(contents(&backend).unwrap(), kept);
 }

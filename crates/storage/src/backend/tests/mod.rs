@@ -212,7 +212,7 @@ fn a_file_of_a_newer_layout_is_refused() {
 #[test]
 fn commits_go_on_between_the_steps_of_a_defragmentation_and_are_in_the_new_file() {
     let disk = MemDisk::new();
-    let options = Options { step_bytes: 20_000, ..Options::default() };
+    let options = Options { step_bytes: 20_000, training_bytes: 0, ..Options::default() };
     let open = || Backend::open(Arc::new(disk.clone()), path(), TABLES, options).unwrap();
     let backend = open();
     let key = |i: u32| Bytes::copy_from_slice(&i.to_be_bytes());
