@@ -5,6 +5,7 @@
 //! written before; one that does not is an error before the engine sees it. A start takes the
 //! checksums from `saved_sums.rs`, or learns them while the engine checks the whole file.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -35,6 +36,8 @@ pub(super) struct CheckedFile {
     /// Locked.
     file: Box<dyn File>,
     buffer: WriteBuffer,
+    /// The first block and the length of each page that was written since the last sync.
+    unsynced: Mutex<BTreeSet<(usize, usize)>>,
     len: AtomicU64,
     /// One checksum per block. Only the writing thread locks it for writing, so no thread waits while that one saves it.
     sums: RwLock<Vec<AtomicU32>>,
@@ -54,6 +57,7 @@ impl CheckedFile {
         let checked = Self {
             file,
             buffer: WriteBuffer::default(),
+            unsynced: Mutex::default(),
             len: AtomicU64::new(0),
             sums: RwLock::new(sums),
             saved: Mutex::default(),
@@ -145,6 +149,11 @@ impl CheckedFile {
         let Some(first) = first_block(offset, data)? else {
             return self.file.write_all_at(offset, data);
         };
+        // The engine writes each page again when it computes its checksum, if the commit has exceeded its cache.
+        let is_new = self.unsynced.lock().insert((first, data.len()));
+        if !is_new && self.has(first, data)? {
+            return Ok(());
+        }
         for (number, block) in (first..).zip(data.chunks(BLOCK_BYTES)) {
             let sums = self.sums.read();
             let sum = sums.get(number).ok_or(io::ErrorKind::UnexpectedEof)?;
@@ -154,6 +163,19 @@ impl CheckedFile {
             }
         }
         self.buffer.write(&*self.file, first, data)
+    }
+
+    /// Returns whether the blocks from `first` on are `data` already.
+    fn has(&self, first: usize, data: &[u8]) -> io::Result<bool> {
+        let mut present = [0; BLOCK_BYTES];
+        // One by one, because a smaller page may have replaced a part of this one.
+        for (number, block) in (first..).zip(data.chunks(BLOCK_BYTES)) {
+            self.buffer.read(&*self.file, number, &mut present)?;
+            if present != block {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     pub(super) fn set_len(&self, len: u64) -> io::Result<()> {
@@ -171,6 +193,7 @@ impl CheckedFile {
             return Ok(());
         }
         self.buffer.flush(&*self.file)?;
+        self.unsynced.lock().clear();
         if !self.is_durable.load(Ordering::Relaxed) {
             self.file.start_writeback();
             return Ok(());
