@@ -96,6 +96,8 @@ impl Checkpoint {
 
     /// Begins a new file with the index of `shared`.
     pub(crate) fn write_base(&self, shared: &SharedStore) {
+        // A start uses the former file until the new one has its name.
+        self.sync_to(&shared.backend, i64::MAX);
         self.update(&shared.backend, |_former| Journal::create(shared));
     }
 

@@ -163,6 +163,7 @@ impl Receiver {
         let (own, copy) =
             (Identity { member: status.member(), cluster: status.cluster() }, message.clone());
         let prepared = self.blocking(move || target.prepare((own, &copy), machine)).await?;
+        // The time from the last byte until the database is durable, with the conversion of one in etcd's format.
         self.network.database_fsync.observe(started.elapsed().saturating_sub(received));
         // Not rejected if the inbox is full: the node takes care of the files in any case.
         let send = async |event| self.inbox.send_snapshot(event).await;

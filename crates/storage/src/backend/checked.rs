@@ -44,8 +44,6 @@ pub(super) struct CheckedFile {
     saved: Mutex<Option<SavedSums>>,
     /// Whether a sync waits for the disk. It need not while a crash discards the file anyway.
     is_durable: AtomicBool,
-    /// Whether writes are ignored, those of the engine on closing included.
-    is_sealed: AtomicBool,
     /// The offset of the first block that was found changed. After it the engine refuses all work,
     /// without saying why.
     pub(super) changed: OnceLock<u64>,
@@ -62,7 +60,6 @@ impl CheckedFile {
             sums: RwLock::new(sums),
             saved: Mutex::default(),
             is_durable: AtomicBool::new(true),
-            is_sealed: AtomicBool::new(false),
             changed: OnceLock::new(),
         };
         checked.resize(checked.file.len()?);
@@ -97,15 +94,6 @@ impl CheckedFile {
 
     pub(super) fn set_durable(&self, is_durable: bool) {
         self.is_durable.store(is_durable, Ordering::Relaxed);
-    }
-
-    /// Ignores all further writes.
-    pub(super) fn seal(&self) {
-        self.is_sealed.store(true, Ordering::Relaxed);
-    }
-
-    fn is_sealed(&self) -> bool {
-        self.is_sealed.load(Ordering::Relaxed)
     }
 
     fn resize(&self, len: u64) {
@@ -143,9 +131,6 @@ impl CheckedFile {
     }
 
     pub(super) fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        if self.is_sealed() {
-            return Ok(());
-        }
         let Some(first) = first_block(offset, data)? else {
             return self.file.write_all_at(offset, data);
         };
@@ -179,9 +164,6 @@ impl CheckedFile {
     }
 
     pub(super) fn set_len(&self, len: u64) -> io::Result<()> {
-        if self.is_sealed() {
-            return Ok(());
-        }
         self.buffer.flush(&*self.file)?;
         self.file.set_len(len)?;
         self.resize(len);
@@ -189,9 +171,6 @@ impl CheckedFile {
     }
 
     pub(super) fn sync_data(&self) -> io::Result<()> {
-        if self.is_sealed() {
-            return Ok(());
-        }
         self.buffer.flush(&*self.file)?;
         self.unsynced.lock().clear();
         if !self.is_durable.load(Ordering::Relaxed) {
@@ -199,10 +178,12 @@ impl CheckedFile {
             return Ok(());
         }
         self.file.sync_data()?;
-        match &mut *self.saved.lock() {
-            Some(saved) => saved.sync(&self.header()?, &self.sums.read()),
-            None => Ok(()),
-        }
+        let mut saved = self.saved.lock();
+        let synced = saved.as_mut().map(|saved| saved.sync(&self.header()?, &self.sums.read()));
+        let Some(Err(error)) = synced else { return Ok(()) };
+        tracing::warn!(%error, "could not save checksums; the next start takes longer");
+        // The file may name the next commit without having its checksums.
+        saved.take().map_or(Ok(()), SavedSums::invalidate)
     }
 }
 

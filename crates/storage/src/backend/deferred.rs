@@ -54,6 +54,11 @@ impl DeferredFile {
         Ok(())
     }
 
+    /// Keeps all further changes in memory again, such as those of the engine on closing.
+    pub(super) fn seal(&self) {
+        self.is_released.store(false, Ordering::Release);
+    }
+
     fn is_released(&self) -> bool {
         self.is_released.load(Ordering::Acquire)
     }

@@ -110,6 +110,11 @@ impl Engine {
         self.deferred.release().or_fault("write", path)
     }
 
+    /// Leaves the file as it is from now on.
+    pub(super) fn seal(&self) {
+        self.deferred.seal();
+    }
+
     /// Closes the database, which truncates unused space at its end, and reopens it without checking
     /// it as a whole: each block that is read must be the one that was written.
     pub(super) fn reopen(self, home: &Home, path: &Path) -> Result<Self, Fault> {

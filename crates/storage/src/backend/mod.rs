@@ -296,7 +296,7 @@ impl Backend {
         let closed =
             Fault::unusable(&self.shared.home.path, "it was closed", "start the member again");
         self.shared.writer.lock().failed.get_or_insert(closed);
-        self.engine().file().seal();
+        self.engine().seal();
     }
 
     /// Reads and verifies some more of the pages in use; returns whether all were verified. After that, or after a fault,

@@ -106,6 +106,10 @@ impl SavedSums {
         }
         self.changed.extend(self.sectors..sectors);
         write_sectors(&*self.file, sums, self.changed.range(..sectors).copied())?;
+        if sectors > self.sectors {
+            // A file that lacks some of the sectors that it counts cannot be used.
+            self.file.sync_data()?;
+        }
         self.file.write_all_at(0, &head)?;
         self.file.sync_data()?;
         self.changed.clear();

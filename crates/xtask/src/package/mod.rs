@@ -26,7 +26,7 @@ usage: cargo xtask package [--target TARGET] [--binary FILE] [--profile FILE|non
 
   --target TARGET   only for x86_64-unknown-linux-musl or aarch64-unknown-linux-musl, not for both
   --binary FILE     a static binary for TARGET that exists already
-  --profile FILE    optimize by the profile of an earlier run, or by none, instead of recording one
+  --profile FILE    optimize by the profile of an earlier run on this architecture, or by none, instead of recording one
 ";
 
 /// The names by which the binary is etcd's programs.
@@ -57,7 +57,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         PathBuf::from(metadata["target_directory"].as_str().context("no target_directory")?);
     let mut profile = None;
     let binaries = match (options.text("--binary"), platforms.as_slice()) {
-        (Some(binary), [_]) => vec![PathBuf::from(binary)],
+        (Some(binary), [_]) if options.text("--profile").is_none() => vec![PathBuf::from(binary)],
         (Some(_), _) => bail!("{USAGE}"),
         // All are asked for before the first one is built, which takes minutes.
         (None, _) => {
@@ -79,7 +79,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     image::write(&release, &platforms, &binaries)?;
     release.chart()?;
     if let Some(profile) = profile {
-        let name = format!("quorate-{}.profdata", release.version);
+        let name = format!("quorate-{}-{}.profdata", release.version, std::env::consts::ARCH);
         install(&profile, &release.output.join(name), 0o644)?;
     }
     release.checksums()
@@ -93,7 +93,8 @@ fn profile(
 ) -> Result<Option<PathBuf>> {
     let path = target_dir.join("quorate.profdata");
     match (options.text("--profile"), platforms.iter().find(|platform| platform.is_native())) {
-        (Some("none"), _) | (_, None) => return Ok(None),
+        (Some("none"), _) | (None, None) => return Ok(None),
+        (Some(_), None) => bail!("--profile needs the target of this machine's architecture"),
         // A copy, because the file may be among the packages that are replaced.
         (Some(file), _) => {
             fs::write(&path, fs::read(file).with_context(|| format!("reading {file}"))?)?

@@ -203,10 +203,18 @@ fn a_value_that_was_damaged_before_it_was_written_is_found_by_its_own_checksum()
 
 #[test]
 fn a_finished_backend_is_read_but_not_changed() {
-    let (backend, model) = filled(&MemDisk::new());
+    let disk = MemDisk::new();
+    let model = filled(&disk).1;
+    // Without a cache, the engine reads back what it writes on closing.
+    let options = Options { cache_bytes: 0, ..Options::default() };
+    let backend = Backend::open(Arc::new(disk.clone()), path(), TABLES, options).unwrap();
+    let files = || [path(), &saved_sums::path_for(path())].map(|path| disk.contents(path));
+    let before = files();
     backend.finish();
     assert!(backend.commit(&WriteBatch::new(vec![(META, put("more", "x"))])).is_err());
     assert_eq!(contents(&backend).unwrap(), model);
+    drop(backend);
+    assert!(files() == before);
 }
 
 #[test]
