@@ -10,6 +10,7 @@ use std::sync::Arc;
 use storage::LogPosition;
 use storage::backend::{Backend, DefragmentFault, Op, WriteBatch};
 
+use crate::checkpoint::Checkpoint;
 use crate::committed::Committed;
 use crate::fault::Fault;
 use crate::mvcc::compact::{Compaction, Step};
@@ -27,7 +28,7 @@ pub enum BackendJob {
     /// Does a step of a defragmentation, the first one included.
     DefragmentStep(Backend),
     /// Saves the key index for the next start.
-    Checkpoint(Checkpoint),
+    Checkpoint(NewBase),
     /// Verifies some pages.
     ScrubStep(Backend),
     /// Refuses further commits.
@@ -73,6 +74,7 @@ pub enum Stepped {
 #[derive(Debug)]
 pub struct Commit {
     pub(crate) shared: Arc<SharedStore>,
+    pub(crate) checkpoint: Arc<Checkpoint>,
     /// Changes of the small buckets, the applied index included.
     pub(crate) content: Committed,
     /// The main revisions whose changes of the key bucket are in the tail.
@@ -86,12 +88,16 @@ pub struct Commit {
 
 /// A new base for the checkpoint of a store.
 #[derive(Debug)]
-pub struct Checkpoint(pub(crate) Arc<SharedStore>);
+pub struct NewBase {
+    pub(crate) shared: Arc<SharedStore>,
+    pub(crate) checkpoint: Arc<Checkpoint>,
+}
 
 /// One step of a compaction.
 #[derive(Debug)]
 pub struct CompactStep {
     pub(crate) shared: Arc<SharedStore>,
+    pub(crate) checkpoint: Arc<Checkpoint>,
     pub(crate) compaction: Box<Compaction>,
     pub(crate) batch_max: usize,
 }
@@ -194,8 +200,8 @@ impl BackendJob {
                 let stepped = backend.scrub_step();
                 Done::ScrubStep(backend, stepped)
             }
-            Self::Checkpoint(Checkpoint(shared)) => {
-                shared.checkpoint.write_base(&shared);
+            Self::Checkpoint(NewBase { shared, checkpoint }) => {
+                checkpoint.write_base(&shared);
                 Done::Saved
             }
             Self::Finish(backend) => {
@@ -210,7 +216,7 @@ impl BackendJob {
 
 impl Commit {
     fn run(self, committed: &mut dyn FnMut(Committed)) -> Done {
-        let Self { shared, content, revisions, entries, applied, large_batches } = self;
+        let Self { shared, checkpoint, content, revisions, entries, applied, large_batches } = self;
         let mut ops = content.ops;
         drop(large_batches);
         let is_large = entries.is_none();
@@ -237,7 +243,7 @@ impl Commit {
         if result.is_err() {
             return Done::Commit { shared, applied, records, result };
         }
-        shared.checkpoint.append(backend, &revisions, &entries);
+        checkpoint.append(backend, &revisions, &entries);
         committed(Committed { ops: batch.ops, ..content });
         shared.cache.insert_committed(entries);
         if is_large {
@@ -275,8 +281,8 @@ pub(crate) fn copy_changes(shared: &SharedStore, revisions: &RangeInclusive<i64>
 
 impl CompactStep {
     fn run(self) -> Done {
-        let Self { shared, mut compaction, batch_max } = self;
-        shared.checkpoint.sync_to(&shared.backend, compaction.revision);
+        let Self { shared, checkpoint, mut compaction, batch_max } = self;
+        checkpoint.sync_to(&shared.backend, compaction.revision);
         let result = compaction.step(&shared, &shared.backend, batch_max);
         Done::CompactStep { shared, compaction, result }
     }

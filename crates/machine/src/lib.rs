@@ -52,8 +52,7 @@ pub use auth::password::{
 };
 pub use auth::{Access, Auth, ROOT, Status as AuthStatus, is_same_secret, token_index};
 pub use backend_job::{
-    BackendDone, BackendJob, Checkpoint, Commit, CompactStep, Defragmentation, JobKind, Scrub,
-    Stepped,
+    BackendDone, BackendJob, Commit, CompactStep, Defragmentation, JobKind, NewBase, Scrub, Stepped,
 };
 pub use changed_keys::changes_a_key_twice;
 pub use command::{Author, granted_lease, legacy_path, revokes_lease};

@@ -13,7 +13,7 @@ use storage::backend::{Backend, DefragmentFault, Op, TableId};
 
 use crate::apply::{AppliedEntry, Applier, Progress};
 use crate::backend_job::{
-    self, BackendDone, BackendJob, Checkpoint, Commit, CompactStep, Defragmentation, Done, Scrub,
+    self, BackendDone, BackendJob, Commit, CompactStep, Defragmentation, Done, NewBase, Scrub,
     Stepped,
 };
 use crate::command;
@@ -311,6 +311,7 @@ impl Machine {
             Committed { previous_index, index: applied.index, revision: last, ops, op_revisions };
         Some(BackendJob::Commit(Commit {
             shared,
+            checkpoint: Arc::clone(&self.applier.checkpoint),
             content,
             revisions,
             entries,
@@ -325,7 +326,8 @@ impl Machine {
         let shared = Arc::clone(self.shared());
         let compaction = Box::new(self.applier.compactions.take(shared.durable_index())?);
         let batch_max = self.applier.options.compaction_batch.max(1);
-        Some(BackendJob::CompactStep(CompactStep { shared, compaction, batch_max }))
+        let checkpoint = Arc::clone(&self.applier.checkpoint);
+        Some(BackendJob::CompactStep(CompactStep { shared, checkpoint, compaction, batch_max }))
     }
 
     /// Takes a checkpoint of the key index if a start would take long without it. At a time that `is_convenient`, a
@@ -336,7 +338,7 @@ impl Machine {
         } else {
             (self.records / JOURNAL_PART_MAX).max(self.applier.options.journal_changes_min)
         };
-        let is_worth_it = self.shared().checkpoint.backlog() > backlog_max
+        let is_worth_it = self.applier.checkpoint.backlog() > backlog_max
             || is_convenient && self.checkpointed_compaction != self.finished_compaction();
         if is_worth_it { self.save_index() } else { None }
     }
@@ -347,8 +349,15 @@ impl Machine {
             return None;
         }
         self.checkpointed_compaction = self.finished_compaction();
-        self.shared().checkpoint.clear_backlog();
-        Some(BackendJob::Checkpoint(Checkpoint(Arc::clone(self.shared()))))
+        self.applier.checkpoint.clear_backlog();
+        let (shared, checkpoint) =
+            (Arc::clone(self.shared()), Arc::clone(&self.applier.checkpoint));
+        Some(BackendJob::Checkpoint(NewBase { shared, checkpoint }))
+    }
+
+    /// Fails if a read has met a damaged page. The backend then refuses all work, so the member has to stop.
+    pub fn check_backend(&self) -> Result<(), Fault> {
+        self.shared().backend.damage().map_or(Ok(()), |fault| Err(fault.into()))
     }
 
     /// Takes the next step of a scrub, or the first of a new one.

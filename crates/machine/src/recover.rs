@@ -16,7 +16,7 @@ use storage::backend::{self, Backend, Op, TableId};
 use crate::alarm::Alarms;
 use crate::apply::Applier;
 use crate::auth::{self, Auth};
-use crate::checkpoint::{self, Journal, Loaded};
+use crate::checkpoint::{self, Checkpoint, Journal, Loaded};
 use crate::fault::Fault;
 use crate::lease::Lessor;
 use crate::mvcc::compact::{Compactions, Progress};
@@ -72,7 +72,6 @@ pub(crate) fn recover(
     shared.set_compacted(compacted_next);
     shared.set_finished_compaction(compacted);
     shared.add_live_bytes(shared.backend.usage(schema::KEY).bytes);
-    shared.checkpoint.resume(records.journal, records.changes);
     shared.set_durable_index(applied.index);
     shared.set_membership(Arc::new(membership.clone()));
     *shared.alarms.write() = alarms;
@@ -85,6 +84,7 @@ pub(crate) fn recover(
         membership,
         conf_state,
         compactions,
+        checkpoint: Arc::new(Checkpoint::resume(records.journal, records.changes)),
         applied,
         pending,
         pending_revisions: Vec::new(),

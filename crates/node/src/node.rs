@@ -336,6 +336,10 @@ impl Node {
     }
 
     fn tick(&mut self, now: Now, effects: &mut Effects) {
+        // Without writes, nothing else would notice it.
+        if let Err(fault) = self.machine.check_backend() {
+            return self.fail(fault, effects);
+        }
         let passed = self.clock.advance(now, self.config.raft.lease_step());
         self.confirm_leadership(passed);
         let (now, lease_now) = (self.clock.now(), self.clock.lease_now());

@@ -97,7 +97,7 @@ pub(super) static ROOT: Command = Command {
             workload!(
                 Fill,
                 "fill",
-                "Writes each key once, up to 100 in a transaction",
+                "Writes each key once, up to 100 in a transaction, without a default --duration",
                 [clients("8"), keys("100000"), value_bytes("3000")]
             ),
             workload!(
@@ -232,7 +232,7 @@ impl Options {
             is_serializable: values.bool(&SERIALIZABLE),
             compacts: values.bool(&COMPACT),
             prefix: values.text(&PREFIX).to_owned(),
-            keeps_keys: values.bool(&KEEP) || reused.is_some(),
+            keeps_keys: values.bool(&KEEP),
             reused,
             writes_objects: values.bool(&OBJECTS),
             server_pids: pids

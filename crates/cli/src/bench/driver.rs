@@ -21,6 +21,9 @@ use crate::progress::with_bar;
 /// Keeps a client whose requests fail at once from spinning.
 const ERROR_PAUSE: Duration = Duration::from_millis(10);
 
+/// More of the large transactions that prepare the keys would exceed what a member queues.
+const FILLING_CLIENTS_MAX: usize = 16;
+
 /// Why an operation failed.
 pub(super) type OperationError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -120,7 +123,9 @@ impl Run {
         let (next, began) = (AtomicUsize::new(0), Instant::now());
         let plan = Arc::new(Plan { next, began, total, duration, rate });
         let mut clients = JoinSet::new();
-        for (number, lane) in self.lanes.iter().cycle().take(load.clients).enumerate() {
+        let is_filling = matches!(phase, Phase::Setup(Operation::Fill, _));
+        let count = if is_filling { load.clients.min(FILLING_CLIENTS_MAX) } else { load.clients };
+        for (number, lane) in self.lanes.iter().cycle().take(count).enumerate() {
             let worker = Worker::new(number, lane.connection.clone());
             clients
                 .spawn_on(Arc::clone(self).work(worker, Arc::clone(&plan), phase), &lane.runtime);

@@ -86,6 +86,11 @@ async fn bench(workload: Workload, invocation: Invocation) -> Result<(), Failure
 
 /// Removes the keys and leases, and says what may be left.
 async fn clean_up(run: &Arc<Run>, mut interruption: Interruption) -> Result<(), Failure> {
+    // The keys are not this run's, so it must not advise to remove them either.
+    if run.options.reused.is_some() {
+        run.stop().await;
+        return Ok(());
+    }
     let interrupted = async {
         let repeated = async {
             loop {

@@ -186,11 +186,16 @@ fn no_space(case: &Case<'_>) -> Option<Finding> {
 }
 
 fn corrupt(case: &Case<'_>) -> Option<Finding> {
-    let remedy = "Compare the hashes, replace the members that differ from the majority, and clear the alarm.";
+    let remedy = "Replace a member that has logged 'the scrub found damage'. Otherwise compare the hashes, and replace the \
+                  members that differ from the majority. Then clear the alarm.";
     has_alarm(case, "CORRUPT").then(|| {
-        warning("alarm", "The alarm CORRUPT is raised: members have different data", remedy)
-            .critical_if(true)
-            .command("endpoint hashkv --cluster")
+        warning(
+            "alarm",
+            "The alarm CORRUPT is raised: members have different or damaged data",
+            remedy,
+        )
+        .critical_if(true)
+        .command("endpoint hashkv --cluster")
     })
 }
 

@@ -19,6 +19,7 @@ use storage::LogPosition;
 use storage::backend::{Op, TableId};
 
 use crate::auth::Auth;
+use crate::checkpoint::Checkpoint;
 use crate::command::{Author, Command, Request};
 use crate::fault::{EntryFault, Fault};
 use crate::lease::Lessor;
@@ -96,6 +97,7 @@ pub(crate) struct Applier {
     pub(crate) membership: Membership,
     pub(crate) conf_state: ConfState,
     pub(crate) compactions: Compactions,
+    pub(crate) checkpoint: Arc<Checkpoint>,
     /// The last entry that was applied wholly.
     pub(crate) applied: LogPosition,
     /// The next entry, if it was begun.

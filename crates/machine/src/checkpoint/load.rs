@@ -31,7 +31,7 @@ pub(crate) struct Loaded {
 /// Why a checkpoint is not used.
 #[derive(Debug, thiserror::Error)]
 enum Unusable {
-    #[error("it is damaged, or another release wrote it")]
+    #[error("another release wrote it, or it is incomplete")]
     Damaged,
     #[error("it belongs to another state of the database")]
     Foreign,
@@ -57,7 +57,7 @@ pub(crate) fn load(backend: &Backend, engine: &backend::Reader) -> Result<Option
             Ok(Some(loaded))
         }
         Err(Unusable::Database(fault)) => Err(fault),
-        Err(Unusable::Unreadable(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(_) if engine.usage(schema::KEY).records == 0 => Ok(None),
         Err(reason) => {
             let path = path.display();
             tracing::info!(%path, %reason, "no usable checkpoint of the key index; reading all records");

@@ -43,7 +43,7 @@ const BYTES_PER_CHANGE: u64 = 128;
 const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
 
 /// The checkpoint of a store.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Checkpoint {
     /// Used by the backend thread only. `None` if the file does not reach up to the last commit.
     journal: Mutex<Option<Journal>>,
@@ -78,10 +78,10 @@ fn temporary_path_for(path: &Path) -> PathBuf {
 
 impl Checkpoint {
     /// Continues after a start that has added `changes` to the base. Without a `journal`, a new file is due at once.
-    pub(crate) fn resume(&self, journal: Option<Journal>, changes: u64) {
+    pub(crate) fn resume(journal: Option<Journal>, changes: u64) -> Self {
         let is_due = journal.is_none() && changes > 0;
-        self.backlog.store(if is_due { u64::MAX / 2 } else { changes }, Relaxed);
-        *self.journal.lock() = journal;
+        let backlog = if is_due { u64::MAX / 2 } else { changes };
+        Self { journal: Mutex::new(journal), backlog: backlog.into() }
     }
 
     /// Returns the work that a new base would save a start, as a number of changes.

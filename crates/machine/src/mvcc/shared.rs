@@ -17,7 +17,6 @@ use super::hash::StoredHashes;
 use super::key_index::KeyIndex;
 use super::tail::Tail;
 use crate::alarm::Alarms;
-use crate::checkpoint::Checkpoint;
 use crate::fault::{Fault, ReadError};
 use crate::membership::Membership;
 use crate::stats::Counters;
@@ -41,7 +40,6 @@ pub(crate) struct SharedStore {
     pub(crate) cache: ValueCache,
     pub(crate) hashes: Mutex<StoredHashes>,
     pub(crate) counters: Counters,
-    pub(crate) checkpoint: Checkpoint,
     current: AtomicI64,
     compacted: AtomicI64,
     /// Size of all records that no compaction has removed.
@@ -62,7 +60,6 @@ impl SharedStore {
             cache: ValueCache::new(cache_bytes),
             hashes: Mutex::default(),
             counters: Counters::default(),
-            checkpoint: Checkpoint::default(),
             current: AtomicI64::new(1),
             compacted: AtomicI64::new(-1),
             live_bytes: AtomicU64::new(0),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use rustix::process::Signal;
 
 use crate::client::Client;
-use crate::harness::{Server, Setup};
+use crate::harness::{Server, Setup, run_to_end};
 
 const KEYS: usize = 300;
 
@@ -176,6 +176,11 @@ async fn a_large_database_starts_unread_after_a_crash_and_the_scrub_finds_its_da
     scrubbing.wait_for_line("the scrub found damage");
     let refusal = client.put("any", "").await.expect_err("the alarm is in the log before it");
     assert!(refusal.message().contains("corrupt cluster"), "{refusal}");
-    scrubbing.kill();
+    // The alarm does not stop a snapshot, which reads the damaged page.
+    let endpoints = format!("--endpoints={}", scrubbing.url());
+    let file = server.data_dir().join("snapshot");
+    let (code, _) = run_to_end(&["ctl", &endpoints, "snapshot", "save", &file.to_string_lossy()]);
+    assert_ne!(code, Some(0));
+    assert_eq!(scrubbing.wait_code(), 1);
     assert_eq!(setup().spawn().wait_code(), 1);
 }

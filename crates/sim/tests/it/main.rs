@@ -18,7 +18,7 @@ fn smoke_seeds_are_good_and_equal_twice() {
 /// the member could never start again.
 #[test]
 fn a_crash_while_the_backend_is_created_leaves_nothing_in_the_way() {
-    for after in 0..12 {
+    for after in 0..14 {
         for seed in 0..20 {
             let disk = SimDisk::default();
             disk.arm(DiskFault::CutAtSync(after));
@@ -27,7 +27,10 @@ fn a_crash_while_the_backend_is_created_leaves_nothing_in_the_way() {
                 created.expect("no fault has struck");
                 continue;
             }
-            assert!(created.is_err(), "power was gone");
+            // Only the optional checksums may be left to write after the power is gone.
+            if let Ok(backend) = created {
+                assert!(backend.commit(&put("a", "1")).is_err(), "power was gone");
+            }
             disk.crash(Loss { lost_percent: 50, torn_percent: 30, seed });
             Backend::open(disk.mount(), Path::new("/db"), &["t"], Options::default())
                 .unwrap_or_else(|fault| panic!("after {after} syncs, seed {seed}: {fault}"));

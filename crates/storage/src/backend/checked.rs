@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
@@ -24,10 +23,16 @@ use crate::length;
 const UNKNOWN: u32 = 0;
 
 /// A block has changed on the disk; travels inside an [`io::Error`].
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error("the block at {offset} is not what was written there")]
 pub(super) struct ChangedBlock {
     pub(super) offset: u64,
+}
+
+impl ChangedBlock {
+    pub(super) fn within(error: &io::Error) -> Option<Self> {
+        error.get_ref()?.downcast_ref().copied()
+    }
 }
 
 /// A database file. One thread at a time writes to it.
@@ -44,9 +49,6 @@ pub(super) struct CheckedFile {
     saved: Mutex<Option<SavedSums>>,
     /// Whether a sync waits for the disk. It need not while a crash discards the file anyway.
     is_durable: AtomicBool,
-    /// The offset of the first block that was found changed. After it the engine refuses all work,
-    /// without saying why.
-    pub(super) changed: OnceLock<u64>,
 }
 
 impl CheckedFile {
@@ -60,7 +62,6 @@ impl CheckedFile {
             sums: RwLock::new(sums),
             saved: Mutex::default(),
             is_durable: AtomicBool::new(true),
-            changed: OnceLock::new(),
         };
         checked.resize(checked.file.len()?);
         Ok(checked)
@@ -113,7 +114,6 @@ impl CheckedFile {
         for (number, block) in (first..).zip(out.chunks(BLOCK_BYTES)) {
             if !self.accept(number, sum_of(block)) {
                 let offset = (number * BLOCK_BYTES) as u64;
-                self.changed.get_or_init(|| offset);
                 self.distrust();
                 return Err(io::Error::new(io::ErrorKind::InvalidData, ChangedBlock { offset }));
             }

@@ -6,13 +6,13 @@
 //! changes are a few pages and the map of free pages.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
 use redb::StorageBackend;
 
-use super::checked::CheckedFile;
+use super::checked::{ChangedBlock, CheckedFile};
 use crate::length;
 
 /// A file, and the changes that have not reached it. Clones share both.
@@ -22,6 +22,8 @@ pub(super) struct DeferredFile {
     /// In the engine's order, on which its recovery after a crash depends.
     changes: Arc<RwLock<Vec<Change>>>,
     is_released: Arc<AtomicBool>,
+    /// The first damaged block that the engine has met. After it the engine refuses all work, without saying why.
+    pub(super) damage: Arc<OnceLock<ChangedBlock>>,
 }
 
 #[derive(Debug)]
@@ -34,7 +36,12 @@ enum Change {
 impl DeferredFile {
     /// Wraps `file`. If it `is_released`, changes go to it from the beginning.
     pub(super) fn new(file: Arc<CheckedFile>, is_released: bool) -> Self {
-        Self { file, changes: Arc::default(), is_released: Arc::new(is_released.into()) }
+        Self {
+            file,
+            changes: Arc::default(),
+            damage: Arc::default(),
+            is_released: Arc::new(is_released.into()),
+        }
     }
 
     /// Makes the changes so far, and lets later ones through. No other thread may use the file
@@ -59,6 +66,14 @@ impl DeferredFile {
         self.is_released.store(false, Ordering::Release);
     }
 
+    fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.file.read(offset, out).inspect_err(|error| {
+            if let Some(block) = ChangedBlock::within(error) {
+                self.damage.get_or_init(|| block);
+            }
+        })
+    }
+
     fn is_released(&self) -> bool {
         self.is_released.load(Ordering::Acquire)
     }
@@ -75,7 +90,7 @@ impl StorageBackend for DeferredFile {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         if self.is_released() {
-            return self.file.read(offset, out);
+            return self.read_stored(offset, out);
         }
         let (start, end) = (offset, offset.saturating_add(out.len() as u64));
         if end > self.len()? {
@@ -89,7 +104,7 @@ impl StorageBackend for DeferredFile {
             matches!(change, Change::Write { offset, data } if *offset <= start && end <= offset + data.len() as u64)
         });
         if !stored.is_empty() && !is_replaced {
-            self.file.read(start, stored)?;
+            self.read_stored(start, stored)?;
         }
         beyond.fill(0);
         for change in self.changes.read().iter() {

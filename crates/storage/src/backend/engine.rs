@@ -86,7 +86,9 @@ impl Engine {
                 tracing::info!(%path, %reason, megabytes, "no usable checksums; checking the whole database");
             })
         };
-        let loaded = (bytes > home.options.verified_bytes_max).then(load);
+        // Without its check, the engine panics on a file that was cut.
+        let is_whole = bytes >= header.file_bytes();
+        let loaded = (is_whole && bytes > home.options.verified_bytes_max).then(load);
         let (saved, sums) = loaded.and_then(Result::ok).unzip();
         let file = CheckedFile::new(file, sums.unwrap_or_default()).or_fault("open", path)?;
         let engine =
@@ -147,9 +149,9 @@ impl Engine {
         Ok(engine)
     }
 
-    /// Returns the reason for `fault`: a block that was found changed before, if there is one.
-    pub(super) fn cause_of(&self, fault: Fault, path: &Path) -> Fault {
-        self.file().changed.get().map_or(fault, |&offset| changed(&ChangedBlock { offset }, path))
+    /// Returns the damage that makes the engine refuse all work, if it has met any.
+    pub(super) fn damage(&self, path: &Path) -> Option<Fault> {
+        self.deferred.damage.get().map(|block| changed(*block, path))
     }
 
     /// Creates missing tables, and reads the backend's own data. Format 1 has no usage of tables, so that is counted.
@@ -318,19 +320,16 @@ pub(super) fn fault<E: Into<redb::Error>>(
     path: &Path,
 ) -> impl Fn(E) -> Fault {
     move |error| match error.into() {
-        redb::Error::Io(source) => {
-            let inner = source.get_ref().and_then(|inner| inner.downcast_ref::<ChangedBlock>());
-            match inner {
-                Some(block) => changed(block, path),
-                None if source.kind() == io::ErrorKind::UnexpectedEof => {
-                    Fault::damaged(path, 0, "it is shorter than its header says", REMEDY)
-                }
-                None if source.kind() == io::ErrorKind::InvalidData => {
-                    Fault::damaged(path, 0, source.to_string(), REMEDY)
-                }
-                None => Fault::io(operation, path, source),
+        redb::Error::Io(source) => match ChangedBlock::within(&source) {
+            Some(block) => changed(block, path),
+            None if source.kind() == io::ErrorKind::UnexpectedEof => {
+                Fault::damaged(path, 0, "it is shorter than its header says", REMEDY)
             }
-        }
+            None if source.kind() == io::ErrorKind::InvalidData => {
+                Fault::damaged(path, 0, source.to_string(), REMEDY)
+            }
+            None => Fault::io(operation, path, source),
+        },
         redb::Error::Corrupted(what) => Fault::damaged(path, 0, what, REMEDY),
         error @ (redb::Error::UpgradeRequired(_)
         | redb::Error::TableTypeMismatch { .. }
@@ -341,6 +340,6 @@ pub(super) fn fault<E: Into<redb::Error>>(
     }
 }
 
-fn changed(block: &ChangedBlock, path: &Path) -> Fault {
+fn changed(block: ChangedBlock, path: &Path) -> Fault {
     Fault::damaged(path, block.offset, block.to_string(), REMEDY)
 }

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::Path;
 
+use bytes::Buf as _;
+
 use super::REMEDY;
 use crate::bolt;
 use crate::disk::File;
@@ -19,6 +21,8 @@ const GEOMETRY_OFFSET: usize = 12;
 /// Bytes per page, header pages per region, other pages per region: set when a file is created,
 /// equal in all of ours.
 const GEOMETRY: [u32; 3] = [4096, 0, 1 << 20];
+/// Offset of the number of full regions, and of the pages after them.
+const LENGTH_OFFSET: usize = 24;
 const SLOTS_OFFSET: usize = 64;
 /// A slot identifies a commit: it has its number, and checksums that cover all its pages.
 pub(super) const SLOT_BYTES: usize = 128;
@@ -55,6 +59,14 @@ impl Header {
             return Err(Fault::damaged(path, GEOMETRY_OFFSET as u64, what, REMEDY));
         }
         Ok(Self(head))
+    }
+
+    /// Returns the least length of the file. The engine extends it before the header says so, and cuts it afterwards.
+    pub(super) fn file_bytes(&self) -> u64 {
+        let [page_bytes, _, region_pages] = GEOMETRY.map(u64::from);
+        let mut fields = &self.0[LENGTH_OFFSET..];
+        let pages = u64::from(fields.get_u32_le()) * region_pages + u64::from(fields.get_u32_le());
+        (1 + pages).saturating_mul(page_bytes)
     }
 
     /// Returns both slots: that of the current commit, and that of the previous or the next one.

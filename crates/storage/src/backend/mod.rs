@@ -282,7 +282,7 @@ impl Backend {
         let rewrite = writer.rewrite.take();
         let engine = self.engine();
         let committed = engine.carry_out(batch, &home.path);
-        committed.map_err(|fault| engine.cause_of(fault, &home.path))?;
+        committed.map_err(|fault| engine.damage(&home.path).unwrap_or(fault))?;
         self.replace(View::open(engine, home)?);
         writer.rewrite = rewrite;
         if let Some(rewrite) = &mut writer.rewrite {
@@ -309,6 +309,11 @@ impl Backend {
             writer.scrub = Walk::default();
         }
         result
+    }
+
+    /// Returns the damaged block that a read has met, if any. Reads and commits fail from then on. Cheap.
+    pub fn damage(&self) -> Option<Fault> {
+        self.shared.view.read().engine().damage(&self.shared.home.path)
     }
 
     /// Returns the disk and the path of the file.

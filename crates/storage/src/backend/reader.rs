@@ -62,7 +62,7 @@ impl View {
     }
 
     pub(super) fn fault(&self, error: impl Into<redb::Error>) -> Fault {
-        self.engine.cause_of(fault("read", &self.path)(error), &self.path)
+        self.engine.damage(&self.path).unwrap_or_else(|| fault("read", &self.path)(error))
     }
 
     fn mismatch(&self, table: TableId, key: &[u8]) -> Fault {

@@ -72,7 +72,12 @@ impl SavedSums {
         let mut head = vec![0; SECTOR_BYTES];
         file.read_exact_at(0, &mut head)?;
         if !head.starts_with(SIGNATURE) {
-            return Err(io::Error::other("another release wrote it, or the database had damage"));
+            let why = if head[0] == 0 {
+                "it was discarded after a fault"
+            } else {
+                "another release wrote it"
+            };
+            return Err(io::Error::other(why));
         }
         let mut fields = &content(0, &head)?[SIGNATURE.len()..];
         let sectors = crate::length(fields.get_u64_le());

@@ -22,7 +22,7 @@ const LOADS: [&str; 10] = [
     "lease --total=80000",
     "watch --total=300",
     "list --total=10",
-    "get --total=30000 --keys=50000 --value-bytes=3000 --objects --keep",
+    "get --total=30000 --keys=50000 --value-bytes=3000 --objects --keep --clients=32",
     "kubernetes --duration=6s --compact",
 ];
 

@@ -68,7 +68,10 @@ fn a_run_uses_and_keeps_the_keys_of_an_earlier_one() {
         assert_eq!(counts(&report), [(workload.to_owned(), 200)]);
     }
     let refused = ctl.bench().start(&format!("txn --reuse /other/ {store}")).wait();
-    assert!(refused.err.contains("--reuse needs the prefix"), "{refused:?}");
+    assert!(
+        refused.err.contains("--reuse needs the prefix") && !refused.err.contains("del"),
+        "{refused:?}"
+    );
     assert_eq!(ctl.keys().len(), 70);
 }
 

@@ -150,6 +150,7 @@ fn after_the_scrub_has_found_damage_commits_work_and_opening_fails() {
     open_as_large(&disk).unwrap().finish();
     let backend = open_as_large(&disk).unwrap();
     assert!(matches!(scrub(&backend), Err(Fault::Damaged { .. })));
+    assert!(backend.damage().is_none());
     commit(&backend, vec![(META, put("alarm", "raised"))]);
     drop(backend);
     assert!(matches!(open_as_large(&disk), Err(Fault::Damaged { .. })));
@@ -171,6 +172,15 @@ fn without_usable_checksums_opening_checks_everything() {
     for sums in unusable {
         assert!(open_as_large(&disk_with(&damaged, &sums)).is_err());
         assert_eq!(contents(&open_as_large(&disk_with(&database, &sums)).unwrap()).unwrap(), model);
+    }
+}
+
+#[test]
+fn a_file_that_was_cut_is_checked_despite_its_checksums() {
+    let ([database, sums], model) = killed();
+    for len in (4096..database.len()).step_by(4096) {
+        let opened = open_as_large(&disk_with(&database[..len], &sums));
+        assert_right_or_fault(opened.map(|backend| contents(&backend).unwrap()), &model, "cut");
     }
 }
 
@@ -273,6 +283,7 @@ fn a_commit_after_a_damaged_read_names_the_damage() {
     let next = backend.commit(&WriteBatch::new(vec![(META, put("more", "x"))])).unwrap_err();
     assert!(first.contains("is not what was written there"), "{first}");
     assert_eq!(next.to_string(), first);
+    assert_eq!(backend.damage().unwrap().to_string(), first);
 }
 
 #[test]
