@@ -259,7 +259,8 @@ impl Machine {
     /// Returns whether the write-behind tail is full. The caller then begins no entry until a commit is done. An unfinished one
     /// goes on: its changes can leave the tail only afterwards.
     pub fn tail_is_full(&self) -> bool {
-        self.tail_bytes() >= self.applier.options.tail_bytes_max
+        // It has room for the commit in progress and the next one.
+        self.tail_bytes() >= self.applier.options.tail_bytes_max.max(2 * self.commit_bytes_min())
     }
 
     /// Returns the size of the write-behind tail.
@@ -269,7 +270,8 @@ impl Machine {
 
     /// Returns the size of the tail below which a commit is inefficient.
     pub fn commit_bytes_min(&self) -> usize {
-        let half = self.applier.options.tail_bytes_max / 2;
+        let Options { tail_bytes_max, tail_growth_max, .. } = self.applier.options;
+        let half = tail_bytes_max.saturating_mul(tail_growth_max) / 2;
         usize::try_from(self.commit_bytes_min).map_or(half, |bytes| bytes.min(half))
     }
 

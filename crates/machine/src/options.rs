@@ -14,6 +14,8 @@ pub struct Options {
     pub cache_bytes: u64,
     /// Size from which on the write-behind tail is full.
     pub tail_bytes_max: usize,
+    /// The factor by which that size may grow with the database, whose small commits cost more and more.
+    pub tail_growth_max: usize,
     /// Keys that are visited or changed before other work gets its turn ([`crate::Slice`]).
     pub slice_keys: usize,
     /// The configured space quota ([`crate::quota::Quota::new`]).
@@ -38,6 +40,7 @@ impl Default for Options {
         Self {
             cache_bytes: 32 << 20,
             tail_bytes_max: 64 << 20,
+            tail_growth_max: 1,
             slice_keys: 4096,
             quota_bytes: 0,
             compaction_batch: 8192,

@@ -221,6 +221,7 @@ pub fn machine(config: &Config) -> machine::Options {
     machine::Options {
         cache_bytes: config.memory.value_cache_bytes as u64,
         tail_bytes_max: config.memory.write_behind_bytes,
+        tail_growth_max: config.memory.write_behind_growth_max,
         quota_bytes: quota(config),
         compaction_batch: config.store.compaction_batch_limit,
         learners_max: config.cluster.learners_max,

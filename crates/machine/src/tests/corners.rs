@@ -430,3 +430,27 @@ fn a_snapshot_is_an_image_of_what_was_durable() {
     }
     assert_eq!(snapshot.pairs("key").count(), 1);
 }
+
+#[test]
+fn the_tail_grows_with_the_database_only_as_far_as_it_may() {
+    let puts_until_full = |tail_growth_max, stored_bytes| {
+        let mut lab =
+            Lab::new(Options { tail_bytes_max: 4096, tail_growth_max, ..Options::default() });
+        let put = |bytes| {
+            lab::put(pb::PutRequest {
+                key: "k".into(),
+                value: vec![0; bytes].into(),
+                ..Default::default()
+            })
+        };
+        lab.apply(put(stored_bytes));
+        lab.commit();
+        (1..100).find(|_| {
+            lab.apply(put(4096));
+            lab.machine.tail_is_full()
+        })
+    };
+    assert_eq!(puts_until_full(4, 0), Some(1));
+    assert_eq!(puts_until_full(4, 12 << 20), Some(4));
+    assert_eq!(puts_until_full(1, 12 << 20), Some(1));
+}

@@ -140,7 +140,7 @@ async fn a_file_that_may_not_grow_ends_the_member_and_loses_nothing() {
     let directory = TempDir::new().expect("a directory");
     let data_dir = directory.path().join("data");
     // The log's segments have their size from the start; the backend's file grows beyond this.
-    let setup = Setup::new().data_dir(&data_dir);
+    let setup = Setup::new().data_dir(&data_dir).flag("--value-compression=false");
     let mut server = setup.clone().after_shell("trap '' XFSZ; ulimit -f 140000").start();
     let acknowledged = put_until_refused(&server, 0).await;
     assert!(!acknowledged.is_empty());

@@ -47,16 +47,16 @@ async fn an_idle_member_ends_with_the_signal_that_stopped_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_start_defragments_if_that_frees_the_configured_size() {
     let directory = TempDir::new().expect("a temporary directory");
+    let setup = Setup::new().data_dir(directory.path()).flag("--value-compression=false");
     let with_threshold = |megabytes: u32| {
-        let flag = format!("--bootstrap-defrag-threshold-megabytes={megabytes}");
-        Setup::new().data_dir(directory.path()).flag(flag)
+        setup.clone().flag(format!("--bootstrap-defrag-threshold-megabytes={megabytes}"))
     };
     let size = async |client: &Client| {
         let status = client.maintenance().status(StatusRequest {}).await.expect("a status");
         let status = status.into_inner();
         (status.db_size, status.db_size_in_use)
     };
-    let mut server = Setup::new().data_dir(directory.path()).start();
+    let mut server = setup.clone().start();
     let client = Client::connect(&server).await;
     let value = vec![b'x'; 1 << 20];
     let mut revision = 0;

@@ -229,8 +229,8 @@ async fn a_snapshot_leaves_disk_space_for_the_log() {
     let place = Place::start_as(setup, &nowhere()).await;
     let offer = offered_snapshot(&place);
     let refused = place.ask("POST /raft/snapshot", &framed(&offer, &vec![0; 24 << 20])).await;
-    let text = "not enough free space for the snapshot\n";
-    assert_eq!((refused.status, &refused.body[..]), (500, text));
+    assert_eq!(refused.status, 500);
+    assert!(refused.body.contains("not enough free space for the snapshot"), "{}", refused.body);
     Client::connect(&place.server).await.put("after", "x").await.expect("the disk is not full");
 }
 

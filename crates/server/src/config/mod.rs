@@ -433,6 +433,8 @@ pub struct Memory {
     pub engine_cache_bytes: usize,
     /// Applied records that wait for their commit. When it is full, applying waits.
     pub write_behind_bytes: usize,
+    /// The factor by which that may grow with the database.
+    pub write_behind_growth_max: usize,
     /// Applied log entries in memory for slow followers.
     pub catchup_memory_bytes: usize,
     /// Events that are buffered for one watch stream before it reads them from history.

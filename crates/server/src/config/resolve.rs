@@ -490,6 +490,7 @@ fn memory(values: &Values) -> Memory {
         value_cache_bytes: budget("value-cache-bytes"),
         engine_cache_bytes: budget("engine-cache-bytes"),
         write_behind_bytes: budget("write-behind-bytes"),
+        write_behind_growth_max: if values.is_given("write-behind-bytes") { 1 } else { 4 },
         catchup_memory_bytes: budget("catchup-memory-bytes"),
         watch_buffer_bytes: budget("watch-buffer-bytes"),
         answer_memory_bytes: budget("answer-memory-bytes"),

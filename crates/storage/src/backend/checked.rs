@@ -156,7 +156,8 @@ impl CheckedFile {
         // One by one, because a smaller page may have replaced a part of this one.
         for (number, block) in (first..).zip(data.chunks(BLOCK_BYTES)) {
             self.buffer.read(&*self.file, number, &mut present)?;
-            if present != block {
+            // In words, because musl compares slices byte by byte.
+            if present.as_chunks::<16>().0.iter().ne(block.as_chunks::<16>().0) {
                 return Ok(false);
             }
         }

@@ -10,7 +10,7 @@ use super::batch::unordered;
 use super::engine::fault;
 use super::reader::View;
 use super::walk::Walk;
-use super::{Backend, TableId, record};
+use super::{Backend, TableId, commit_part, record};
 use crate::fault::Fault;
 
 /// The version of the stream. It changes with the form of records, and with the list of tables.
@@ -94,7 +94,7 @@ impl CopyWriter {
     pub fn write(&mut self, piece: &[u8], visit: &mut CopyVisitor<'_>) -> Result<(), Fault> {
         self.rest.extend_from_slice(piece);
         let commit_bytes = self.backend.shared.home.options.step_bytes;
-        if self.rest.len() as u64 >= commit_bytes.max(self.backend.commit_bytes_min()) {
+        if self.rest.len() as u64 >= commit_bytes.max(commit_part(self.backend.size().physical)) {
             self.store(visit)?;
         }
         Ok(())

@@ -345,9 +345,9 @@ impl Backend {
         self.shared.view.read().engine().usage.lock()[usize::from(table.0)]
     }
 
-    /// Returns the size of changes from which on a commit is efficient. It grows with the file.
+    /// Returns the size of changes, before compression, from which on a commit is efficient. It grows with the file.
     pub fn commit_bytes_min(&self) -> u64 {
-        (self.shared.view.read().engine().file().len() / COMMIT_PART).min(COMMIT_PART_BYTES_MAX)
+        commit_part(self.size().total)
     }
 
     /// Returns how many states can be read: the newest one, and older ones that readers still hold.
@@ -408,4 +408,8 @@ impl Backend {
         // Closing the old engine writes to its file, so it must not happen under the readers' lock.
         drop(before);
     }
+}
+
+fn commit_part(file_bytes: u64) -> u64 {
+    (file_bytes / COMMIT_PART).min(COMMIT_PART_BYTES_MAX)
 }

@@ -85,20 +85,22 @@ impl Platform {
         training::merger()?;
         let counts = target_dir.join("counts");
         let binary =
-            self.compile(target_dir, Some(format!("-Cprofile-generate={}", counts.display())))?;
+            self.compile(target_dir, vec![format!("-Cprofile-generate={}", counts.display())])?;
         training::train(&binary, &counts, profile)
     }
 
     /// Returns the path of the binary. A `profile` fits only the platform that it was recorded on.
     pub(super) fn build(&self, target_dir: &Path, profile: Option<&Path>) -> Result<PathBuf> {
         let profile = profile.filter(|_| self.is_native());
-        self.compile(
-            target_dir,
-            profile.map(|profile| format!("-Cprofile-use={}", profile.display())),
-        )
+        let mut flags = Vec::from_iter(profile.map(|it| format!("-Cprofile-use={}", it.display())));
+        if self.target.starts_with("x86_64") {
+            // musl's `memcpy` is slow to begin there, and `h2` moves many frames of a few hundred bytes.
+            flags.push("-Cllvm-args=-max-store-memcpy=20".to_owned());
+        }
+        self.compile(target_dir, flags)
     }
 
-    fn compile(&self, target_dir: &Path, flag: Option<String>) -> Result<PathBuf> {
+    fn compile(&self, target_dir: &Path, more_flags: Vec<String>) -> Result<PathBuf> {
         let suffix = self.target.replace('-', "_");
         // Paths of this machine would be in the texts of panics.
         let home = env::var_os("CARGO_HOME").map(PathBuf::from);
@@ -107,8 +109,8 @@ impl Platform {
             format!("--remap-path-prefix={}=cargo", home.display()),
             format!("--remap-path-prefix={}=quorate", workspace::root().display()),
         ];
-        let records = flag.as_ref().is_some_and(|flag| flag.starts_with("-Cprofile-generate"));
-        flags.extend(flag);
+        let records = more_flags.iter().any(|flag| flag.starts_with("-Cprofile-generate"));
+        flags.extend(more_flags);
         let mut cargo = workspace::cargo();
         cargo
             .args([

@@ -36,7 +36,7 @@ usage: cargo xtask perf [GROUP...] [--reference PATH|none] [--subject PATH] [--k
 
 Groups: one, three, memory, large, objects, connections, proxy, floods, beside, deletions, v2, leases. The reference is etcd
 or another build of Quorate; the subject is built with the profile `dist`. --keys is for large, objects and leases.
-Without arguments, all groups but leases are measured and the documents are updated.";
+Without arguments, or with only --subject, all groups but leases are measured and the documents are updated.";
 const GROUPS: [&str; 11] = [
     "one",
     "three",
@@ -89,7 +89,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         workspace::say(&format!("\n{}\n", table.markdown()));
         tables.push((*group, table));
     }
-    if arguments.is_empty() {
+    if matches!(arguments, [] | ["--subject", _]) {
         page::write(&tables, &subject, started.elapsed())?;
     }
     Ok(())

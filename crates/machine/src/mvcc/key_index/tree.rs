@@ -359,11 +359,13 @@ impl Branch {
             std::cmp::Ordering::Equal => {}
         }
         let wanted = head(&key[shared..]);
-        let mut index = self.heads.partition_point(|head| *head < wanted);
-        while index < lows.len() && self.heads[index] == wanted && *lows[index].low <= *key {
-            index += 1;
+        let start = self.heads.partition_point(|head| *head < wanted);
+        if self.heads.get(start) != Some(&wanted) {
+            return start;
         }
-        index
+        // Many heads are equal if the branch has keys of several long prefixes.
+        let end = self.heads.partition_point(|head| *head <= wanted);
+        start + lows[start..end].partition_point(|child| child.low[shared..] <= key[shared..])
     }
 
     /// Returns the end of a child, unless it is the branch's own.
