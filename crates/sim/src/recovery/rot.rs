@@ -13,7 +13,7 @@ use crate::cluster::Member;
 /// Enough for two scrubs in the smallest steps.
 const TICKS_MAX: u32 = 3000;
 
-/// Damages a value of a stopped member. Its start has to fail, or its scrub has to raise the alarm at all members.
+/// Damages a value of a stopped member. Its start or a read has to report the damage, or its scrub has to raise the alarm at all members.
 pub(super) fn run(cluster: &mut Cluster<'_>, all: &[usize]) -> Result<(), Violation> {
     cluster.serve(all)?;
     let (_, keys) = cluster.snapshot(all[0])?;
@@ -23,15 +23,20 @@ pub(super) fn run(cluster: &mut Cluster<'_>, all: &[usize]) -> Result<(), Violat
     damage(member, &value_of(key)).map_err(|error| Violation(error.to_string()))?;
     member.config.backend.scrub_interval = Some(Duration::from_secs(1));
     let alarm = AlarmMember { member_id: member.id, alarm: AlarmType::Corrupt.into() };
-    if let Err(Violation(refusal)) = cluster.start(all[0]) {
-        return check(refusal.contains("is damaged"), || refusal.clone());
+    let report = format!("{} is damaged", member.database().display());
+    let check_report = |Violation(fault)| check(fault.contains(&report), || fault.clone());
+    if let Err(refusal) = cluster.start(all[0]) {
+        return check_report(refusal);
     }
     let has_alarm = |member: &Member| {
         member.process.as_ref().is_some_and(|process| process.node.reader().alarms()[..] == [alarm])
     };
     cluster.have_snapshot.clear();
     for _ in 0..TICKS_MAX {
-        cluster.tick()?;
+        // As a leader, it may read the page for a snapshot before the scrub does.
+        if let Err(fault) = cluster.tick() {
+            return check_report(fault);
+        }
         // A snapshot replaces the damaged file.
         if cluster.have_snapshot.contains(&all[0]) {
             return Ok(());
