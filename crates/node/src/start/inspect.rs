@@ -241,8 +241,10 @@ impl Inspector<'_> {
     fn read_log(&mut self, data_dir: &DataDir, newest: walpb::Snapshot) -> Result<Log, Fault> {
         let applied = self.findings.database.as_ref().map(|database| database.applied.index);
         let bytes_max = self.config().map_or_else(SnapshotConfig::default, |it| it.snapshots);
+        // Without a database, a start applies all entries and needs their data. The tools apply none.
+        let without_database = if self.config().is_some() { 0 } else { u64::MAX };
         let known = wal::AppliedEntries {
-            index: applied.unwrap_or(u64::MAX),
+            index: applied.unwrap_or(without_database),
             bytes_max: bytes_max.log_bytes_max,
         };
         let read = |record| Log::read(&**self.disk, data_dir.wal(), record, known, self.mode());

@@ -189,6 +189,15 @@ fn a_start_removes_the_segments_beyond_the_limit() {
 }
 
 #[test]
+fn a_missing_database_is_made_again_from_a_log_that_exceeds_the_limit_for_memory() {
+    let mut place = Place::new(1000);
+    assert_eq!(place.run(PUTS - 1, false), Ok(PUTS));
+    place.disk.remove_file(&place.dirs.database()).expect("there");
+    place.config.snapshots.log_bytes_max = 1;
+    assert_eq!(place.run(0, false), Ok(PUTS));
+}
+
+#[test]
 fn an_older_database_catches_up_only_if_the_log_has_all_entries_since() {
     let place = stopped(10);
     let older = place.memory.contents(&place.dirs.database()).expect("there");
