@@ -31,7 +31,7 @@ pub(crate) struct Loaded {
 /// Why a checkpoint is not used.
 #[derive(Debug, thiserror::Error)]
 enum Unusable {
-    #[error("another release wrote it, or it is incomplete")]
+    #[error("it is damaged or incomplete, or another release wrote it")]
     Damaged,
     #[error("it belongs to another state of the database")]
     Foreign,
