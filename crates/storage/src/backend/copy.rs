@@ -10,8 +10,9 @@ use super::batch::unordered;
 use super::engine::fault;
 use super::reader::View;
 use super::walk::Walk;
-use super::{Backend, TableId, commit_part, record};
+use super::{Backend, Options, TableId, record};
 use crate::fault::Fault;
+use crate::length;
 
 /// The version of the stream. It changes with the form of records, and with the list of tables.
 pub const COPY_VERSION: &str = "1";
@@ -22,6 +23,11 @@ const HEAD_BYTES: usize = 9;
 const END: u8 = u8::MAX;
 /// The longest message between members.
 const RECORD_BYTES_MAX: usize = 512 << 20;
+/// A commit takes between one and two of this many parts of the engine's cache. Pages can be twice as large as their
+/// records and may fill half of the cache; beyond that, the engine writes each page, reads it, and writes it again.
+const CACHE_PARTS: u64 = 8;
+/// Applies if the cache is set very small.
+const COMMIT_BYTES_MIN: u64 = 256 << 10;
 const REMEDY: &str = "the leader sends it again; if that fails too, check the network";
 
 /// The sending side; made by [`super::Reader::copy`].
@@ -92,10 +98,14 @@ impl CopyWriter {
 
     /// Takes the next part of the stream, of any length.
     pub fn write(&mut self, piece: &[u8], visit: &mut CopyVisitor<'_>) -> Result<(), Fault> {
-        self.rest.extend_from_slice(piece);
-        let commit_bytes = self.backend.shared.home.options.step_bytes;
-        if self.rest.len() as u64 >= commit_bytes.max(commit_part(self.backend.size().physical)) {
-            self.store(visit)?;
+        let Options { cache_bytes, step_bytes, .. } = self.backend.shared.home.options;
+        let commit_bytes =
+            length((cache_bytes / CACHE_PARTS).max(COMMIT_BYTES_MIN).min(step_bytes));
+        for part in piece.chunks(commit_bytes) {
+            self.rest.extend_from_slice(part);
+            if self.rest.len() >= commit_bytes {
+                self.store(visit)?;
+            }
         }
         Ok(())
     }
@@ -106,6 +116,10 @@ impl CopyWriter {
         if self.rest.split_first() != Some((&END, &u64::from(self.heads_sum).to_le_bytes())) {
             return Err(self.invalid("is incomplete or damaged"));
         }
+        let (engine, home) = (self.backend.engine(), &self.backend.shared.home);
+        // Saves the map of free pages, which the commits before have left out.
+        engine.begin(&home.path)?.commit()?;
+        self.backend.replace(View::open(engine, home)?);
         Ok(self.backend)
     }
 
@@ -120,7 +134,7 @@ impl CopyWriter {
         if received.is_empty() {
             return Ok(());
         }
-        let (mut write, mut buffer) = (engine.begin(&home.path)?, Vec::new());
+        let (mut write, mut buffer) = (engine.begin(&home.path)?.without_free_map(), Vec::new());
         let damaged = || self.invalid("is damaged");
         for run in received.chunk_by(|left, right| left.table == right.table) {
             let (mut table, usage) =

@@ -247,6 +247,12 @@ impl Engine {
 }
 
 impl Write<'_> {
+    /// Makes the commit cheap in a large file. If it stays the last one, opening has to read the whole file.
+    pub(super) fn without_free_map(mut self) -> Self {
+        self.transaction.set_quick_repair(false);
+        self
+    }
+
     /// Opens one of [`Engine::tables`]. The caller counts its changes.
     pub(super) fn table(
         &mut self,
