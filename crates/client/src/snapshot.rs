@@ -1,8 +1,10 @@
 //! Receives a member's backend as a stream, and verifies the checksum at its end.
 
+use std::fmt;
+
+use aws_lc_rs::digest::{self, SHA256};
 use bytes::Bytes;
 use proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
-use sha2::{Digest, Sha256};
 use tonic::{Code, Streaming};
 
 use crate::client::Leader;
@@ -74,9 +76,9 @@ impl Snapshot {
 }
 
 /// Verifies that the last 32 bytes of a snapshot are the digest of the data before them.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone)]
 pub struct Checksum {
-    hasher: Sha256,
+    hasher: digest::Context,
     /// The last bytes received, which are the digest if nothing follows.
     tail: Vec<u8>,
     size: u64,
@@ -91,6 +93,18 @@ pub enum Verdict {
     Missing,
     /// The digest is wrong.
     Wrong,
+}
+
+impl Default for Checksum {
+    fn default() -> Self {
+        Self { hasher: digest::Context::new(&SHA256), tail: Vec::new(), size: 0 }
+    }
+}
+
+impl fmt::Debug for Checksum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Checksum").field("size", &self.size).finish_non_exhaustive()
+    }
 }
 
 impl Checksum {
@@ -113,8 +127,7 @@ impl Checksum {
         if self.size % SECTOR_BYTES != DIGEST_BYTES as u64 {
             return Verdict::Missing;
         }
-        let digest = self.hasher.finalize();
-        if digest[..] == self.tail[..] { Verdict::Whole } else { Verdict::Wrong }
+        if self.hasher.finish().as_ref() == self.tail { Verdict::Whole } else { Verdict::Wrong }
     }
 }
 
@@ -134,8 +147,7 @@ mod tests {
     fn the_digest_is_the_last_32_bytes_however_they_arrive() {
         let mut snapshot = vec![7; 1024];
         assert_eq!(verdict(&snapshot), Verdict::Missing);
-        let digest = Sha256::digest(&snapshot);
-        snapshot.extend_from_slice(&digest);
+        snapshot.extend_from_slice(digest::digest(&SHA256, &snapshot).as_ref());
         assert_eq!(verdict(&snapshot), Verdict::Whole);
         snapshot[5] ^= 1;
         assert_eq!(verdict(&snapshot), Verdict::Wrong);

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use aws_lc_rs::digest::{self, SHA256};
 use bytes::Bytes;
 use futures_util::future::try_join;
 use machine::{Image, ReadError};
 use proto::etcdserverpb::SnapshotResponse;
-use sha2::{Digest, Sha256};
 
 use crate::admission::{self, Permit};
 use crate::api::errors;
@@ -98,10 +98,10 @@ async fn send(
 }
 
 /// Makes a snapshot's messages, off the serving thread: the image, its checksum and their encoding.
-#[derive(Debug)]
 struct Making {
     image: Image,
-    digest: Sha256,
+    /// Of AWS-LC, which is twice as fast as `sha2` on a CPU without SHA instructions.
+    digest: digest::Context,
     /// Bytes of the image that are not in a message yet.
     remaining: u64,
     version: String,
@@ -111,7 +111,13 @@ struct Making {
 impl Making {
     fn new(image: Image, version: String) -> Self {
         let remaining = image.image_len();
-        Self { image, digest: Sha256::new(), remaining, version, is_complete: false }
+        Self {
+            image,
+            digest: digest::Context::new(&SHA256),
+            remaining,
+            version,
+            is_complete: false,
+        }
     }
 
     /// Makes the messages, framed, of about the next [`AHEAD_BYTES`]; the last message has the checksum, and none follows.
@@ -130,8 +136,8 @@ impl Making {
             messages.push(self.message(blob));
         }
         if self.is_complete {
-            let digest = self.digest.finalize_reset();
-            messages.push(self.message(Bytes::copy_from_slice(&digest)));
+            let digest = self.digest.clone().finish();
+            messages.push(self.message(Bytes::copy_from_slice(digest.as_ref())));
         }
         Ok((self, messages))
     }
