@@ -55,11 +55,11 @@ pub enum Fault {
         path: PathBuf,
     },
     /// Bytes are not what was written.
-    #[error("{} is damaged at offset {offset}: {what}; {remedy}", path.display())]
+    #[error("{} is damaged{}: {what}; {remedy}", path.display(), place(*offset))]
     Damaged {
         /// The damaged file.
         path: PathBuf,
-        /// Where in it.
+        /// Where in it; also 0 if that is unknown, so 0 is not shown.
         offset: u64,
         /// What is wrong there.
         what: String,
@@ -129,6 +129,10 @@ impl Fault {
     }
 }
 
+fn place(offset: u64) -> String {
+    if offset == 0 { String::new() } else { format!(" at offset {offset}") }
+}
+
 /// Turns an [`io::Result`] into one with a [`Fault`] that names operation and path.
 pub trait OrFault<T> {
     /// Names what was tried on which path.
@@ -166,5 +170,7 @@ mod tests {
             fault.to_string(),
             "a.wal is damaged at offset 512: checksum mismatch; restore it"
         );
+        let fault = Fault::damaged(Path::new("db"), 0, "checksum mismatch", "restore it");
+        assert_eq!(fault.to_string(), "db is damaged: checksum mismatch; restore it");
     }
 }

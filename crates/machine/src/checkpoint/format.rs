@@ -70,6 +70,9 @@ impl Header {
 
     /// Reads the header; `None` if it is damaged or of another version.
     pub(super) fn read(file: &dyn File) -> io::Result<Option<Self>> {
+        if file.len()? < HEADER_BYTES {
+            return Ok(None);
+        }
         let mut signature = [0; SIGNATURE.len()];
         file.read_exact_at(0, &mut signature)?;
         let mut blocks = Blocks::new(file, SIGNATURE.len() as u64, HEADER_BYTES);

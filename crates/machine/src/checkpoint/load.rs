@@ -68,6 +68,9 @@ pub(crate) fn load(backend: &Backend, engine: &backend::Reader) -> Result<Option
 
 fn read(file: &dyn File, engine: &backend::Reader) -> Result<Loaded, Unusable> {
     let header = Header::read(file)?.ok_or(Unusable::Damaged)?;
+    if file.len()? < header.end {
+        return Err(Unusable::Damaged);
+    }
     let (mut coverage, mut end, mut changes) = (header.coverage, header.end, Vec::new());
     let mut blocks = Blocks::new(file, header.end, file.len()?);
     while let Some(mut block) = blocks.next()?

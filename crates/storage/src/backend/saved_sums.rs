@@ -69,7 +69,9 @@ impl SavedSums {
         header: &Header,
     ) -> io::Result<(Self, Vec<AtomicU32>)> {
         let file = disk.open(&path_for(path), mode)?;
-        let mut head = vec![0; SECTOR_BYTES];
+        let incomplete = || io::Error::other("it is incomplete");
+        let present = (crate::length(file.len()?) / SECTOR_BYTES).checked_sub(1);
+        let (present, mut head) = (present.ok_or_else(incomplete)?, vec![0; SECTOR_BYTES]);
         file.read_exact_at(0, &mut head)?;
         if !head.starts_with(SIGNATURE) {
             let why = if head[0] == 0 {
@@ -84,8 +86,10 @@ impl SavedSums {
         if !fields.chunks(SLOT_BYTES).take(2).any(|slot| Some(slot) == header.current_slot()) {
             return Err(io::Error::other("it belongs to another state of the database"));
         }
-        let present = sectors.min(crate::length(file.len()?) / SECTOR_BYTES);
-        let (mut sums, mut piece) = (Vec::with_capacity(present * SUMS_PER_SECTOR), Vec::new());
+        if present < sectors {
+            return Err(incomplete());
+        }
+        let (mut sums, mut piece) = (Vec::with_capacity(sectors * SUMS_PER_SECTOR), Vec::new());
         for first in (0..sectors).step_by(PIECE_SECTORS) {
             piece.resize(PIECE_SECTORS.min(sectors - first) * SECTOR_BYTES, 0);
             file.read_exact_at(offset(first), &mut piece)?;

@@ -185,6 +185,36 @@ fn a_file_that_was_cut_is_checked_despite_its_checksums() {
 }
 
 #[test]
+fn the_reason_for_checksums_that_were_cut_says_so() {
+    let ([database, sums], _) = killed();
+    for len in [0, 100, 512, sums.len() - 1] {
+        let disk = disk_with(&database, &sums[..len]);
+        let header = header::Header::read(&*disk.open(path(), OpenMode::Read).unwrap()).unwrap();
+        let loaded = saved_sums::SavedSums::load(&disk, path(), OpenMode::Read, &header);
+        assert_eq!(loaded.unwrap_err().to_string(), "it is incomplete", "{len} bytes");
+    }
+}
+
+#[test]
+fn after_a_crash_a_received_copy_opens_without_being_read() {
+    let (source, model) = filled(&MemDisk::new());
+    let (disk, options) = (MemDisk::new(), Options { step_bytes: 5000, ..Options::default() });
+    let beside =
+        Backend::create_beside(Arc::new(disk.clone()), Path::new("/new"), path(), TABLES, options);
+    let mut writer = CopyWriter::new(beside.unwrap());
+    let stream = source.reader().unwrap().copy().read(1 << 20).unwrap();
+    writer.write(&stream, &mut |_, _, _| ()).unwrap();
+    let running = writer.finish(&mut |_, _, _| ()).unwrap();
+    running.install_file().unwrap();
+
+    let [database, sums] =
+        [path(), &saved_sums::path_for(path())].map(|it| disk.contents(it).unwrap());
+    assert_eq!(contents(&open_as_large(&disk_with(&database, &sums)).unwrap()).unwrap(), model);
+    let damaged = open_as_large(&disk_with(&with_damaged_value(database), &sums)).unwrap();
+    assert!(scrub(&damaged).is_err());
+}
+
+#[test]
 fn checksums_follow_a_defragmentation() {
     let disk = MemDisk::new();
     filled(&disk).0.defragment().unwrap();
