@@ -235,6 +235,7 @@ impl Receiver {
             (target, next) = match (written?, arrived) {
                 (target, Ok(next)) => (target, next),
                 (target, Err(refused)) => {
+                    tracing::warn!(bytes, reason = %refused.text, "discarding an incomplete snapshot");
                     // Removing a large file takes too long for this thread.
                     drop(self.services.workers().short.run(move || drop(target)).await);
                     return Err(refused);
