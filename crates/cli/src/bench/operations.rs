@@ -26,7 +26,7 @@ pub(super) enum Operation {
 impl Operation {
     pub(super) fn name(self) -> &'static str {
         match self {
-            Self::Fill => "writing keys",
+            Self::Fill => "writing batches",
             Self::Grant => "granting leases",
             Self::Put => "put",
             Self::Get => "get",

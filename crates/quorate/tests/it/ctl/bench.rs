@@ -42,7 +42,7 @@ fn each_workload_counts_its_operations_and_leaves_only_the_keys_of_others() {
         ("put --keys 6000", &[("put", 40)][..]),
         ("get --keys 150 --serializable", &[("get", 40)]),
         ("txn --keys 5 --threads 2", &[("txn", 40)]),
-        ("fill --keys 250 --objects", &[("writing keys", 3)]),
+        ("fill --keys 250 --objects", &[("writing batches", 3)]),
         ("list --keys 150 --limit 60", &[("list", 40)]),
         ("watch --watchers 11", &[("event", 440), ("put", 40)]),
         ("lease --keys 7 --rate 500", &[("keep-alive", 40)]),
