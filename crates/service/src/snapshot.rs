@@ -100,7 +100,7 @@ async fn send(
 /// Makes a snapshot's messages, off the serving thread: the image, its checksum and their encoding.
 struct Making {
     image: Image,
-    /// Of AWS-LC, which is twice as fast as `sha2` on a CPU without SHA instructions.
+    /// AWS-LC is twice as fast as `sha2` on a CPU without SHA instructions.
     digest: digest::Context,
     /// Bytes of the image that are not in a message yet.
     remaining: u64,

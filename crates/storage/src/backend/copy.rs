@@ -23,10 +23,10 @@ const HEAD_BYTES: usize = 9;
 const END: u8 = u8::MAX;
 /// The longest message between members.
 const RECORD_BYTES_MAX: usize = 512 << 20;
-/// A commit takes between one and two of this many parts of the engine's cache. Pages can be twice as large as their
-/// records and may fill half of the cache; beyond that, the engine writes each page, reads it, and writes it again.
+/// The engine's cache divided by this is the size of a commit. If dirty pages exceed half of the cache, the engine writes
+/// them twice. A commit can reach twice its intended size, and pages can be twice as large as their records.
 const CACHE_PARTS: u64 = 8;
-/// Applies if the cache is set very small.
+/// Keeps a very small cache from causing a commit for every few records.
 const COMMIT_BYTES_MIN: u64 = 256 << 10;
 const REMEDY: &str = "the leader sends it again; if that fails too, check the network";
 
@@ -117,7 +117,7 @@ impl CopyWriter {
             return Err(self.invalid("is incomplete or damaged"));
         }
         let (engine, home) = (self.backend.engine(), &self.backend.shared.home);
-        // Saves the map of free pages, which the commits before have left out.
+        // This empty commit saves the allocator's state, which the earlier ones omit.
         engine.begin(&home.path)?.commit()?;
         self.backend.replace(View::open(engine, home)?);
         Ok(self.backend)
@@ -134,7 +134,8 @@ impl CopyWriter {
         if received.is_empty() {
             return Ok(());
         }
-        let (mut write, mut buffer) = (engine.begin(&home.path)?.without_free_map(), Vec::new());
+        let (mut write, mut buffer) =
+            (engine.begin(&home.path)?.without_quick_repair(), Vec::new());
         let damaged = || self.invalid("is damaged");
         for run in received.chunk_by(|left, right| left.table == right.table) {
             let (mut table, usage) =

@@ -247,8 +247,9 @@ impl Engine {
 }
 
 impl Write<'_> {
-    /// Makes the commit cheap in a large file. If it stays the last one, opening has to read the whole file.
-    pub(super) fn without_free_map(mut self) -> Self {
+    /// Omits the allocator's state, which grows with the file. Unless a later commit saves it, opening after a crash has
+    /// to read the whole file.
+    pub(super) fn without_quick_repair(mut self) -> Self {
         self.transaction.set_quick_repair(false);
         self
     }

@@ -347,7 +347,7 @@ impl Backend {
 
     /// Returns the size of changes, before compression, from which on a commit is efficient. It grows with the file.
     pub fn commit_bytes_min(&self) -> u64 {
-        commit_part(self.size().total)
+        (self.size().total / COMMIT_PART).min(COMMIT_PART_BYTES_MAX)
     }
 
     /// Returns how many states can be read: the newest one, and older ones that readers still hold.
@@ -408,8 +408,4 @@ impl Backend {
         // Closing the old engine writes to its file, so it must not happen under the readers' lock.
         drop(before);
     }
-}
-
-fn commit_part(file_bytes: u64) -> u64 {
-    (file_bytes / COMMIT_PART).min(COMMIT_PART_BYTES_MAX)
 }
