@@ -38,12 +38,13 @@ const LAYERS: [Crate; 4] = [
             &["reader"],
             &["machine", "rewrite", "watch"],
             &["import"],
+            &["salvage"],
         ],
     },
     Crate {
         name: "node",
         layers: &[
-            &["event", "fault_injection", "observer", "request_id", "status"],
+            &["event", "fault_injection", "health_status", "observer", "request_id", "status"],
             &["clock", "effects"],
             &["consensus", "leadership"],
             &[
@@ -55,9 +56,10 @@ const LAYERS: [Crate; 4] = [
                 "snapshot",
                 "wal_jobs",
             ],
-            &["scrub"],
+            &["health", "scrub"],
             &["backend_scheduler"],
             &["node", "start"],
+            &["repair"],
         ],
     },
     Crate {
@@ -100,7 +102,7 @@ const LAYERS: [Crate; 4] = [
                 "watch",
                 "write",
             ],
-            &["v2"],
+            &["repair", "v2"],
             &["services"],
         ],
     },
@@ -116,7 +118,7 @@ const LAYERS: [Crate; 4] = [
             &["listen"],
             &["peer"],
             &["cluster"],
-            &["inspection", "node_options", "node_start", "server"],
+            &["inspection", "node_options", "node_start", "repair", "server"],
         ],
     },
 ];

@@ -21,8 +21,8 @@ use crate::workspace;
 
 /// The folders with our code.
 const CODE: [&str; 2] = ["crates", "vendor"];
-/// Generated code, which is exempt.
-const GENERATED: &str = "crates/proto/src/generated/";
+/// Generated code and the code of others, which are exempt.
+const NOT_OURS: [&str; 2] = ["crates/proto/src/generated/", "vendor/h2/"];
 
 /// Prints all findings, and fails if there are any.
 pub(crate) fn run() -> Result<()> {
@@ -103,7 +103,8 @@ fn walk(root: &Path, directory: &Path, files: &mut Vec<Text>) -> Result<()> {
 fn read(root: &Path, path: &Path, files: &mut Vec<Text>) -> Result<()> {
     let name = path.strip_prefix(root)?.to_string_lossy().replace('\\', "/");
     let extension = path.extension().and_then(|extension| extension.to_str());
-    if !matches!(extension, Some("rs" | "toml" | "md" | "proto")) || name.starts_with(GENERATED) {
+    let is_exempt = NOT_OURS.iter().any(|folder| name.starts_with(folder));
+    if !matches!(extension, Some("rs" | "toml" | "md" | "proto")) || is_exempt {
         return Ok(());
     }
     let content = fs::read_to_string(path).with_context(|| format!("reading {name}"))?;
