@@ -51,14 +51,14 @@ pub enum Defragmentation {
 }
 
 /// The state of a scrub after a step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub enum Scrub {
     /// There are more steps.
     Continues,
     /// It has ended, and has found no damage.
     Ended,
     /// It has ended at a damaged page.
-    Damaged,
+    Damaged(storage::Fault),
 }
 
 /// The state of the work that a job was a step of.

@@ -50,7 +50,7 @@ impl Database {
     /// Returns the size of the file without compression, and without what etcd has reserved or appended.
     pub fn bytes(&self) -> u64 {
         match self {
-            Self::Ours(backend) => backend.size().total,
+            Self::Ours(backend) => backend.size().uncompressed,
             Self::Etcd(image) => image.image_len(),
         }
     }

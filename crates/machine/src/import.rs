@@ -18,7 +18,7 @@ use crate::schema::{self, ConfState};
 use crate::{Machine, Options};
 
 /// Size of the records in one commit.
-const BATCH_BYTES: usize = 8 << 20;
+pub(crate) const BATCH_BYTES: usize = 8 << 20;
 
 /// A new backend, and the index of its records.
 #[derive(Debug)]
@@ -152,16 +152,17 @@ pub fn set_members(
     backend.commit(&WriteBatch::new(ops))
 }
 
+/// Records for one commit.
 #[derive(Debug, Default)]
-struct Batch {
-    ops: Vec<(TableId, Op)>,
-    bytes: usize,
+pub(crate) struct Batch {
+    pub(crate) ops: Vec<(TableId, Op)>,
+    pub(crate) bytes: usize,
 }
 
 impl Batch {
-    fn commit(&mut self, backend: &Backend) -> Result<(), Fault> {
+    pub(crate) fn commit(&mut self, backend: &Backend) -> Result<(), storage::Fault> {
         let Self { ops, .. } = std::mem::take(self);
-        Ok(backend.commit(&WriteBatch::new(ops))?)
+        backend.commit(&WriteBatch::new(ops))
     }
 }
 

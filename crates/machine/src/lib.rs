@@ -40,6 +40,7 @@ pub mod lease;
 pub mod membership;
 pub mod mvcc;
 pub mod quota;
+pub mod salvage;
 pub mod schema;
 pub mod watch;
 

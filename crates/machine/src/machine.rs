@@ -433,7 +433,7 @@ impl Machine {
         Ok(None)
     }
 
-    fn shared(&self) -> &Arc<SharedStore> {
+    pub(crate) fn shared(&self) -> &Arc<SharedStore> {
         &self.applier.store.shared
     }
 
@@ -447,6 +447,7 @@ impl Machine {
         self.records = self.shared().backend.usage(schema::KEY).records;
         self.commit_bytes_min = self.shared().backend.commit_bytes_min();
         let shared = self.shared();
+        shared.count_beside_keys();
         shared.counters.commit(records as u64);
         shared.set_durable_index(applied.index);
         backend_job::drop_changes(shared, self.committed_revision);
@@ -475,10 +476,10 @@ impl Machine {
                 Scrub::Ended
             }
             Err(fault @ storage::Fault::Damaged { .. }) => {
-                tracing::error!(error = %fault, "the scrub found damage; raising the alarm CORRUPT");
-                Scrub::Damaged
+                tracing::error!(error = %fault, "the scrub found damage");
+                Scrub::Damaged(fault.clone())
             }
-            // The alarm stops the whole cluster, and such an error may pass.
+            // Such an error may pass.
             Err(fault) => {
                 tracing::error!(error = %fault, "the scrub could not read the database; check the disk");
                 Scrub::Ended

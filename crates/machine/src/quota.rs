@@ -1,10 +1,13 @@
 //! The space quota: how much a member's store may hold.
 //!
-//! It counts live bytes: the records that no compaction has removed. So compacting frees space at
-//! once, without defragmentation.
+//! It counts live bytes: the records that no compaction has removed, and leases, users and roles as of the last commit.
+//! So compacting frees space at once, without defragmentation.
 
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
+use storage::backend::Backend;
+
+use crate::schema;
 
 /// The cost of a stored key beside key and value.
 const PUT_OVERHEAD: u64 = 256;
@@ -35,6 +38,12 @@ impl Quota {
     pub fn has_room(&self, live: u64, cost: u64) -> bool {
         cost == 0 || self.bytes_max.is_none_or(|max| live.saturating_add(cost) < max)
     }
+}
+
+/// Returns the live bytes of the leases, users and roles in `backend`.
+pub(crate) fn bytes_beside_keys(backend: &Backend) -> u64 {
+    let auth = [schema::AUTH_USERS, schema::AUTH_ROLES].map(|table| backend.usage(table).bytes);
+    backend.usage(schema::LEASE).records * LEASE_COST + auth.iter().sum::<u64>()
 }
 
 /// Returns the cost of a put.

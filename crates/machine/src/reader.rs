@@ -59,7 +59,7 @@ impl CurrentStore {
 pub struct Sizes {
     /// Size of the backend's file.
     pub physical: u64,
-    /// Its size without compression. Clients get this one, because they compare it with the quota.
+    /// Its records without compression, and the space that a defragmentation returns. Clients get this one.
     pub total: u64,
     /// The used part of that.
     pub in_use: u64,
@@ -158,24 +158,34 @@ impl Reader {
         request: &RangeRequest,
     ) -> Option<Result<(i64, RangeReply), Refusal>> {
         let shared = self.shared();
+        self.resident(&shared, request).inspect(|_| shared.counters.range())
+    }
+
+    /// Like [`Reader::range_resident`], for the member's own periodic checks, which the metrics do not count.
+    pub fn peek(&self, request: &RangeRequest) -> Option<RangeReply> {
+        Some(self.resident(&self.shared(), request)?.ok()?.1)
+    }
+
+    fn resident(
+        &self,
+        shared: &SharedStore,
+        request: &RangeRequest,
+    ) -> Option<Result<(i64, RangeReply), Refusal>> {
         let current = shared.current();
-        let view = match View::of_request(&shared, current, request.revision) {
+        let view = match View::of_request(shared, current, request.revision) {
             Ok(view) => view.hiding(self.hidden),
             Err(refusal) => return Some(Err(refusal)),
         };
         let query = Query::new(request);
         let reply = match query.keys {
             _ if !query.is_natural() => Ok(None),
-            Keys::One(key) if !query.has_filters() => get_resident(&shared, &view, &query, key),
-            _ => list_resident(&shared, &view, &query),
+            Keys::One(key) if !query.has_filters() => get_resident(shared, &view, &query, key),
+            _ => list_resident(shared, &view, &query),
         };
         match reply.transpose()? {
             // A compaction has overtaken this read: the caller repeats it with [`Reader::range`].
             Err(Refusal::Compacted) if request.revision <= 0 => None,
-            reply => {
-                shared.counters.range();
-                Some(reply.map(|reply| (current, reply)))
-            }
+            reply => Some(reply.map(|reply| (current, reply))),
         }
     }
 

@@ -72,6 +72,7 @@ pub(crate) fn recover(
     shared.set_compacted(compacted_next);
     shared.set_finished_compaction(compacted);
     shared.add_live_bytes(shared.backend.usage(schema::KEY).bytes);
+    shared.count_beside_keys();
     shared.set_durable_index(applied.index);
     shared.set_membership(Arc::new(membership.clone()));
     *shared.alarms.write() = alarms;

@@ -5,6 +5,8 @@
 //! | `<data-dir>/member/wal` | the log, unless it has its own directory |
 //! | `<data-dir>/member/snap` | the backend, snapshot files, databases being received |
 //! | `<data-dir>/member/lock` | locked while a process uses the directory |
+//! | `<data-dir>/member.damaged` | the files that the last repair has replaced; those of a log with its own directory are below that |
+//! | `<data-dir>/repair` | the journal of repairs |
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,6 +16,8 @@ use crate::fault::{Fault, OrFault};
 
 /// Permission bits that no directory of ours should have: those of group and others.
 const FOREIGN_BITS: u32 = 0o077;
+
+const DAMAGED: &str = "member.damaged";
 
 /// A data directory. Its lock is held until the value is dropped.
 #[derive(Debug)]
@@ -74,6 +78,19 @@ impl DataDir {
         self.root.join("member/lock")
     }
 
+    /// Returns the path of the journal of repairs.
+    pub fn journal(&self) -> PathBuf {
+        self.root.join("repair")
+    }
+
+    /// Returns where a repair keeps the files of [`Self::wal`] and of [`Self::snap`], each on its own file system.
+    pub fn damaged(&self) -> [PathBuf; 2] {
+        let is_apart = self.wal != self.root.join("member/wal");
+        let wal =
+            if is_apart { self.wal.join(DAMAGED) } else { self.root.join(DAMAGED).join("wal") };
+        [wal, self.root.join(DAMAGED).join("snap")]
+    }
+
     /// Returns the directory of the log.
     pub fn wal(&self) -> &Path {
         &self.wal
@@ -91,7 +108,7 @@ impl DataDir {
 }
 
 /// Creates `path` and missing parents, and makes all new names durable.
-pub(crate) fn create_dir_all(disk: &dyn Disk, path: &Path) -> Result<(), Fault> {
+pub fn create_dir_all(disk: &dyn Disk, path: &Path) -> Result<(), Fault> {
     let mut missing = Vec::new();
     for dir in path.ancestors().filter(|dir| !dir.as_os_str().is_empty()) {
         if disk.exists(dir).or_fault("look up", dir)? {

@@ -123,6 +123,15 @@ impl Fault {
         matches!(self, Self::Damaged { .. } | Self::Unusable { .. })
     }
 
+    /// Returns the text of the fault without its remedy, and the remedy, if the fault is in what a file holds.
+    pub fn problem_and_remedy(&self) -> Option<(String, &'static str)> {
+        let (Self::Damaged { remedy, .. } | Self::Unusable { remedy, .. }) = self else {
+            return None;
+        };
+        let text = self.to_string();
+        Some((text[..text.len() - remedy.len() - "; ".len()].to_owned(), remedy))
+    }
+
     /// Says that `path` as a whole is of no use.
     pub fn unusable(path: &Path, what: impl Into<String>, remedy: &'static str) -> Self {
         Self::Unusable { path: path.to_owned(), what: what.into(), remedy }

@@ -1,6 +1,6 @@
 //! What an operator can do about damaged files; the end of a [`crate::Fault`]'s text.
 //!
-//! None of them advises to put back a copy of the data directory: a member that has forgotten its
+//! A member also goes by them when it repairs itself. None of them advises to put back a copy of the data directory: a member that has forgotten its
 //! votes and acknowledgments can make its cluster lose writes.
 
 /// For a log that cannot be used. The database may be intact.
@@ -20,6 +20,10 @@ pub const NO_LOG: &str = "if the log has its own directory, mount it and name it
 /// For a database that cannot be used.
 pub const DATABASE: &str = "remove this member from the cluster and add it again with an empty data directory; if \
                             no other member has the data, restore a backup with `quorate utl snapshot restore`";
+
+/// For a database and a log of which one is from before a restore. Nothing tells which, so no member repairs that by itself.
+pub const HISTORY: &str = "remove this member from the cluster and add it again with an empty data directory; if \
+                           no other member has the data, restore a backup of the history that you want to continue";
 
 /// For a file that may be a backup or the database of a member.
 pub const FILE: &str = "use another backup; if this is the database of a member, remove the member from the cluster \

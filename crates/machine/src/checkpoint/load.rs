@@ -1,10 +1,11 @@
 //! Reads a checkpoint, if it belongs to the database.
 
 use std::io;
+use std::path::Path;
 
 use bytes::Buf as _;
 use storage::backend::{self, Backend};
-use storage::{File, OpenMode};
+use storage::{Disk, File, OpenMode};
 
 use super::format::{Blocks, Coverage, HEADER_BYTES, Header};
 use super::{Journal, path_for};
@@ -50,7 +51,7 @@ pub(crate) fn load(backend: &Backend, engine: &backend::Reader) -> Result<Option
     let (disk, database) = backend.place();
     let path = path_for(database);
     let file = disk.open(&path, OpenMode::Read).map_err(Unusable::from);
-    match file.and_then(|file| read(&*file, engine)) {
+    match file.and_then(|file| read(&*file, Some(engine))) {
         Ok(loaded) => {
             let (revision, keys) = (loaded.revision, loaded.base.keys());
             tracing::info!(revision, keys, "read the key index from its checkpoint");
@@ -66,7 +67,15 @@ pub(crate) fn load(backend: &Backend, engine: &backend::Reader) -> Result<Option
     }
 }
 
-fn read(file: &dyn File, engine: &backend::Reader) -> Result<Loaded, Unusable> {
+/// Reads the index beside the database at `path`, which cannot confirm it. It has the changes up to the returned revision.
+pub(crate) fn load_unconfirmed(disk: &dyn Disk, path: &Path) -> Option<(KeyIndex, i64)> {
+    let file = disk.open(&path_for(path), OpenMode::Read).ok()?;
+    let Loaded { mut base, changes, revision, .. } = read(&*file, None).ok()?;
+    changes.iter().flat_map(Changes::iter).try_for_each(|change| base.restore(change)).ok()?;
+    Some((base, revision))
+}
+
+fn read(file: &dyn File, engine: Option<&backend::Reader>) -> Result<Loaded, Unusable> {
     let header = Header::read(file)?.ok_or(Unusable::Damaged)?;
     if file.len()? < header.end {
         return Err(Unusable::Damaged);
@@ -80,7 +89,9 @@ fn read(file: &dyn File, engine: &backend::Reader) -> Result<Loaded, Unusable> {
         changes.push(Changes::from_encoded(block.to_vec()));
         (coverage, end) = (next, blocks.offset);
     }
-    if !belongs_to(engine, &header, coverage)? {
+    if let Some(engine) = engine
+        && !belongs_to(engine, &header, coverage)?
+    {
         return Err(Unusable::Foreign);
     }
     let (mut blocks, mut loader) = (Blocks::new(file, HEADER_BYTES, header.end), Loader::default());

@@ -24,7 +24,7 @@ use storage::datadir::{remove_if_exists, rename};
 use storage::{File, OpenMode, OrFault as _};
 
 use self::format::{Coverage, HEADER_BYTES, Header, begin_block, write_block};
-pub(crate) use self::load::{Loaded, load};
+pub(crate) use self::load::{Loaded, load, load_unconfirmed};
 use crate::fault::Fault;
 use crate::mvcc::compact::Progress;
 use crate::mvcc::history::decode_key;

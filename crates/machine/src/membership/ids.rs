@@ -12,6 +12,19 @@ pub fn added_member_id(peer_urls: &[String], unix_seconds: i64) -> u64 {
     digest_id(&hash_urls(peer_urls, &unix_seconds.to_string()))
 }
 
+/// Makes an id of the upper half of `random` whose learner promotes itself when it is ready.
+///
+/// The mark is in the id because etcd and earlier releases keep that in their snapshots, and drop any further field of a member.
+pub fn self_promoting_id(random: u64) -> u64 {
+    let upper = random >> 32;
+    upper << 32 | digest_id(format!("promote {upper}").as_bytes()) >> 32
+}
+
+/// Returns whether the learner `id` promotes itself. One of four billion other ids does so by chance.
+pub fn is_self_promoting(id: u64) -> bool {
+    id == self_promoting_id(id)
+}
+
 /// Returns the id of a new cluster with `member_ids`.
 pub fn cluster_id(member_ids: &[u64]) -> u64 {
     let mut sorted = member_ids.to_vec();
@@ -42,6 +55,15 @@ mod tests {
         let member = initial_member_id(&["http://localhost:2380".into()], "etcd-cluster");
         assert_eq!(format!("{member:x}"), "8e9e05c52164694d");
         assert_eq!(format!("{:x}", cluster_id(&[member])), "cdf818194e3a8c32");
+    }
+
+    #[test]
+    fn the_mark_of_a_learner_that_promotes_itself_never_changes() {
+        assert_eq!(self_promoting_id(0x1234_5678_0000_0000), 0x1234_5678_4acc_d416);
+        assert!(
+            is_self_promoting(0x1234_5678_4acc_d416)
+                && !is_self_promoting(0x1234_5678_4acc_d416 + 1)
+        );
     }
 
     #[test]

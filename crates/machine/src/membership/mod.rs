@@ -13,7 +13,9 @@ use std::str::FromStr;
 use crate::Refusal;
 #[cfg(feature = "planted-faults")]
 use crate::fault_hooks::{Planted, is_planted};
-pub use ids::{added_member_id, cluster_id, initial_member_id};
+pub use ids::{
+    added_member_id, cluster_id, initial_member_id, is_self_promoting, self_promoting_id,
+};
 
 /// A member.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -28,6 +30,13 @@ pub struct Member {
     pub name: String,
     /// Its URLs for clients; empty until the member has published them.
     pub client_urls: Vec<String>,
+}
+
+impl Member {
+    /// Returns whether it has published itself through the log.
+    pub fn has_started(&self) -> bool {
+        !self.client_urls.is_empty()
+    }
 }
 
 /// The state of a downgrade.
@@ -156,6 +165,11 @@ impl Membership {
     /// Returns a member.
     pub fn member(&self, id: u64) -> Option<&Member> {
         self.members.get(&id)
+    }
+
+    /// Returns the member that has one of `peer_urls`.
+    pub fn member_at(&self, peer_urls: &[String]) -> Option<&Member> {
+        self.members().find(|member| member.peer_urls.iter().any(|url| peer_urls.contains(url)))
     }
 
     /// Returns whether `id` is a former member.

@@ -44,6 +44,8 @@ pub(crate) struct SharedStore {
     compacted: AtomicI64,
     /// Size of all records that no compaction has removed.
     live_bytes: AtomicU64,
+    /// The part of them that is not in the key bucket.
+    bytes_beside_keys: AtomicU64,
     durable_index: AtomicU64,
     /// The newest finished and durable compaction, or −1.
     finished_compaction: AtomicI64,
@@ -63,6 +65,7 @@ impl SharedStore {
             current: AtomicI64::new(1),
             compacted: AtomicI64::new(-1),
             live_bytes: AtomicU64::new(0),
+            bytes_beside_keys: AtomicU64::new(0),
             durable_index: AtomicU64::new(0),
             finished_compaction: AtomicI64::new(-1),
             alarms: RwLock::default(),
@@ -87,6 +90,15 @@ impl SharedStore {
 
     pub(crate) fn add_live_bytes(&self, bytes: u64) {
         self.live_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Makes the live bytes include the leases, users and roles of the last commit.
+    pub(crate) fn count_beside_keys(&self) {
+        let bytes = crate::quota::bytes_beside_keys(&self.backend);
+        // In one step, so that no reader sees both the old and the new bytes.
+        self.add_live_bytes(
+            bytes.wrapping_sub(self.bytes_beside_keys.swap(bytes, Ordering::Relaxed)),
+        );
     }
 
     pub(crate) fn sub_live_bytes(&self, bytes: u64) {

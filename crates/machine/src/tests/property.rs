@@ -402,7 +402,8 @@ proptest! {
         let (reader, mut bytes) = (pair.lab.machine.reader(), 0);
         let mut walk = reader.begin_usage(b"");
         while !walk.step(&mut |_, usage| bytes += usage.live_bytes + usage.old_bytes).unwrap() {}
-        assert_eq!(bytes, reader.live_bytes(), "the keys take what the quota counts");
+        let leases = pair.lab.machine.lessor().len() as u64 * crate::quota::LEASE_COST;
+        assert_eq!(bytes + leases, reader.live_bytes(), "keys and leases take what the quota counts");
         pair.check_history();
         pair.lab.crash();
         pair.check_history();

@@ -109,8 +109,8 @@ pub(super) fn apply(
         }
         match op {
             Op::Put(key, value) => {
-                record::compress(key, value, compressor, &mut stored);
-                usage.add(key, value.len(), &stored);
+                let dictionary = record::compress(key, value, compressor, &mut stored);
+                usage.add(key, value.len(), &stored, dictionary);
                 if let Some(old) = table.insert(&key[..], &stored[..])? {
                     usage.remove(key, old.value());
                 }
@@ -178,8 +178,8 @@ fn append(
     let mut cursor = table.upper_bound_mut(Bound::<&[u8]>::Unbounded)?;
     for op in run {
         if let Op::Put(key, value) = op {
-            record::compress(key, value, compressor, stored);
-            usage.add(key, value.len(), stored);
+            let dictionary = record::compress(key, value, compressor, stored);
+            usage.add(key, value.len(), stored, dictionary);
             cursor.insert_before(&key[..], &stored[..]).map_err(unordered)?;
         }
     }

@@ -1,7 +1,8 @@
 //! Compresses values one by one, with Zstandard and dictionaries that are trained on the store's own values.
 //!
 //! A value of a few kilobytes repeats little of itself and much of its neighbors. A dictionary has what they share,
-//! while a read still decompresses one value only. Dictionaries stay until a defragmentation trains new ones.
+//! while a read still decompresses one value only. A dictionary has parts of values, so the file keeps it only while
+//! a record needs it.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -50,6 +51,10 @@ impl<'a> Compressed<'a> {
         let len = crate::length(zstd_safe::get_frame_content_size(frame).ok()??);
         (len <= VALUE_BYTES_MAX).then_some(Self { dictionary, frame, len })
     }
+
+    pub(super) fn dictionary(self) -> Option<u8> {
+        Some(self.dictionary).filter(|number| *number != NO_DICTIONARY)
+    }
 }
 
 /// The dictionaries of a file by number, for any thread.
@@ -94,8 +99,10 @@ impl Dictionaries {
 /// Compresses with the newest dictionary, and collects samples for the next.
 pub(super) struct Compressor {
     context: CCtx<'static>,
+    /// That of the newest dictionary, also after it was dropped: readers may still have it.
     number: u8,
-    dictionary: Option<CDict<'static>>,
+    /// With its content.
+    dictionary: Option<(CDict<'static>, Vec<u8>)>,
     frame: Vec<u8>,
     samples: Vec<Box<[u8]>>,
     sampled_bytes: usize,
@@ -128,10 +135,21 @@ impl Compressor {
         }
     }
 
-    /// Uses a dictionary that is durable from now on; `None` if it is invalid.
+    /// Uses a dictionary from now on; `None` if it is invalid.
     pub(super) fn use_dictionary(&mut self, number: u8, content: &[u8]) -> Option<()> {
-        (self.number, self.dictionary) = (number, Some(CDict::try_create(content, LEVEL)?));
+        self.dictionary = Some((CDict::try_create(content, LEVEL)?, content.to_vec()));
+        self.number = number;
         Some(())
+    }
+
+    /// Returns the number and the content of the dictionary in use.
+    pub(super) fn dictionary(&self) -> Option<(u8, &[u8])> {
+        self.dictionary.as_ref().map(|(_, content)| (self.number, &content[..]))
+    }
+
+    /// Begins again without a dictionary, and without samples: they are of values that were deleted.
+    pub(super) fn drop_dictionary(&mut self) {
+        *self = Self { number: self.number, ..Self::new(self.training_bytes) };
     }
 
     /// Appends the compressed form of `value` to `out` if that is worth it, and returns whether it is.
@@ -150,10 +168,11 @@ impl Compressor {
             self.sampled_bytes += sample.len();
             self.samples.push(sample.into());
         }
-        let len = compress(&mut self.context, self.dictionary.as_ref(), value, &mut self.frame);
+        let dictionary = self.dictionary.as_ref().map(|(dictionary, _)| dictionary);
+        let len = compress(&mut self.context, dictionary, value, &mut self.frame);
         let is_worth_it = saves_enough(len, value.len());
         if is_worth_it {
-            out.push(self.number);
+            out.push(if dictionary.is_some() { self.number } else { NO_DICTIONARY });
             out.extend_from_slice(&self.frame);
         }
         is_worth_it
@@ -172,7 +191,8 @@ impl Compressor {
         let content =
             zstd::dict::from_samples(&trained, bytes_max.min(DICTIONARY_BYTES_MAX)).ok()?;
         let candidate = CDict::try_create(&content, LEVEL)?;
-        let [new, old] = [Some(&candidate), self.dictionary.as_ref()].map(|dictionary| {
+        let present = self.dictionary.as_ref().map(|(dictionary, _)| dictionary);
+        let [new, old] = [Some(&candidate), present].map(|dictionary| {
             let tested = samples.iter().step_by(TESTED_PART);
             tested
                 .map(|value| compress(&mut self.context, dictionary, value, &mut self.frame))

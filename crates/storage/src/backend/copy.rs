@@ -44,6 +44,11 @@ impl CopyReader {
         Self { view, walk: Some(Walk::default()), heads_sum: 0 }
     }
 
+    /// Returns the length of the whole stream, without its dictionaries.
+    pub fn total_bytes(&self) -> u64 {
+        self.view.usage().iter().map(|usage| usage.stored_with(HEAD_BYTES)).sum()
+    }
+
     /// Returns about the next `bytes` of the stream; nothing after its end.
     pub fn read(&mut self, bytes: usize) -> Result<Vec<u8>, Fault> {
         let Self { view, walk: Some(walk), heads_sum } = self else { return Ok(Vec::new()) };
@@ -155,7 +160,7 @@ impl CopyWriter {
                         .use_dictionary(key, value, &home.path)
                         .map_err(|_invalid| damaged())?,
                 }
-                usage.add(key, value.len(), stored);
+                usage.add(key, value.len(), stored, value.dictionary());
                 cursor.insert_before(key, stored).map_err(|error| match unordered(error) {
                     redb::Error::Corrupted(_) => self.invalid("is out of order"),
                     error => failed(error),

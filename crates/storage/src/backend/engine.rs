@@ -1,5 +1,6 @@
 //! An open file of the engine, and the conversion of its errors.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ const FORMAT_KEY: &[u8] = b"format";
 /// The layout of `docs/formats/backend.md`.
 const FORMAT: u32 = 2;
 /// The table of dictionaries by number.
-const DICTIONARIES: &str = "_dictionaries";
+pub(super) const DICTIONARIES: &str = "_dictionaries";
 
 /// Returns the engine's definition of a table.
 pub(super) fn definition(name: &str) -> TableDefinition<'_, Raw, Raw> {
@@ -53,6 +54,8 @@ pub(super) struct Engine {
     pub(super) dictionaries: Dictionaries,
     /// Used by the writing thread only.
     compressor: Mutex<Compressor>,
+    /// The numbers in the table of dictionaries.
+    stored_dictionaries: Mutex<BTreeSet<u8>>,
     /// The source of the checksums, until it may be written to.
     loaded_sums: Mutex<Option<SavedSums>>,
 }
@@ -142,6 +145,7 @@ impl Engine {
             usage: Mutex::default(),
             dictionaries: Dictionaries::default(),
             compressor: Mutex::new(Compressor::new(home.options.training_bytes)),
+            stored_dictionaries: Mutex::default(),
             loaded_sums: Mutex::default(),
         };
         engine.prepare(path)?;
@@ -154,7 +158,7 @@ impl Engine {
         self.deferred.damage.get().map(|block| changed(*block, path))
     }
 
-    /// Creates missing tables, and reads the backend's own data. Format 1 has no usage of tables, so that is counted.
+    /// Creates missing tables, and reads the backend's own data. Usage that an earlier release has not saved is counted.
     fn prepare(&self, path: &Path) -> Result<(), Fault> {
         let mut write = self.begin(path)?;
         let format =
@@ -164,7 +168,7 @@ impl Engine {
             return Err(Fault::unusable(path, "it was written by a newer release", remedy));
         }
         for name in &self.tables {
-            let stored = write.get(&usage_key(name), Usage::decode)?;
+            let stored = write.get(&usage_key(name), |bytes| Some(Usage::decode(bytes)))?.flatten();
             write.usage.push(stored.map_or_else(|| write.count(name), Ok)?);
         }
         write.put(OWN_TABLE, FORMAT_KEY, &FORMAT.to_le_bytes())?;
@@ -188,9 +192,13 @@ impl Engine {
     ) -> Result<(), Fault> {
         let mismatch = || record::mismatch(path, DICTIONARIES, key);
         let (&[number], Value::Plain(content)) = (key, value) else { return Err(mismatch()) };
-        let added = self.dictionaries.add(number, content);
-        let used = added.and_then(|()| self.compressor.lock().use_dictionary(number, content));
-        used.ok_or_else(mismatch)
+        self.stored_dictionaries.lock().insert(number);
+        self.add_dictionary(number, content).ok_or_else(mismatch)
+    }
+
+    fn add_dictionary(&self, number: u8, content: &[u8]) -> Option<()> {
+        self.dictionaries.add(number, content)?;
+        self.compressor.lock().use_dictionary(number, content)
     }
 
     pub(super) fn read(&self, path: &Path) -> Result<ReadTransaction, Fault> {
@@ -209,11 +217,8 @@ impl Engine {
     pub(super) fn carry_out(&self, batch: &WriteBatch, path: &Path) -> Result<(), Fault> {
         let trained = self.compressor.lock().train();
         if let Some((number, content)) = trained {
-            // In a commit of its own, so that no later value depends on whether `batch` fails.
-            let write = self.begin(path)?;
-            write.put(DICTIONARIES, &[number], &content)?;
-            write.commit()?;
-            self.use_dictionary(&[number], Value::Plain(&content), path)?;
+            let added = self.add_dictionary(number, &content);
+            added.ok_or_else(|| record::mismatch(path, DICTIONARIES, &[number]))?;
         }
         let mut write = self.begin(path)?;
         for (number, ops) in batch.by_table(self.tables.len()).iter().enumerate() {
@@ -228,7 +233,28 @@ impl Engine {
                 .map_err(fault("write", path))?;
             }
         }
-        write.commit()
+        self.commit_with_dictionaries(write)
+    }
+
+    /// Commits `write` with exactly the dictionaries that its records need.
+    fn commit_with_dictionaries(&self, write: Write<'_>) -> Result<(), Fault> {
+        let needed: BTreeSet<u8> = write.usage.iter().flat_map(Usage::dictionaries).collect();
+        let (stored, mut compressor) =
+            (self.stored_dictionaries.lock().clone(), self.compressor.lock());
+        if let Some((number, content)) = compressor.dictionary() {
+            match (needed.contains(&number), stored.contains(&number)) {
+                (true, false) => write.put(DICTIONARIES, &[number], content)?,
+                (false, true) => compressor.drop_dictionary(),
+                _ => {}
+            }
+        }
+        drop(compressor);
+        for number in stored.difference(&needed) {
+            write.open(DICTIONARIES)?.remove(&[*number][..]).map_err(fault("write", write.path))?;
+        }
+        write.commit()?;
+        *self.stored_dictionaries.lock() = needed;
+        Ok(())
     }
 
     /// Verifies the next records of `walk` in the file; returns whether all are verified. No commit may run meanwhile.
@@ -293,12 +319,12 @@ impl Write<'_> {
         for pair in self.open(name)?.iter().map_err(fault("read", self.path))? {
             let (key, stored) = pair.map_err(fault("read", self.path))?;
             let (key, stored) = (key.value(), stored.value());
-            let value = record::decode(key, stored);
-            usage.add(
-                key,
-                value.ok_or_else(|| record::mismatch(self.path, name, key))?.len(),
-                stored,
-            );
+            let value = record::decode(key, stored)
+                .ok_or_else(|| record::mismatch(self.path, name, key))?;
+            usage.add(key, value.len(), stored, value.dictionary());
+        }
+        if usage.records > 0 {
+            usage.forget_footprint_max();
         }
         Ok(usage)
     }

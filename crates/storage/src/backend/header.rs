@@ -1,4 +1,4 @@
-//! What the backend has to know of the engine's header, by redb's file format 3.
+//! What the backend has to know of the engine's header, by redb's file format 3. `tests/redb.rs` checks it.
 
 use std::io;
 use std::path::Path;
@@ -6,6 +6,7 @@ use std::path::Path;
 use bytes::Buf as _;
 
 use super::REMEDY;
+use super::pages::{self, Link};
 use crate::bolt;
 use crate::disk::File;
 use crate::fault::{Fault, OrFault};
@@ -16,6 +17,8 @@ const FLAGS_OFFSET: usize = 9;
 const SECOND_SLOT_IS_CURRENT: u8 = 1;
 const IS_IN_USE: u8 = 2;
 const HAS_TWO_PHASES: u8 = 4;
+/// Only the engine's modes for several processes set it.
+const IS_SWITCH_UNSYNCED: u8 = 8;
 /// Offset of the page layout: three numbers of four bytes, little-endian.
 const GEOMETRY_OFFSET: usize = 12;
 /// Bytes per page, header pages per region, other pages per region: set when a file is created,
@@ -24,8 +27,9 @@ const GEOMETRY: [u32; 3] = [4096, 0, 1 << 20];
 /// Offset of the number of full regions, and of the pages after them.
 const LENGTH_OFFSET: usize = 24;
 const SLOTS_OFFSET: usize = 64;
-/// A slot identifies a commit: it has its number, and checksums that cover all its pages.
-pub(super) const SLOT_BYTES: usize = 128;
+const SLOT_BYTES: usize = 128;
+const SLOT_ROOT_OFFSET: usize = 8;
+const SLOT_CHECKSUM_OFFSET: usize = SLOT_BYTES - size_of::<u128>();
 const BYTES: usize = SLOTS_OFFSET + 2 * SLOT_BYTES;
 
 const BOLT_REMEDY: &str = "start the server on its data directory, which converts it";
@@ -33,6 +37,23 @@ const BOLT_REMEDY: &str = "start the server on its data directory, which convert
 /// The beginning of a database file.
 #[derive(Debug)]
 pub(super) struct Header([u8; BYTES]);
+
+/// A slot identifies a commit: it has its number, and checksums that cover all its pages.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Slot<'a>(&'a [u8]);
+
+impl Slot<'_> {
+    /// Returns the checksum at its end. The engine opens no slot that does not match it.
+    pub(super) fn checksum(self) -> u128 {
+        (&self.0[SLOT_CHECKSUM_OFFSET..]).get_u128_le()
+    }
+
+    /// Returns the root of the list of tables, if the slot is intact.
+    pub(super) fn root(self) -> Option<Link> {
+        let is_intact = pages::checksum(&self.0[..SLOT_CHECKSUM_OFFSET]) == self.checksum();
+        Link::root(&self.0[SLOT_ROOT_OFFSET..]).filter(|_| is_intact)
+    }
+}
 
 impl Header {
     pub(super) fn read(file: &dyn File) -> io::Result<Self> {
@@ -69,16 +90,16 @@ impl Header {
         (1 + pages).saturating_mul(page_bytes)
     }
 
-    /// Returns both slots: that of the current commit, and that of the previous or the next one.
-    pub(super) fn slots(&self) -> &[u8] {
-        &self.0[SLOTS_OFFSET..]
+    /// Returns the slot of the current commit, and that of the previous or the next one.
+    pub(super) fn slots(&self) -> [Slot<'_>; 2] {
+        let (first, second) = self.0[SLOTS_OFFSET..].split_at(SLOT_BYTES);
+        let is_swapped = self.0[FLAGS_OFFSET] & SECOND_SLOT_IS_CURRENT != 0;
+        if is_swapped { [second, first] } else { [first, second] }.map(Slot)
     }
 
-    /// Returns the slot that the engine will open; `None` if it has to read the file to choose one.
-    pub(super) fn current_slot(&self) -> Option<&[u8]> {
-        let flags = self.0[FLAGS_OFFSET];
-        let slot = self.slots().chunks(SLOT_BYTES).nth((flags & SECOND_SLOT_IS_CURRENT).into());
-        slot.filter(|_| flags & HAS_TWO_PHASES != 0)
+    /// Returns whether the engine will open the current slot. Otherwise it has to read the file to choose one.
+    pub(super) fn has_two_phases(&self) -> bool {
+        self.0[FLAGS_OFFSET] & (HAS_TWO_PHASES | IS_SWITCH_UNSYNCED) == HAS_TWO_PHASES
     }
 
     /// Returns the header that the file would have if it were closed now.

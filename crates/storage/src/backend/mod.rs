@@ -15,8 +15,10 @@ mod deferred;
 mod defragment;
 mod engine;
 mod header;
+mod pages;
 mod reader;
 mod record;
+mod salvage;
 mod saved_sums;
 #[cfg(test)]
 mod tests;
@@ -33,6 +35,7 @@ pub use batch::{Op, TableId, WriteBatch};
 pub use copy::{COPY_VERSION, CopyReader, CopyVisitor, CopyWriter};
 pub use defragment::DefragmentFault;
 pub use reader::{Range, Reader};
+pub use salvage::{Gap, Salvage, SalvageVisitor};
 pub use usage::Usage;
 
 use defragment::{Progress, Rewrite, temporary_path};
@@ -79,6 +82,11 @@ const COMMIT_PART: u64 = 1024;
 /// Limits the memory for a commit that waits for this part.
 const COMMIT_PART_BYTES_MAX: u64 = 32 << 20;
 
+/// How much longer than its records a defragmented file can be: the engine rounds up pages, and the file, to powers of two.
+const PADDING_FACTOR_MAX: u64 = 4;
+/// The length that a file with hardly any records can have.
+const EMPTY_BYTES_MAX: u64 = 8 << 20;
+
 /// Space used by the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Size {
@@ -86,9 +94,11 @@ pub struct Size {
     /// parts take no space.
     pub physical: u64,
     /// The length that it would have without compression.
+    pub uncompressed: u64,
+    /// What etcd calls the size: `in_use`, and the space of removed records that no later ones have taken.
+    /// [`Backend::defragment`] lowers it to `in_use`.
     pub total: u64,
-    /// The size of the engine's header and the records without compression: about what remains of `total` after
-    /// [`Backend::defragment`].
+    /// The size of the engine's header and the records without compression.
     pub in_use: u64,
 }
 
@@ -332,22 +342,23 @@ impl Backend {
         let view = self.shared.view.read();
         let (physical, usage) = (view.engine().file().len(), view.engine().usage.lock());
         let usage = &usage[..self.shared.home.tables.len()];
-        let total = physical + usage.iter().map(Usage::saved).sum::<u64>();
-        Size {
-            physical,
-            total,
-            in_use: HEADER_BYTES + usage.iter().map(Usage::footprint).sum::<u64>(),
-        }
+        let uncompressed = physical + usage.iter().map(Usage::saved).sum::<u64>();
+        let in_use = HEADER_BYTES + usage.iter().map(Usage::footprint).sum::<u64>();
+        let peak = usage.iter().map(Usage::footprint_max).fold(HEADER_BYTES, u64::saturating_add);
+        // A file also grows while a reader keeps free pages from being used again.
+        let grown = physical.saturating_sub(EMPTY_BYTES_MAX) / PADDING_FACTOR_MAX;
+        let total = peak.min(uncompressed).max(grown).max(in_use);
+        Size { physical, uncompressed, total, in_use }
     }
 
     /// Returns how much a table holds. Cheap.
     pub fn usage(&self, table: TableId) -> Usage {
-        self.shared.view.read().engine().usage.lock()[usize::from(table.0)]
+        self.shared.view.read().engine().usage.lock()[usize::from(table.0)].clone()
     }
 
     /// Returns the size of changes, before compression, from which on a commit is efficient. It grows with the file.
     pub fn commit_bytes_min(&self) -> u64 {
-        (self.size().total / COMMIT_PART).min(COMMIT_PART_BYTES_MAX)
+        (self.size().uncompressed / COMMIT_PART).min(COMMIT_PART_BYTES_MAX)
     }
 
     /// Returns how many states can be read: the newest one, and older ones that readers still hold.

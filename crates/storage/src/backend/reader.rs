@@ -56,6 +56,11 @@ impl View {
         &self.engine
     }
 
+    /// Returns how much each table holds.
+    pub(super) fn usage(&self) -> &[Usage] {
+        &self.usage
+    }
+
     /// Returns what a [`super::walk::Walk`] reads.
     pub(super) fn source(&self) -> (&ReadTransaction, &Path) {
         (&self.transaction, &self.path)
@@ -153,7 +158,7 @@ impl Reader {
 
     /// Returns how much a table holds.
     pub fn usage(&self, table: TableId) -> Usage {
-        self.view.usage[usize::from(table.0)]
+        self.view.usage[usize::from(table.0)].clone()
     }
 
     /// Begins a copy of everything for a [`super::CopyWriter`].

@@ -32,6 +32,14 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// Returns the number of the dictionary that it needs, if any.
+    pub(super) fn dictionary(self) -> Option<u8> {
+        match self {
+            Self::Plain(_) => None,
+            Self::Compressed(value) => value.dictionary(),
+        }
+    }
+
     /// Returns the length without compression.
     pub(super) fn len(&self) -> usize {
         match self {
@@ -52,14 +60,21 @@ pub(super) fn encode(key: &[u8], value: &[u8], stored: &mut Vec<u8>) {
     stored.extend_from_slice(value);
 }
 
-/// Like [`encode`], with compression if that is worth it.
-pub(super) fn compress(key: &[u8], value: &[u8], with: &mut Compressor, stored: &mut Vec<u8>) {
+/// Like [`encode`], with compression if that is worth it. Returns the dictionary that was used.
+pub(super) fn compress(
+    key: &[u8],
+    value: &[u8],
+    with: &mut Compressor,
+    stored: &mut Vec<u8>,
+) -> Option<u8> {
     stored.resize(SUM_BYTES, 0);
     if !with.compress(value, stored) {
-        return encode(key, value, stored);
+        encode(key, value, stored);
+        return None;
     }
     let (head, compressed) = stored.split_at_mut(SUM_BYTES);
     head.copy_from_slice(&(!sum(key, compressed)).to_le_bytes());
+    with.dictionary().map(|(number, _)| number)
 }
 
 /// Returns the value, or `None` if the checksum does not match.

@@ -34,7 +34,7 @@ pub fn is_database(disk: &dyn Disk, path: &Path) -> Result<bool, Fault> {
 }
 
 /// Returns whether a file that begins with `head` says that it is such a database.
-pub(crate) fn is_head(head: &[u8]) -> bool {
+pub fn is_head(head: &[u8]) -> bool {
     let meta = head.get(page::HEADER_BYTES..).unwrap_or_default();
     meta.starts_with(&page::MAGIC.to_le_bytes())
 }

@@ -29,6 +29,7 @@ mod read_back;
 mod reader;
 mod record;
 mod recover;
+mod salvage;
 mod segment;
 
 #[cfg(test)]
@@ -39,6 +40,7 @@ pub use read_back::{
     commit_index, newest_snapshot_record, read_entries, snapshot_records, visit_first_segment,
 };
 pub use record::Record;
+pub use salvage::{Salvaged, salvage};
 
 use record::{Encoder, Kind};
 use segment::{Name, Segment, Spare};

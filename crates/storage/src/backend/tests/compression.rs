@@ -56,9 +56,10 @@ fn dictionaries_follow_the_data_and_readers_get_the_original_bytes() {
     assert_eq!(contents(&backend).unwrap(), model);
     let bytes: usize = model.iter().map(|((_, key), value)| key.len() + value.len()).sum();
     assert_eq!(backend.usage(KEY).bytes, bytes as u64);
-    assert!(backend.size().total > backend.size().in_use);
+    assert!(backend.size().uncompressed > backend.size().in_use);
     commit(&backend, model.into_keys().map(|(table, key)| (table, Op::Delete(key))).collect());
-    assert_eq!(backend.usage(KEY), Usage::default());
+    let left = backend.usage(KEY);
+    assert_eq!((left.footprint(), left.stored_with(0), left.dictionaries().count()), (0, 0, 0));
 }
 
 #[test]
@@ -69,7 +70,7 @@ fn a_defragmentation_compresses_old_values_and_keeps_nothing_of_deleted_ones() {
     fill(&backend, &mut deleted, "secret", 20);
     commit(&backend, deleted.into_keys().map(|(table, key)| (table, Op::Delete(key))).collect());
     let secret = &letters("secret", 950);
-    assert!(has_part_of(&disk, secret), "in a dictionary");
+    assert!(has_part_of(&disk, secret), "in a free page");
     backend.defragment().unwrap();
     assert!(!has_part_of(&disk, secret));
     assert!(backend.usage(KEY).saved() > backend.usage(KEY).bytes / 2);
@@ -100,6 +101,29 @@ fn a_copy_has_the_same_values_and_continues_with_their_dictionary() {
     assert_eq!(copy.usage(KEY), backend.usage(KEY));
     assert!(fill(&copy, &mut model, "pod", 1) > 4000, "they had no dictionary before");
     assert_eq!(contents(&copy).unwrap(), model);
+}
+
+#[test]
+fn a_dictionary_leaves_with_its_last_record() {
+    let (disk, mut secrets, mut kept) = (MemDisk::new(), Model::new(), Model::new());
+    let has_secret = |backend: &Backend| {
+        let copy = MemDisk::new();
+        copy.insert(path(), stream(backend));
+        has_part_of(&copy, &letters("secret", 950))
+    };
+    let mut backend = open(&disk, OPTIONS);
+    fill(&backend, &mut secrets, "secret", 20);
+    let (last, _) = secrets.pop_last().unwrap();
+    commit(&backend, secrets.into_keys().map(|(table, key)| (table, Op::Delete(key))).collect());
+    drop(backend);
+    backend = open(&disk, OPTIONS);
+    assert!(has_secret(&backend) && backend.reader().unwrap().get(KEY, &last.1).is_ok());
+    commit(&backend, vec![(KEY, Op::Delete(last.1))]);
+    assert!(!has_secret(&backend));
+    assert!(fill(&backend, &mut kept, "pod", 20) > 8500, "another one is trained");
+    assert!(!has_secret(&backend));
+    drop(backend);
+    assert_eq!(contents(&open(&disk, OPTIONS)).unwrap(), kept);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn filled(disk: &MemDisk) -> (Backend, Model) {
+pub(super) fn filled(disk: &MemDisk) -> (Backend, Model) {
     let backend = open(disk.clone()).unwrap();
     let mut model = Model::new();
     for step in 0_u32..6 {
@@ -161,17 +161,88 @@ fn without_usable_checksums_opening_checks_everything() {
     let ([database, sums], model) = killed();
     let damaged = with_damaged_value(database.clone());
     let later = disk_with(&database, &sums);
-    drop(open_as_large(&later).unwrap());
+    // The checksums also describe the commit before theirs.
+    (0..2).for_each(|_| drop(open_as_large(&later).unwrap()));
     let of_later_commit = later.contents(&saved_sums::path_for(path())).unwrap();
     let mut unusable = vec![of_later_commit, Vec::new(), sums[..512].to_vec()];
     unusable.extend((0..1024).step_by(73).map(|at| {
         let mut flipped = sums.clone();
+        // A sector has two places.
         flipped[at] ^= 1;
+        flipped[at + 4096] ^= 1;
         flipped
     }));
     for sums in unusable {
         assert!(open_as_large(&disk_with(&damaged, &sums)).is_err());
         assert_eq!(contents(&open_as_large(&disk_with(&database, &sums)).unwrap()).unwrap(), model);
+    }
+}
+
+/// Returns the files after each of some commits that change the same page.
+fn states() -> Vec<([Vec<u8>; 2], Model)> {
+    let disk = MemDisk::new();
+    let (running, mut model) = filled(&disk);
+    let files = || [path(), &saved_sums::path_for(path())].map(|it| disk.contents(it).unwrap());
+    let state = |step: u8| {
+        let batch = WriteBatch::new(vec![(META, put(vec![step], "lease"))]);
+        running.commit(&batch).unwrap();
+        apply(&mut model, &batch);
+        (files(), model.clone())
+    };
+    (0..8).map(state).collect()
+}
+
+#[test]
+fn a_stale_block_is_found_although_its_checksum_is_stale_too() {
+    let mut states = states();
+    let ([database, sums], model) = states.pop().unwrap();
+    let mut found = 0;
+    for ([old_database, old_sums], _) in &states {
+        let blocks = (4096..database.len().min(old_database.len())).step_by(4096);
+        for block in blocks.map(|at| at..at + 4096) {
+            if database[block.clone()] == old_database[block.clone()] {
+                continue;
+            }
+            let mut stale = database.clone();
+            stale[block.clone()].copy_from_slice(&old_database[block.clone()]);
+            // All but the head, which names the commit.
+            let stale_sums = [&sums[..512], &old_sums[512..]].concat();
+            let result =
+                open_as_large(&disk_with(&stale, &stale_sums)).and_then(|it| contents(&it));
+            found += u32::from(assert_right_or_fault(result, &model, &format!("{block:?}")));
+        }
+    }
+    assert!(found > 7, "only {found}");
+}
+
+#[test]
+fn a_stale_checksum_beside_an_intact_block_is_no_damage() {
+    let mut states = states();
+    let ([database, sums], model) = states.pop().unwrap();
+    for ([_, old_sums], _) in &states {
+        for sector in (0..old_sums.len().min(sums.len())).step_by(512).map(|at| at..at + 512) {
+            if sums[sector.clone()] != old_sums[sector.clone()] {
+                let mut stale = sums.clone();
+                stale[sector.clone()].copy_from_slice(&old_sums[sector]);
+                let backend = open_as_large(&disk_with(&database, &stale)).unwrap();
+                scrub(&backend).unwrap();
+                assert_eq!(contents(&backend).unwrap(), model);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_crash_during_an_update_of_the_checksums_leaves_them_usable() {
+    for pair in states().windows(2) {
+        let [([database, before], _), ([_, after], _)] = pair else { unreachable!() };
+        let damaged = with_damaged_value(database.clone());
+        for (head, sectors) in [(before, after), (after, before)] {
+            let disk = disk_with(&damaged, &[&head[..512], &sectors[512..]].concat());
+            // A check of the whole file would find the damage.
+            commit(&open_as_large(&disk).unwrap(), vec![(META, put("later", "commit"))]);
+            open_as_large(&disk).unwrap();
+        }
     }
 }
 

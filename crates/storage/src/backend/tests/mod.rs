@@ -3,6 +3,8 @@
 mod compression;
 mod crash;
 mod damage;
+mod redb;
+mod salvage;
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -66,6 +68,31 @@ fn contents(backend: &Backend) -> Result<Model, Fault> {
 
 fn keys(range: Range) -> Vec<Bytes> {
     range.map(|pair| pair.unwrap().0).collect()
+}
+
+#[test]
+fn the_total_size_exceeds_that_in_use_by_what_a_defragmentation_returns() {
+    let disk = MemDisk::new();
+    let backend = open(disk.clone()).unwrap();
+    // Each takes a page of twice its size.
+    let record = |number: u8| {
+        let mut state = u32::from(number);
+        let noise = std::iter::repeat_with(|| {
+            state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            state.to_be_bytes()[0]
+        });
+        (KEY, Op::Put(vec![number].into(), noise.take(4096).collect()))
+    };
+    let free = |backend: &Backend| backend.size().total - backend.size().in_use;
+    commit(&backend, (0..200).map(record).collect());
+    assert_eq!(free(&backend), 0);
+    commit(&backend, (0..100).map(|number| (KEY, Op::Delete(vec![number].into()))).collect());
+    commit(&backend, (200..210).map(record).collect());
+    drop(backend);
+    let backend = open(disk).unwrap();
+    assert_eq!(free(&backend), 90 * (1 + 4096 + 12));
+    backend.defragment().unwrap();
+    assert_eq!(free(&backend), 0);
 }
 
 #[test]
@@ -195,13 +222,13 @@ fn a_file_of_a_newer_layout_is_refused() {
     let disk = MemDisk::new();
     let file = disk.open(path(), OpenMode::Create).unwrap();
     let file = Arc::new(checked::CheckedFile::new(file, Vec::new()).unwrap());
-    let engine = redb::Database::builder()
+    let engine = ::redb::Database::builder()
         .create_with_backend(deferred::DeferredFile::new(file, true))
         .unwrap();
     let transaction = engine.begin_write().unwrap();
     let mut stored = Vec::new();
     record::encode(b"format", &3_u32.to_le_bytes(), &mut stored);
-    let own = redb::TableDefinition::<&[u8], &[u8]>::new("_backend");
+    let own = ::redb::TableDefinition::<&[u8], &[u8]>::new("_backend");
     transaction.open_table(own).unwrap().insert(&b"format"[..], &stored[..]).unwrap();
     transaction.commit().unwrap();
     drop(engine);
