@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::{AutoCompaction, Limits};
+use crate::{AutoCompaction, HealthConfig, Limits};
 
 /// All settings of a node.
 #[derive(Debug, Clone)]
@@ -22,8 +22,12 @@ pub struct Config {
     pub bootstrap: Bootstrap,
     /// Whether to remove all other members at this start, for a cluster whose majority is permanently lost.
     pub forces_new_cluster: bool,
+    /// What the member repairs by itself.
+    pub repair: RepairConfig,
     /// Settings of raft.
     pub raft: RaftConfig,
+    /// Reactions to a bad disk, and the priority as a leader.
+    pub health: HealthConfig,
     /// Settings of raft snapshots and the log.
     pub snapshots: SnapshotConfig,
     /// Whether a known lease is renewed immediately, even if entries committed before are not applied yet.
@@ -49,6 +53,41 @@ impl Config {
     }
 }
 
+/// What a member repairs by itself (`--auto-repair`).
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub enum AutoRepair {
+    /// Nothing.
+    #[default]
+    Off,
+    /// Its database.
+    Data,
+    /// Also its log, by taking a new id.
+    Full,
+}
+
+/// Settings of repairs.
+#[derive(Debug, Default, Clone)]
+pub struct RepairConfig {
+    /// What the member repairs.
+    pub mode: AutoRepair,
+    /// The URLs at which other members reach this one.
+    pub peer_urls: Vec<String>,
+    /// How a member with an empty directory may begin.
+    pub first_start: FirstStart,
+}
+
+/// How a member with an empty directory may begin, if no other member knows it.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub enum FirstStart {
+    /// It forms the cluster of [`Bootstrap`].
+    #[default]
+    Forms,
+    /// The same with the data of a backup, on which the ids depend.
+    Restores,
+    /// It never forms a cluster.
+    Joins,
+}
+
 /// The cluster that a new member is part of.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Bootstrap {
@@ -61,7 +100,7 @@ pub struct Bootstrap {
 }
 
 /// The ids of a member and its cluster, which never change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Identity {
     /// The member's id.
     pub member: u64,
@@ -192,11 +231,12 @@ pub(crate) struct MemberConfig {
     pub(crate) client_urls: Vec<String>,
     pub(crate) raft: RaftConfig,
     pub(crate) snapshots: SnapshotConfig,
+    pub(crate) auto_repair: AutoRepair,
 }
 
 impl MemberConfig {
     pub(crate) fn new(id: u64, config: Config) -> Self {
-        let Config { name, client_urls, raft, snapshots, .. } = config;
-        Self { id, name, client_urls, raft, snapshots }
+        let Config { name, client_urls, raft, snapshots, repair, .. } = config;
+        Self { id, name, client_urls, raft, snapshots, auto_repair: repair.mode }
     }
 }

@@ -10,7 +10,7 @@ use proto::{raftpb, walpb};
 use storage::Fault;
 use storage::wal::Wal;
 
-use crate::Token;
+use crate::{Shedding, Token};
 
 /// How long followers may lack the leader's commit index while nothing else is sent to them.
 pub const COMMIT_DELAY_MAX: Duration = Duration::from_millis(1);
@@ -24,6 +24,8 @@ pub struct Effects {
     pub backend: Vec<BackendJob>,
     /// For other members. Whatever a message promises is already durable.
     pub messages: Vec<raftpb::Message>,
+    /// For all other members. It may be lost, or replaced by the next one.
+    pub report: Option<Box<raftpb::HealthReport>>,
     /// Whether followers lack the commit index: [`crate::Event::SendCommit`] is due within [`COMMIT_DELAY_MAX`].
     pub has_unsent_commit: bool,
     /// Entries to be read from the WAL for followers that lag behind; a few at most.
@@ -48,6 +50,7 @@ impl Effects {
         self.backend.append(&mut later.backend);
         self.log_reads.append(&mut later.log_reads);
         self.messages.append(&mut later.messages);
+        self.report = later.report.or_else(|| self.report.take());
         self.has_unsent_commit |= later.has_unsent_commit;
         self.completions.append(&mut later.completions);
         if !self.events_lost {
@@ -181,9 +184,11 @@ pub enum Failure {
     LeaderChanged,
     /// There is no leader.
     NoLeader,
+    /// This member sends its clients to other members.
+    Shedding(Shedding),
     /// Only the leader can do this, and this member is not the leader.
     NotLeader,
-    /// The target of a leadership transfer is not a voter.
+    /// The target of a leadership transfer is not a voter, or its disk is stalled.
     NoTransferee,
     /// The target of a leadership transfer did not become leader within the timeout.
     TransferTimedOut,
@@ -212,6 +217,8 @@ pub enum Stop {
     Fault(machine::Fault),
     /// The member's log has lost entries. The last backend jobs record that, and it does not start again.
     LostEntries(LostEntries),
+    /// A job of the disk has made no progress for this long. The process has to exit without touching the disk.
+    Stalled(Duration),
 }
 
 /// A log that ends before an entry which its member has acknowledged.

@@ -59,6 +59,13 @@ pub enum Event {
     Lease(Vec<LeaseRequest>),
     /// Messages from other members.
     Step(Vec<raftpb::Message>),
+    /// Another member's [`crate::Effects::report`].
+    PeerReport {
+        /// The id of that member.
+        peer: u64,
+        /// The report.
+        report: Box<raftpb::HealthReport>,
+    },
     /// Messages to another member are being lost.
     PeerUnreachable {
         /// The id of that member.
@@ -101,12 +108,14 @@ pub enum Event {
         /// The member's id.
         peer: u64,
     },
+    /// A thread has worked since the last tick, so its job may be long, but does not hang.
+    DiskProgress(DiskThread),
     /// The WAL thread has finished all jobs up to and including `job`.
     WalDone {
         /// The last finished job.
         job: u64,
-        /// A fault means that nothing since the previous report may be durable.
-        result: Result<(), storage::Fault>,
+        /// The duration of the sync, if there was one. A fault means that nothing since the previous report may be durable.
+        result: Result<Option<Duration>, storage::Fault>,
     },
     /// Entries were read from the WAL ([`crate::Effects::log_reads`]).
     LogRead {
@@ -138,6 +147,8 @@ impl Event {
             | Self::InstallSnapshot { token, .. } => vec![token],
             Self::Tick { .. }
             | Self::Step(_)
+            | Self::PeerReport { .. }
+            | Self::DiskProgress(_)
             | Self::PeerUnreachable { .. }
             | Self::SnapshotSent { .. }
             | Self::PeerDisconnected { .. }
@@ -151,6 +162,17 @@ impl Event {
             | Self::Stop => Vec::new(),
         }
     }
+}
+
+/// The threads that use the disk for the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DiskThread {
+    /// For [`crate::Effects::wal`].
+    Wal,
+    /// For [`crate::Effects::backend`].
+    Backend,
+    /// For [`crate::Effects::log_reads`].
+    LogRead,
 }
 
 /// One request for the log.

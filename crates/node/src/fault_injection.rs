@@ -30,6 +30,20 @@ pub enum Planted {
     LeasesBeginAgain,
     /// Messages do not say which history their sender belongs to.
     UncheckedHistory,
+    /// A sick leader stays.
+    NoHandOver,
+    /// One hand-over follows the other without a pause.
+    NoPause,
+    /// A stalled leader's lessor stays primary after the hand-over.
+    StalledPrimary,
+    /// A member that has lost its log joins again under its old id.
+    RejoinWithOldId,
+    /// A refill drops the entries after the copy's position.
+    RefillDropsTail,
+    /// A refill forgets the vote.
+    RefillResetsVote,
+    /// A first start forms the cluster although another initial member is silent.
+    SilentPeerIgnored,
 }
 
 thread_local! {

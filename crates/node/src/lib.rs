@@ -2,18 +2,21 @@
 //!
 //! [`Node::start`] recovers a data directory or creates it. From then on [`Node::handle`] takes events, and
 //! [`Node::advance`] returns what is to be done. Nothing here awaits, reads a clock, draws a random number or does I/O,
-//! except for [`Node::start`], which reads and writes through `storage::Disk`.
+//! except for [`Node::start`] and [`repair`], which read and write through `storage::Disk`.
 
 pub mod config;
 pub mod effects;
 pub mod event;
 #[cfg(feature = "planted-faults")]
 pub mod fault_injection;
+pub mod repair;
 
 mod apply_queue;
 mod backend_scheduler;
 mod clock;
 mod consensus;
+mod health;
+mod health_status;
 mod history_check;
 mod internal;
 mod leadership;
@@ -30,12 +33,16 @@ mod tests;
 mod wal_jobs;
 
 pub use config::{
-    BackendConfig, Bootstrap, Config, Identity, InitialMember, RaftConfig, SnapshotConfig,
+    AutoRepair, BackendConfig, Bootstrap, Config, FirstStart, Identity, InitialMember, RaftConfig,
+    RepairConfig, SnapshotConfig,
 };
 pub use effects::{
     Answer, COMMIT_DELAY_MAX, Completion, Effects, Failure, LogRead, LostEntries, Stop, WalJob,
 };
-pub use event::{Event, LeaseRequest, LeaseRequestKind, Now, PreparedState, Proposal, Token};
+pub use event::{
+    DiskThread, Event, LeaseRequest, LeaseRequestKind, Now, PreparedState, Proposal, Token,
+};
+pub use health_status::{HandOver, HandOverReason, Health, HealthConfig, HealthStatus, Shedding};
 pub use internal::auto_compaction::AutoCompaction;
 pub use node::Node;
 pub use observer::ApplyObserver;
@@ -49,5 +56,5 @@ pub use start::inspect::{
 };
 pub use start::log::Log;
 pub use start::restore::{Restore, RestoreError, create_member, restore};
-pub use start::{StartError, Started, shell_word};
+pub use start::{StartError, Started, check_command, shell_word};
 pub use status::SharedStatus;

@@ -7,6 +7,7 @@
 //! Guarantees: an outcome is returned only for an entry that is committed and applied here; a message that promises
 //! durability, only after the WAL thread has confirmed it; after a fault, nothing but [`Stop::Fault`].
 
+mod health;
 mod peers;
 
 use std::collections::BTreeSet;
@@ -25,10 +26,11 @@ use storage::{Disk, LogPosition};
 use crate::apply_queue::ApplyQueue;
 use crate::backend_scheduler::BackendScheduler;
 use crate::clock::Clock;
-use crate::config::MemberConfig;
+use crate::config::{AutoRepair, MemberConfig};
 use crate::consensus::{self, Committed, Consensus, FETCH_BYTES, Payload, Role};
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
+use crate::health::HealthMonitor;
 use crate::history_check::HistoryCheck;
 use crate::internal::{InternalRequests, encode};
 use crate::leadership::{LeaderChange, Leadership};
@@ -42,9 +44,9 @@ use crate::snapshot::trigger::SnapshotRecord;
 use crate::status::{Alarms, StatusUpdate};
 use crate::wal_jobs::WalJobs;
 use crate::{
-    Answer, ApplyObserver, Completion, Config, Effects, Event, Failure, Identity, LeaseRequest,
-    LogRead, Now, PreparedState, Proposal, RequestIds, SharedStatus, SnapshotConfig, StartError,
-    Started, Stop, Token, WalJob, start,
+    Answer, ApplyObserver, Completion, Config, DiskThread, Effects, Event, Failure, Identity,
+    LeaseRequest, LogRead, Now, PreparedState, Proposal, RequestIds, SharedStatus, SnapshotConfig,
+    StartError, Started, Stop, Token, WalJob, start,
 };
 
 /// The time for which a removed member continues, so that others learn that its removal is committed.
@@ -67,6 +69,7 @@ pub struct Node {
     clock: Clock,
     consensus: Consensus,
     leadership: Leadership,
+    health: HealthMonitor,
     history: HistoryCheck,
     requests: Requests,
     internal: InternalRequests,
@@ -126,6 +129,7 @@ impl Node {
             clock: Clock::new(now),
             consensus,
             leadership: Leadership::new(member, config.raft.election_timeout()),
+            health: HealthMonitor::new(member, config.health, config.raft),
             history: HistoryCheck::default(),
             requests: Requests::new(&config),
             internal: InternalRequests::new(ids, config.auto_compaction, now, revision),
@@ -142,6 +146,7 @@ impl Node {
 
     /// Applies what is committed already, and starts an election if no other member can be the leader.
     pub(crate) fn begin(&mut self) -> Effects {
+        self.status.publish_health(*self.health.status(), Vec::new());
         let mut effects = self.advance();
         while effects.has_more {
             effects.append(self.advance());
@@ -195,6 +200,11 @@ impl Node {
         }
         match event {
             Event::Tick { now } => self.tick(now, &mut effects),
+            Event::Propose(_) | Event::ProposeConfChange { .. } | Event::Read(_)
+                if let Some(reason) = self.health.status().shedding =>
+            {
+                effects.fail(event.into_callers(), Failure::Shedding(reason));
+            }
             Event::Propose(proposals) => self.propose(proposals, Payload::Request, &mut effects),
             Event::ProposeConfChange { proposal, promotes } => {
                 self.propose_conf_change(proposal, promotes, &mut effects);
@@ -221,17 +231,17 @@ impl Node {
                 self.snapshots.outgoing.end(peer, is_done, self.clock.now());
                 self.hold_log();
             }
-            Event::PeerDisconnected { peer } => {
-                let now = self.clock.now();
-                self.requests.uncertain.peer_disconnected(peer, now);
-                self.leadership.peer_disconnected(peer, &mut self.consensus, now);
-            }
+            Event::PeerReport { peer, report } => self.record_report(peer, *report),
+            Event::PeerDisconnected { peer } => self.peer_disconnected(peer),
             Event::PeerVersions { lowest } => self.internal.set_peer_versions(lowest),
             Event::RemovedFromCluster { by } => self.removed_from_cluster(by),
             Event::PeerOfOtherCluster { peer } => {
                 self.history.record_foreign(peer, false, &self.machine)
             }
-            Event::WalDone { job, result: Ok(()) } => self.wal_done(job, &mut effects),
+            Event::DiskProgress(thread) => self.health.disk.progressed(thread),
+            Event::WalDone { job, result: Ok(sync_time) } => {
+                self.wal_done(job, sync_time, &mut effects)
+            }
             Event::WalDone { result: Err(fault), .. } => self.fail(fault.into(), &mut effects),
             Event::LogRead { index, result } => self.log_read(index, result),
             Event::BackendDone(done) => self.backend_done(done, &mut effects),
@@ -241,8 +251,9 @@ impl Node {
                 }
             }
             Event::SendCommit => self.consensus.send_commit(),
-            Event::Stop => self.stop(),
+            Event::Stop => self.stop(Stop::Requested),
         }
+        self.health.disk.started(&effects);
         self.with_history(effects)
     }
 
@@ -257,6 +268,7 @@ impl Node {
             Ok(()) => self.finish_stop(&mut effects),
             Err(fault) => self.fail(fault, &mut effects),
         }
+        self.health.disk.started(&effects);
         self.with_history(effects)
     }
 
@@ -311,6 +323,7 @@ impl Node {
         self.wal.committed(self.consensus.status().commit);
         effects.events.extend(self.machine.take_events());
         self.write_snapshot_record(effects);
+        self.probe_disk(effects);
         effects.backend.extend(self.backend.jobs(&mut self.machine, self.clock.now()));
         let mut leases = Vec::new();
         for request in self.requests.reads.ready(self.applied()) {
@@ -345,13 +358,13 @@ impl Node {
         let (now, lease_now) = (self.clock.now(), self.clock.lease_now());
         self.machine.lessor_mut().tick(lease_now);
         self.consensus.tick();
-        self.leadership.update_reachability(&mut self.consensus, now);
         self.leadership.tick(&mut self.consensus);
         self.leadership.warn_without_leader(self.machine.membership(), now);
         self.check_history();
         self.hold_log();
         let failure_since = |since| self.leadership.timeout_failure(since, now, &self.consensus);
-        let timed_out = self.requests.expire(now, failure_since, effects);
+        let timeout = self.config.raft.request_timeout();
+        let timed_out = self.requests.expire(now, timeout, failure_since, effects);
         self.internal.timed_out(timed_out);
         let has_leader = self.consensus.status().leader != 0;
         let uncertain = &mut self.requests.uncertain;
@@ -365,6 +378,7 @@ impl Node {
         if let Some(target) = self.internal.compaction(now, revision, is_leader) {
             self.propose_internal(Purpose::Compaction(target), encode::compaction(target));
         }
+        self.check_health(passed.min(self.config.raft.lease_step()), effects);
     }
 
     /// Does everything that follows from a change of the leader, before raft is given anything in a new term. The raft status
@@ -388,7 +402,9 @@ impl Node {
         reads.retry();
         effects.complete(transfers.arrived(leader), || Answer::LeaderMoved);
         #[cfg(feature = "planted-faults")]
-        let stepped_down = stepped_down && !is_planted(Planted::DeposedPrimary);
+        let stepped_down = stepped_down
+            && !is_planted(Planted::DeposedPrimary)
+            && !(is_planted(Planted::StalledPrimary) && self.is_shedding());
         if stepped_down {
             // Requests that wait for the primary lessor are answered at the end of the turn.
             self.machine.lessor_mut().demote();
@@ -460,7 +476,9 @@ impl Node {
         #[cfg(feature = "planted-faults")]
         let is_lessor = is_lessor
             || (is_planted(Planted::DeposedPrimary) && status.leader != 0 && !status.is_leader());
+        // A stalled leader may not have applied what keeps a lease alive.
         if !is_lessor
+            || self.is_shedding()
             || self.requests.proposals.has_queue()
             || !self.requests.reads.is_leader_confirmed()
         {
@@ -574,6 +592,12 @@ impl Node {
     fn move_leader(&mut self, token: Token, to: u64, effects: &mut Effects) {
         if !self.consensus.status().is_leader() {
             effects.fail([token], Failure::NotLeader);
+        } else if self.status.is_stalled(to) {
+            tracing::warn!(
+                to = format!("{to:x}"),
+                "refused a transfer to a member with a stalled disk"
+            );
+            effects.fail([token], Failure::NoTransferee);
         } else if !self.consensus.conf_state().voters.contains(&to) {
             effects.fail([token], Failure::NoTransferee);
         } else if to == self.config.id {
@@ -582,6 +606,7 @@ impl Node {
             effects.fail([token], Failure::TooManyRequests);
         } else {
             tracing::info!(to = format!("{to:x}"), "leadership transfer starting");
+            self.health.placement.pauses.pin();
             self.consensus.transfer_to(to);
         }
     }
@@ -611,7 +636,8 @@ impl Node {
         work(&mut self.requests.leases, &mut context)
     }
 
-    fn wal_done(&mut self, job: u64, effects: &mut Effects) {
+    fn wal_done(&mut self, job: u64, sync_time: Option<Duration>, effects: &mut Effects) {
+        self.health.disk.wal_finished(job, sync_time);
         self.wal.persisted(job);
         effects.messages.extend(self.consensus.persisted(job));
         if let Some(index) = self.snapshots.trigger.saved(job) {
@@ -623,6 +649,7 @@ impl Node {
     }
 
     fn log_read(&mut self, index: u64, result: Result<Vec<raftpb::Entry>, storage::Fault>) {
+        self.health.disk.finished(DiskThread::LogRead);
         let entries = result.unwrap_or_else(|fault| {
             tracing::warn!(
                 index,
@@ -635,13 +662,18 @@ impl Node {
     }
 
     fn backend_done(&mut self, done: machine::BackendDone, effects: &mut Effects) {
+        self.health.disk.finished(DiskThread::Backend);
         let is_snapshot_file = done.settles_install();
         match self.machine.backend_done(done) {
             Ok(_) if is_snapshot_file => self.snapshots.install.file_done(effects),
             Ok(Some(Stepped::Scrub(state))) => {
-                self.backend.scrub.stepped(state, self.clock.now());
-                if state == Scrub::Damaged {
+                self.backend.scrub.stepped(&state, self.clock.now());
+                let Scrub::Damaged(fault) = state else { return };
+                let is_alone = self.machine.membership().is_last_voter(self.config.id);
+                if is_alone || self.config.auto_repair == AutoRepair::Off {
                     self.internal.raise_corrupt_alarm();
+                } else {
+                    self.stop(Stop::Fault(fault.into()));
                 }
             }
             Ok(Some(Stepped::Defragmentation(step))) => {
@@ -886,7 +918,8 @@ impl Node {
         });
     }
 
-    fn stop(&mut self) {
+    /// Stops after handing over the leadership.
+    fn stop(&mut self, why: Stop) {
         let status = self.consensus.status();
         let has_successor = status.is_leader() && !status.is_lone;
         if has_successor {
@@ -894,7 +927,7 @@ impl Node {
         }
         let grace =
             if has_successor { self.config.raft.election_timeout() } else { Duration::ZERO };
-        self.stop_by(Stop::Requested, grace);
+        self.stop_by(why, grace);
     }
 
     fn stop_by(&mut self, why: Stop, grace: Duration) {

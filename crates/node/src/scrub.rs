@@ -38,8 +38,9 @@ impl ScrubSchedule {
         is_due
     }
 
-    pub(crate) fn stepped(&mut self, state: Scrub, now: Now) {
-        let next = self.began.take_if(|_| state != Scrub::Continues).map(|it| it + self.interval);
+    pub(crate) fn stepped(&mut self, state: &Scrub, now: Now) {
+        let next =
+            self.began.take_if(|_| !matches!(state, Scrub::Continues)).map(|it| it + self.interval);
         self.due = next.max(Some(now + self.pause));
     }
 }
@@ -60,7 +61,7 @@ mod tests {
             let is_due = schedule.take_step(now);
             if is_due {
                 assert!(!schedule.take_step(now), "one at a time");
-                schedule.stepped(states.next().unwrap(), now);
+                schedule.stepped(&states.next().unwrap(), now);
             }
             is_due
         });

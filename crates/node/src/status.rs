@@ -3,7 +3,9 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::Now;
+use parking_lot::Mutex;
+
+use crate::{HealthStatus, Now, Shedding};
 
 /// The status that [`crate::Node::advance`] publishes. Values are written together and read one by one: a reader may
 /// see some of them older than others.
@@ -21,11 +23,25 @@ pub struct SharedStatus {
     applied_term: AtomicU64,
     is_lone_leader: AtomicBool,
     is_announced: AtomicBool,
-    has_no_space: AtomicBool,
-    is_corrupt: AtomicBool,
+    alarms: SharedAlarms,
+    health: SharedHealth,
     leader_changes: AtomicU64,
     pending_proposals: AtomicU64,
     finished_compaction: AtomicI64,
+}
+
+#[derive(Debug, Default)]
+struct SharedAlarms {
+    has_no_space: AtomicBool,
+    is_corrupt: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct SharedHealth {
+    /// Every call reads this, so it is outside of the lock.
+    is_shedding: AtomicBool,
+    status: Mutex<HealthStatus>,
+    stalled_peers: Mutex<Vec<u64>>,
 }
 
 /// One update of [`SharedStatus`].
@@ -70,11 +86,32 @@ impl SharedStatus {
         self.applied.store(state.applied, Ordering::Release);
         self.pending_proposals.store(state.pending_proposals, Ordering::Relaxed);
         self.finished_compaction.store(state.finished_compaction, Ordering::Release);
-        self.has_no_space.store(state.alarms.has_no_space, Ordering::Relaxed);
-        self.is_corrupt.store(state.alarms.is_corrupt, Ordering::Relaxed);
+        self.alarms.has_no_space.store(state.alarms.has_no_space, Ordering::Relaxed);
+        self.alarms.is_corrupt.store(state.alarms.is_corrupt, Ordering::Relaxed);
         self.is_announced.store(state.is_announced, Ordering::Release);
         // Sequentially consistent: it becomes false before this node does anything that allows another leader.
         self.is_lone_leader.store(state.is_lone_leader, Ordering::SeqCst);
+    }
+
+    pub(crate) fn publish_health(&self, status: HealthStatus, stalled_peers: Vec<u64>) {
+        *self.health.stalled_peers.lock() = stalled_peers;
+        *self.health.status.lock() = status;
+        self.health.is_shedding.store(status.shedding.is_some(), Ordering::Relaxed);
+    }
+
+    /// Returns the health at the last tick.
+    pub fn health(&self) -> HealthStatus {
+        *self.health.status.lock()
+    }
+
+    /// Returns whether another member reports a stalled disk.
+    pub fn is_stalled(&self, peer: u64) -> bool {
+        self.health.stalled_peers.lock().contains(&peer)
+    }
+
+    /// Returns why this member sends its clients to other members, if it does.
+    pub fn shedding(&self) -> Option<Shedding> {
+        if self.health.is_shedding.load(Ordering::Relaxed) { self.health().shedding } else { None }
     }
 
     /// Returns this member's id.
@@ -135,12 +172,12 @@ impl SharedStatus {
 
     /// Returns whether a NOSPACE alarm is set.
     pub fn has_no_space(&self) -> bool {
-        self.has_no_space.load(Ordering::Relaxed)
+        self.alarms.has_no_space.load(Ordering::Relaxed)
     }
 
     /// Returns whether a CORRUPT alarm is set.
     pub fn is_corrupt(&self) -> bool {
-        self.is_corrupt.load(Ordering::Relaxed)
+        self.alarms.is_corrupt.load(Ordering::Relaxed)
     }
 
     /// Returns the number of leaders seen since the start.

@@ -74,6 +74,12 @@ impl WalJobs {
         }
     }
 
+    /// Returns the memory taken by entries that are not durable.
+    pub(crate) fn unwritten_bytes(&self) -> usize {
+        let written = self.pending.iter().take_while(|pending| pending.job <= self.durable);
+        self.bytes - written.map(|pending| pending.bytes).sum::<usize>()
+    }
+
     /// Returns the memory taken by entries that are not durable or not committed.
     pub(crate) fn pending_bytes(&self) -> usize {
         self.bytes
@@ -107,6 +113,7 @@ mod tests {
         jobs.persisted(1);
         jobs.committed(1);
         assert_eq!(jobs.pending_bytes(), 900, "durable, not committed");
+        assert_eq!(jobs.unwritten_bytes(), 300);
         jobs.committed(2);
         assert_eq!(jobs.pending_bytes(), 300);
         jobs.persisted(3);

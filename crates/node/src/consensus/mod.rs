@@ -14,6 +14,7 @@
 
 mod commit_index;
 mod convert;
+mod degradation;
 mod election_timeout;
 mod log;
 mod logger;
@@ -22,9 +23,10 @@ mod read_contexts;
 mod step_down;
 #[cfg(test)]
 mod tests;
+mod transfer;
 mod validate;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -35,11 +37,13 @@ use storage::LogPosition;
 
 use self::commit_index::SentCommits;
 pub(crate) use self::convert::InvalidMessage;
+pub(crate) use self::degradation::{Campaigns, Degradation, Heartbeats};
 pub(crate) use self::log::FETCH_BYTES;
 use self::log::Log;
 use self::proposal_buffer::ProposalBuffer;
 use self::read_contexts::ReadContexts;
 use self::step_down::StepDown;
+pub(crate) use self::transfer::Rank;
 use crate::Failure;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
@@ -95,15 +99,16 @@ pub(crate) struct Consensus {
     /// A hard state whose commit index is not durable. It need not be, and is written with the next job.
     lazy_commit: Option<raftpb::HardState>,
     read_contexts: ReadContexts,
-    /// Set when this member was removed while it was the leader, until it has a successor.
+    /// Set when this member has stepped down as the leader, until it has a successor.
     step_down: Option<StepDown>,
     buffer: ProposalBuffer,
     /// The highest term that messages may raise the term to before the next tick.
     term_max: u64,
     /// The last pre-vote request that was ignored because there was a leader.
     ignored_vote: Option<raftpb::Message>,
-    /// The voters that are not reachable, on a leader.
-    unreachable: Vec<u64>,
+    /// The reachable voters, on a leader. Raft does not know them, since it resets their activity at each check of the quorum.
+    pub(crate) ranks: BTreeMap<u64, Rank>,
+    pub(crate) degradation: Degradation,
     commits: SentCommits,
     /// Whether this member neither votes nor campaigns.
     abstains: bool,
@@ -120,6 +125,8 @@ struct TermState {
     attempts: u64,
     /// Whether this member has started to transfer its leadership because it is to be removed.
     has_transferred: bool,
+    /// Whether this member has let an election timeout pass since it last had a leader.
+    has_skipped: bool,
     /// Ticks since this member has applied an entry of the term.
     settled_ticks: u32,
 }
@@ -286,7 +293,8 @@ impl Consensus {
             buffer: ProposalBuffer::default(),
             term_max: validate::term_max(hard_state.term),
             ignored_vote: None,
-            unreachable: Vec::new(),
+            ranks: BTreeMap::new(),
+            degradation: Degradation::default(),
             commits: SentCommits::default(),
             abstains: false,
         };
@@ -296,6 +304,7 @@ impl Consensus {
 
     /// Advances raft's time by one tick.
     pub(crate) fn tick(&mut self) {
+        self.skip_campaign();
         if self.may_be_elected() && self.raw.tick() && !self.status().is_leader() {
             self.term.attempts += 1;
         }
@@ -353,7 +362,8 @@ impl Consensus {
 
     /// Starts an election immediately, if this member can win one.
     pub(crate) fn campaign(&mut self) {
-        if self.raw.raft.promotable() && self.may_be_elected() {
+        let is_willing = self.degradation.campaigns != Campaigns::Never;
+        if is_willing && self.raw.raft.promotable() && self.may_be_elected() {
             // Raft refuses while a committed membership change is not applied; the election timeout starts another
             // attempt.
             if let Err(error) = self.raw.campaign() {
@@ -454,6 +464,9 @@ impl Consensus {
             let raising = validate::catch_up(&message, self.term_max, self.is_leaderless());
             return self.step_checked(raising);
         }
+        if self.ignores(&message) {
+            return Ok(());
+        }
         if kind == raftpb::MessageType::MsgApp {
             self.check_committed(&message)?;
         }
@@ -536,30 +549,6 @@ impl Consensus {
         self.is_between_leaders() || (has_change && !self.accepts_changes())
     }
 
-    /// Transfers leadership, once in a term, if this member is the leader and one of `entries` removes it. Otherwise
-    /// there would be no leader from the moment when the removal is applied. Returns whether a transfer is in
-    /// progress.
-    fn transfer_before_removal(&mut self, entries: &[raftpb::Entry]) -> bool {
-        let raft = &self.raw.raft;
-        if raft.state != StateRole::Leader
-            || self.term.has_transferred
-            || !proposal_buffer::removes(entries, self.options.id)
-        {
-            return false;
-        }
-        if raft.lead_transferee.is_some() {
-            return true;
-        }
-        self.term.has_transferred = true;
-        let Some(successor) = self.most_up_to_date_voter() else { return false };
-        tracing::info!(
-            to = format!("{successor:x}"),
-            "transferring leadership, because this member is to be removed"
-        );
-        self.transfer_to(successor);
-        true
-    }
-
     /// Gives buffered proposals to the leader.
     fn release_buffered(&mut self) {
         while self.buffer.first().is_some_and(|message| !self.must_wait(message)) {
@@ -590,20 +579,6 @@ impl Consensus {
     /// Reports that messages to a peer are being lost.
     pub(crate) fn unreachable(&mut self, peer: u64) {
         self.raw.report_unreachable(peer);
-        self.set_election_timeout();
-    }
-
-    /// Transfers leadership to the most up-to-date voter, if there is another one.
-    pub(crate) fn transfer_leadership(&mut self) {
-        if let Some(id) = self.most_up_to_date_voter() {
-            self.raw.transfer_leader(id);
-        }
-        self.set_election_timeout();
-    }
-
-    /// Transfers leadership to the voter `to`.
-    pub(crate) fn transfer_to(&mut self, to: u64) {
-        self.raw.transfer_leader(to);
         self.set_election_timeout();
     }
 
@@ -718,6 +693,10 @@ impl Consensus {
             output.messages.append(&mut messages);
         }
         messages.extend(self.read_contexts.restore(ready.take_persisted_messages()));
+        if self.degradation.bypasses_disk {
+            let released = messages.extract_if(.., |it| self.degradation.releases(it, !keeps_all));
+            output.messages.extend(released);
+        }
         #[cfg(feature = "planted-faults")]
         let messages = if is_planted(Planted::EarlyMessages) {
             output.messages.extend(messages);
@@ -810,47 +789,12 @@ impl Consensus {
                 .apply_conf_change(&translated)
                 .map_err(|error| Error::ConfChange(error.to_string()))?;
         }
-        let raft = &mut self.raw.raft;
+        let raft = &self.raw.raft;
         if raft.state == StateRole::Leader && raft.prs().get(self.options.id).is_none() {
-            self.step_down = Some(StepDown::begin(raft));
-            self.announce_step_down();
+            self.step_down();
         }
         self.set_election_timeout();
         Ok(())
-    }
-
-    /// Returns whether this member was removed while it was the leader, and has no successor yet.
-    pub(crate) fn is_stepping_down(&self) -> bool {
-        self.step_down.is_some()
-    }
-
-    fn announce_step_down(&mut self) {
-        let raft = &mut self.raw.raft;
-        self.step_down.take_if(|step_down| !step_down.announce(raft));
-    }
-
-    /// Records which voters are reachable, if this member is the leader: it does not transfer leadership to the others.
-    pub(crate) fn set_reachable(&mut self, is_reachable: impl Fn(u64) -> bool) {
-        self.unreachable.clear();
-        if self.raw.raft.state == StateRole::Leader {
-            let voters = self.raw.raft.prs().conf().voters().ids();
-            self.unreachable.extend(voters.iter().filter(|id| !is_reachable(*id)));
-        }
-    }
-
-    /// Returns the voter with the highest matching index besides this member, preferably a reachable one. Raft alone
-    /// does not know which members are reachable, since it resets their activity at each election and each check of
-    /// the quorum.
-    fn most_up_to_date_voter(&self) -> Option<u64> {
-        let own = self.options.id;
-        let progress = self.raw.raft.prs();
-        let voters = progress.conf().voters().ids();
-        let rank = |id| {
-            let is_reachable = !self.unreachable.contains(&id);
-            let progress = progress.get(id)?;
-            Some((is_reachable, progress.recent_active, progress.matched, id))
-        };
-        voters.iter().filter(|&id| id != own).filter_map(rank).max().map(|(.., id)| id)
     }
 
     /// Returns the current configuration.

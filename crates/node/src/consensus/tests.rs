@@ -1,5 +1,7 @@
 //! Members in one process that exchange messages, with disks that finish their jobs on request.
 
+mod degraded;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use prost::Message as _;
@@ -446,9 +448,9 @@ fn leadership_is_not_transferred_to_an_unreachable_voter() {
     let mut others = (1..=3).filter(|id| *id != leader);
     let (alive, dead) = (others.next().expect("three"), others.next().expect("three"));
     let consensus = &mut cluster.member(leader).consensus;
-    assert_eq!(consensus.most_up_to_date_voter(), Some(dead), "raft considers it active");
-    consensus.set_reachable(|id| id != dead);
-    assert_eq!(consensus.most_up_to_date_voter(), Some(alive));
+    assert_eq!(consensus.successor(), Some(dead), "raft considers it active");
+    consensus.ranks.insert(alive, Rank::default());
+    assert_eq!(consensus.successor(), Some(alive));
 }
 
 #[test]

@@ -40,6 +40,11 @@ impl FastElection {
         self.term
     }
 
+    /// Lets all other voters have a turn first.
+    pub(super) fn skip_turn(&mut self) {
+        self.ticks += self.candidates * TURN_TICKS;
+    }
+
     pub(super) fn tick(&mut self) {
         self.ticks = self.ticks.saturating_sub(1);
     }

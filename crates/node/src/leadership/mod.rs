@@ -8,7 +8,7 @@ use std::time::Duration;
 use machine::membership::Membership;
 
 use self::fast_election::FastElection;
-use crate::consensus::{Consensus, Status};
+use crate::consensus::{Campaigns, Consensus, Status};
 use crate::{Failure, Now};
 
 /// Election timeouts without a leader before the first warning. Members that run ask each other for votes in that time.
@@ -71,12 +71,16 @@ impl Leadership {
         self.has_committed_in_term = status.has_committed_in_term;
         self.term = status.term;
         self.leader = status.leader;
+        // Log analysers count elections by etcd's words.
         if has_new_leader && status.leader != 0 {
             self.elected_at = Some(now);
             tracing::info!(
                 leader = format!("{:x}", status.leader),
                 term = status.term,
-                "leader elected"
+                "raft.node: {:x} elected leader {:x} at term {}",
+                self.own,
+                status.leader,
+                status.term
             );
         } else if has_new_leader && former != 0 {
             tracing::warn!(leader = format!("{former:x}"), term = status.term, "lost leader");
@@ -112,17 +116,12 @@ impl Leadership {
         })
     }
 
-    /// Lets consensus know which voters are unreachable.
-    pub(crate) fn update_reachability(&self, consensus: &mut Consensus, now: Now) {
-        consensus.set_reachable(|peer| self.is_reachable(peer, now, self.silence_max));
-    }
-
     /// Handles the end of a member's process. If it was the leader's, a successor is elected without waiting for the
     /// election timeout: this member votes for others at once, and asks for votes when it is its turn. A leader that
     /// is alive in spite of the report remains leader, since members that hear from it refuse their votes.
-    pub(crate) fn peer_disconnected(&mut self, peer: u64, consensus: &mut Consensus, now: Now) {
+    pub(crate) fn peer_disconnected(&mut self, peer: u64, consensus: &mut Consensus) {
         self.disconnected = Some(peer);
-        self.update_reachability(consensus, now);
+        consensus.ranks.remove(&peer);
         let status = consensus.status();
         let is_known = self.election.is_some_and(|election| election.term() == status.term);
         if peer != status.leader || status.is_leader() || is_known {
@@ -135,7 +134,10 @@ impl Leadership {
         );
         consensus.forget_leader();
         let voters = consensus.conf_state().voters;
-        if let Some(election) = FastElection::new(status.term, peer, voters, self.own) {
+        if let Some(mut election) = FastElection::new(status.term, peer, voters, self.own) {
+            if consensus.degradation.campaigns == Campaigns::Last {
+                election.skip_turn();
+            }
             self.election = Some(election);
             self.election.take_if(|election| !election.proceed(consensus));
         }

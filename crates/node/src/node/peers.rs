@@ -25,6 +25,7 @@ impl Node {
                 Ok(()) => {
                     if self.machine.membership().member(from).is_some() {
                         self.leadership.record_contact(from, self.clock.now());
+                        self.health.peers.record_message(from);
                     }
                     if history != self.machine.history() && from == self.consensus.status().leader {
                         self.machine.learn_history(history);
@@ -33,6 +34,13 @@ impl Node {
                 Err(reason) => tracing::warn!(from, %reason, "dropped a message of a peer"),
             }
         }
+    }
+
+    /// Handles the end of another member's process.
+    pub(super) fn peer_disconnected(&mut self, peer: u64) {
+        self.requests.uncertain.peer_disconnected(peer, self.clock.now());
+        self.leadership.peer_disconnected(peer, &mut self.consensus);
+        self.health.peers.forget(peer);
     }
 
     pub(super) fn admits(&mut self, message: &raftpb::Message) -> bool {
@@ -52,11 +60,14 @@ impl Node {
     /// Returns whether a message has to be dropped because a bound is reached. The leader sends its entries again, as
     /// if they had been lost on the network; a proposal times out at its proposer.
     fn has_no_room_for(&self, message: &raftpb::Message) -> bool {
-        let is_log_full = self.wal.pending_bytes() > self.requests.proposals.bytes_max();
+        let bytes_max = self.requests.proposals.bytes_max();
+        let is_log_full = self.wal.pending_bytes() > bytes_max;
         match message.r#type() {
             raftpb::MessageType::MsgProp => is_log_full || self.is_apply_queue_full(),
             raftpb::MessageType::MsgApp => {
-                !message.entries.is_empty() && self.is_apply_queue_full()
+                // Durable entries do not count: it may take another entry to commit them.
+                let is_disk_behind = is_log_full && self.wal.unwritten_bytes() > bytes_max;
+                !message.entries.is_empty() && (is_disk_behind || self.is_apply_queue_full())
             }
             _ => false,
         }
@@ -78,6 +89,9 @@ impl Node {
         }
         for message in &mut effects.messages {
             message.history = self.machine.history().to_wire();
+        }
+        if let Some(report) = &mut effects.report {
+            report.history = self.machine.history().to_wire();
         }
         effects
     }

@@ -21,8 +21,6 @@ const FORWARD_TICKS: u32 = 3;
 /// All waiting requests.
 #[derive(Debug)]
 pub(crate) struct Requests {
-    /// The time after which a request fails.
-    timeout: Duration,
     pub(crate) proposals: Proposals,
     pub(crate) uncertain: UncertainProposals,
     pub(crate) reads: ReadIndexQueue,
@@ -35,7 +33,6 @@ impl Requests {
         let raft = &config.raft;
         let forward_time = FORWARD_TICKS * raft.tick;
         Self {
-            timeout: raft.request_timeout(),
             proposals: Proposals::new(config.proposals),
             uncertain: UncertainProposals::new(forward_time, raft.election_timeout()),
             reads: ReadIndexQueue::default(),
@@ -44,24 +41,25 @@ impl Requests {
         }
     }
 
-    /// Fails requests that have waited for the timeout; `failure_since` returns the reason for a proposal, given the
+    /// Fails requests that have waited for `timeout`; `failure_since` returns the reason for a proposal, given the
     /// time of its admission. Returns the internal requests among them.
     pub(crate) fn expire(
         &mut self,
         now: Now,
+        timeout: Duration,
         failure_since: impl Fn(Now) -> Failure,
         effects: &mut Effects,
     ) -> Vec<Purpose> {
         let mut internal = Vec::new();
-        for (waiter, since) in self.proposals.expire(now, self.timeout) {
+        for (waiter, since) in self.proposals.expire(now, timeout) {
             match waiter {
                 Waiter::Caller(token) => effects.fail([token], failure_since(since)),
                 Waiter::Internal(purpose) => internal.push(purpose),
             }
         }
-        effects.fail(self.reads.expire(now, self.timeout), Failure::TimedOut);
-        self.leases.expire(now, self.timeout, &mut effects.completions);
-        effects.fail(self.transfers.expire(now, self.timeout), Failure::TransferTimedOut);
+        effects.fail(self.reads.expire(now, timeout), Failure::TimedOut);
+        self.leases.expire(now, timeout, &mut effects.completions);
+        effects.fail(self.transfers.expire(now, timeout), Failure::TransferTimedOut);
         internal
     }
 

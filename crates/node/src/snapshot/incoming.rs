@@ -45,11 +45,12 @@ enum Sink {
     Copy(Box<CopyImport>),
 }
 
+/// Removes its file when it is dropped.
 #[derive(Debug)]
-struct UnfinishedFile {
-    disk: Arc<dyn Disk>,
-    path: PathBuf,
-    is_kept: bool,
+pub(crate) struct UnfinishedFile {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) path: PathBuf,
+    pub(crate) is_kept: bool,
 }
 
 impl Drop for UnfinishedFile {
@@ -70,7 +71,7 @@ impl IncomingSnapshot {
         options: backend::Options,
     ) -> Result<Self, Fault> {
         let dir = database.parent().unwrap_or(database);
-        let free_min = FREE_BYTES_MIN.min(free_bytes(&*disk, dir)? / FREE_PART_MIN);
+        let free_min = reserve(free_bytes(&*disk, dir)?);
         let is_copy = format == SnapshotFormat::Copy;
         let path = if is_copy { snap::import_path(dir, index) } else { dir.join(TEMPORARY) };
         let file = UnfinishedFile { disk: Arc::clone(&disk), path, is_kept: false };
@@ -127,6 +128,11 @@ impl IncomingSnapshot {
     }
 }
 
-fn free_bytes(disk: &dyn Disk, path: &Path) -> Result<u64, Fault> {
+/// Returns how much of `free` bytes a received database leaves to the log.
+pub(crate) fn reserve(free: u64) -> u64 {
+    FREE_BYTES_MIN.min(free / FREE_PART_MIN)
+}
+
+pub(crate) fn free_bytes(disk: &dyn Disk, path: &Path) -> Result<u64, Fault> {
     disk.available_bytes(path).or_fault("measure free space for", path)
 }

@@ -12,7 +12,7 @@ use storage::{Disk, LogPosition};
 use super::log::is_of_restore;
 
 /// Returns the label, without ids, of a database that has applied the log in `dir` up to `applied`.
-pub(super) fn label(disk: &dyn Disk, dir: &Path, applied: u64) -> Label {
+pub(crate) fn label(disk: &dyn Disk, dir: &Path, applied: u64) -> Label {
     let mut found = Beginning::default();
     // The segment may be gone or damaged: nothing else needs it.
     let is_whole =

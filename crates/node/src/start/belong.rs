@@ -96,11 +96,12 @@ pub(super) fn check_pair(
     let at = LogPosition { index: applied.index, term: applied.term };
     if entry.is_some_and(|entry| entry.term == at.term && EntrySum::of(at, &entry.data) != applied)
     {
-        return refuse(format!(
+        let what = format!(
             "it has applied another entry {} than the log holds: one of the two is from before the cluster was \
              restored or formed again",
             at.index
-        ));
+        );
+        return Err(Fault::unusable(&found.path, what, remedy::HISTORY));
     }
     Ok(())
 }

@@ -136,7 +136,7 @@ struct Inspector<'a> {
 impl Inspector<'_> {
     fn plan(&mut self, mut data_dir: DataDir) -> Result<Plan, Fault> {
         let locked = data_dir.lock(&**self.disk, self.mode());
-        let newest = newest_record(&**self.disk, data_dir.wal());
+        let newest = newest_record(&**self.disk, data_dir.wal()).map_err(Fault::from);
         let database = locked.map_err(Fault::from).and_then(|()| {
             self.open_database(&data_dir, newest.as_ref().ok().and_then(Option::as_ref))
         });
@@ -366,7 +366,10 @@ impl Inspector<'_> {
 }
 
 /// Returns the newest snapshot record of the log in `dir`; `None` if there is no log.
-fn newest_record(disk: &dyn Disk, dir: &Path) -> Result<Option<walpb::Snapshot>, Fault> {
+pub(crate) fn newest_record(
+    disk: &dyn Disk,
+    dir: &Path,
+) -> Result<Option<walpb::Snapshot>, storage::Fault> {
     if !wal::exists(disk, dir)? {
         return Ok(None);
     }

@@ -23,19 +23,19 @@ const PIECE_BYTES: usize = 16 << 20;
 /// The entries after a snapshot record, and the open segments that hold them.
 #[derive(Debug)]
 pub struct Log {
-    pub(super) segments: wal::Inspected,
-    pub(super) identity: Identity,
+    pub(crate) segments: wal::Inspected,
+    pub(crate) identity: Identity,
     /// The record after which `recovered` begins.
     pub(super) record: walpb::Snapshot,
-    pub(super) recovered: RecoveredLog,
-    pub(super) repair: Option<wal::Repair>,
+    pub(crate) recovered: RecoveredLog,
+    pub(crate) repair: Option<wal::Repair>,
     /// Whether the beginning of `recovered` has no record yet: see [`Log::skip_to`].
     pub(super) needs_record: bool,
 }
 
 impl Log {
     /// Reads the log in `dir` from `record` on.
-    pub(super) fn read(
+    pub(crate) fn read(
         disk: &dyn Disk,
         dir: &Path,
         record: walpb::Snapshot,
@@ -64,7 +64,7 @@ impl Log {
         LogFindings { identity, start, last: self.last(), commit, term }
     }
 
-    pub(super) fn last(&self) -> u64 {
+    pub(crate) fn last(&self) -> u64 {
         self.recovered.start.index + self.recovered.entries.len() as u64
     }
 
@@ -82,12 +82,12 @@ impl Log {
     }
 
     /// Returns whether the log contains the entry `at`, whose term is 0 if it is not known.
-    pub(super) fn contains(&self, at: LogPosition) -> bool {
+    pub(crate) fn contains(&self, at: LogPosition) -> bool {
         self.term(at.index).is_some_and(|term| at.term == 0 || at.term == term)
     }
 
     /// Returns whether the first start ended before it had written a hard state.
-    pub(super) fn is_unused(&self) -> bool {
+    pub(crate) fn is_unused(&self) -> bool {
         self.recovered.hard_state == raftpb::HardState::default()
     }
 
@@ -113,7 +113,7 @@ impl Log {
     }
 
     /// Returns the entry at `index` with its data, unless its segment is gone.
-    pub(super) fn entry(
+    pub(crate) fn entry(
         &self,
         disk: &dyn Disk,
         dir: &Path,
@@ -174,7 +174,7 @@ pub(super) fn is_of_restore(record: &walpb::Snapshot) -> bool {
 
 /// Appends the record of a snapshot at `position` and a hard state that commits it, after writing the snapshot file
 /// from which older releases of etcd start.
-pub(super) fn append_record(
+pub(crate) fn append_record(
     disk: &dyn Disk,
     data_dir: &DataDir,
     wal: &mut Wal,

@@ -54,7 +54,7 @@ pub(super) fn checked(
 }
 
 /// Returns the membership by the log alone, for a report.
-pub(super) fn as_far_as_known(
+pub(crate) fn as_far_as_known(
     disk: &dyn Disk,
     data_dir: &DataDir,
     log: &Log,

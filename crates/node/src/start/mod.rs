@@ -4,14 +4,14 @@
 //! recovery of consensus and machine in memory. The entries that the backend does not contain are applied again as
 //! soon as consensus considers them committed.
 
+pub(crate) mod beginning;
 pub(crate) mod inspect;
 pub(crate) mod log;
+pub(crate) mod members;
 pub(crate) mod restore;
 
-mod beginning;
 mod belong;
 mod force_new_cluster;
-mod members;
 mod new_cluster;
 mod take_over;
 #[cfg(test)]
@@ -90,13 +90,15 @@ impl From<Fault> for StartError {
 impl StartError {
     /// Makes the refusal of the data directory `root`, whose log is in `wal_dir` if given.
     pub fn refused(fault: machine::Fault, root: &Path, wal_dir: Option<&Path>) -> Self {
-        let word = |path: &Path| shell_word(&path.to_string_lossy());
-        let wal_dir = wal_dir.map(|dir| format!(" --wal-dir {}", word(dir))).unwrap_or_default();
-        Self::Refused {
-            fault,
-            check: format!("quorate utl check --data-dir {}{wal_dir}", word(root)),
-        }
+        Self::Refused { fault, check: check_command(root, wal_dir) }
     }
+}
+
+/// Returns the command that inspects the data directory `root`, whose log is in `wal_dir` if given.
+pub fn check_command(root: &Path, wal_dir: Option<&Path>) -> String {
+    let word = |path: &Path| shell_word(&path.to_string_lossy());
+    let wal_dir = wal_dir.map(|dir| format!(" --wal-dir {}", word(dir))).unwrap_or_default();
+    format!("quorate utl check --data-dir {}{wal_dir}", word(root))
 }
 
 /// Quotes `text` for a command that is shown to an operator, if a shell would change it.

@@ -44,7 +44,9 @@ impl Place {
                 let Effects { wal: jobs, backend, .. } = std::mem::take(&mut effects);
                 for job in jobs {
                     let result = write(&*self.disk, self.dirs.snap(), &mut wal, &job);
-                    effects.append(node.handle(Event::WalDone { job: job.job, result }));
+                    effects.append(
+                        node.handle(Event::WalDone { job: job.job, result: result.map(|()| None) }),
+                    );
                 }
                 for job in backend {
                     effects.append(node.handle(Event::BackendDone(job.run())));

@@ -132,7 +132,7 @@ impl World {
                 let job = process.wal_jobs.pop_front().ok_or("no job waits")?;
                 let source = std::io::Error::other("the disk is on fire");
                 let result = Err(Fault::io("sync", Path::new("0.wal"), source));
-                self.give(Event::WalDone { job: job.job, result })?;
+                self.give(Event::WalDone { job: job.job, result: result.map(|()| None) })?;
                 String::new()
             }
             "fail" | "mend" => self.member().disk.set(position(&mut args)?, &command.name)?,
@@ -151,6 +151,9 @@ impl World {
                 }
                 "tail_bytes" => self.member().config.machine.tail_bytes_max = value.parse()?,
                 "log_bytes" => self.member().config.snapshots.log_bytes_max = value.parse()?,
+                "stall_timeout" if value == "off" => {
+                    self.member().config.health.stall_timeout = None
+                }
                 "quota" => self.member().config.machine.quota_bytes = value.parse()?,
                 "proposals" => self.member().config.proposals.count_max = value.parse()?,
                 "proposal_bytes" => self.member().config.proposals.bytes_max = value.parse()?,

@@ -31,7 +31,7 @@ fn other_requests_are_served_while_many_keys_are_deleted() {
     let mut effects = node.handle(Event::Propose(vec![proposal]));
     effects.append(node.advance());
     let job = effects.wal.last().expect("the entry is written").job;
-    let mut effects = node.handle(Event::WalDone { job, result: Ok(()) });
+    let mut effects = node.handle(Event::WalDone { job, result: Ok(None) });
     effects.append(node.advance());
     let mut turns = 0;
     while effects.has_more {

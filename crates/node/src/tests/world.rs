@@ -87,7 +87,10 @@ impl Member {
             && let Some(job) = process.wal_jobs.pop_front()
         {
             let result = write(&*self.disk, process.data_dir.snap(), &mut process.wal, &job);
-            return Some(Event::WalDone { job: job.job, result });
+            return Some(Event::WalDone {
+                job: job.job,
+                result: result.map(|()| job.must_sync.then_some(Duration::ZERO)),
+            });
         }
         if let Some(LogRead { range, bytes_max }) = process.log_reads.pop_front() {
             let index = range.start;
@@ -125,6 +128,8 @@ pub(crate) fn config(name: &str) -> Config {
             joins: None,
         },
         forces_new_cluster: false,
+        repair: RepairConfig::default(),
+        health: HealthConfig::default(),
         raft: RaftConfig { tick: TICK, seed: 1, ..RaftConfig::default() },
         snapshots: SnapshotConfig::default(),
         renews_at_once: true,
@@ -225,6 +230,7 @@ impl World {
                 Stop::Requested => "asked".to_owned(),
                 Stop::Removed => "removed".to_owned(),
                 Stop::LostEntries(lost) => lost.to_string(),
+                Stop::Stalled(_) => "stalled".to_owned(),
                 Stop::Fault(fault) => fault.to_string(),
             };
             writeln!(self.out, "stop: {text}")?;

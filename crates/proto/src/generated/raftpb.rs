@@ -62,6 +62,59 @@ pub struct Message {
     #[prost(uint64, tag = "1000")]
     pub history: u64,
 }
+/// Only of Quorate: a further field in the Message that keeps a stream alive, which etcd ignores.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkHeartbeat {
+    #[prost(message, optional, tag = "1001")]
+    pub report: ::core::option::Option<HealthReport>,
+}
+/// What each member tells all others several times per election timeout. It is a hint, on which no guarantee depends.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HealthReport {
+    /// As in Message.
+    #[prost(uint64, tag = "1")]
+    pub history: u64,
+    #[prost(bool, tag = "2")]
+    pub is_slow: bool,
+    #[prost(bool, tag = "3")]
+    pub is_stalled: bool,
+    #[prost(uint32, tag = "4")]
+    pub priority: u32,
+    #[prost(uint64, tag = "5")]
+    pub sync_median_us: u64,
+    /// How long ago the sender's disk has last shown that it works.
+    #[prost(uint64, tag = "6")]
+    pub proof_age_ms: u64,
+    /// Whether the sender's disk is late, so that the others are to test theirs.
+    #[prost(bool, tag = "7")]
+    pub needs_proof: bool,
+    /// The members that the sender hears.
+    #[prost(uint64, repeated, tag = "8")]
+    pub hears: ::prost::alloc::vec::Vec<u64>,
+    /// The voters among them that hear the sender, too, and are not stalled.
+    #[prost(uint64, repeated, tag = "9")]
+    pub reaches: ::prost::alloc::vec::Vec<u64>,
+    /// Whether the sender leads, or is in contact with its leader in both directions.
+    #[prost(bool, tag = "10")]
+    pub has_leader: bool,
+    #[prost(message, optional, tag = "11")]
+    pub pauses: ::core::option::Option<HandOverPauses>,
+}
+/// The times for which the leader stays where it is.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HandOverPauses {
+    /// Grows with each change. Members adopt the highest one.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// The length of the pause after the last hand-over, and the time since.
+    #[prost(uint64, tag = "2")]
+    pub length_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub passed_ms: u64,
+    /// The time until priorities count again, after an operator has moved the leader.
+    #[prost(uint64, tag = "4")]
+    pub pinned_ms: u64,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HardState {
     #[prost(uint64, required, tag = "1")]

@@ -33,7 +33,28 @@ const LEGACY: [&str; 19] = [
 ];
 
 /// What only members of ours exchange.
-const OURS: [&str; 1] = ["raftpb.Message.history = 1000 uint64"];
+const OURS: [&str; 20] = [
+    "raftpb.Message.history = 1000 uint64",
+    "message raftpb.HandOverPauses",
+    "message raftpb.HealthReport",
+    "message raftpb.LinkHeartbeat",
+    "raftpb.HandOverPauses.length_ms = 2 uint64",
+    "raftpb.HandOverPauses.passed_ms = 3 uint64",
+    "raftpb.HandOverPauses.pinned_ms = 4 uint64",
+    "raftpb.HandOverPauses.version = 1 uint64",
+    "raftpb.HealthReport.has_leader = 10 bool",
+    "raftpb.HealthReport.hears = 8 repeated uint64",
+    "raftpb.HealthReport.history = 1 uint64",
+    "raftpb.HealthReport.is_slow = 2 bool",
+    "raftpb.HealthReport.is_stalled = 3 bool",
+    "raftpb.HealthReport.needs_proof = 7 bool",
+    "raftpb.HealthReport.pauses = 11 raftpb.HandOverPauses",
+    "raftpb.HealthReport.priority = 4 uint32",
+    "raftpb.HealthReport.proof_age_ms = 6 uint64",
+    "raftpb.HealthReport.reaches = 9 repeated uint64",
+    "raftpb.HealthReport.sync_median_us = 5 uint64",
+    "raftpb.LinkHeartbeat.report = 1001 raftpb.HealthReport",
+];
 
 #[test]
 fn names_numbers_and_types_are_those_of_etcd() {

@@ -1,0 +1,55 @@
+//! Connects the member's health with its requests, its WAL and its peers.
+
+use std::time::Duration;
+
+use machine::History;
+use proto::raftpb::HealthReport;
+
+use super::Node;
+use crate::{Effects, Failure, Stop, WalJob};
+
+impl Node {
+    /// Acts on the health after the process has run for `passed`.
+    pub(super) fn check_health(&mut self, passed: Duration, effects: &mut Effects) {
+        let awaits_backend = !self.apply_queue.is_empty() && self.machine.tail_is_full();
+        let (was_shedding, now) = (self.is_shedding(), self.clock.now());
+        let report = self.health.tick(now, passed, awaits_backend, &mut self.consensus);
+        effects.messages.extend(self.consensus.release_forwarded());
+        let has_peers =
+            self.machine.membership().members().any(|member| member.id != self.config.id);
+        effects.report = report.filter(|_| has_peers).map(Box::new);
+        let status = *self.health.status();
+        self.status.publish_health(status, self.health.peers.stalled());
+        if self.is_shedding() && !was_shedding {
+            // Their callers can try another member now, instead of after the timeout.
+            let internal =
+                self.requests.expire(now, Duration::ZERO, |_| Failure::TimedOut, effects);
+            self.internal.timed_out(internal);
+        }
+        if status.must_exit() {
+            self.end(Stop::Stalled(status.oldest_job), effects);
+        }
+    }
+
+    /// Returns whether this member sends its clients to other members.
+    pub(super) fn is_shedding(&self) -> bool {
+        self.health.status().shedding.is_some()
+    }
+
+    pub(super) fn record_report(&mut self, peer: u64, report: HealthReport) {
+        let is_foreign = self.machine.history().contradicts(History::from_wire(report.history));
+        if !is_foreign && self.machine.membership().member(peer).is_some() {
+            self.health.record_report(peer, report);
+        }
+    }
+
+    /// Writes the hard state again if the disk is to be tested. Without a write, a sync would not reach the device.
+    pub(super) fn probe_disk(&mut self, effects: &mut Effects) {
+        if self.health.take_sync()
+            && let Some(state) = self.consensus.hard_state()
+        {
+            let job = WalJob { hard_state: Some(state), must_sync: true, ..WalJob::default() };
+            self.wal.push(job, effects);
+        }
+    }
+}
