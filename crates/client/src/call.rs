@@ -11,7 +11,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 use crate::client::{Client, Leader};
-use crate::error::{is_never_sent, is_transport, wants_new_token};
+use crate::error::{is_never_sent, is_shed, is_transport, wants_new_token};
 use crate::link::{HEAD_START, Link, Need};
 use crate::{Credentials, Error};
 
@@ -100,7 +100,8 @@ impl Client {
             let mut never_sent = false;
             let sent = async {
                 send(link.clone()).await.map_err(|status| {
-                    never_sent = is_never_sent(&status);
+                    never_sent =
+                        is_never_sent(&status) || (is_shed(&status) && self.endpoints().len() > 1);
                     self.failed(&link, &status)
                 })
             };
@@ -189,6 +190,11 @@ impl Client {
         match (error, self.shared.links.refusal_of(link)) {
             (Error::Refused { code, .. }, Some(text)) if is_transport(status) => {
                 Error::Refused { code, text }
+            }
+            (Error::Refused { code, .. }, _) if is_shed(status) => {
+                let text = "the member's disk is stalled, it does not reach the leader, or it repairs itself; use another member";
+                self.shared.links.note(link, Some(text.to_owned()));
+                Error::Refused { code, text: text.to_owned() }
             }
             (error, _) => error,
         }

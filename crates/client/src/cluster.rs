@@ -29,6 +29,22 @@ impl Client {
         self.call(Retry::NeverSent, "/etcdserverpb.Cluster/MemberAdd", request).await
     }
 
+    /// Adds a learner with `peer_urls` that promotes itself when it has caught up. etcd lacks this call.
+    pub async fn member_add_promoting(
+        &self,
+        peer_urls: Vec<String>,
+    ) -> Result<MemberAddResponse, Error> {
+        check_peer_urls(&peer_urls)?;
+        let request = MemberAddRequest { peer_urls, is_learner: true };
+        self.call(Retry::NeverSent, "/quoratepb.Members/AddPromoting", request).await
+    }
+
+    /// Removes a member, and adds a learner with its URLs, which promotes itself if the member was a voter. Another member has
+    /// to get this call. etcd lacks it.
+    pub async fn member_replace(&self, id: u64) -> Result<MemberAddResponse, Error> {
+        self.call(Retry::NeverSent, "/quoratepb.Members/Replace", MemberRemoveRequest { id }).await
+    }
+
     /// Removes a member permanently: its id cannot be used again.
     pub async fn member_remove(&self, id: u64) -> Result<MemberRemoveResponse, Error> {
         let request = MemberRemoveRequest { id };

@@ -312,6 +312,11 @@ pub(crate) fn is_never_sent(status: &Status) -> bool {
         .any(|error| error.is::<tonic::ConnectError>())
 }
 
+/// Returns whether a member has refused a request without any effect, because it sends its clients to other members.
+pub(crate) fn is_shed(status: &Status) -> bool {
+    status.code() == Code::Unavailable && status.message() == "there is no connection available"
+}
+
 fn refusal_text(code: Code, text: &str) -> String {
     let is_plain = KNOWN.contains(&text) || text.starts_with(DEADLINE_BECAUSE);
     if is_plain { text.to_owned() } else { status_text(code, text) }

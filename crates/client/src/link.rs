@@ -94,8 +94,8 @@ impl Links {
         }
     }
 
-    /// Records the result of a probe.
-    fn note(&self, link: &Link, failure: Option<String>) {
+    /// Records the result of a probe, or why a member has refused a call.
+    pub(crate) fn note(&self, link: &Link, failure: Option<String>) {
         self.slots.send_if_modified(|slots| {
             let slot = &mut slots[link.index];
             if slot.generation == link.generation && slot.channel.is_some() {

@@ -157,7 +157,7 @@ impl Member {
         for _ in 0..ROUNDS_MAX {
             let done = if let Some(job) = self.wal_jobs.pop_front() {
                 let result = self.write(&job);
-                Event::WalDone { job: job.job, result }
+                Event::WalDone { job: job.job, result: result.map(|()| None) }
             } else if let Some(job) = self.backend_jobs.pop_front() {
                 Event::BackendDone(job.run())
             } else {

@@ -14,6 +14,7 @@ pub mod metrics;
 pub mod node_options;
 mod node_start;
 pub mod peer;
+mod repair;
 pub mod runtime;
 pub mod server;
 pub mod spans;

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use machine::lease;
-use node::{AutoCompaction, Bootstrap, Identity, InitialMember, RaftConfig, SnapshotConfig};
+use node::{
+    AutoCompaction, Bootstrap, FirstStart, Identity, InitialMember, RaftConfig, SnapshotConfig,
+};
 use rustix::rand::{GetRandomFlags, getrandom};
 use service::budget::Budget;
 use service::fair_queue::{Bounds, THREAD_UNITS};
@@ -57,6 +59,7 @@ pub fn services(config: &Config, responses: Budget) -> Result<service::Options, 
         slow_apply: config.monitoring.warning_apply_duration,
         slow_call: config.monitoring.warning_unary_request_duration,
         strict_reconfig_check: config.cluster.strict_reconfig_check,
+        learners_max: config.cluster.learners_max,
         reports_defragmenting: config.features.is_enabled(Feature::StopGRPCServiceOnDefrag),
         v2: config.http.v2,
         v2_history: config
@@ -95,7 +98,7 @@ fn log_units(proposals_max: usize) -> usize {
 }
 
 /// Returns random bytes of the operating system.
-fn seed() -> Seed {
+pub(crate) fn seed() -> Seed {
     let mut seed = Seed::default();
     // Not from the TLS library, which takes 40 ms to prepare its own generator. So few bytes are never cut short.
     getrandom(&mut seed.0[..], GetRandomFlags::empty()).expect("Linux has random bytes");
@@ -161,6 +164,11 @@ pub fn node(
         },
         bootstrap: Bootstrap { members, cluster_token: config.cluster.token.clone(), joins },
         forces_new_cluster: config.cluster.force_new,
+        repair: node::RepairConfig {
+            mode: config.cluster.auto_repair,
+            peer_urls: owned(&config.urls.advertise_peer),
+            first_start: first_start(config),
+        },
         raft: RaftConfig {
             tick: config.raft.heartbeat_interval,
             election_ticks: u32::try_from(config.raft.election_ticks()).unwrap_or(u32::MAX),
@@ -168,6 +176,7 @@ pub fn node(
             hasten_first_election: config.raft.initial_election_tick_advance,
             seed: unix_ms,
         },
+        health: config.raft.health,
         snapshots: SnapshotConfig {
             count: config.raft.snapshot_count,
             catch_up_entries: config.raft.snapshot_catchup_entries,
@@ -187,6 +196,15 @@ pub fn node(
         backend: backend(config),
         unix_ms,
     })
+}
+
+fn first_start(config: &Config) -> FirstStart {
+    let restores = config.backup.as_ref().is_some_and(|backup| backup.restore.is_some());
+    match config.cluster.state {
+        config::ClusterState::Existing => FirstStart::Joins,
+        config::ClusterState::New if restores => FirstStart::Restores,
+        config::ClusterState::New => FirstStart::Forms,
+    }
 }
 
 /// Returns the settings of the backup. Reads its key file, and does not contact its store.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use backup::ship::Settings;
+use node::repair::{Joining, Repair, Start};
 use node::{Identity, Node, Now, Purpose, StartError, Started};
 use service::budget::Budget;
 use service::corruption;
@@ -21,6 +22,7 @@ use crate::peer::connect::Connector;
 use crate::peer::handshake::Own;
 use crate::peer::member_client::MemberClient;
 use crate::peer::transport::KnownMember;
+use crate::repair::Process;
 use crate::runtime::apply_observer::ApplyObserver;
 use crate::runtime::services::AskMember;
 use crate::system::{descriptors, memory};
@@ -28,12 +30,13 @@ use crate::system::{descriptors, memory};
 /// Starts the node and adds the observer that measures what it applies.
 pub(crate) fn start_observed(
     config: &Config,
-    connector: &Connector,
+    process: &Process<'_>,
     disk: &Arc<dyn Disk>,
     backup: Option<&Settings>,
     origin: Instant,
 ) -> Result<(Started, Vec<KnownMember>, Arc<Metrics>), Exit> {
-    let (mut started, known_members) = start_node(config, connector, disk, backup, origin)?;
+    restore::clean_up(config, disk).map_err(start_failed)?;
+    let (mut started, known_members) = Starter { process, disk, backup, origin }.start(config)?;
     // Received snapshots that were not installed before a crash.
     let snap_dir = started.data_dir.snap();
     snap::release_databases(&**disk, snap_dir, u64::MAX).map_err(start_failed)?;
@@ -43,41 +46,120 @@ pub(crate) fn start_observed(
     Ok((started, known_members, metrics))
 }
 
-/// Recovers the node from the disk, forms a new cluster, or joins one. Returns the existing members in the last case.
-fn start_node(
-    config: &Config,
-    connector: &Connector,
-    disk: &Arc<dyn Disk>,
-    backup: Option<&Settings>,
+/// A node, and the existing members if it joins them.
+type Begun = (Started, Vec<KnownMember>);
+
+/// What each way to start needs.
+struct Starter<'a> {
+    process: &'a Process<'a>,
+    disk: &'a Arc<dyn Disk>,
+    backup: Option<&'a Settings>,
     origin: Instant,
-) -> Result<(Started, Vec<KnownMember>), Exit> {
-    let unix_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    restore::clean_up(config, disk).map_err(start_failed)?;
-    let is_initialized = is_initialized(config, &**disk)?;
-    let unix_ms = u64::try_from(unix_ms).unwrap_or_default();
-    let discovered;
-    let config = if is_initialized {
-        config
-    } else {
-        // A member whose log is missing must not register or ask others as a new one.
-        let (root, wal_dir) = (&config.data_dir, config.wal_dir.as_deref());
-        let plan = node::inspect(disk, root, wal_dir, Purpose::Check).plan;
-        plan.map_err(|fault| start_failed(StartError::refused(fault, root, wal_dir)))?;
-        discovered = discovery::resolved(config).map_err(|error| error.into_exit(config))?;
-        &discovered
-    };
-    let has_log = is_initialized || restore_if_asked(config, connector, disk, backup)?;
-    let (joins, known_members) = match find_cluster(config, connector, has_log)? {
-        Some(Found { identity, known_members }) => (Some(identity), known_members),
-        None => (None, Vec::new()),
-    };
-    let node_config = node_options::node(config, has_log, joins, unix_ms).map_err(start_failed)?;
-    let started = Node::start(disk, node_config, Now(origin.elapsed())).map_err(start_failed)?;
-    // A new member has no data to compare.
-    if is_initialized && config.features.is_enabled(Feature::InitialCorruptCheck) {
-        compare_data(config, connector, &started.node)?;
+}
+
+impl Starter<'_> {
+    /// Starts the node, after a repair if its directory needs one.
+    fn start(&self, config: &Config) -> Result<Begun, Exit> {
+        let discovered;
+        let config = if is_initialized(config, &**self.disk)? {
+            config
+        } else {
+            // A member whose log is missing must not register or ask others as a new one.
+            let (root, wal_dir) = (&config.data_dir, config.wal_dir.as_deref());
+            if let Err(fault) = node::inspect(self.disk, root, wal_dir, Purpose::Check).plan {
+                return self.repair_failure(config, &StartError::refused(fault, root, wal_dir));
+            }
+            discovered = discovery::resolved(config).map_err(|error| error.into_exit(config))?;
+            &discovered
+        };
+        match Repair::before_start(self.disk, &repair_config(config)?).map_err(start_failed)? {
+            Some(repair) => self.repair(config, repair),
+            None => self
+                .start_as_configured(config, false)?
+                .or_else(|error| self.repair_failure(config, &error)),
+        }
     }
-    Ok((started, known_members))
+
+    fn repair_failure(&self, config: &Config, error: &StartError) -> Result<Begun, Exit> {
+        match Repair::after_failure(self.disk, &repair_config(config)?, error) {
+            Ok(Some(repair)) => self.repair(config, repair),
+            Ok(None) => Err(start_failed(error)),
+            Err(refusal) => Err(start_failed(refusal)),
+        }
+    }
+
+    fn repair(&self, config: &Config, repair: Repair) -> Result<Begun, Exit> {
+        if repair.is_first_start() {
+            // Wrong flags are reported before the wait for the other members.
+            config.bootstrap_members().map_err(start_failed)?;
+        }
+        let started = match self.process.repair(config, repair)? {
+            Start::New => self.start_as_configured(config, false)?,
+            Start::Refilled => {
+                tracing::info!(
+                    "replaced the database by a copy; the damaged one is in member.damaged"
+                );
+                self.start_as_configured(config, true)?
+            }
+            Start::Added => {
+                let mut config = config.clone();
+                config.cluster.state = ClusterState::Existing;
+                self.start_as_configured(&config, false)?
+            }
+            Start::Joins(Joining { identity, others }) => {
+                let node_config = node_options::node(config, true, Some(identity), unix_ms())
+                    .map_err(start_failed)?;
+                Node::start(self.disk, node_config, Now(self.origin.elapsed()))
+                    .map(|started| (started, others))
+            }
+            Start::Removed(reasons) => {
+                tracing::warn!(
+                    reasons,
+                    "this member was removed, and exits; if it was replaced, start it with an empty data directory"
+                );
+                return Err(Exit::done());
+            }
+        };
+        started.map_err(start_failed)
+    }
+
+    /// Recovers the node from the disk, forms a new cluster, or joins one. The inner error is that of the directory.
+    fn start_as_configured(
+        &self,
+        config: &Config,
+        is_copy: bool,
+    ) -> Result<Result<Begun, StartError>, Exit> {
+        let (connector, is_initialized) =
+            (self.process.connector, is_initialized(config, &**self.disk)?);
+        let has_log =
+            is_initialized || restore_if_asked(config, connector, self.disk, self.backup)?;
+        let (joins, known_members) = match find_cluster(config, connector, has_log)? {
+            Some(Found { identity, known_members }) => (Some(identity), known_members),
+            None => (None, Vec::new()),
+        };
+        let node_config =
+            node_options::node(config, has_log, joins, unix_ms()).map_err(start_failed)?;
+        let started = Node::start(self.disk, node_config, Now(self.origin.elapsed()));
+        // A new member has no data to compare.
+        let compares =
+            is_copy || (is_initialized && config.features.is_enabled(Feature::InitialCorruptCheck));
+        if let Ok(started) = &started
+            && compares
+        {
+            compare_data(config, connector, &started.node)?;
+        }
+        Ok(started.map(|started| (started, known_members)))
+    }
+}
+
+/// Returns the options of the node for a repair, which begins now.
+pub(crate) fn repair_config(config: &Config) -> Result<node::Config, Exit> {
+    node_options::node(config, true, None, unix_ms()).map_err(start_failed)
+}
+
+fn unix_ms() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(now.as_millis()).unwrap_or_default()
 }
 
 /// Restores a member without data from the backup, and returns whether it has. One that joins gets its data from the leader.

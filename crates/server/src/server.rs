@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use backup::ship::{Feed, Settings};
 use machine::BackendJob;
-use node::{Event, LogRead, Node, SharedStatus, Started, Stop, WalJob};
+use node::{DiskThread, Event, LogRead, Node, SharedStatus, Started, Stop, WalJob};
 use service::MemberHandles;
 use service::worker_pool::LongWork;
 use storage::Disk;
@@ -32,13 +32,14 @@ use crate::listen::serving_thread::{self, Shared};
 use crate::logging::{DETAIL, Format, Logger};
 use crate::metrics::Metrics;
 use crate::node_start::{
-    MemberClients, is_initialized, member_clients, start_failed, start_observed,
+    MemberClients, is_initialized, member_clients, repair_config, start_failed, start_observed,
 };
 use crate::peer::PeerThread;
 use crate::peer::connect::Connector;
 use crate::peer::handshake::Own;
 use crate::peer::snapshot_receive;
 use crate::peer::streams::Streams;
+use crate::repair::Process;
 use crate::runtime::backend_thread::BackendThread;
 use crate::runtime::backup_thread;
 use crate::runtime::inbox::Inbox;
@@ -46,6 +47,7 @@ use crate::runtime::log_read_thread::LogReadThread;
 use crate::runtime::long_threads::LongThreads;
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::node_thread::NodeThread;
+use crate::runtime::progress::Progress;
 use crate::runtime::services::MemberAccess;
 use crate::runtime::wal_thread::WalThread;
 use crate::spans::Spans;
@@ -64,6 +66,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time for clients to finish when a server at a terminal stops.
 const TERMINAL_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Time for connections to close before a member with a stalled disk exits.
+const STALLED_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Time for clients and threads to finish before a repair.
+const REPAIR_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Time for the last uploads of the backup.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -91,8 +99,14 @@ pub fn run(arguments: &[String], environment: &Environment) -> ExitCode {
     let ended = start_and_serve(&loaded.config, environment, &logger);
     logger.flush();
     match ended {
-        Ok(Some(signal)) => shutdown::end_by(signal),
-        Ok(None) => ExitCode::SUCCESS,
+        Ok(End::Signal(signal)) => shutdown::end_by(signal),
+        Ok(End::Exit) => ExitCode::SUCCESS,
+        Ok(End::Repair) => {
+            let error = shutdown::restart();
+            tracing::error!(%error, "cannot run the program again; the repair begins with the next start");
+            logger.flush();
+            ExitCode::FAILURE
+        }
         Err(exit) => {
             logger.notices(&exit.notices);
             logger.flush();
@@ -101,11 +115,19 @@ pub fn run(arguments: &[String], environment: &Environment) -> ExitCode {
     }
 }
 
+/// What the process does after its member has stopped.
+enum End {
+    Exit,
+    Signal(Signal),
+    /// It begins again, so that damage which a running member finds takes the path of a damaged start.
+    Repair,
+}
+
 fn start_and_serve(
     config: &Config,
     environment: &Environment,
     logger: &Logger,
-) -> Result<Option<Signal>, Exit> {
+) -> Result<End, Exit> {
     let signals = StopSignals::install()
         .map_err(|error| Exit::start_failed(format!("cannot handle signals: {error}")))?;
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -134,8 +156,10 @@ fn start_and_serve(
         let data_dir = config.data_dir.display();
         tracing::info!(name = config.name, %data_dir, "starting Quorate {}", env!("CARGO_PKG_VERSION"));
     }
-    let member = Member::start(config, &connector, spans, backup)?;
     let notify = environment.get("NOTIFY_SOCKET").map(String::as_str);
+    let process =
+        Process { runtime: &runtime, listeners: &listeners, connector: &connector, notify };
+    let member = Member::start(config, &process, spans, backup)?;
     runtime.block_on(member.serve(config, listeners, signals.first(), notify))
 }
 
@@ -192,7 +216,7 @@ fn spawn_disk_threads(
     queues: DiskQueues,
     inbox: &Inbox,
     metrics: &Metrics,
-) -> [std::io::Result<JoinHandle<()>>; 3] {
+) -> std::io::Result<(Vec<JoinHandle<()>>, Vec<Progress>)> {
     let wal_thread = WalThread {
         wal,
         disk: Arc::clone(disk),
@@ -216,7 +240,14 @@ fn spawn_disk_threads(
         reads: queues.log_reads,
         inbox: inbox.clone(),
     };
-    [wal_thread.spawn(), backend_thread.spawn(), log_read_thread.spawn()]
+    let threads = [
+        (DiskThread::Wal, wal_thread.spawn()?),
+        (DiskThread::Backend, backend_thread.spawn()?),
+        (DiskThread::LogRead, log_read_thread.spawn()?),
+    ];
+    let progress =
+        threads.iter().filter_map(|(thread, handle)| Progress::of(*thread, handle)).collect();
+    Ok((threads.map(|(_, handle)| handle).into(), progress))
 }
 
 /// A running member.
@@ -240,14 +271,14 @@ struct Member {
 impl Member {
     fn start(
         config: &Config,
-        connector: &Connector,
+        process: &Process<'_>,
         spans: Option<Spans>,
         backup: Option<Settings>,
     ) -> Result<Self, Exit> {
-        let origin = Instant::now();
+        let (origin, connector) = (Instant::now(), process.connector);
         let disk: Arc<dyn Disk> = Arc::new(OsDisk);
         let (Started { node, wal, data_dir, effects }, known_members, metrics) =
-            start_observed(config, connector, &disk, backup.as_ref(), origin)?;
+            start_observed(config, process, &disk, backup.as_ref(), origin)?;
         let backup = backup.zip(metrics.backup.clone());
         let backup = backup.map(|(settings, stats)| backup_thread::spawn(settings, &node, stats));
         let backup = backup.transpose().map_err(no_thread)?;
@@ -277,7 +308,12 @@ impl Member {
             backup: feed.clone().zip(config.backup.as_ref().map(|backup| backup.interval)),
             ..peer_thread((config, connector), &shared, snapshots, sockets)
         };
+        let queues =
+            DiskQueues { wal: wal_queue, backend: backend_queue, log_reads: log_read_queue, feed };
+        let disks = spawn_disk_threads(config, wal, (&disk, &data_dir), queues, &inbox, &metrics);
+        let (mut disk_threads, progress) = disks.map_err(no_thread)?;
         let node_thread = NodeThread {
+            progress,
             node,
             effects,
             outbox: Arc::clone(&peer_thread.outbox),
@@ -290,13 +326,9 @@ impl Member {
             stats: Arc::clone(&metrics.apply),
             ended: Some(ended_sender),
         };
-        let queues =
-            DiskQueues { wal: wal_queue, backend: backend_queue, log_reads: log_read_queue, feed };
-        let own =
-            [node_thread.spawn(inbox.clone(), config.raft.heartbeat_interval), peer_thread.spawn()];
-        let disks = spawn_disk_threads(config, wal, (&disk, &data_dir), queues, &inbox, &metrics);
-        let disk_threads =
-            own.into_iter().chain(disks).collect::<Result<_, _>>().map_err(no_thread)?;
+        let tick = config.raft.heartbeat_interval;
+        disk_threads.push(node_thread.spawn(inbox.clone(), tick).map_err(no_thread)?);
+        disk_threads.push(peer_thread.spawn().map_err(no_thread)?);
         let (acceptor, serving_threads) = spawn_serving_threads(config, shared.clone())?;
         Ok(Self {
             shared,
@@ -319,7 +351,7 @@ impl Member {
         listeners: Listeners,
         mut signal: oneshot::Receiver<Signal>,
         notify: Option<&str>,
-    ) -> Result<Option<Signal>, Exit> {
+    ) -> Result<End, Exit> {
         let mut acceptors = tokio::task::JoinSet::new();
         for bound in listeners.metrics {
             accept(&mut acceptors, &self.acceptor, &self.shared.draining, bound);
@@ -340,6 +372,7 @@ impl Member {
                     "published local member to cluster through raft"
                 );
                 tracing::info!(target: DETAIL, "ready to serve client requests");
+                self.finish_repair(config)?;
                 for bound in listeners.clients {
                     bound.announce();
                     accept(&mut acceptors, &self.acceptor, &self.shared.draining, bound);
@@ -358,18 +391,55 @@ impl Member {
         };
         self.drain.begin();
         acceptors.shutdown().await;
-        self.stop(config, outcome).await
+        if matches!(outcome, Outcome::Ended(Some(Stop::Stalled(_) | Stop::Fault(_)))) {
+            // The others elect at once when the port is closed. A process in a hung system call may linger with its sockets.
+            peer_acceptors.shutdown().await;
+        }
+        let repairs = self.note_repair(config, &outcome)?;
+        let end = self.stop(config, outcome, repairs).await?;
+        // A signal during the stop must not be lost in the restart.
+        Ok(signal.try_recv().map_or(end, End::Signal))
+    }
+
+    /// Records that a repair before this start has ended, and publishes the last ones.
+    fn finish_repair(&self, config: &Config) -> Result<(), Exit> {
+        match node::repair::finish(&OsDisk, &repair_config(config)?) {
+            Ok(repairs) => drop(self.shared.metrics.repairs.get_or_init(|| repairs)),
+            Err(fault) => tracing::warn!(%fault, "cannot update the journal of repairs"),
+        }
+        Ok(())
+    }
+
+    /// Returns whether a repair helps against the reason for which the node has ended, and notes that for the next start.
+    fn note_repair(&self, config: &Config, outcome: &Outcome) -> Result<bool, Exit> {
+        let (Outcome::Ended(Some(stop)), handles) = (outcome, &self.shared.member.handles) else {
+            return Ok(false);
+        };
+        let own = (handles.status.member(), &*handles.reader.membership());
+        let noted = node::repair::after_stop(&OsDisk, &repair_config(config)?, stop, own);
+        Ok(noted
+            .inspect_err(|fault| tracing::error!(%fault, "cannot begin a repair"))
+            .unwrap_or(false))
     }
 
     /// Waits for clients, then stops the node, then waits for the disk threads.
-    async fn stop(self, config: &Config, outcome: Outcome) -> Result<Option<Signal>, Exit> {
+    async fn stop(self, config: &Config, outcome: Outcome, repairs: bool) -> Result<End, Exit> {
+        if let Outcome::Ended(Some(Stop::Stalled(waited))) = outcome {
+            tokio::time::sleep(STALLED_TIMEOUT).await;
+            #[expect(
+                clippy::mem_forget,
+                reason = "joining threads and closing files would wait for the disk"
+            )]
+            std::mem::forget(self);
+            return Err(stalled(waited));
+        }
         let spans = self.shared.spans.clone();
         let Self { acceptor, inbox, ended, disk_threads, serving_threads, _long_threads, .. } =
             self;
         tracing::info!(target: DETAIL, name = config.name, "closing etcd server");
         // Serving threads end when their acceptors are dropped and their connections are closed.
         drop(acceptor);
-        let mut timeout = config.raft.request_timeout();
+        let mut timeout = if repairs { REPAIR_TIMEOUT } else { config.raft.request_timeout() };
         let is_at_terminal = config.logging.format == Format::Terminal;
         if is_at_terminal {
             tracing::info!("stopping");
@@ -402,9 +472,13 @@ impl Member {
             tracing::info!("stopped");
         }
         match stop {
+            _ if repairs => Ok(End::Repair),
             Some(Stop::Fault(fault)) => Err(Exit::member_stopped(fault.to_string())),
             Some(Stop::LostEntries(lost)) => Err(Exit::member_stopped(lost.to_string())),
-            Some(Stop::Requested | Stop::Removed) | None => Ok(signal),
+            Some(Stop::Stalled(waited)) => Err(stalled(waited)),
+            Some(Stop::Requested | Stop::Removed) | None => {
+                Ok(signal.map_or(End::Exit, End::Signal))
+            }
         }
     }
 }
@@ -413,8 +487,8 @@ fn spawn_serving_threads(
     config: &Config,
     shared: Shared,
 ) -> Result<(Acceptor, Vec<JoinHandle<()>>), Exit> {
-    let Memory { serving_threads, limit_bytes, .. } = config.memory;
-    let connections = Connections::of_clients(serving_threads, limit_bytes);
+    let Memory { serving_threads, .. } = config.memory;
+    let connections = Arc::clone(&shared.metrics.resources.connections);
     let draining = shared.draining.clone();
     serving_thread::spawn(serving_threads, connections, &draining, |number| shared.serving(number))
         .map_err(no_thread)
@@ -502,6 +576,14 @@ fn accept(
 ) {
     let Bound { listener, protocols, .. } = bound;
     acceptors.spawn(acceptor.clone().accept(listener, protocols, draining.clone()));
+}
+
+fn stalled(waited: Duration) -> Exit {
+    Exit::member_stopped(format!(
+        "the disk has made no progress for {} s (--disk-stall-exit), and the other members serve without this one; check \
+         the device and its file system, then start the member again",
+        waited.as_secs()
+    ))
 }
 
 fn no_thread(error: impl std::fmt::Display) -> Exit {

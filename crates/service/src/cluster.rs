@@ -29,6 +29,15 @@ pub(crate) async fn list(context: &Context, request: MemberListRequest) -> Resul
 }
 
 pub(crate) async fn add(context: &Context, request: MemberAddRequest) -> Result<Payload, Status> {
+    add_with_id(context, request, std::convert::identity).await
+}
+
+/// Adds a member. `mark` turns the id that etcd would give it into its own.
+pub(crate) async fn add_with_id(
+    context: &Context,
+    request: MemberAddRequest,
+    mark: fn(u64) -> u64,
+) -> Result<Payload, Status> {
     let MemberAddRequest { peer_urls, is_learner } = request;
     let peer_urls = peer_urls.iter().map(|url| Url::parse(url).map(|url| url.to_string()));
     let mut peer_urls: Vec<String> =
@@ -39,7 +48,7 @@ pub(crate) async fn add(context: &Context, request: MemberAddRequest) -> Result<
     peer_urls.sort_unstable();
     check_addition(context, is_learner)?;
     let now = context.runtime.unix_time().as_secs();
-    let id = added_member_id(&peer_urls, i64::try_from(now).unwrap_or(i64::MAX));
+    let id = mark(added_member_id(&peer_urls, i64::try_from(now).unwrap_or(i64::MAX)));
     let added = membership::Member { id, peer_urls, is_learner, ..membership::Member::default() };
     let kind = if is_learner {
         ConfChangeType::ConfChangeAddLearnerNode
@@ -47,11 +56,15 @@ pub(crate) async fn add(context: &Context, request: MemberAddRequest) -> Result<
         ConfChangeType::ConfChangeAddNode
     };
     change(context, kind, id, schema::conf_change_context(&added, false), None).await?;
-    Ok(Payload::of(&MemberAddResponse {
+    Ok(added_payload(context, &added))
+}
+
+pub(crate) fn added_payload(context: &Context, added: &membership::Member) -> Payload {
+    Payload::of(&MemberAddResponse {
         header: Some(context.header(0)),
-        member: Some(member(&added)),
+        member: Some(member(added)),
         members: members(context),
-    }))
+    })
 }
 
 pub(crate) async fn remove(
@@ -103,6 +116,10 @@ pub(crate) async fn promote_learner(context: &Context, id: u64) -> Result<(), St
 
 async fn promote_uncounted(context: &Context, id: u64) -> Result<(), Status> {
     let cluster = context.cluster();
+    if context.status().is_stalled(id) {
+        tracing::warn!("rejecting member promote request; the disk of the learner is stalled");
+        return Err(errors::LEARNER_NOT_READY);
+    }
     // The learner counts as one that has started and votes.
     let (voters, started) = counted(&cluster, |_| true);
     if context.options.strict_reconfig_check && started + 1 < quorum(voters + 1) {
@@ -124,7 +141,7 @@ fn members(context: &Context) -> Vec<Member> {
 }
 
 /// Changes the membership; `promotes` is the learner that gets a vote by it, if one does.
-async fn change(
+pub(crate) async fn change(
     context: &Context,
     kind: ConfChangeType,
     node_id: u64,
@@ -173,8 +190,9 @@ fn check_removal(context: &Context, id: u64) -> Result<(), Status> {
         tracing::warn!("rejecting member remove request; not enough healthy members");
         return Err(errors::MEMBER_NOT_ENOUGH_STARTED);
     }
-    // A member that is down is no part of the quorum that is up.
-    if id != context.status().member() && !context.peers.is_up(id) {
+    // A member that is down or stalled is no part of the quorum that is up.
+    let is_up = context.peers.is_up(id) && !context.status().is_stalled(id);
+    if id != context.status().member() && !is_up {
         return Ok(());
     }
     let (all, _) = counted(&cluster, |_| true);
@@ -187,10 +205,16 @@ fn check_removal(context: &Context, id: u64) -> Result<(), Status> {
     Ok(())
 }
 
-/// Counts the voters that have been connected for a while; this member is.
+/// Counts the voters that have been connected for a while, and are not stalled; this member counts.
 fn settled(context: &Context, cluster: &Membership) -> usize {
+    settled_without(context, cluster, 0)
+}
+
+/// The same without the member `absent`.
+pub(crate) fn settled_without(context: &Context, cluster: &Membership, absent: u64) -> usize {
     let own = context.status().member();
     let voters = cluster.members().filter(|member| !member.is_learner).map(|member| member.id);
+    let voters = voters.filter(|id| *id != absent && !context.status().is_stalled(*id));
     let (own, others): (Vec<u64>, Vec<u64>) = voters.partition(|id| *id == own);
     own.len() + context.peers.settled(others, context.now())
 }

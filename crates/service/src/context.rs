@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use proto::etcdserverpb::ResponseHeader;
 use slab::Slab;
 
+use crate::admission::require_leader::StreamEnds;
 use crate::api::call::Client;
 use crate::api::errors;
 use crate::api::status::{Code, Status};
@@ -27,7 +28,6 @@ use crate::pressure::{Level, Pressure};
 use crate::queues::{Queues, ThreadQueues};
 use crate::recipes::Removals;
 use crate::runtime::{Runtime, unless};
-use crate::signal::Signal;
 use crate::stats::{Stats, ThreadStats};
 use crate::watch::Watches;
 use crate::worker_pool::{LongWork, Workers};
@@ -63,6 +63,8 @@ pub struct Options {
     pub slow_call: Duration,
     /// Whether membership changes that would endanger the quorum are refused (`--strict-reconfig-check`).
     pub strict_reconfig_check: bool,
+    /// The number of learners that the cluster may have (`--max-learners`).
+    pub learners_max: usize,
     /// Bytes of live data that the store may hold, as `Status` reports it (`--quota-backend-bytes`; 0 became 2 GiB).
     pub quota_bytes: i64,
     /// Whether the v2 API is served (`--enable-v2`). Its keys are protected from other clients then.
@@ -135,8 +137,7 @@ pub struct Context {
     pub(crate) inspect: inspect::Local,
     pub(crate) watches: RefCell<Watches>,
     pub(crate) disk_gets: DiskGets,
-    /// There has been no leader for long.
-    pub(crate) leader_loss: Signal,
+    pub(crate) streams: StreamEnds,
     pub(crate) removals: Removals,
     pub(crate) auth: auth::Local,
     /// The highest name that this thread has proposed for a node in order.
@@ -168,7 +169,7 @@ impl Context {
             hashes,
             pressure,
             inspect: inspect::Local::new(inspection),
-            leader_loss: Signal::default(),
+            streams: StreamEnds::default(),
             removals: Removals::default(),
             last_v2_name: Cell::default(),
         }

@@ -44,9 +44,6 @@ pub(crate) async fn watch(
         let sent = current();
         out.send(Payload::of(&response(sent))).await.map_err(|_gone| errors::CANCELED)?;
         let changed = async {
-            if !context.options.reports_defragmenting {
-                std::future::pending::<()>().await;
-            }
             while current() == sent {
                 context.sleep(WATCH_INTERVAL).await;
             }
@@ -60,7 +57,8 @@ pub(crate) async fn watch(
 /// A member serves while it defragments, but an operator may want clients to prefer the others.
 fn overall(context: &Context) -> ServingStatus {
     let is_defragmenting = context.stats.defragmenting.load(Ordering::Relaxed) > 0;
-    if context.options.reports_defragmenting && is_defragmenting {
+    let is_shedding = context.status().shedding().is_some();
+    if is_shedding || (context.options.reports_defragmenting && is_defragmenting) {
         return ServingStatus::NotServing;
     }
     ServingStatus::Serving

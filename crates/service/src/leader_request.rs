@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use node::Now;
+use node::{Now, Shedding};
 use proto::url::Url;
 
 use crate::admission::Permit;
@@ -10,7 +10,7 @@ use crate::api::errors;
 use crate::api::status::Status;
 use crate::context::Context;
 use crate::fair_queue::Cost;
-use crate::runtime::{MemberError, MemberRequest, MemberResponse};
+use crate::runtime::{MemberError, MemberRequest, MemberResponse, unless};
 use crate::{cluster, lease, maintenance};
 
 /// Time between two attempts, as etcd has it.
@@ -48,7 +48,13 @@ pub(crate) async fn ask_leader(
     loop {
         let response = match other_leader(context, deadline).await? {
             None => serve(context, request).await,
-            Some(leader) => forward(context, permit, leader, request, deadline).await,
+            Some(leader) => {
+                // A leader that hangs or is cut off would not answer until the deadline.
+                let forwarded = forward(context, permit, leader, request, deadline);
+                unless(forwarded, leader_lost(context, leader))
+                    .await
+                    .unwrap_or(Err(errors::NOT_LEADER))
+            }
         };
         match response {
             // Another member may lead by now.
@@ -89,12 +95,23 @@ async fn forward(
     }
 }
 
+/// Waits until another member than `leader` leads, or this one is cut off.
+async fn leader_lost(context: &Context, leader: u64) {
+    let status = context.status();
+    while [0, leader].contains(&status.leader()) && status.shedding() != Some(Shedding::CutOff) {
+        context.sleep(RETRY_PAUSE).await;
+    }
+}
+
 /// Waits until a leader is known and returns its ID, or `None` if it is this member.
 async fn other_leader(context: &Context, deadline: Now) -> Result<Option<u64>, Status> {
     let status = context.status();
     loop {
         if status.is_leader() {
             return Ok(None);
+        }
+        if status.shedding() == Some(Shedding::CutOff) {
+            return Err(errors::CUT_OFF);
         }
         let leader = status.leader();
         if let Some(member) = context.cluster().member(leader) {
@@ -104,10 +121,9 @@ async fn other_leader(context: &Context, deadline: Now) -> Result<Option<u64>, S
         if context.node.has_ended() {
             return Err(errors::STOPPED);
         }
-        let pause = context.options.election_timeout;
-        if context.now().0 + pause > deadline.0 {
+        if context.now().0 + context.options.election_timeout > deadline.0 {
             return Err(errors::NO_LEADER);
         }
-        context.sleep(pause).await;
+        context.sleep(RETRY_PAUSE).await;
     }
 }

@@ -33,6 +33,7 @@ mod maintenance;
 pub mod pressure;
 mod recipes;
 mod records;
+mod repair;
 mod snapshot;
 pub mod v2;
 mod watch;
@@ -47,6 +48,7 @@ pub mod slow_log;
 
 pub use admission::reserved::RESERVED as V2_PREFIX;
 pub use api::call::{Caller, Client, Remote};
+pub use auth::v2::store::STATE as V2_AUTH_KEY;
 pub use auth::{Options as AuthOptions, Seed, SignedTokens};
 pub use context::{HistoryBound, MemberHandles, Options};
 pub use inspect::Inspection;

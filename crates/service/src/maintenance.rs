@@ -14,6 +14,7 @@ use proto::membershippb::DowngradeInfoSetRequest;
 use crate::ETCD_VERSION;
 use crate::admission::Permit;
 use crate::admission::access::administrator;
+use crate::admission::shedding;
 use crate::api::errors;
 use crate::api::payload::Payload;
 use crate::api::status::Status;
@@ -50,6 +51,7 @@ pub(crate) fn status(context: &Context) -> Payload {
     if status.leader() == 0 {
         errors.push(errors::NO_LEADER.message.into_owned());
     }
+    errors.extend(shedding::check(context).err().map(|status| status.message.into_owned()));
     errors.extend(reader.alarms().iter().map(alarm_text));
     Payload::of(&StatusResponse {
         header: Some(context.header(reader.revision())),

@@ -15,6 +15,8 @@ pub const SETTLED_AFTER: Duration = Duration::from_secs(5);
 pub struct PeerActivity {
     /// By member: since when all that was tried succeeded.
     since: Mutex<BTreeMap<u64, Now>>,
+    /// When each member that is not connected was so for the last time.
+    lost: Mutex<BTreeMap<u64, Now>>,
 }
 
 impl PeerActivity {
@@ -30,8 +32,18 @@ impl PeerActivity {
     }
 
     /// Notes that `peer` could not be reached; returns whether it was connected before.
-    pub fn down(&self, peer: u64) -> bool {
-        self.since.lock().remove(&peer).is_some()
+    pub fn down(&self, peer: u64, now: Now) -> bool {
+        let was_up = self.since.lock().remove(&peer).is_some();
+        if was_up {
+            self.lost.lock().insert(peer, now);
+        }
+        was_up
+    }
+
+    /// Returns for how long this process has not been connected to `peer`.
+    pub fn silence(&self, peer: u64, now: Now) -> Duration {
+        let lost = self.lost.lock().get(&peer).copied().unwrap_or_default();
+        if self.is_up(peer) { Duration::ZERO } else { now.since(lost) }
     }
 
     /// Returns whether `peer` is connected.
@@ -61,7 +73,8 @@ mod tests {
         let later = Now(SETTLED_AFTER);
         assert_eq!(activity.settled([1, 2, 3], start), 0);
         assert_eq!(activity.settled([1, 2, 3], later), 2);
-        assert!(activity.down(2) && !activity.down(2));
+        assert!(activity.down(2, start) && !activity.down(2, later));
+        assert_eq!([1, 2, 3].map(|peer| activity.silence(peer, later).as_secs()), [0, 5, 5]);
         assert!(activity.up(2, Now(Duration::from_millis(1))));
         assert!(activity.is_up(2) && !activity.is_up(3));
         assert_eq!(activity.settled([1, 2, 3], later), 1, "2 starts again");

@@ -11,10 +11,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use machine::membership::Membership;
 use machine::{EventBatch, Reader, TxnBounds, TxnDecodeError};
+use node::repair::{CopyOffer, CopyRequest, Place, PlaceRequest, Refusal};
 use node::{Completion, Event, Failure, Now, SharedStatus};
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
 
 use crate::admission::require_leader::{require_leader, watch_leader};
+use crate::admission::shedding::unless_shed;
 use crate::admission::{Permit, Route, admit};
 use crate::api::call::Caller;
 use crate::api::errors;
@@ -23,6 +25,7 @@ use crate::api::payload::Payload;
 use crate::api::status::Status;
 use crate::api::streams::{RequestStream, ResponseStream};
 use crate::api::{decode, malformed};
+use crate::auth::v2::store::Store;
 use crate::budget::{Budget, Reservation};
 use crate::context::{Context, MemberHandles, Options};
 use crate::inspect::count::{Call, Measuring};
@@ -35,8 +38,8 @@ use crate::slow_log::{self, Content};
 use crate::stats::Stats;
 use crate::worker_pool::Workers;
 use crate::{
-    auth, cluster, corruption, health, inspect, kv, leader_request, lease, maintenance, snapshot,
-    v2, watch,
+    auth, cluster, corruption, health, inspect, kv, leader_request, lease, maintenance, repair,
+    snapshot, v2, watch,
 };
 
 /// A transaction with more compares and operations is decoded by a thread for long work: others take a millisecond at most.
@@ -47,6 +50,7 @@ const SHORT_TXN_PARTS_MAX: usize = 10_000;
 pub struct Services {
     context: Rc<Context>,
     v2_progress: Rc<v2::Progress>,
+    replaced: Rc<repair::Replaced>,
 }
 
 /// Whom a thread serves, which decides about its background tasks.
@@ -81,7 +85,7 @@ impl Services {
         runtime: Rc<dyn Runtime>,
     ) -> Self {
         let context = Rc::new(Context::new(thread, member, options, stats, runtime));
-        Self { context, v2_progress: Rc::default() }
+        Self { context, v2_progress: Rc::default(), replaced: Rc::default() }
     }
 
     /// Serves a unary method.
@@ -144,7 +148,7 @@ impl Services {
             Method::Snapshot => snapshot::stream(context, permit, out).await,
             Method::Observe => {
                 let observed = Box::pin(election::observe(context, permit, decode(message)?, out));
-                require_leader(context, caller, observed).await
+                unless_shed(context, require_leader(context, caller, observed)).await
             }
             Method::HealthWatch => {
                 let request = decode(message)?;
@@ -204,6 +208,27 @@ impl Services {
     /// Serves what another member asks for.
     pub async fn member_request(&self, request: MemberRequest) -> Result<MemberResponse, Status> {
         leader_request::serve(&self.context, request).await
+    }
+
+    /// Checks whether this member gives a copy of its database to one that has lost its own. The caller adds the length.
+    pub async fn offer_copy(&self, request: &CopyRequest) -> Result<CopyOffer, Refusal> {
+        repair::offer_copy(&self.context, request).await
+    }
+
+    /// Returns the membership after a linearizable read.
+    pub async fn confirmed_cluster(&self) -> Result<Arc<Membership>, Refusal> {
+        repair::confirmed_cluster(&self.context).await
+    }
+
+    /// Returns whether either API asks for users. True if that cannot be read.
+    pub async fn has_authentication(&self) -> bool {
+        self.reader().auth().is_enabled()
+            || !Store::current(&self.context).await.is_ok_and(|v2| !v2.is_enabled)
+    }
+
+    /// Takes the next step that gives a member without a log a place. The caller has checked that it is at its URLs.
+    pub async fn place(&self, request: &PlaceRequest) -> Result<Place, Refusal> {
+        repair::place(&self.context, &self.replaced, request).await
     }
 
     /// Serves a range for the member itself.
@@ -328,6 +353,7 @@ impl Services {
                     return;
                 }
                 start!(auth::enforce::expire_tokens);
+                start!(repair::promote_itself);
                 if self.context.options.v2 {
                     start!(v2::expiry::run);
                     start!(v2::history::run);
@@ -357,6 +383,8 @@ async fn rarer_unary(
         Method::MemberRemove => cluster::remove(context, decode(message)?).await,
         Method::MemberUpdate => cluster::update(context, decode(message)?).await,
         Method::MemberPromote => cluster::promote(context, decode(message)?).await,
+        Method::MemberAddPromoting => repair::add_promoting(context, decode(message)?).await,
+        Method::MemberReplace => repair::replace(context, decode(message)?).await,
         Method::Alarm => maintenance::alarm(context, permit, decode(message)?).await,
         Method::StatusOf => Ok(maintenance::status(context)),
         Method::Defragment => maintenance::defragment(context).await,
@@ -364,9 +392,14 @@ async fn rarer_unary(
         Method::HashKv => maintenance::hash_kv(context, decode(message)?).await,
         Method::MoveLeader => maintenance::move_leader(context, decode(message)?).await,
         Method::Downgrade => maintenance::downgrade(context, decode(message)?).await,
-        Method::Lock => lock::lock(context, permit, decode(message)?).await,
+        Method::Lock => {
+            unless_shed(context, Box::pin(lock::lock(context, permit, decode(message)?))).await
+        }
         Method::Unlock => lock::unlock(context, permit, decode(message)?).await,
-        Method::Campaign => election::campaign(context, permit, decode(message)?).await,
+        Method::Campaign => {
+            unless_shed(context, Box::pin(election::campaign(context, permit, decode(message)?)))
+                .await
+        }
         Method::Proclaim => election::proclaim(context, permit, decode(message)?).await,
         Method::Leader => election::leader(context, permit, decode(message)?).await,
         Method::Resign => election::resign(context, permit, decode(message)?).await,

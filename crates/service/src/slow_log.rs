@@ -9,6 +9,7 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use machine::{Reply, TxnReply};
 use prost::Message as _;
+use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{InternalRaftRequest, RangeRequest, ResponseHeader, TxnRequest};
 
 use crate::admission::Permit;
@@ -26,6 +27,8 @@ pub(crate) struct Content {
     response_count: i64,
     response_size: i64,
     text: String,
+    /// Not logged: the Inspect service keeps it for filters.
+    first_key: Bytes,
 }
 
 impl Content {
@@ -36,7 +39,7 @@ impl Content {
             request_size: -1,
             response_count: -1,
             response_size: -1,
-            text: String::new(),
+            ..Self::default()
         }
     }
 
@@ -49,6 +52,7 @@ impl Content {
             response_count,
             response_size: size(response_len),
             text: redact::range(request),
+            first_key: request.key.clone(),
         }
     }
 
@@ -66,24 +70,35 @@ impl Content {
             response_count: 0,
             response_size: size(response_len),
             text: redact::txn(request),
+            first_key: first_key(request).cloned().unwrap_or_default(),
         }
     }
 
     /// For a request in the log, from its entry.
     pub(crate) fn of_entry(entry: &Bytes, reply: Option<&Reply>, response_len: usize) -> Self {
         let request = InternalRaftRequest::decode(entry.clone()).unwrap_or_default();
-        let response_size = size(response_len);
+        let answered = Self { response_size: size(response_len), ..Self::default() };
         if let Some(put) = &request.put {
-            let (request_size, text) = (size(put.encoded_len()), redact::put(put));
-            return Self { request_count: 1, request_size, response_size, text, ..Self::default() };
+            return Self {
+                request_count: 1,
+                request_size: size(put.encoded_len()),
+                text: redact::put(put),
+                first_key: put.key.clone(),
+                ..answered
+            };
         }
         if let Some(delete) = &request.delete_range {
             let response_count = match reply {
                 Some(Reply::DeleteRange { deleted, .. }) => *deleted,
                 _ => 0,
             };
-            let (request_size, text) = (size(delete.encoded_len()), redact::delete_range(delete));
-            return Self { request_size, response_count, response_size, text, ..Self::default() };
+            return Self {
+                request_size: size(delete.encoded_len()),
+                response_count,
+                text: redact::delete_range(delete),
+                first_key: delete.key.clone(),
+                ..answered
+            };
         }
         if let Some(txn) = &request.txn {
             let succeeded = match reply {
@@ -93,6 +108,18 @@ impl Content {
             return Self::of_txn(txn, succeeded, response_len);
         }
         Self::unknown()
+    }
+}
+
+fn first_key(txn: &TxnRequest) -> Option<&Bytes> {
+    if let Some(compare) = txn.compare.first() {
+        return Some(&compare.key);
+    }
+    match txn.success.iter().chain(&txn.failure).next()?.request.as_ref()? {
+        Request::RequestRange(range) => Some(&range.key),
+        Request::RequestPut(put) => Some(&put.key),
+        Request::RequestDeleteRange(delete) => Some(&delete.key),
+        Request::RequestTxn(nested) => first_key(nested),
     }
 }
 
@@ -124,7 +151,7 @@ fn write_stats(
     content: &Content,
 ) {
     if is_slow {
-        noted::slow(context, permit, &content.text);
+        noted::slow(context, permit, &content.text, &content.first_key);
     }
     let start = context.runtime.unix_time().saturating_sub(took);
     let start = Timestamp::UNIX_EPOCH.checked_add(start).unwrap_or(Timestamp::MAX);

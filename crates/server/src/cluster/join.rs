@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::HeaderMap;
-use machine::membership::{Version, initial_member_id};
+use machine::membership::{Member, Version, initial_member_id};
 use node::Identity;
 use serde::Deserialize;
 use tokio::task::JoinSet;
@@ -89,6 +89,14 @@ pub struct ListedMember {
     client_urls: Option<Vec<String>>,
     #[serde(default, rename = "isLearner")]
     is_learner: bool,
+}
+
+impl From<ListedMember> for Member {
+    fn from(ListedMember { id, peer_urls, client_urls, is_learner }: ListedMember) -> Self {
+        let (peer_urls, client_urls) =
+            (peer_urls.unwrap_or_default(), client_urls.unwrap_or_default());
+        Self { id, peer_urls, is_learner, client_urls, name: String::new() }
+    }
 }
 
 impl ListedMember {

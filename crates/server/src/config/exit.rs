@@ -28,6 +28,11 @@ impl Exit {
         Self { code: 0, stdout, stderr: String::new(), notices: Vec::new() }
     }
 
+    /// The regular end of a start that has nothing to serve.
+    pub(crate) fn done() -> Self {
+        Self::answer(String::new())
+    }
+
     /// An answer to `etcd --help`.
     pub(super) fn help() -> Self {
         Self { code: 0, stdout: help::flags(), stderr: help::usage(), notices: Vec::new() }

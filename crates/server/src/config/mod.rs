@@ -134,6 +134,8 @@ pub struct Cluster {
     pub discovery_srv: Option<DiscoverySrv>,
     /// Refuse reconfigurations that would lose the quorum.
     pub strict_reconfig_check: bool,
+    /// What the member repairs by itself.
+    pub auto_repair: node::AutoRepair,
     /// The maximum number of learners.
     pub learners_max: usize,
     /// Remove all other members at the start.
@@ -184,6 +186,8 @@ pub struct Raft {
     pub initial_election_tick_advance: bool,
     /// Ask for votes before an election.
     pub pre_vote: bool,
+    /// Reactions to a bad disk, and the priority as a leader.
+    pub health: node::HealthConfig,
     /// Applied entries between snapshots.
     pub snapshot_count: u64,
     /// Entries that are kept after a snapshot for slow followers.

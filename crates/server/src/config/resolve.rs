@@ -196,6 +196,11 @@ fn cluster(values: &Values, initial: String) -> Cluster {
                 .collect(),
         }),
         strict_reconfig_check: values.bool("strict-reconfig-check"),
+        auto_repair: match values.text("auto-repair").as_str() {
+            "off" => node::AutoRepair::Off,
+            "full" => node::AutoRepair::Full,
+            _ => node::AutoRepair::Data,
+        },
         learners_max: usize::try_from(values.signed("max-learners")).unwrap_or(0),
         force_new: values.bool("force-new-cluster"),
         downgrade_check_interval: values.duration("downgrade-check-time").or_zero(),
@@ -259,10 +264,25 @@ fn raft(values: &Values, notices: &mut Vec<Notice>) -> Raft {
         election_timeout: Duration::from_millis(values.unsigned("election-timeout")),
         initial_election_tick_advance: values.bool("initial-election-tick-advance"),
         pre_vote: values.bool("pre-vote"),
+        health: health(values),
         snapshot_count,
         snapshot_catchup_entries,
         snapshots_max: all_if_zero("max-snapshots"),
         wals_max: all_if_zero("max-wals"),
+    }
+}
+
+pub(super) fn health(values: &Values) -> node::HealthConfig {
+    let stall_timeout = if values.is_given("disk-stall-timeout") {
+        values.duration("disk-stall-timeout").positive()
+    } else {
+        let election_timeout = Duration::from_millis(values.unsigned("election-timeout"));
+        Some(node::HealthConfig::stall_timeout_default(election_timeout))
+    };
+    node::HealthConfig {
+        priority: u32::try_from(values.unsigned("leader-priority")).unwrap_or(u32::MAX),
+        stall_timeout,
+        stall_exit: values.duration("disk-stall-exit").positive(),
     }
 }
 

@@ -345,6 +345,13 @@ const MEMORY: &[Flag] = flags! {
     "value-cache-bytes": Uint = "67108864", Top, "Bytes of hot values kept for reads.";
     "engine-cache-bytes": Uint = "4194304", Top, "Bytes of pages the engine keeps.";
     "value-compression": Bool = "true", Top, "Compress values in the database.";
+    "leader-priority": Uint = "1", Top,
+        "The healthy voter with the highest priority leads, from 0 to 100. With 0, only if no other can.";
+    "disk-stall-timeout": Duration = "1s", Top,
+        "Time after which a sync counts as stalled, and the member hands over and sheds its clients; 0 for never. By default at least the election timeout.";
+    "disk-stall-exit": Duration = "1m", Top, "Time after which a stalled member exits, 0 for never.";
+    "auto-repair": Choice(&["off", "data", "full"]) = "data", Top,
+        "What the member gets from its peers by itself: off; data, for a damaged database; full, also after the loss of its log or disk, under a new ID.";
     "scrub-interval": Duration = "24h", Top, "Interval of checks of all database pages, 0 for none.";
     "write-behind-bytes": Uint = "16777216", Top, "Bytes that may be applied but not committed.";
     "catchup-memory-bytes": Uint = "33554432", Top,

@@ -400,6 +400,24 @@ fn zero_is_the_default_where_etcd_says_so() {
 }
 
 #[test]
+fn the_stall_timeout_follows_a_long_election_timeout_unless_it_is_set() {
+    let millis = |line| config(line).raft.health.stall_timeout.map(|timeout| timeout.as_millis());
+    assert_eq!(millis(&["--election-timeout=500"]), Some(1000));
+    assert_eq!(millis(&["--election-timeout=5000"]), Some(5000));
+    assert_eq!(millis(&["--election-timeout=5000", "--disk-stall-timeout=1s"]), Some(1000));
+    assert_eq!(millis(&["--disk-stall-timeout=0"]), None);
+    for flag in [
+        "--leader-priority=101",
+        "--disk-stall-timeout=5ms",
+        "--disk-stall-exit=-1s",
+        "--disk-stall-exit=500ms",
+    ] {
+        let error = error_of(&load_line(&[flag]).expect_err("a refusal"));
+        assert!(error.starts_with(flag.split('=').next().unwrap()), "{error}");
+    }
+}
+
+#[test]
 fn ours_bounds_that_no_request_fits_through_are_refused() {
     for (line, text) in [
         (

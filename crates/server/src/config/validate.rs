@@ -19,6 +19,8 @@ pub(super) const ADVERTISE_CLIENT_URLS_UNSET: &str =
 /// The maximum election timeout. While there is no leader, the cluster is unavailable.
 const ELECTION_MILLISECONDS_MAX: u64 = 50_000;
 
+const LEADER_PRIORITY_MAX: u64 = 100;
+
 /// Checks the values.
 pub(super) fn check(
     values: &Values,
@@ -35,6 +37,7 @@ pub(super) fn check(
     urls(values, notices).map_err(Exit::invalid)?;
     cluster(values, from_command_line).map_err(Exit::invalid)?;
     ticks(values).map_err(Exit::invalid)?;
+    health(values).map_err(Exit::invalid)?;
     if from_command_line
         && values.is_given("listen-client-urls")
         && !values.is_given("advertise-client-urls")
@@ -103,6 +106,35 @@ fn cluster(values: &Values, from_command_line: bool) -> Result<(), String> {
                 "--discovery-srv-servers {server:?} must be in the format \"address:port\""
             ));
         }
+    }
+    Ok(())
+}
+
+fn health(values: &Values) -> Result<(), String> {
+    let priority = values.unsigned("leader-priority");
+    if priority > LEADER_PRIORITY_MAX {
+        return Err(format!(
+            "--leader-priority must be between 0 and {LEADER_PRIORITY_MAX} (set to {priority})"
+        ));
+    }
+    // The member looks at its disk once per heartbeat.
+    let min_ms = 2 * values.unsigned("heartbeat-interval");
+    for name in ["disk-stall-timeout", "disk-stall-exit"] {
+        let time = values.duration(name);
+        if values.is_given(name)
+            && time.as_nanos() != 0
+            && time.or_zero().as_millis() < min_ms.into()
+        {
+            return Err(format!(
+                "--{name} must be at least twice --heartbeat-interval, {min_ms}ms, or 0 for never (set to {time})"
+            ));
+        }
+    }
+    let node::HealthConfig { stall_timeout, stall_exit, .. } = resolve::health(values);
+    if values.is_given("disk-stall-exit") && stall_exit.is_some() && stall_exit < stall_timeout {
+        return Err(
+            "--disk-stall-exit must be at least --disk-stall-timeout, or 0 for never".to_owned()
+        );
     }
     Ok(())
 }

@@ -49,13 +49,16 @@ pub fn begin(
     let body = Body::new(body);
     output.answered();
     if let Err((http, text)) = check_http(&head) {
-        send_status_only(&mut respond, http, &Status::new(Code::Internal, text));
+        let status = Status::new(Code::Internal, text);
+        log_refusal(&connection, head.uri.path(), &status);
+        send_status_only(&mut respond, http, &status);
         return None;
     }
     let method = match Method::from_path(head.uri.path()) {
         Ok(method) => method,
         Err(unknown) => {
             let status = Status::new(Code::Unimplemented, unknown.to_string());
+            log_refusal(&connection, head.uri.path(), &status);
             send_status_only(&mut respond, StatusCode::OK, &status);
             return None;
         }
@@ -67,6 +70,7 @@ pub fn begin(
     let Open { encoding, timeout, caller } = match open {
         Ok(open) => open,
         Err(status) => {
+            log_refusal(&connection, head.uri.path(), &status);
             call.end(Err(status));
             return None;
         }
@@ -79,6 +83,13 @@ pub fn begin(
         Kind::ServerStream => Box::pin(call.server_stream(deadline, caller, reader)),
         Kind::BidiStream => Box::pin(call.bidi_stream(deadline, caller, reader)),
     })
+}
+
+/// Logs a call that its headers keep from every service. No other line or metric names its client.
+#[cold]
+fn log_refusal(connection: &Connection, path: &str, status: &Status) {
+    let [path, reason] = [path, &status.message].map(|text| format!("{text:.200}"));
+    tracing::warn!(remote = %connection.client().remote(), path, reason, "refused a gRPC request");
 }
 
 /// Runs `call` until the client's deadline.
@@ -155,10 +166,15 @@ impl<H: Handler> Call<H> {
     }
 
     async fn answer(&mut self, caller: &Caller, mut reader: MessageReader) -> Result<Code, Status> {
-        let message = reader.only_message().await?;
+        let is_write = matches!(self.method, Method::Put | Method::Txn);
+        let (message, mut large) = reader.only_message(is_write).await?;
         self.received(&message);
+        if let Some(large) = &mut large {
+            unless_reset(&mut self.respond, Box::pin(large.wait_for_turn(caller)).as_mut()).await?;
+        }
         let answer = pin!(self.handler.unary(self.method, caller, message));
         let payload = unless_reset(&mut self.respond, answer).await?;
+        drop(large);
         self.handler.grpc_metrics().sent(self.method, payload.message_len());
         let stream = send_headers(&mut self.respond)?;
         let mut writer = MessageWriter::new(stream, self.output.clone());
@@ -169,7 +185,7 @@ impl<H: Handler> Call<H> {
             }
             Err(Ended::Disconnected) => Ok(Code::Canceled),
             Err(Ended::Unfinished(status)) => {
-                writer.finish(trailers(Some(&status)));
+                finish_cut(writer, self.method, &status);
                 Ok(status.code)
             }
         }
@@ -180,7 +196,7 @@ impl<H: Handler> Call<H> {
         caller: &Caller,
         mut reader: MessageReader,
     ) -> Result<Code, Status> {
-        let message = reader.only_message().await?;
+        let (message, _) = reader.only_message(false).await?;
         self.received(&message);
         let Self { handler, method, respond, output, .. } = self;
         let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
@@ -197,6 +213,18 @@ impl<H: Handler> Call<H> {
         let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
         let result = handler.bidi_stream(*method, caller, reader, &mut writer).await;
         writer.end(result)
+    }
+}
+
+/// Ends a call in the middle of a message.
+///
+/// After trailers, grpc-go reports the cut message as `Internal`, and etcd's client gives up. A refused stream is
+/// `Unavailable` in every library, but they may repeat the call unasked, so that is only for reads.
+fn finish_cut(writer: MessageWriter, method: Method, status: &Status) {
+    if status.code == Code::Unavailable && matches!(method, Method::Range | Method::RangeStream) {
+        writer.refuse();
+    } else {
+        writer.finish(trailers(Some(status)));
     }
 }
 
@@ -258,7 +286,10 @@ impl<'a> LazyWriter<'a> {
             return Ok(Code::Ok);
         };
         let code = result.as_ref().err().map_or(Code::Ok, |status| status.code);
-        writer.finish(trailers(result.as_ref().err()));
+        match &result {
+            Err(status) if writer.is_cut() => finish_cut(writer, self.method, status),
+            _ => writer.finish(trailers(result.as_ref().err())),
+        }
         Ok(code)
     }
 }
@@ -302,11 +333,12 @@ impl Open {
     }
 }
 
-/// Returns whether the content type is that of gRPC.
+/// Returns whether a content type is that of gRPC.
 pub fn is_grpc(headers: &HeaderMap) -> bool {
-    let content_type = headers.get(CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
-    let subtype = content_type.strip_prefix(b"application/grpc");
-    matches!(subtype, Some([] | [b'+' | b';', ..]))
+    headers.get_all(CONTENT_TYPE).iter().any(|content_type| {
+        let subtype = content_type.as_bytes().strip_prefix(b"application/grpc");
+        matches!(subtype, Some([] | [b'+' | b';', ..]))
+    })
 }
 
 /// Checks that a request is gRPC. Returns the HTTP status and the reason if it is not.

@@ -9,7 +9,7 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::TryFutureExt as _;
 use h2::server::Builder;
@@ -17,6 +17,7 @@ use h2::{Ping, PingPong, Reason};
 use service::Remote;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use super::body::FIRST_WINDOW_BYTES;
 use super::call;
 use super::flood_guard::{FloodGuard, RESETS_PER_SECOND_MAX};
 use super::http_fallback;
@@ -30,8 +31,6 @@ use crate::system::drain::Draining;
 
 /// Bytes that a client may send on a connection before calls consume them. Bounds memory per connection.
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
-/// Bytes that a client may send on one stream before the call consumes them.
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// Largest decoded header list.
 const HEADER_LIST_BYTES_MAX: u32 = 64 << 10;
 /// Bytes of one stream's responses that may wait in the connection before the call has to wait.
@@ -49,6 +48,8 @@ const UNSEEN_RESETS_MAX: usize = 2 * RESETS_PER_SECOND_MAX as usize;
 const LAST_FRAMES_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for the client's preface and first SETTINGS.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Age from which a connection is closed when a member sheds its clients. Clients without another member come back at once.
+const SHED_AGE_MIN: Duration = Duration::from_secs(2);
 
 type Work = Pin<Box<dyn Future<Output = ()>>>;
 
@@ -94,13 +95,15 @@ pub async fn serve<T>(
     let mut keepalive =
         pin!(keep_alive(pings, limits.keepalive_interval, limits.keepalive_timeout));
     let mut drained = pin!(draining.wait());
-    let mut is_draining = false;
+    let (mut is_draining, opened) = (false, Instant::now());
     let mut makes_room = false;
     let client = limits.connection(options.remote.clone());
     let output = Output::new(answered);
     let mut acceptor = RequestAcceptor::new(output.clone());
     let turns = poll_fn(|context| {
-        if !is_draining && drained.as_mut().poll(context).is_ready() {
+        // This runs only when the connection is used, so idle clients do not all connect again at the same time.
+        let is_shed = handler.is_shedding() && opened.elapsed() >= SHED_AGE_MIN;
+        if !is_draining && (is_shed || drained.as_mut().poll(context).is_ready()) {
             is_draining = true;
             connection.graceful_shutdown();
         }
@@ -114,7 +117,7 @@ pub async fn serve<T>(
                     dispatch(&handler, &options, request, &client, &output, slot.activity());
                 }
                 Some(Err(error)) => {
-                    tracing::debug!(%error, "a client broke the HTTP/2 connection");
+                    log_break(&options.remote, &error);
                     ended = true;
                 }
                 None => ended = true,
@@ -142,6 +145,14 @@ pub async fn serve<T>(
     let timeout = if makes_room { Duration::ZERO } else { LAST_FRAMES_TIMEOUT };
     // The connection is dropped in any case.
     drop(Box::pin(tokio::time::timeout(timeout, closed)).await);
+}
+
+fn log_break(remote: &Remote, error: &h2::Error) {
+    if error.is_library() {
+        tracing::warn!(%remote, %error, "closed a connection that violates HTTP/2");
+    } else {
+        tracing::debug!(%remote, %error, "a client broke the HTTP/2 connection");
+    }
 }
 
 fn dispatch(
@@ -177,7 +188,7 @@ fn dispatch(
 fn builder(handler: &impl Handler) -> Builder {
     let mut builder = Builder::new();
     builder
-        .initial_window_size(STREAM_WINDOW_BYTES)
+        .initial_window_size(FIRST_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_header_list_size(HEADER_LIST_BYTES_MAX)
         .max_send_buffer_size(SEND_BUFFER_BYTES_MAX)

@@ -12,11 +12,12 @@ use service::api::status::{Code, Status};
 use service::api::streams::{Disconnected, RequestStream, ResponseStream};
 use service::budget::Reservation;
 
-use super::body::Body;
+use super::body::{Body, FIRST_WINDOW_BYTES};
 use super::encoding::{Decompression, Encoding};
 use super::output::{Output, Piece};
 use crate::http::UNREAD_TIMEOUT;
 use crate::http::connection::Connection;
+use crate::http::large_writes::LargeWrite;
 use crate::http::partial_request::PartialRequest;
 use crate::system::stall_timer::StallTimer;
 
@@ -55,16 +56,67 @@ impl MessageReader {
         }
     }
 
-    /// Reads the only message of a unary or server-streaming request.
-    pub async fn only_message(&mut self) -> Result<Bytes, Status> {
-        if let Some(message) = self.whole_frame_message().await? {
-            return Ok(message);
+    /// Reads the only message of a unary or server-streaming request. The client of a large write may have to wait.
+    pub async fn only_message(
+        &mut self,
+        is_write: bool,
+    ) -> Result<(Bytes, Option<Box<LargeWrite>>), Status> {
+        if is_write {
+            self.body.withhold_window();
         }
+        if let Some(message) = self.whole_frame_message().await? {
+            return Ok((message, None));
+        }
+        let mut large = if is_write { Box::pin(self.let_write_in()).await? } else { None };
         let message = (&mut *self).message().await?;
         // It shares its memory with the message, and would keep it until the end of the call.
         self.buffer = BytesMut::new();
         // As in grpc-go, for a body without a message.
-        message.ok_or(Status::fixed(Code::Unknown, "EOF"))
+        let message = message.ok_or(Status::fixed(Code::Unknown, "EOF"))?;
+        // A compressed message may turn out to be small.
+        large.take_if(|_| message.len() <= FIRST_WINDOW_BYTES as usize - FRAME_LEN);
+        if let Some(large) = &mut large {
+            large.arrived(message.len())?;
+        }
+        Ok((message, large))
+    }
+
+    /// If the message may exceed the stream's first window, waits until the connection has room for it, and then opens
+    /// the window.
+    async fn let_write_in(&mut self) -> Result<Option<Box<LargeWrite>>, Status> {
+        let (flag, len) = loop {
+            if let Some(frame) = frame_of(&self.buffer) {
+                break frame;
+            }
+            self.hold_partial()?;
+            let Some(data) = self.data().await? else { return Ok(None) };
+            self.buffer.extend_from_slice(&data);
+        };
+        let is_compressed = check_frame(flag, len, self.message_bytes_max)?;
+        // The original size of a compressed message is known only after decompression.
+        let bytes_max = if is_compressed { self.message_bytes_max } else { len };
+        if FRAME_LEN + bytes_max <= FIRST_WINDOW_BYTES as usize {
+            return Ok(None);
+        }
+        let mut room = pin!(LargeWrite::begin(self.partial.connection().clone(), bytes_max));
+        let large = loop {
+            self.hold_partial()?;
+            // The first window is read meanwhile, or it would use up the window of the connection.
+            tokio::select! {
+                biased;
+                large = &mut room => break large,
+                status = poll_fn(|context| self.partial.poll_canceled(context)) => return Err(status),
+                data = self.body.data(), if !self.ended => match data {
+                    Some(Ok(data)) => self.buffer.extend_from_slice(&data),
+                    Some(Err(_reset)) => return Err(errors::CANCELED),
+                    None => self.ended = true,
+                },
+            }
+        };
+        // The time that the client has waited does not count against it.
+        self.partial.finish();
+        self.body.open_window(len);
+        Ok(Some(Box::new(large)))
     }
 
     /// The common case, without a copy: one DATA frame with exactly one message.
@@ -207,6 +259,7 @@ pub struct MessageWriter {
     output: Output,
     /// Ends the stream when the client stops reading; `None` if it may pause.
     unread: Option<Box<StallTimer>>,
+    is_cut: bool,
 }
 
 /// Messages up to this size are passed to the library without waiting for the client's window. They fit the initial
@@ -216,7 +269,7 @@ const UNPACED_BYTES_MAX: usize = 16 << 10;
 impl MessageWriter {
     /// Creates a writer to `stream`, whose headers were sent.
     pub fn new(stream: SendStream<Piece>, output: Output) -> Self {
-        Self { stream, output, unread: None }
+        Self { stream, output, unread: None, is_cut: false }
     }
 
     /// From now on, ends the stream when the client stops reading.
@@ -268,6 +321,16 @@ impl MessageWriter {
         Ok(())
     }
 
+    /// Returns whether the rest of a message of a stream could not be produced.
+    pub fn is_cut(&self) -> bool {
+        self.is_cut
+    }
+
+    /// Resets the stream with `REFUSED_STREAM`, after which clients may repeat the call.
+    pub fn refuse(mut self) {
+        self.stream.send_reset(Reason::REFUSED_STREAM);
+    }
+
     /// Ends the call with trailers.
     pub fn finish(mut self, trailers: http::HeaderMap) {
         // Fails if the client is gone.
@@ -279,10 +342,16 @@ impl ResponseStream for MessageWriter {
     async fn send(&mut self, mut payload: Payload) -> Result<(), Disconnected> {
         // Messages of streams are complete. One that cannot be sent ends the stream, so that the client notices the
         // loss.
-        while let Some(piece) = payload.next_piece().await.map_err(|_status| Disconnected)? {
-            self.send_paced(piece).await?;
+        loop {
+            match payload.next_piece().await {
+                Ok(Some(piece)) => self.send_paced(piece).await?,
+                Ok(None) => return Ok(()),
+                Err(_status) => {
+                    self.is_cut = true;
+                    return Err(Disconnected);
+                }
+            }
         }
-        Ok(())
     }
 
     async fn send_all(&mut self, payloads: &mut Vec<Payload>) -> Result<(), Disconnected> {

@@ -1,12 +1,13 @@
 //! What the calls of a client's connection have in common, and the metadata of a call.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use http::HeaderMap;
 use service::api::errors;
 use service::api::status::Status;
 use service::budget::Budget;
 use service::{Caller, Client, Remote};
+use tokio::sync::Semaphore;
 
 use super::partial_request::PartialRequests;
 
@@ -20,13 +21,16 @@ struct Shares {
     requests: PartialRequests,
     /// One request at a time is decompressed: a few kilobytes may become megabytes.
     decompressions: Budget,
+    /// Made for the first large write, which most connections never send.
+    large_writes: OnceLock<Arc<Semaphore>>,
 }
 
 impl Connection {
     /// Creates the connection from `remote` with these shares.
     pub fn new(remote: Remote, requests: PartialRequests, responses: Budget) -> Self {
         let client = Client::new(remote, requests.budget().clone(), responses);
-        Self(Arc::new(Shares { client, requests, decompressions: Budget::new(1) }))
+        let (decompressions, large_writes) = (Budget::new(1), OnceLock::new());
+        Self(Arc::new(Shares { client, requests, decompressions, large_writes }))
     }
 
     /// The client, as services see it.
@@ -42,6 +46,12 @@ impl Connection {
     /// Reserved by the request that is being decompressed.
     pub fn decompressions(&self) -> &Budget {
         &self.0.decompressions
+    }
+
+    /// Taken by the large writes that arrive or are served.
+    pub(super) fn room_for_large_writes(&self) -> Arc<Semaphore> {
+        let create = || self.requests().large_writes().connection_room();
+        Arc::clone(self.0.large_writes.get_or_init(create))
     }
 }
 

@@ -32,6 +32,11 @@ pub trait Handler: 'static {
         None
     }
 
+    /// Returns whether clients are to connect to another server.
+    fn is_shedding(&self) -> bool {
+        false
+    }
+
     /// Serves a unary method.
     fn unary(
         &self,

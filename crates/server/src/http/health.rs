@@ -58,6 +58,7 @@ impl Check {
 
 /// Reads one key without its value. The result does not matter.
 async fn probe(serving: &Serving, serializable: bool) -> Result<(), String> {
+    check_alive(serving)?;
     let request = RangeRequest {
         key: Bytes::from_static(b"\0"),
         range_end: Bytes::from_static(b"\0"),
@@ -69,6 +70,20 @@ async fn probe(serving: &Serving, serializable: bool) -> Result<(), String> {
     match serving.services.range(request).await {
         Ok(_payload) => Ok(()),
         Err(Status { message, .. }) => Err(message.into_owned()),
+    }
+}
+
+/// Fails if only a restart can help. The node may be blocked by a read while it applies an entry, and cannot exit then.
+fn check_alive(serving: &Serving) -> Result<(), String> {
+    let health = serving.services.status().health();
+    let has_ticked = !health.at.0.is_zero();
+    let silence = serving.services.now().since(health.at);
+    if health.must_exit() {
+        Err(format!("the disk has been stalled for {} s", health.oldest_job.as_secs()))
+    } else if has_ticked && health.config.stall_exit.is_some_and(|exit| silence >= exit) {
+        Err(format!("raft has not run for {} s", silence.as_secs()))
+    } else {
+        Ok(())
     }
 }
 

@@ -35,6 +35,7 @@ mod gateway;
 pub mod handler;
 pub mod health;
 pub mod json;
+pub mod large_writes;
 mod list;
 pub mod metrics;
 pub mod partial_request;
@@ -99,7 +100,12 @@ where
             head.extensions.insert(client);
             let handshake = websocket::is_asked_for(&head)
                 .then(|| Box::new((head.clone(), Rc::clone(&handler))));
-            let response = handler.respond(&options, head, RequestBody::new(body)).await;
+            let is_shedding = handler.is_shedding();
+            let mut response = handler.respond(&options, head, RequestBody::new(body)).await;
+            if is_shedding && response.status().is_server_error() {
+                // A load balancer may give the next connection to another member.
+                response.headers_mut().insert(::http::header::CONNECTION, header_value("close"));
+            }
             upgrade.set(handshake.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS));
             // The body holds the request, which counts as open until the response is complete.
             let hold = move |aborted| {

@@ -18,6 +18,7 @@ use service::api::status::Status;
 use service::budget::{Budget, Reservation};
 
 use super::connection::Connection;
+use super::large_writes::LargeWrites;
 use crate::system::stall_timer::StallTimer;
 
 /// Bytes of partial requests that a port holds at most.
@@ -34,6 +35,7 @@ const STALLED_AFTER: Duration = Duration::from_secs(1);
 pub struct PartialRequests {
     budget: Budget,
     waiting: Arc<Mutex<WaitingRequests>>,
+    large_writes: Arc<LargeWrites>,
 }
 
 /// All partial requests, by the time of their last progress.
@@ -99,12 +101,18 @@ impl Memory {
 impl PartialRequests {
     /// Creates the bound on requests that hold at most `bytes` together.
     pub fn new(bytes: usize) -> Self {
-        Self { budget: Budget::fair(bytes), waiting: Arc::default() }
+        let large_writes = Arc::new(LargeWrites::new(bytes));
+        Self { budget: Budget::fair(bytes), waiting: Arc::default(), large_writes }
     }
 
     /// Gives another connection access, with a share of its own.
     pub fn share(&self) -> Self {
-        Self { budget: self.budget.share(), waiting: Arc::clone(&self.waiting) }
+        Self { budget: self.budget.share(), ..self.clone() }
+    }
+
+    /// Returns the bounds of the port on large writes.
+    pub fn large_writes(&self) -> &LargeWrites {
+        &self.large_writes
     }
 
     /// Returns the memory that they share.
@@ -220,11 +228,17 @@ impl PartialRequest {
 
     /// Ready when the request is canceled or takes too long. To be polled while more of it is waited for.
     pub fn poll_ended(&mut self, context: &mut Context<'_>) -> Poll<Status> {
-        let Some(begun) = &mut self.begun else { return Poll::Pending };
-        if begun.memory.poll_canceled(context).is_ready() {
-            return Poll::Ready(errors::TOO_MANY_INCOMPLETE);
+        if let Poll::Ready(status) = self.poll_canceled(context) {
+            return Poll::Ready(status);
         }
+        let Some(begun) = &mut self.begun else { return Poll::Pending };
         begun.timer.poll(context).map(|()| errors::REQUEST_STALLED)
+    }
+
+    /// Ready when the request is canceled because another one needs its memory.
+    pub fn poll_canceled(&self, context: &mut Context<'_>) -> Poll<Status> {
+        let Some(begun) = &self.begun else { return Poll::Pending };
+        begun.memory.poll_canceled(context).map(|()| errors::TOO_MANY_INCOMPLETE)
     }
 
     /// Notes that the request is complete. Returns what it holds, for requests that have to wait for something else.

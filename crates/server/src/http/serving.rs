@@ -50,6 +50,10 @@ impl Handler for Serving {
         self.spans.as_ref()
     }
 
+    fn is_shedding(&self) -> bool {
+        self.services.status().shedding().is_some()
+    }
+
     fn unary(
         &self,
         method: Method,

@@ -124,7 +124,7 @@ async fn receive(
     pieces: mpsc::Sender<Bytes>,
     has_many: bool,
 ) -> io::Result<u16> {
-    let mut pieces = Some(pieces);
+    let (mut pieces, mut is_in_message) = (Some(pieces), false);
     loop {
         let [first, second] = reader.read_u16().await?.to_be_bytes();
         let mut left = match second & !MASKED {
@@ -132,9 +132,11 @@ async fn receive(
             127 => reader.read_u64().await?,
             length => length.into(),
         };
-        let kind = first & !FINAL;
-        let is_data = matches!(kind, CONTINUATION | TEXT | BINARY);
-        let is_control = matches!(kind, CLOSE | PING | PONG) && left <= CONTROL_BYTES_MAX;
+        let (kind, is_final) = (first & !FINAL, first & FINAL != 0);
+        let is_data =
+            if is_in_message { kind == CONTINUATION } else { matches!(kind, TEXT | BINARY) };
+        let is_control =
+            matches!(kind, CLOSE | PING | PONG) && is_final && left <= CONTROL_BYTES_MAX;
         if second & MASKED == 0 || !(is_data || is_control) {
             return Ok(CLOSE_PROTOCOL_ERROR);
         }
@@ -156,8 +158,9 @@ async fn receive(
                 break;
             }
         }
-        if is_data && first & FINAL != 0 && !has_many {
-            pieces = None;
+        if is_data {
+            is_in_message = !is_final;
+            pieces.take_if(|_| is_final && !has_many);
         }
     }
 }

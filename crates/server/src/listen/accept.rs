@@ -1,5 +1,6 @@
 //! The acceptor: accepts connections on a listener and distributes them among threads.
 
+use std::borrow::Borrow;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -92,12 +93,17 @@ impl Acceptor {
     }
 
     /// Accepts connections until draining begins.
-    pub async fn accept(self, listener: Listener, protocols: Protocols, draining: Draining) {
+    pub async fn accept(
+        self,
+        listener: impl Borrow<Listener>,
+        protocols: Protocols,
+        draining: Draining,
+    ) {
         let mut next = 0;
         let mut drained = std::pin::pin!(draining.wait());
         loop {
             let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
+                accepted = listener.borrow().accept() => accepted,
                 () = &mut drained => return,
             };
             match accepted {

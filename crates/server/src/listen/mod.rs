@@ -1,7 +1,6 @@
 //! Client connections: listening sockets, the acceptor, and the threads that serve what it accepts.
 
 pub mod accept;
-mod authority;
 pub mod listeners;
 pub mod negotiate;
 pub mod serving_thread;

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -14,7 +14,6 @@ use service::Remote;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use super::accept::{AcceptedSocket, Protocols};
-use super::authority::AuthorityFilter;
 use crate::grpc;
 use crate::http;
 use crate::http::handler::Handler;
@@ -173,8 +172,7 @@ where
         }
     };
     let is_http2 = first.starts_with(PREFACE);
-    let filter = (is_http2 && remote.is_unix()).then(|| Box::new(AuthorityFilter::new()));
-    let stream = Prefixed { first, stream, filter };
+    let stream = Prefixed { first, stream };
     Ok(match &protocols.http {
         Some(options) if !is_http2 => {
             let options = Arc::clone(options);
@@ -223,28 +221,11 @@ async fn first_bytes<T: AsyncRead + Unpin>(stream: &mut T) -> io::Result<Bytes> 
 struct Prefixed<T> {
     first: Bytes,
     stream: T,
-    /// For HTTP/2 on a Unix socket.
-    filter: Option<Box<AuthorityFilter>>,
 }
 
 impl<T: AsyncRead + Unpin> AsyncRead for Prefixed<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buf.filled().len();
-        ready!(self.poll_unfiltered(cx, buf))?;
-        if let Some(filter) = &mut self.filter {
-            filter.filter(&mut buf.filled_mut()[before..]);
-        }
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl<T: AsyncRead + Unpin> Prefixed<T> {
-    fn poll_unfiltered(
-        &mut self,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
@@ -317,10 +298,7 @@ mod tests {
                 let first = first_bytes(&mut stream).await.expect("in memory");
                 assert_eq!(first.starts_with(PREFACE), text.starts_with(PREFACE));
                 let mut all = Vec::new();
-                Prefixed { first, stream, filter: None }
-                    .read_to_end(&mut all)
-                    .await
-                    .expect("in memory");
+                Prefixed { first, stream }.read_to_end(&mut all).await.expect("in memory");
                 assert_eq!(all, text);
             }
         });

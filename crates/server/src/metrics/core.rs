@@ -20,6 +20,7 @@ use crate::system::process;
 /// Reads all metrics.
 pub(super) fn families(services: &Services, metrics: &Metrics) -> Vec<Family> {
     let mut families = node(services);
+    families.extend(super::health::families(services));
     families.extend(store(services));
     families.extend(process());
     families.extend(membership(services, metrics));

@@ -4,8 +4,8 @@
 //! Counters on the path of a request are looked up once per method, so that counting is a single relaxed addition.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use prometheus::core::Collector;
@@ -22,10 +22,13 @@ mod core;
 mod disk;
 pub mod family;
 mod grpc;
+mod health;
 mod latency;
 mod network;
 mod queues;
+mod repair;
 mod requests;
+mod resources;
 
 pub use apply::ApplyStats;
 pub use core::process as process_families;
@@ -33,6 +36,8 @@ pub use disk::DiskStats;
 pub use grpc::GrpcMetrics;
 pub use network::{NetworkStats, PeerStats};
 pub use queues::queue_families;
+pub use repair::repair_families;
+pub use resources::Resources;
 
 /// All metrics of the process.
 #[derive(Debug)]
@@ -50,6 +55,10 @@ pub struct Metrics {
     pub services: Arc<Stats>,
     /// Counters of the backup, if there is one.
     pub backup: Option<Arc<::backup::ship::Stats>>,
+    /// Memory, disk space and connections.
+    pub resources: Resources,
+    /// The last repairs, once the member serves.
+    pub repairs: OnceLock<Vec<node::repair::Record>>,
     fixed: Vec<Family>,
     health: HealthMetrics,
     scrapes: [AtomicU64; 2],
@@ -79,6 +88,8 @@ impl Metrics {
             network: Arc::default(),
             services: Arc::new(Stats::new(threads)),
             backup: config.backup.is_some().then(Arc::default),
+            resources: Resources::new(config)?,
+            repairs: OnceLock::new(),
             fixed: core::fixed(config),
             health: HealthMetrics::new(&registry)?,
             registry,
@@ -98,6 +109,8 @@ impl Metrics {
         families.extend(requests::families(&self.services, &self.apply));
         families.extend(queue_families(services.options().queues.named()));
         families.extend(self.backup.iter().flat_map(|stats| backup::families(stats)));
+        families.extend(self.resources.families());
+        families.extend(repair_families(self.repairs.get().map_or(&[], Vec::as_slice), false));
         families.extend(self.fixed.iter().cloned());
         families.extend(self.scrapes());
         // Names without series are omitted.

@@ -21,6 +21,9 @@ const FRAME_BYTES_MAX: u64 = 512 << 20;
 /// What an entry counts against [`FRAME_BYTES_MAX`] besides its bytes.
 const ENTRY_BYTES: u64 = bounded_decode::ENTRY_BYTES as u64;
 
+/// The longest heartbeat whose report is read: enough for hundreds of members.
+const REPORT_BYTES_MAX: usize = 16 << 10;
+
 /// Bytes of an integer.
 const NUMBER: u64 = 8;
 
@@ -116,6 +119,14 @@ impl Encoder {
     }
 }
 
+/// Returns the frame of a report on a [`Kind::Message`] stream: a heartbeat with one more field. Members that do not know
+/// reports skip it, and their raft never sees it.
+pub fn report_frame(report: raftpb::HealthReport) -> Vec<u8> {
+    let mut message = link_heartbeat().encode_to_vec();
+    raftpb::LinkHeartbeat { report: Some(report) }.encode_raw(&mut message);
+    [&(message.len() as u64).to_be_bytes(), &message[..]].concat()
+}
+
 fn put_message(message: &raftpb::Message, out: &mut BytesMut) {
     let length = message.encoded_len();
     out.reserve(length + size_of::<u64>());
@@ -159,6 +170,7 @@ pub struct Decoder {
     state: State,
     /// Bytes of heartbeats since the last call of [`Decoder::take_heartbeat_bytes`].
     heartbeat_bytes: usize,
+    report: Option<raftpb::HealthReport>,
 }
 
 #[derive(Debug)]
@@ -193,12 +205,17 @@ impl Decoder {
     pub fn new(kind: Kind, from: u64, to: u64) -> Self {
         let state = first_state(kind);
         let (reached, input) = (LogPosition::default(), Input::default());
-        Self { kind, from, to, reached, history: 0, input, state, heartbeat_bytes: 0 }
+        Self { kind, from, to, reached, history: 0, input, state, heartbeat_bytes: 0, report: None }
     }
 
     /// Returns and resets the count of heartbeat bytes.
     pub fn take_heartbeat_bytes(&mut self) -> usize {
         std::mem::take(&mut self.heartbeat_bytes)
+    }
+
+    /// Removes and returns the newest report.
+    pub fn take_report(&mut self) -> Option<raftpb::HealthReport> {
+        self.report.take()
     }
 
     /// Decodes `data` and appends complete messages to `messages`. After an error the stream cannot be used.
@@ -245,12 +262,13 @@ impl Decoder {
             State::MessageLength => State::Message(bounded(taken.get_u64())?),
             State::Message(_) => {
                 let bytes = taken.len();
-                let message = bounded_decode::message(taken)?;
+                let message = bounded_decode::message(taken.clone())?;
                 if self.kind == Kind::MsgApp {
                     (self.reached, self.history) = (end_of(&message), message.history);
                 }
                 if is_link_heartbeat(&message) {
                     self.heartbeat_bytes += bytes;
+                    self.read_report(taken)?;
                 } else {
                     messages.push(message);
                 }
@@ -279,6 +297,15 @@ impl Decoder {
                 State::FrameType
             }
         })
+    }
+
+    fn read_report(&mut self, heartbeat: Bytes) -> Result<(), Malformed> {
+        if heartbeat.len() <= REPORT_BYTES_MAX
+            && let Some(report) = raftpb::LinkHeartbeat::decode(heartbeat)?.report
+        {
+            self.report = Some(report);
+        }
+        Ok(())
     }
 
     /// Builds the append that continues where the one before ended.
@@ -365,6 +392,14 @@ mod tests {
             commit: index,
             ..raftpb::Message::default()
         }
+    }
+
+    #[test]
+    fn a_report_is_a_heartbeat_of_the_stream_and_no_message() {
+        let report = raftpb::HealthReport { priority: 7, hears: vec![2, 3], ..Default::default() };
+        let (mut decoder, mut messages) = (Decoder::new(Kind::Message, 1, 2), Vec::new());
+        decoder.decode(report_frame(report.clone()).into(), &mut messages).unwrap();
+        assert_eq!((decoder.take_report(), messages), (Some(report), Vec::new()));
     }
 
     #[test]

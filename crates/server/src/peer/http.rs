@@ -45,6 +45,7 @@ use super::handshake::{
 };
 use super::member_client::{self, AtRevision, HashResponse, PROMOTE_PATH};
 use super::probe;
+use super::repair::{self, Helper};
 use super::shared_socket::{Io, SharedSocket};
 use super::snapshot_receive::{self, COPY_HEADER, COPY_PATH, Receiver};
 use super::stream_writer;
@@ -102,6 +103,8 @@ struct PeerConnection {
     slot: Slot,
     /// Requests so far.
     requests: Cell<u64>,
+    /// Whether the other end has shown a certificate, which was verified.
+    has_certificate: bool,
 }
 
 /// A response that is a page, or an endless stream.
@@ -143,7 +146,7 @@ impl PeerHttp {
             return;
         };
         let Some(tls) = tls else {
-            return self.serve_http(io, remote, (cut, slot), pending()).await;
+            return self.serve_http(io, remote, (cut, slot, false), pending()).await;
         };
         let accepted = async {
             let stream = tls.accept(io, &remote).await?;
@@ -162,7 +165,8 @@ impl PeerHttp {
                 Some(refusal) => refusal.left_future(),
                 None => pending().right_future(),
             };
-            self.serve_http(stream, remote, (cut, slot), refusal).await;
+            let has_certificate = stream.get_ref().1.peer_certificates().is_some();
+            self.serve_http(stream, remote, (cut, slot, has_certificate), refusal).await;
         }
     }
 
@@ -171,7 +175,7 @@ impl PeerHttp {
         self: Rc<Self>,
         io: impl Io + 'static,
         remote: Remote,
-        (cut, slot): (Rc<Notify>, Slot),
+        (cut, slot, has_certificate): (Rc<Notify>, Slot, bool),
         refusal: impl Future<Output = Refusal>,
     ) {
         let requests = Cell::default();
@@ -183,6 +187,7 @@ impl PeerHttp {
             cut: Rc::clone(&cut),
             slot,
             requests,
+            has_certificate,
         });
         let service = {
             let (server, connection) = (Rc::clone(&self), Rc::clone(&connection));
@@ -217,10 +222,11 @@ impl PeerHttp {
         connection.requests.set(connection.requests.get() + 1);
         let (head, body) = request.into_parts();
         let answer = self.routed(&head, body, connection).await;
-        // A missing lease or a learner that is behind is not an error of the peer.
+        // A missing lease, a learner that is behind, or a repair that has to wait is not an error of the peer.
         let path = head.uri.path();
-        let is_ordinary =
-            path.starts_with(member_client::LEASES_PATH) || path.starts_with(PROMOTE_PATH);
+        let is_ordinary = path.starts_with(member_client::LEASES_PATH)
+            || path.starts_with(PROMOTE_PATH)
+            || answer.status() == repair::REFUSED;
         if answer.status().is_client_error()
             && !is_ordinary
             && self.rate_limit.allows(Instant::now())
@@ -289,6 +295,9 @@ impl PeerHttp {
             // By probes, other members measure round trips and clock drift.
             probe::PATH => Ok(json(format!("{{\"OK\":true,\"Now\":\"{}\"}}\n", Timestamp::now()))),
             "/members" => Ok(self.members()),
+            repair::COPY_PATH | repair::REPLACE_PATH => {
+                self.repair(path, headers, body, connection).await
+            }
             member_client::HASH_PATH => self.hash_kv(headers, body).await,
             member_client::LEASES_PATH => self.keep_alive(body).await,
             member_client::LEASE_TIMES_PATH => self.times(body).await,
@@ -398,6 +407,31 @@ impl PeerHttp {
             Ok(())
         };
         self.snapshots.receive(format, body, check).await.map(|()| no_content())
+    }
+
+    /// Helps a member that repairs itself.
+    async fn repair(
+        &self,
+        path: &str,
+        headers: &HeaderMap,
+        body: Incoming,
+        connection: &PeerConnection,
+    ) -> Result<Page, Refused> {
+        let has_certificate = connection.has_certificate;
+        let helper = Helper {
+            transport: &self.transport,
+            services: &self.services,
+            headers,
+            has_certificate,
+        };
+        let helped = if path == repair::COPY_PATH {
+            let request = self.request(body, |body| serde_json::from_slice(&body).ok()).await?;
+            Box::pin(helper.copy(&request)).await.inspect(|_copy| connection.slot.keep())
+        } else {
+            let request = self.request(body, |body| serde_json::from_slice(&body).ok()).await?;
+            Box::pin(helper.place(request)).await
+        };
+        Ok(helped.unwrap_or_else(|refusal| repair::refusal(&refusal)))
     }
 
     /// Reads a body of at most `bytes_max`. Fails if it does not arrive in time or exceeds the budget.
@@ -576,6 +610,8 @@ fn method_of(path: &str) -> Option<&'static str> {
         "/raft"
         | "/raft/snapshot"
         | COPY_PATH
+        | repair::COPY_PATH
+        | repair::REPLACE_PATH
         | member_client::LEASES_PATH
         | member_client::LEASE_TIMES_PATH => Some("POST"),
         "/members" | "/version" | member_client::HASH_PATH | DOWNGRADE_PATH => Some("GET"),

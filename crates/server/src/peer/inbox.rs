@@ -77,7 +77,8 @@ impl NodeInbox {
 
     /// Records that a peer is not reachable, and why.
     pub fn down(&self, peer: u64, why: &dyn Display) {
-        if self.activity.down(peer) && self.network.disconnected(peer) {
+        if self.activity.down(peer, Now(self.started.elapsed())) && self.network.disconnected(peer)
+        {
             tracing::warn!(
                 peer_id = format!("{peer:x}"),
                 error = %why,

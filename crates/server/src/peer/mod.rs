@@ -43,6 +43,7 @@ pub mod inbox;
 pub mod member_client;
 pub mod pipeline;
 pub mod probe;
+pub mod repair;
 pub mod shared_socket;
 pub mod snapshot_receive;
 pub mod snapshot_send;

@@ -219,6 +219,21 @@ impl SnapshotSender {
     }
 }
 
+/// Returns the body of a response with `copy`. An error aborts the connection.
+pub(super) fn copy_body(
+    workers: WorkerPool,
+    stats: Arc<PeerStats>,
+    copy: CopyReader,
+) -> ResponseBody {
+    let (pieces, body) = mpsc::channel(PIECES_WAITING_MAX);
+    tokio::task::spawn_local(async move {
+        if let Err(error) = feed(workers, stats, (Bytes::new(), Source::Copy(copy)), pieces).await {
+            tracing::warn!(%error, "failed to send a copy of the database");
+        }
+    });
+    ResponseBody::from(body)
+}
+
 /// Produces the file and passes it to the connection, piece by piece. An error aborts the connection.
 async fn feed(
     workers: WorkerPool,

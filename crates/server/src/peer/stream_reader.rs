@@ -166,6 +166,12 @@ impl StreamReader {
                 );
                 if matches!(&ended, Ended::Refused { text, .. } if text == handshake::CLUSTER_MISMATCH)
                 {
+                    // Start scripts wait for this field.
+                    tracing::warn!(
+                        remote_peer_id = format!("{:x}", self.peer),
+                        error = handshake::CLUSTER_MISMATCH,
+                        "request sent was ignored by remote peer due to cluster ID mismatch"
+                    );
                     self.node_inbox.send(Event::PeerOfOtherCluster { peer: self.peer }).await;
                 }
             }
@@ -285,6 +291,9 @@ impl StreamReader {
             self.node_inbox.network().heartbeat_bytes(heartbeat_bytes as u64);
             self.stats.received(bytes.saturating_sub(heartbeat_bytes));
             self.stats.received_messages(&messages);
+            if let Some(report) = decoder.take_report().map(Box::new) {
+                self.node_inbox.send(Event::PeerReport { peer: self.peer, report }).await;
+            }
             self.node_inbox.step(messages).await;
             if let Err(malformed) = decoded {
                 self.stats.receive_failed();

@@ -105,14 +105,20 @@ impl Stream {
     /// Adds a message, which is sent by the next [`Stream::flush`]. Returns false if it is lost.
     pub fn add(&self, message: &raftpb::Message) -> bool {
         let mut state = self.state.lock();
-        if state.socket.is_none()
-            || state.buffer.len() > crate::system::memory::fitted(BUFFER_BYTES_MAX)
-        {
+        if !state.has_room() {
             return false;
         }
         state.put(|encoder, buffer| encoder.encode(message, buffer));
         state.stats.sent_message(message);
         true
+    }
+
+    /// Adds an encoded frame likewise, if there is room.
+    pub fn add_frame(&self, frame: &[u8]) {
+        let mut state = self.state.lock();
+        if state.has_room() {
+            state.put(|_encoder, buffer| buffer.put_slice(frame));
+        }
     }
 
     /// Writes as much as the socket accepts. The connection's task writes the rest.
@@ -173,6 +179,11 @@ impl Drop for StreamWriter {
 }
 
 impl State {
+    fn has_room(&self) -> bool {
+        self.socket.is_some()
+            && self.buffer.len() <= crate::system::memory::fitted(BUFFER_BYTES_MAX)
+    }
+
     fn is_late(&self, now: Instant) -> bool {
         self.waits_since.is_some_and(|since| now.duration_since(since) > STALL_MAX)
     }

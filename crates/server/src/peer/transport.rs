@@ -16,7 +16,7 @@ use service::worker_pool::WorkerPool;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
-use super::codec::Kind;
+use super::codec::{Kind, report_frame};
 use super::handshake::{Introduced, Own, Recipient, SenderStatus};
 use super::inbox::NodeInbox;
 use super::pipeline::{Pipeline, Settings};
@@ -281,6 +281,11 @@ impl Transport {
         let mut lost = outgoing.lost;
         outgoing.lost_snapshots.into_iter().for_each(|peer| self.report_unsent_snapshot(peer));
         let mut state = self.state.borrow_mut();
+        if let Some(frame) = outgoing.report.map(|report| report_frame(*report)) {
+            for writer in state.peers.values().filter_map(|peer| peer.streams.get(&Kind::Message)) {
+                writer.stream().add_frame(&frame);
+            }
+        }
         for message in &outgoing.messages {
             if message.r#type() == MessageType::MsgHeartbeat {
                 state.watch_heartbeat(message, self.settings.heartbeat_interval, &self.node_inbox);

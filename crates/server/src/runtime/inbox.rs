@@ -184,6 +184,7 @@ mod tests {
         let gate = node.status();
         let (wal, jobs) = channel();
         let thread = NodeThread {
+            progress: Vec::new(),
             node,
             effects,
             wal,
@@ -200,7 +201,7 @@ mod tests {
     }
 
     fn done(job: &WalJob) -> Event {
-        Event::WalDone { job: job.job, result: Ok(()) }
+        Event::WalDone { job: job.job, result: Ok(None) }
     }
 
     #[test]

@@ -11,5 +11,6 @@ pub mod message_bytes;
 pub mod node_thread;
 pub mod outbox;
 pub(crate) mod parallel_recovery;
+pub mod progress;
 pub mod services;
 pub mod wal_thread;

@@ -13,6 +13,7 @@ use super::inbox::Inbox;
 use super::mailbox::Mailbox;
 use super::message_bytes::QueuedBytes;
 use super::outbox::Outbox;
+use super::progress::Progress;
 use crate::metrics::ApplyStats;
 use crate::system::scheduling;
 
@@ -32,6 +33,8 @@ pub struct NodeThread {
     pub backend: Sender<BackendJob>,
     /// The queue of the log-read thread.
     pub log_reads: Sender<LogRead>,
+    /// The clocks of these three threads.
+    pub progress: Vec<Progress>,
     /// Messages to other members.
     pub outbox: Arc<Outbox>,
     /// Bytes of received messages that wait for the node.
@@ -117,6 +120,11 @@ impl Runner {
         let now = Instant::now();
         if now >= self.next_tick {
             self.next_tick = now + self.tick;
+            for progress in &mut self.thread.progress {
+                if progress.has_advanced() {
+                    effects.append(self.thread.node.handle(Event::DiskProgress(progress.thread)));
+                }
+            }
             let now = Now(now.duration_since(self.thread.started));
             effects.append(self.thread.node.handle(Event::Tick { now }));
         }
@@ -144,6 +152,9 @@ impl Runner {
     fn carry_out(&mut self, mut effects: Effects) -> Option<Stop> {
         // Messages go first because they take longest: the other members write to their disks while this one does.
         self.thread.outbox.put(&mut effects.messages, !self.is_busy());
+        if let Some(report) = effects.report.take() {
+            self.thread.outbox.put_report(report);
+        }
         if effects.has_unsent_commit {
             self.thread.outbox.schedule_commit();
         }
@@ -175,7 +186,7 @@ fn requests(event: &Event) -> Option<usize> {
         Event::Read(tokens) => Some(tokens.len()),
         Event::Lease(requests) => Some(requests.len()),
         Event::Step(messages) => Some(messages.iter().map(|message| message.entries.len()).sum()),
-        Event::WalDone { .. } | Event::SendCommit => Some(0),
+        Event::WalDone { .. } | Event::SendCommit | Event::PeerReport { .. } => Some(0),
         Event::Tick { .. }
         | Event::ProposeConfChange { .. }
         | Event::MoveLeader { .. }
@@ -186,6 +197,7 @@ fn requests(event: &Event) -> Option<usize> {
         | Event::PeerVersions { .. }
         | Event::RemovedFromCluster { .. }
         | Event::PeerOfOtherCluster { .. }
+        | Event::DiskProgress(_)
         | Event::LogRead { .. }
         | Event::BackendDone(_)
         | Event::Defragment(_)

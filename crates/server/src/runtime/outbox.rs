@@ -21,6 +21,8 @@ const BYTES_MAX: usize = 64 << 20;
 pub struct Outgoing {
     /// Messages, in raft's order.
     pub messages: Vec<raftpb::Message>,
+    /// The newest report, for all members.
+    pub report: Option<Box<raftpb::HealthReport>>,
     /// Members whose messages were dropped.
     pub lost: BTreeSet<u64>,
     /// Members whose dropped messages included a snapshot.
@@ -33,7 +35,11 @@ pub struct Outgoing {
 
 impl Outgoing {
     fn is_empty(&self) -> bool {
-        self.messages.is_empty() && self.lost.is_empty() && !self.has_unsent_commit && !self.closed
+        self.messages.is_empty()
+            && self.report.is_none()
+            && self.lost.is_empty()
+            && !self.has_unsent_commit
+            && !self.closed
     }
 }
 
@@ -100,6 +106,14 @@ impl Outbox {
         }
         self.change(|state| {
             messages.drain(..).for_each(|message| state.put(message));
+            true
+        });
+    }
+
+    /// Sends a report to all members.
+    pub fn put_report(&self, report: Box<raftpb::HealthReport>) {
+        self.change(|state| {
+            state.outgoing.report = Some(report);
             true
         });
     }

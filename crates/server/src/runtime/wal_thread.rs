@@ -136,7 +136,8 @@ impl WalThread {
         Ok(())
     }
 
-    fn finish(&mut self, must_sync: bool, has_mark: bool) -> Result<(), Fault> {
+    /// Returns how long it took to write and sync, if the jobs needed a sync.
+    fn finish(&mut self, must_sync: bool, has_mark: bool) -> Result<Option<Duration>, Fault> {
         let started = Instant::now();
         self.wal.flush()?;
         self.work.wal_write.observe(started.elapsed());
@@ -153,12 +154,13 @@ impl WalThread {
                 );
             }
         }
+        let sync_time = must_sync.then(|| started.elapsed());
         self.work.wal_bytes.store(self.wal.stats().written_bytes, Ordering::Relaxed);
         // Older files are needed until the new snapshot record is durable.
         if let Some(kept) = self.snapshots_max.filter(|_| has_mark) {
             snap::purge(&*self.disk, &self.snap_dir, kept)?;
         }
-        Ok(())
+        Ok(sync_time)
     }
 }
 

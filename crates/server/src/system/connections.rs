@@ -125,6 +125,11 @@ impl Connections {
         Some(Slot { connections: Arc::clone(self), key, activity, close, _permit: permit })
     }
 
+    /// Returns how many connections are open, and how many may be.
+    pub fn usage(&self) -> (usize, usize) {
+        (self.max - self.free.available_permits(), self.max)
+    }
+
     /// Returns whether a new connection would be refused.
     pub fn is_full(&self) -> bool {
         self.free.available_permits() == 0

@@ -2,8 +2,8 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rustix::mm::{MlockAllFlags, mlockall};
@@ -25,6 +25,7 @@ const HYSTERESIS_PERCENT: usize = 3;
 const GROWTH_MAX: usize = 1 << 20;
 
 static LIMIT: AtomicUsize = AtomicUsize::new(usize::MAX);
+static PRESSURE: LazyLock<Arc<Pressure>> = LazyLock::new(Arc::default);
 
 /// Returns the memory of the machine, or less if a control group of this process has less.
 pub fn available() -> usize {
@@ -78,13 +79,11 @@ pub fn threads_max(limit: usize) -> usize {
 /// and watchers grow with what clients ask for.
 pub fn watch(limit: usize) -> io::Result<Arc<Pressure>> {
     LIMIT.store(limit, Relaxed);
-    let pressure = Arc::<Pressure>::default();
-    let shared = Arc::clone(&pressure);
     std::thread::Builder::new().name("memory".to_owned()).spawn(move || {
         loop {
-            let (used, before) = (anonymous_bytes(), shared.level());
+            let (used, before) = (anonymous_bytes(), PRESSURE.level());
             let level = level(used, limit, before);
-            shared.set(level);
+            PRESSURE.set(level);
             if before == Level::Enough && level > before {
                 tracing::warn!(
                     used_bytes = used,
@@ -98,7 +97,12 @@ pub fn watch(limit: usize) -> io::Result<Arc<Pressure>> {
             std::thread::sleep(Duration::from_millis((room / GROWTH_MAX).clamp(5, 1000) as u64));
         }
     })?;
-    Ok(pressure)
+    Ok(Arc::clone(&PRESSURE))
+}
+
+/// Returns the level that [`watch`] has measured last.
+pub fn current_level() -> Level {
+    PRESSURE.level()
 }
 
 fn level(used: usize, limit: usize, before: Level) -> Level {
@@ -112,7 +116,7 @@ fn level(used: usize, limit: usize, before: Level) -> Level {
 }
 
 /// Returns the resident memory that no file backs. The kernel can take back the rest.
-fn anonymous_bytes() -> usize {
+pub fn anonymous_bytes() -> usize {
     let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let field = |at| pages.split(' ').nth(at).and_then(|pages| pages.parse::<usize>().ok());
     let (resident, shared) = (field(1).unwrap_or(0), field(2).unwrap_or(0));

@@ -1,10 +1,15 @@
 //! Signals that stop the process, and the notification that it is ready.
 
+use std::ffi::OsStr;
 use std::io;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::UnixDatagram;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
@@ -87,6 +92,27 @@ pub fn notify_ready(socket: Option<&str>) {
         Ok(()) => info!(target: DETAIL, "successfully notified init daemon"),
         Err(error) => error!(error = %error, "failed to notify systemd for readiness"),
     }
+}
+
+/// Tells systemd what a start is busy with, and asks for `time` more to finish it.
+pub fn notify_busy(socket: Option<&str>, status: &str, time: Duration) {
+    let message =
+        format!("STATUS={}\nEXTEND_TIMEOUT_USEC={}", status.replace('\n', " "), time.as_micros());
+    if let Some(Err(error)) =
+        socket.filter(|path| !path.is_empty()).map(|path| send(path, message.as_bytes()))
+    {
+        tracing::debug!(%error, "failed to notify systemd");
+    }
+}
+
+/// Runs the program again in this process, so that its supervisor notices nothing. Returns only if that fails.
+pub fn restart() -> io::Error {
+    // The path as it was called, because the name of the process follows it.
+    let program = OsStr::from_bytes(rustix::param::linux_execfn().to_bytes());
+    let mut arguments = std::env::args_os();
+    let name = arguments.next().unwrap_or_default();
+    // Without a directory, it would be searched for in `PATH`.
+    Command::new(Path::new(".").join(program)).arg0(name).args(arguments).exec()
 }
 
 /// Sends one datagram. A path that begins with `@` is in the abstract namespace.

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use machine::ROOT;
+use machine::membership::is_self_promoting;
 use node::{Failure, Now};
 
 use crate::api::call::{Caller, Client};
@@ -24,6 +25,7 @@ pub(crate) mod access;
 pub(crate) mod identity;
 pub(crate) mod require_leader;
 pub(crate) mod reserved;
+pub(crate) mod shedding;
 pub(crate) mod validate;
 
 /// What a call is for.
@@ -136,8 +138,9 @@ pub(crate) async fn admit<'a>(
     }
     if let Route::Rpc(method) = route {
         if context.status().is_learner() && !is_served_by_learners(method) {
-            return Err(errors::NOT_SUPPORTED_FOR_LEARNER);
+            return Err(refusal_of_learner(context, method));
         }
+        shedding::check_call(context, method, caller)?;
         match method {
             Method::Watch | Method::Observe => context.check_memory(Level::Low)?,
             Method::Range | Method::RangeStream | Method::Txn => {
@@ -149,6 +152,8 @@ pub(crate) async fn admit<'a>(
         context.inspect.known_clients.count(&context.stats.clients, method.kind(), version);
     }
     if lacks_leader(context, caller) || needs_current_users(context, &permit) {
+        // The wait would be in vain.
+        shedding::check_write(context, caller)?;
         Box::pin(wait(context, &permit)).await?;
         permit.started = context.now();
     }
@@ -205,6 +210,17 @@ fn needs_current_users(context: &Context, permit: &Permit<'_>) -> bool {
 /// Returns whether calls of a method may take longer than a token is valid.
 fn outlasts_tokens(method: Method) -> bool {
     matches!(method, Method::Watch | Method::LeaseKeepAlive | Method::Lock | Method::Campaign)
+}
+
+/// A member that rejoins is among the endpoints of clients. etcd's Go client repeats a refused call at another one, but it
+/// resumes a stream only after `Unavailable`.
+fn refusal_of_learner(context: &Context, method: Method) -> Status {
+    let is_resumed = matches!(method, Method::Watch | Method::Observe | Method::LeaseKeepAlive);
+    if is_resumed && is_self_promoting(context.status().member()) {
+        errors::CATCHING_UP
+    } else {
+        errors::NOT_SUPPORTED_FOR_LEARNER
+    }
 }
 
 /// Returns whether a learner serves a method. Of ranges it serves only those that are serializable, which their requests say.

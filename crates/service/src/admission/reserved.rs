@@ -148,6 +148,8 @@ pub(super) fn bypasses_v2_auth(method: Method) -> bool {
                 | Method::MemberRemove
                 | Method::MemberUpdate
                 | Method::MemberPromote
+                | Method::MemberAddPromoting
+                | Method::MemberReplace
                 | Method::Downgrade
         )
 }

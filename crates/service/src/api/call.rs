@@ -87,7 +87,8 @@ impl Client {
         Arc::as_ptr(&self.0).addr()
     }
 
-    pub(crate) fn remote(&self) -> &Remote {
+    /// Where the connection comes from.
+    pub fn remote(&self) -> &Remote {
         &self.0.remote
     }
 

@@ -1,7 +1,7 @@
 //! etcd's error table: maps refusals and failures to gRPC codes and texts (`docs/reference/errors.md`).
 
 use machine::{AuthRefusal, Refusal};
-use node::Failure;
+use node::{Failure, Shedding};
 
 use super::status::{Code, Status};
 
@@ -70,6 +70,12 @@ table! {
     TOO_MANY_REQUESTS = Unknown, "etcdserver: too many requests";
     /// The process is near its memory limit. etcd would be killed.
     MEMORY_LOW = ResourceExhausted, "the member is short of memory; try again later, raise its limit, or delete keys and compact";
+    /// The member sheds its clients because of its disk. etcd lets them wait.
+    DISK_STALLED = Unavailable, "the disk of this member is stalled; use another member";
+    /// The same because of the network.
+    CUT_OFF = Unavailable, "this member does not reach the leader; use another member";
+    /// Either of them, in the words after which etcd's Go client repeats a write.
+    NO_CONNECTION = Unavailable, "there is no connection available";
     /// Incomplete messages are at their bound. etcd has none.
     TOO_MANY_INCOMPLETE = ResourceExhausted, "too many incomplete messages";
     /// A request that began to arrive and did not continue. etcd waits without end.
@@ -146,6 +152,8 @@ table! {
     TIMEOUT_LEADER_TRANSFER = Unknown, "etcdserver: request timed out, leader transfer took too long";
     /// Not allowed on a learner.
     NOT_SUPPORTED_FOR_LEARNER = FailedPrecondition, "etcdserver: rpc not supported for learner";
+    /// A stream at a learner that will promote itself.
+    CATCHING_UP = Unavailable, "the member is catching up with its cluster; use another one";
     /// A transferee that cannot lead.
     BAD_LEADER_TRANSFEREE = FailedPrecondition, "etcdserver: bad leader transferee";
     /// Not `X.Y` or `X.Y.Z`.
@@ -263,6 +271,8 @@ impl From<Failure> for Status {
             Failure::TimedOutConnectionLost => TIMEOUT_CONNECTION_LOST,
             Failure::LeaderChanged => LEADER_CHANGED,
             Failure::NoLeader => NO_LEADER,
+            Failure::Shedding(Shedding::Stalled) => DISK_STALLED,
+            Failure::Shedding(Shedding::CutOff) => CUT_OFF,
             Failure::NotLeader => NOT_LEADER,
             Failure::NoTransferee => BAD_LEADER_TRANSFEREE,
             Failure::TransferTimedOut => TIMEOUT_LEADER_TRANSFER,

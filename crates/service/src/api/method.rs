@@ -196,6 +196,10 @@ methods! {
         InspectTimes = "Times" Unary Administrator,
         InspectInfo = "Info" Unary Administrator,
     }
+    "quoratepb.Members" {
+        MemberAddPromoting = "AddPromoting" Unary Administrator,
+        MemberReplace = "Replace" Unary Administrator,
+    }
 }
 
 impl Method {
@@ -205,7 +209,7 @@ impl Method {
             && !matches!(self, Self::Authenticate | Self::AuthStatus)
     }
 
-    /// Returns whether it belongs to the service that etcd lacks.
+    /// Returns whether it belongs to the service Inspect, which etcd lacks.
     pub const fn is_inspection(self) -> bool {
         matches!(
             self,
@@ -232,6 +236,8 @@ impl Method {
                 | Self::MemberRemove
                 | Self::MemberUpdate
                 | Self::MemberPromote
+                | Self::MemberAddPromoting
+                | Self::MemberReplace
                 | Self::Alarm
                 | Self::Downgrade
                 | Self::AuthEnable

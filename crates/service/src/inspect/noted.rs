@@ -55,10 +55,11 @@ fn noted(context: &Context, permit: &Permit<'_>, text: &str) -> NotedCall {
     }
 }
 
-pub(crate) fn slow(context: &Context, permit: &Permit<'_>, text: &str) {
+pub(crate) fn slow(context: &Context, permit: &Permit<'_>, text: &str, first_key: &Bytes) {
     if !matches!(permit.route, Route::Rpc(method) if method.waits_for_clients() || method.is_inspection())
     {
-        let call = noted(context, permit, text);
+        let first_key = beginning(first_key, TEXT_BYTES_MAX);
+        let call = NotedCall { first_key, ..noted(context, permit, text) };
         push(&mut context.inspect.member.noted.lock().slow, call);
     }
 }
@@ -132,12 +133,13 @@ pub(crate) fn administration(method: Method, message: &Bytes) -> Option<String> 
             method.changes_cluster().then(String::new)
         }
         Method::Compact => text!(CompactionRequest: "revision {}", revision),
-        Method::MemberAdd => {
+        Method::MemberAdd | Method::MemberAddPromoting => {
             text!(MemberAddRequest: "{:?}, as a learner: {}", peer_urls, is_learner)
         }
         Method::MemberRemove
         | Method::MemberUpdate
         | Method::MemberPromote
+        | Method::MemberReplace
         | Method::MoveLeader => text!(MemberRemoveRequest: "member {:x}", id),
         // These requests all begin with the name. Their passwords are not even decoded.
         Method::UserAdd | Method::UserDelete | Method::UserChangePassword => {

@@ -15,7 +15,7 @@ use proto::etcdserverpb::{
 
 use crate::admission::Permit;
 use crate::admission::access::ReadRight;
-use crate::admission::{reserved, validate};
+use crate::admission::{reserved, shedding, validate};
 use crate::api::errors;
 use crate::api::payload::Payload;
 use crate::api::status::Status;
@@ -275,6 +275,11 @@ pub(crate) async fn txn(
     permit: &Permit<'_>,
     request: TxnRequest,
 ) -> Result<Payload, Status> {
+    if let Err(status) = shedding::check_write(context, permit.caller())
+        && !(is_read_only(&request) && is_serializable(&request))
+    {
+        return Err(status);
+    }
     check_space(context, Some(permit), quota::txn_cost(&request)).await?;
     validate::txn(&request, context.options.txn_ops_max)?;
     if !is_read_only(&request) {

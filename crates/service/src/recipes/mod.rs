@@ -11,6 +11,8 @@
 //!
 //! A key can stay without a waiting call until its lease ends
 //! * if this member stops before the removal is applied, or if the entry is applied between two attempts to learn its outcome;
+//! * if this member sheds its clients. The session may call another member, and hold the lock with that key by the time
+//!   this one recovers; etcd would not have written it once more;
 //! * if the entry that creates it exceeds the quota: its outcome does not say who has created the key;
 //! * if a call is canceled while it writes the key of another call once more. That one may hold it by now.
 
@@ -362,8 +364,8 @@ async fn remove(context: Rc<Context>, removal: InternalRaftRequest) {
     outcome_of_all(&context, id, removal).await;
 }
 
-/// Proposes a request until one of the copies has an outcome; `None` if the member stops before. The member makes these requests
-/// itself: it removes only what a caller was allowed to create, and the caller's user may be gone.
+/// Proposes a request until one of the copies has an outcome; `None` if the member stops or sheds its clients before. The member
+/// makes these requests itself: it removes only what a caller was allowed to create, and the caller's user may be gone.
 async fn outcome_of_all(
     context: &Context,
     id: u64,
@@ -375,6 +377,7 @@ async fn outcome_of_all(
         match entry.outcome(context, None).await {
             Ok(Outcome { result: Err(Refusal::Auth(AuthRefusal::RevisionOld)), .. }) => {}
             Ok(outcome) => return Some(outcome),
+            Err(_failure) if context.status().shedding().is_some() => break,
             Err(_failure) => context.sleep(RETRY_PAUSE).await,
         }
     }

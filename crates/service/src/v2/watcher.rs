@@ -16,6 +16,7 @@ use super::memory::{Counted, counted};
 use super::node::{Action, Event, Node, Stored};
 use super::path::{Area, DELETION, Path};
 use super::tree::Tree;
+use crate::admission::shedding::{self, shed};
 use crate::api::errors;
 use crate::api::status::Status;
 use crate::context::Context;
@@ -56,6 +57,7 @@ impl Watcher {
         path: Path,
         from: i64,
     ) -> Result<Self, Error> {
+        shedding::check(context)?;
         let index = context.reader().revision();
         let from = if from == 0 { index + 1 } else { from };
         let compacted = context.reader().compact_revision();
@@ -83,7 +85,8 @@ impl Watcher {
             if let Some(event) = Box::pin(self.take()).await? {
                 return Ok(Some(event));
             }
-            match unless(self.subscription.next(), self.context.auth.changed.next()).await {
+            let next = unless(self.subscription.next(), self.context.auth.changed.next());
+            match unless(next, shed(&self.context)).await? {
                 Ok(Some(changes)) => self.changes = changes.into(),
                 Ok(None) => return Ok(None),
                 Err(()) => Box::pin(self.access.check_watch(&self.context, &self.path)).await?,

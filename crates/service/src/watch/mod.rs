@@ -22,6 +22,7 @@ use proto::mvccpb::event::EventType;
 
 use crate::admission::Permit;
 use crate::admission::require_leader::leader_lost;
+use crate::admission::shedding::shed;
 use crate::api::call::Client;
 use crate::api::decode;
 use crate::api::errors;
@@ -185,6 +186,7 @@ pub(crate) async fn serve(
     let mut has_requests = true;
     let mut progress = ProgressTimer { context, next: None };
     let mut leader_lost = pin!(leader_lost(context, permit.caller()));
+    let mut shed = pin!(shed(context));
     let mut has_sent = false;
     let mut v2_sight = V2Sight::default();
     loop {
@@ -203,6 +205,9 @@ pub(crate) async fn serve(
                     return Poll::Ready(Turn::End(errors::WATCH_CANCELED));
                 }
                 if let Poll::Ready(status) = leader_lost.as_mut().poll(task) {
+                    return Poll::Ready(Turn::End(status));
+                }
+                if let Poll::Ready(status) = shed.as_mut().poll(task) {
                     return Poll::Ready(Turn::End(status));
                 }
                 if progress.poll_due(task).is_ready() {

@@ -215,7 +215,10 @@ impl<'a> InFlight<'a> {
         let stats = self.context.thread_stats();
         stats.proposed(self.kind, failure.is_none(), self.context.since(self.started));
         // As in etcd, requests that were never proposed do not count as failed proposals.
-        if !matches!(failure, None | Some(Failure::TooManyRequests | Failure::Stopped)) {
+        if !matches!(
+            failure,
+            None | Some(Failure::TooManyRequests | Failure::Shedding(_) | Failure::Stopped)
+        ) {
             stats.proposal_failed();
         }
     }

@@ -160,6 +160,7 @@ fn every_flag_changes_the_configuration_or_gets_a_warning() {
             "77777777",
             "http://127.0.0.1:7",
             "existing",
+            "full",
             "extensive",
             "gone",
             "exit",

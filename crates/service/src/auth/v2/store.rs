@@ -20,7 +20,7 @@ use crate::records::{self, prefix_end, record_of};
 use crate::write::txn::{compare_revision, delete, put};
 
 /// Whether authentication is enabled.
-const STATE: Bytes = Bytes::from_static(b"\0v2a");
+pub const STATE: Bytes = Bytes::from_static(b"\0v2a");
 const ENABLED: &[u8] = b"true";
 
 /// Users or roles.
@@ -122,7 +122,7 @@ pub(crate) struct Version {
 impl Version {
     /// Returns the current one, from the key index alone.
     pub(crate) fn current(context: &Context) -> Self {
-        let read = |request| Some(context.reader().range_resident(&request)?.ok()?.1);
+        let read = |request| context.reader().peek(&request);
         let state = read(RangeRequest { key: STATE, keys_only: true, ..RangeRequest::default() });
         let Some(state) = state.and_then(|state| record_of(state.kvs.first()?).ok()) else {
             return Self::default();

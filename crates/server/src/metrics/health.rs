@@ -1,0 +1,57 @@
+//! Metrics of the member's health and hand-overs.
+
+use node::{HandOverReason, Health, Shedding};
+use service::Services;
+
+use super::family::{Family, counters, gauge, gauges, labels};
+
+/// Reads the metrics.
+#[expect(clippy::cast_precision_loss, reason = "Prometheus knows only floats")]
+pub(super) fn families(services: &Services) -> Vec<Family> {
+    let status = services.status().health();
+    let mut families = vec![
+        gauge(
+            "quorate_disk_oldest_job_seconds",
+            "The longest time for which an unfinished job of the disk has made no progress.",
+            status.oldest_job.as_secs_f64(),
+        ),
+        gauge(
+            "quorate_disk_sync_median_seconds",
+            "The median duration of the last seven syncs of the WAL.",
+            status.sync_median.as_secs_f64(),
+        ),
+        gauges(
+            "quorate_member_health",
+            "1 for the current state of the member's disk.",
+            Health::ALL.map(|it| (labels(&[("state", it.name())]), f64::from(it == status.health))),
+        ),
+        gauges(
+            "quorate_member_shedding",
+            "1 while the member sends its clients to other members.",
+            Shedding::ALL.map(|it| {
+                (labels(&[("reason", it.name())]), f64::from(Some(it) == status.shedding))
+            }),
+        ),
+        gauge(
+            "quorate_leader_priority",
+            "The value of --leader-priority.",
+            f64::from(status.config.priority),
+        ),
+        counters(
+            "quorate_leader_handovers_total",
+            "How often this member has given up the leadership by itself.",
+            HandOverReason::ALL.map(|it| {
+                (labels(&[("reason", it.name())]), status.hand_overs[it as usize] as f64)
+            }),
+        ),
+    ];
+    if let Some(last) = status.last_hand_over {
+        let labels = labels(&[("reason", last.reason.name()), ("to", &format!("{:x}", last.to))]);
+        families.push(gauges(
+            "quorate_leader_last_handover_age_seconds",
+            "The time since this member last gave up the leadership by itself.",
+            [(labels, services.now().since(last.at).as_secs_f64())],
+        ));
+    }
+    families
+}

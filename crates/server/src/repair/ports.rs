@@ -1,0 +1,244 @@
+//! The ports of a member that repairs itself. It is alive, is not ready, and takes no part in raft.
+
+use std::convert::Infallible;
+use std::future::{pending, ready};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use http::request::Parts;
+use http::{HeaderValue, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use prometheus::{Registry, TextEncoder};
+use service::Caller;
+use service::api::errors;
+use service::api::method::Method;
+use service::api::payload::Payload;
+use service::api::status::{Code, Status};
+use service::api::streams::{RequestStream, ResponseStream};
+use tokio::sync::mpsc;
+
+use super::Shared;
+use crate::config::{Config, texts};
+use crate::http::body::{RequestBody, ResponseBody};
+use crate::http::handler::Handler;
+use crate::http::serving::Limits;
+use crate::http::{HttpOptions, text};
+use crate::listen::accept::{AcceptedSocket, Acceptor};
+use crate::listen::listeners::{Bound, Listeners};
+use crate::listen::negotiate::Socket;
+use crate::listen::serving_thread;
+use crate::metrics::{GrpcMetrics, repair_families};
+use crate::node_options;
+use crate::peer::handshake;
+use crate::peer::repair::{CONFIRM_PATH, FIRST_START, SECRET};
+use crate::peer::shared_socket::Io;
+use crate::system::connections::Connections;
+use crate::system::drain::{self, Drain, Draining};
+
+/// Connections of each kind. The repair itself needs descriptors, too.
+const CONNECTIONS_MAX: usize = 256;
+/// Time for the only request on a connection of a peer.
+const PEER_TIMEOUT: Duration = Duration::from_secs(5);
+const CALLERS_MAX: usize = 16;
+const POLL: Duration = Duration::from_millis(50);
+
+/// Serves the listeners until it is dropped, which closes its connections.
+#[derive(Debug)]
+pub(super) struct Ports {
+    shared: Arc<Shared>,
+    clients: Acceptor,
+    draining: Draining,
+    _drain: Drain,
+}
+
+impl Ports {
+    pub(super) fn start(
+        config: &Config,
+        shared: Arc<Shared>,
+    ) -> Result<Self, Box<dyn std::error::Error>> {
+        let (drain, draining) = drain::channel();
+        let handler = Unavailable {
+            shared: Arc::clone(&shared),
+            limits: Arc::new(node_options::connections(config)),
+            metrics: Arc::new(GrpcMetrics::new(&Registry::new(), false)?),
+        };
+        let (clients, _detached) =
+            serving_thread::spawn(1, Connections::new(CONNECTIONS_MAX), &draining, |_| handler)?;
+        Ok(Self { shared, clients, draining, _drain: drain })
+    }
+
+    pub(super) async fn serve(&self, listeners: &Listeners) -> Infallible {
+        let (peers, mut sockets) = Acceptor::new(1, Connections::new(CONNECTIONS_MAX));
+        let clients = async {
+            // The clients of a cluster that is being formed wait for it, as they do during any start.
+            while self.shared.state.lock().is_first_start {
+                tokio::time::sleep(POLL).await;
+            }
+            self.accept(&self.clients, &listeners.clients).await;
+        };
+        tokio::join!(
+            clients,
+            self.accept(&self.clients, &listeners.metrics),
+            self.accept(&peers, &listeners.peers),
+            self.serve_peers(sockets.remove(0)),
+        );
+        pending().await
+    }
+
+    async fn accept(&self, acceptor: &Acceptor, listeners: &[Bound]) {
+        let accepting = listeners.iter().map(|Bound { listener, protocols, .. }| {
+            acceptor.clone().accept(listener, protocols.clone(), self.draining.clone())
+        });
+        join_all(accepting).await;
+    }
+
+    async fn serve_peers(&self, mut sockets: mpsc::Receiver<AcceptedSocket>) {
+        while let Some(accepted) = sockets.recv().await {
+            tokio::task::spawn_local(tokio::time::timeout(
+                PEER_TIMEOUT,
+                serve_peer(accepted, Arc::clone(&self.shared)),
+            ));
+        }
+    }
+}
+
+async fn serve_peer(accepted: AcceptedSocket, shared: Arc<Shared>) -> std::io::Result<()> {
+    let AcceptedSocket { socket, protocols, slot: _slot } = accepted;
+    let (io, address): (Box<dyn Io>, _) = match socket {
+        Socket::Tcp(stream, address) => {
+            (Box::new(tokio::net::TcpStream::from_std(stream)?), Some(address.ip()))
+        }
+        Socket::Unix(stream) => (Box::new(tokio::net::UnixStream::from_std(stream)?), None),
+    };
+    let io: Box<dyn Io> = match protocols.tls {
+        None => io,
+        Some(tls) => {
+            let remote = address.map(|address| address.to_string()).unwrap_or_default();
+            let Some(stream) = tls.accept(io, &remote).await else { return Ok(()) };
+            if let Some(address) = address
+                && !tls.is_at_its_address(&stream, address).await
+            {
+                return Ok(());
+            }
+            Box::new(stream)
+        }
+    };
+    let service = service_fn(|request| ready(Ok::<_, Infallible>(answer_peer(&request, &shared))));
+    let serving =
+        http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(io), service);
+    serving.await.map_err(std::io::Error::other)
+}
+
+fn answer_peer(request: &Request<Incoming>, shared: &Shared) -> Response<ResponseBody> {
+    if request.uri().path() == CONFIRM_PATH {
+        let secret = request.headers().get(SECRET).map_or(&[][..], HeaderValue::as_bytes);
+        let is_own = machine::is_same_secret(secret, shared.secret.as_bytes());
+        return text(if is_own { StatusCode::NO_CONTENT } else { StatusCode::FORBIDDEN }, "");
+    }
+    let mut state = shared.state.lock();
+    let callers =
+        handshake::introduced(request.headers()).map(|caller| caller.urls).unwrap_or_default();
+    for url in texts(&callers) {
+        if state.callers.len() < CALLERS_MAX && !state.callers.iter().any(|known| known == url) {
+            state.callers.push(url.to_owned());
+        }
+    }
+    let mut response = text(StatusCode::SERVICE_UNAVAILABLE, "this member has no data yet\n");
+    if state.is_first_start {
+        response.headers_mut().insert(FIRST_START, HeaderValue::from_static("true"));
+    }
+    response
+}
+
+/// Refuses all clients.
+#[derive(Debug, Clone)]
+struct Unavailable {
+    shared: Arc<Shared>,
+    limits: Arc<Limits>,
+    metrics: Arc<GrpcMetrics>,
+}
+
+impl Unavailable {
+    fn status(&self) -> Status {
+        let activity = self.shared.state.lock().activity.clone();
+        Status::new(Code::Unavailable, format!("quorate: the member repairs itself: {activity}"))
+    }
+
+    /// Calls about this member learn why. All others get the text after which etcd's Go client tries another member.
+    fn refusal(&self, method: Method) -> Status {
+        if method == Method::StatusOf || method.is_inspection() {
+            self.status()
+        } else {
+            errors::NO_CONNECTION
+        }
+    }
+}
+
+impl Handler for Unavailable {
+    fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
+    fn grpc_metrics(&self) -> &GrpcMetrics {
+        &self.metrics
+    }
+
+    fn is_shedding(&self) -> bool {
+        true
+    }
+
+    fn unary(
+        &self,
+        method: Method,
+        _: &Caller,
+        _: Bytes,
+    ) -> impl Future<Output = Result<Payload, Status>> {
+        ready(Err(self.refusal(method)))
+    }
+
+    fn server_stream(
+        &self,
+        method: Method,
+        _: &Caller,
+        _: Bytes,
+        _: &mut impl ResponseStream,
+    ) -> impl Future<Output = Result<(), Status>> {
+        ready(Err(self.refusal(method)))
+    }
+
+    fn bidi_stream(
+        &self,
+        method: Method,
+        _: &Caller,
+        _: impl RequestStream,
+        _: &mut impl ResponseStream,
+    ) -> impl Future<Output = Result<(), Status>> {
+        ready(Err(self.refusal(method)))
+    }
+
+    async fn respond(
+        self: Rc<Self>,
+        _: &HttpOptions,
+        head: Parts,
+        _: RequestBody,
+    ) -> Response<ResponseBody> {
+        match head.uri.path() {
+            "/livez" => text(StatusCode::OK, "ok\n"),
+            "/metrics" => {
+                let families = repair_families(&[], !self.shared.state.lock().is_first_start);
+                crate::http::metrics::metrics(
+                    TextEncoder::new().encode_to_string(&families),
+                    &head.headers,
+                )
+                .await
+            }
+            _ => text(StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", self.status().message)),
+        }
+    }
+}
