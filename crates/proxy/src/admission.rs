@@ -94,7 +94,10 @@ impl Admission {
         let Some((queue, (.., units))) = queues.find(|(_, (of, ..))| *of == lane) else {
             return Ok(None);
         };
-        take(queue, caller, Cost { units: units + bytes / UNIT_BYTES, bytes }).await.map(Some)
+        // As at a member, a login waits as long as its deadline allows: only a few passwords are hashed per second.
+        let wait_max = if lane == Lane::Logins { Duration::MAX } else { WAIT_MAX };
+        let cost = Cost { units: units + bytes / UNIT_BYTES, bytes };
+        take(queue, caller, cost, wait_max).await.map(Some)
     }
 
     /// Returns each queue with the name of its kind.
@@ -116,11 +119,16 @@ impl Turns {
         bytes: usize,
     ) -> Result<(), Status> {
         let queue = if method == Method::LeaseKeepAlive { &self.keep_alives } else { &self.calls };
-        take(queue, caller, Cost::call(bytes)).await.map(drop)
+        take(queue, caller, Cost::call(bytes), WAIT_MAX).await.map(drop)
     }
 }
 
-async fn take(queue: &FairQueue, caller: &Caller, cost: Cost) -> Result<Units, Status> {
+async fn take(
+    queue: &FairQueue,
+    caller: &Caller,
+    cost: Cost,
+    wait_max: Duration,
+) -> Result<Units, Status> {
     if let Some(units) = queue.try_take(cost.units) {
         return Ok(units);
     }
@@ -128,7 +136,7 @@ async fn take(queue: &FairQueue, caller: &Caller, cost: Cost) -> Result<Units, S
         ClientName::of(caller),
         caller.client(),
         cost,
-        tokio::time::sleep(WAIT_MAX),
+        tokio::time::sleep(wait_max),
     ))
     .await?)
 }

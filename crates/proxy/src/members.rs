@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use client::{Dialer, Tls};
+use http::uri::Scheme;
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseRevokeRequest, Member, MemberListRequest, MemberListResponse, PutRequest, RangeRequest,
@@ -170,7 +172,9 @@ pub(crate) async fn sync_endpoints(upstream: Upstream) {
         {
             Ok(list) => {
                 let voters = list.members.into_iter().filter(|member| !member.is_learner);
-                let urls: Vec<String> = voters.flat_map(|member| member.client_urls).collect();
+                let before = cluster.endpoints.lock().clone();
+                let listed = voters.flat_map(|member| member.client_urls).collect();
+                let urls = as_secure_as_before(&before, cluster.settings.tls.as_ref(), listed);
                 if !urls.is_empty()
                     && std::mem::replace(&mut *cluster.endpoints.lock(), urls.clone()) != urls
                 {
@@ -180,6 +184,40 @@ pub(crate) async fn sync_endpoints(upstream: Upstream) {
             Err(status) => {
                 tracing::warn!(error = %status.message, "could not update the endpoints{}", hint(&upstream))
             }
+        }
+    }
+}
+
+/// Leaves out the URLs without TLS, unless the proxy has such an endpoint already.
+fn as_secure_as_before(before: &[String], tls: Option<&Tls>, mut urls: Vec<String>) -> Vec<String> {
+    // An error, such as a certificate file that is being replaced, must not allow plain text.
+    let has_tls = |url: &String| {
+        Dialer::new(url, tls.cloned())
+            .map_or(true, |dialer| dialer.origin().scheme() == Some(&Scheme::HTTPS))
+    };
+    if before.iter().all(has_tls) {
+        urls.retain(|url| url.starts_with("https://") || url.starts_with("unixs:"));
+        if urls.is_empty() {
+            tracing::warn!("no member advertises a URL with TLS; keeping the endpoints");
+        }
+    }
+    urls
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proxy_with_only_tls_takes_no_url_without() {
+        let texts = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+        for (before, listed, expected) in [
+            ("https://a:1", "http://b:1 https://b:2 unix://b:3", "https://b:2"),
+            ("https://a:1", "http://b:1", ""),
+            ("https://a:1 http://a:2", "http://b:1 https://b:2", "http://b:1 https://b:2"),
+            ("a:1", "http://b:1", "http://b:1"),
+        ] {
+            assert_eq!(as_secure_as_before(&texts(before), None, texts(listed)), texts(expected));
         }
     }
 }

@@ -12,7 +12,7 @@ use proto::etcdserverpb::RangeRequest;
 use service::Caller;
 use service::api::method::Method;
 use service::api::payload::{FRAME_LEN, PIECE_BYTES, Payload, put_frame};
-use service::api::status::{Code, Status};
+use service::api::status::Status;
 use service::api::streams::{RequestStream, ResponseStream};
 use service::api::{decode, errors};
 use service::fair_queue::Units;
@@ -20,7 +20,7 @@ use service::fair_queue::Units;
 use crate::handler::Proxy;
 use crate::merge::Merger;
 use crate::namespace::Shape;
-use crate::upstream::{Call, Lane, Responses, Sender};
+use crate::upstream::{Call, Lane, NOT_IN_NAMESPACE, Responses, Sender};
 use pace::{BATCH_BYTES, Pace};
 use response::Relay;
 
@@ -199,10 +199,7 @@ pub(crate) async fn bidi_stream(
 /// Returns a client's message as the member gets it, with its frame.
 fn request(proxy: &Proxy, method: Method, message: &[u8]) -> Result<Bytes, Status> {
     if method.is_inspection() && proxy.shared.namespace.is_some() {
-        return Err(Status::new(
-            Code::Unimplemented,
-            "a proxy with a namespace does not serve reports about all keys",
-        ));
+        return Err(NOT_IN_NAMESPACE);
     }
     if let Some((namespace, shape)) = proxy.shared.namespace.as_ref().zip(Shape::of_request(method))
     {

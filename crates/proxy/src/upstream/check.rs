@@ -3,10 +3,17 @@
 
 use bytes::Bytes;
 use proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
+use proto::quoratepb::TimesRequest;
 use service::api::errors;
-use service::api::status::Status;
+use service::api::status::{Code, Status};
 
 use super::Call;
+
+/// The answer of a proxy with a namespace to the Inspect service. It tells a proxy in front of it that keys are hidden.
+pub(crate) const NOT_IN_NAMESPACE: Status = Status::fixed(
+    Code::Unimplemented,
+    "a proxy with a namespace does not serve reports about all keys",
+);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Consistency {
@@ -17,7 +24,7 @@ pub(crate) enum Consistency {
 /// The answer to a check.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Checked {
-    /// Every client may read everything.
+    /// Authentication of v3 is disabled.
     Open(ResponseHeader),
     /// Authentication is enabled. Members refuse a linearizable get only after they have caught up.
     NeedsUser,
@@ -35,6 +42,21 @@ pub(super) async fn send(call: Call, consistency: Consistency) -> Result<Checked
         Ok(response) => Ok(Checked::Open(response.header.unwrap_or_default())),
         Err(status) if status == errors::USER_EMPTY || status == errors::PERMISSION_DENIED => {
             Ok(Checked::NeedsUser)
+        }
+        Err(status) => Err(status),
+    }
+}
+
+/// Returns whether a client without a user may read every key.
+///
+/// With authentication of v2, a get cannot tell: the member hides the keys of that API without an error. But it refuses the
+/// Inspect service then, of which this is the cheapest call. etcd has neither that service nor such keys.
+pub(super) async fn shows_every_key(call: Call) -> Result<bool, Status> {
+    match call.exchange::<()>(&TimesRequest::default()).await {
+        Ok(()) => Ok(true),
+        Err(status) if status.code == Code::Unimplemented => Ok(status != NOT_IN_NAMESPACE),
+        Err(status) if status == errors::USER_EMPTY || status.code == Code::PermissionDenied => {
+            Ok(false)
         }
         Err(status) => Err(status),
     }

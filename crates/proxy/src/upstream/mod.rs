@@ -17,7 +17,7 @@ use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use call::{Call, Responses};
-pub(crate) use check::{Checked, Consistency};
+pub(crate) use check::{Checked, Consistency, NOT_IN_NAMESPACE};
 pub(crate) use cluster::{Cluster, Member};
 use connection::Connection;
 pub(crate) use connection::{STREAM_WINDOW_BYTES, Sender};
@@ -69,6 +69,7 @@ struct Pools {
     cluster: Arc<Cluster>,
     by_lane: [Pool; Lane::COUNT],
     checks: Merger<Consistency, Result<Checked, Status>>,
+    key_checks: Merger<(), Result<bool, Status>>,
 }
 
 #[derive(Debug, Default)]
@@ -80,7 +81,8 @@ struct Pool {
 
 impl Upstream {
     pub(crate) fn new(cluster: Arc<Cluster>) -> Self {
-        Self(Rc::new(Pools { cluster, by_lane: Default::default(), checks: Merger::default() }))
+        let (by_lane, checks, key_checks) = Default::default();
+        Self(Rc::new(Pools { cluster, by_lane, checks, key_checks }))
     }
 
     pub(crate) fn cluster(&self) -> &Cluster {
@@ -126,6 +128,15 @@ impl Upstream {
             check::send(call, consistency).await.inspect(|checked| self.cluster().note(checked))
         };
         self.0.checks.run(consistency, send).await
+    }
+
+    /// Returns whether the member, at a moment after this call began, has hidden no key from clients without a user.
+    pub(crate) async fn shows_every_key(&self) -> Result<bool, Status> {
+        let send = async || {
+            let call = self.open(Lane::Urgent, Method::InspectTimes, Sender::ANONYMOUS).await?;
+            check::shows_every_key(call).await
+        };
+        self.0.key_checks.run((), send).await
     }
 
     async fn add_connection(&self, pool: &Pool) {

@@ -1,6 +1,6 @@
 //! A watch on all keys at the member, read as chunks of whole revisions.
 //!
-//! Every revision has an event, so the last event shows exactly how far the watch has come. Large responses are split
+//! Every revision has an event while the member hides no keys, so the last event shows exactly how far the watch has come. Large responses are split
 //! into fragments here: etcd's time for that is quadratic in the events, half a minute for 25,000.
 
 use bytes::{Bytes, BytesMut};

@@ -28,6 +28,8 @@ const LINGER: Duration = Duration::from_mins(1);
 pub(super) const BROKEN_MAX: Duration = Duration::from_secs(3);
 /// Time after which a silent member is asked whether a revision has any event.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// How often the feed checks whether the member hides keys.
+const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The first revision that was asked of [`Feed::read`] does not fit into memory.
 pub(super) const TOO_LARGE: Status = Status::fixed(
@@ -115,6 +117,7 @@ impl Feed {
             let reason = tokio::select! {
                 reason = self.follow_members(&upstream, epoch) => reason,
                 reason = self.unwanted(&upstream) => reason,
+                reason = until_keys_are_hidden(&upstream) => reason,
             };
             if self.position.send_replace(None).is_some() {
                 tracing::info!(reason, "stopped sharing watches");
@@ -202,6 +205,10 @@ impl Feed {
         tracing::info!(revision = before.revision, "sharing watches");
         loop {
             match changes.next().await? {
+                // Authentication was enabled between two checks, and the history lacks what was hidden meanwhile.
+                (_, Update::Chunk(chunk)) if chunk.switches_v2_auth() => {
+                    return Ok("authentication of v2 was enabled for a moment");
+                }
                 (header, Update::Chunk(chunk)) => {
                     let revision = chunk.batch.last();
                     source.history.lock().add(Arc::new(chunk));
@@ -301,4 +308,12 @@ impl Feed {
         }
         Ok(chunks)
     }
+}
+
+/// Waits until the member hides keys. Their revisions have no event then, and the history has keys that are now secret.
+async fn until_keys_are_hidden(upstream: &Upstream) -> &'static str {
+    while upstream.shows_every_key().await != Ok(false) {
+        sleep(KEY_CHECK_INTERVAL).await;
+    }
+    "authentication is enabled"
 }

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use machine::watch::{self, Event, EventBatch, EventKind, HistoryBounds, Hub};
 use machine::{ReadError, Record, Revision};
+use prost::Message as _;
+use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 
 /// Chunks that a hub works on before other tasks of its thread run.
@@ -40,11 +42,14 @@ pub(super) struct Chunk {
     pub(super) batch: Arc<EventBatch>,
     previous: Vec<Option<Record>>,
     pub(super) bytes: usize,
+    /// Whether it has keys that a member hides once authentication of v2 is enabled.
+    pub(super) has_v2_keys: bool,
 }
 
 impl Chunk {
     pub(super) fn new(first: i64, last: i64, changes: Vec<Change>) -> Self {
         let bytes = CHUNK_BYTES + changes.iter().map(Change::bytes).sum::<usize>();
+        let has_v2_keys = changes.iter().any(|change| change.key.starts_with(service::V2_PREFIX));
         let (mut batch, mut records) = (EventBatch::new(first), Vec::with_capacity(changes.len()));
         for (position, Change { revision, kind, key, record, previous }) in (0..).zip(changes) {
             let revision = Revision::new(revision, position);
@@ -59,7 +64,19 @@ impl Chunk {
             records.push(previous);
         }
         batch.cover(last);
-        Self { batch: Arc::new(batch), previous: records, bytes }
+        Self { batch: Arc::new(batch), previous: records, bytes, has_v2_keys }
+    }
+
+    /// Returns whether authentication of v2 is switched in it. Members show that only when it is disabled.
+    pub(super) fn switches_v2_auth(&self) -> bool {
+        let value =
+            |record: &Record| KeyValue::decode(record.clone()).map(|record| record.value).ok();
+        // Each change of a user writes that key again, with the same value.
+        let switches = |(event, previous): (&Event, &Option<Record>)| {
+            event.key == service::V2_AUTH_KEY
+                && previous.as_ref().is_some_and(|previous| value(previous) != value(&event.record))
+        };
+        self.has_v2_keys && self.batch.events().iter().zip(&self.previous).any(switches)
     }
 }
 

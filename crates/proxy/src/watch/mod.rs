@@ -18,6 +18,7 @@ use machine::watch::{CatchUp, Hub, Options, StreamId};
 use proto::etcdserverpb::ResponseHeader;
 use server::system::memory;
 use service::Caller;
+use service::api::errors;
 use service::pressure::Level;
 use tokio::sync::Notify;
 use tokio::task::{spawn_local, yield_now};
@@ -62,10 +63,12 @@ pub(crate) async fn join(proxy: &Proxy, caller: &Caller) -> Option<Rc<Watches>> 
     if streams < config.shared_watch_streams_min || !proxy.may_share(caller) || feed.is_down() {
         return None;
     }
-    // Authentication may have been enabled since the last check.
+    // Authentication of either API may have been enabled since the last check.
     let is_ready = async {
-        matches!(proxy.upstream.check(Consistency::Serializable).await, Ok(Checked::Open(_)))
-            && feed.start().await
+        let upstream = &proxy.upstream;
+        let checks =
+            tokio::join!(upstream.check(Consistency::Serializable), upstream.shows_every_key());
+        matches!(checks, (Ok(Checked::Open(_)), Ok(true))) && feed.start().await
     };
     timeout(BROKEN_MAX, is_ready).await.ok().filter(|is_ready| *is_ready)?;
     let position = feed.position.borrow().clone()?;
@@ -166,10 +169,15 @@ impl Watches {
             // What is read stays in memory until the slowest client has taken it.
             let read = async {
                 self.shared.admission.check_memory(Level::Critical)?;
-                self.shared
-                    .feed
-                    .read(upstream, &position.source, from, position.header.revision)
-                    .await
+                let (source, to) = (&position.source, position.header.revision);
+                let chunks = self.shared.feed.read(upstream, source, from, to).await?;
+                // The member may hide these keys by now. The feed notices that within a second, and ends the epoch.
+                if chunks.iter().any(|chunk| chunk.has_v2_keys)
+                    && !upstream.shows_every_key().await?
+                {
+                    return Err(errors::PERMISSION_DENIED);
+                }
+                Ok(chunks)
             };
             match read.await {
                 Ok(read) => chunks = read,

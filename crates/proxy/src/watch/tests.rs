@@ -227,3 +227,21 @@ proptest! {
         world.watchers.iter().for_each(|watcher| world.check(watcher));
     }
 }
+
+#[test]
+fn only_a_new_value_of_its_key_switches_authentication_of_v2() {
+    let record = |value: &'static str| {
+        let record = KeyValue { value: value.into(), ..KeyValue::default() };
+        Bytes::from(record.encode_to_vec())
+    };
+    for (previous, switches) in [(None, false), (Some("off"), false), (Some("on"), true)] {
+        let change = history::Change {
+            revision: 2,
+            kind: proto::mvccpb::event::EventType::Put,
+            key: service::V2_AUTH_KEY,
+            record: record("off"),
+            previous: previous.map(record),
+        };
+        assert_eq!(Chunk::new(2, 2, vec![change]).switches_v2_auth(), switches);
+    }
+}
