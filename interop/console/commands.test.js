@@ -12,7 +12,7 @@ import { Cluster, ETCD, OURS, base64, eventually, freePorts, request, start, sto
 const CLI = new URL("../../crates/cli/", import.meta.url);
 // The disk of the machine that runs the test is not the subject.
 const FAST = "--unsafe-no-fsync";
-const rules = async (cluster) => (await cluster.json("doctor")).findings.map((finding) => finding.rule).filter((rule) => rule !== "slow-disk").sort();
+const rules = async (cluster) => (await cluster.json("doctor")).findings.map((finding) => finding.rule).sort();
 
 after(stopAll);
 

@@ -22,17 +22,22 @@ export function start(program, words, stdout = "ignore") {
   return children.at(-1);
 }
 
+/** A port looks free until its process has started, so none is given out twice. */
+const taken = new Set();
+
 export async function freePorts(count) {
   const servers = Array.from({ length: count }, () => net.createServer().listen(0, "127.0.0.1"));
   await Promise.all(servers.map((server) => once(server, "listening")));
   const ports = servers.map((server) => server.address().port);
   await Promise.all(servers.map((server) => once(server.close(), "close")));
+  if (ports.some((port) => taken.has(port))) return freePorts(count);
+  ports.forEach((port) => taken.add(port));
   return ports;
 }
 
 /** Repeats `attempt` until it does not throw. */
-export async function eventually(attempt) {
-  for (const until = Date.now() + 40_000; ; await sleep(200)) {
+export async function eventually(attempt, ms = 40_000) {
+  for (const until = Date.now() + ms; ; await sleep(200)) {
     try {
       return await attempt();
     } catch (error) {
@@ -49,13 +54,20 @@ export async function request(url, body, options) {
 export class Cluster {
   login = [];
 
-  static async of(programs, ...flags) {
+  static of(programs, ...flags) {
+    return Cluster.start(programs, flags);
+  }
+
+  /** `relay` gives the URL that a member advertises for its peer port. */
+  static async start(programs, flags, relay = (url) => url) {
     const [cluster, ports] = [new Cluster(), await freePorts(2 * programs.length)];
     const urls = ports.map((port) => `http://127.0.0.1:${port}`);
     cluster.urls = urls.splice(programs.length);
+    cluster.directories = programs.map(() => mkdtempSync(`${process.env.WORK}/member-`));
+    const advertised = await Promise.all(urls.map(relay));
     cluster.members = programs.map((program, number) => start(program, [
-      `--name=m${number + 1}`, `--data-dir=${mkdtempSync(`${process.env.WORK}/member-`)}`, "--bcrypt-cost=4",
-      `--initial-cluster=${urls.map((url, other) => `m${other + 1}=${url}`)}`, `--initial-advertise-peer-urls=${urls[number]}`,
+      `--name=m${number + 1}`, `--data-dir=${cluster.directories[number]}`, "--bcrypt-cost=4",
+      `--initial-cluster=${advertised.map((url, other) => `m${other + 1}=${url}`)}`, `--initial-advertise-peer-urls=${advertised[number]}`,
       `--listen-peer-urls=${urls[number]}`, `--listen-client-urls=${cluster.urls[number]}`, `--advertise-client-urls=${cluster.urls[number]}`, ...flags,
     ]));
     await eventually(() => cluster.ctl("endpoint", "health", `--endpoints=${cluster.urls}`));

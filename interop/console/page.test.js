@@ -41,6 +41,7 @@ async function isAccessible() {
 test("the token leaves the address, and etcd is a member like the others", async () => {
   assert.equal(page.url(), `${console.origin}/#/cluster`);
   await shows(/3 of 3 voters are up.*etcd 3\.7/s);
+  await shows(/p99 of the last \d+ s.*MB of [\d.]+ [MGT]B.*Not checked on m3: .*memory/s);
   await isAccessible();
 });
 

@@ -22,17 +22,18 @@ export const cluster = () => [
     summary(health),
     h("div.slot", {}, health.findings.length > 0 && card("Findings", null, h("ul.findings", {}, health.findings.map(finding)))),
     members(health),
-    lines(health, charts),
     notes(health.notes),
+    lines(health, charts),
   ], "Asking the members…"),
 ];
 
 /** @param {Health} health */
 function summary(health) {
   const rates = health.members.flatMap((member) => member.requestsPerSecond ?? []);
+  const [current] = health.members.filter((member) => member.keys !== null).sort((one, other) => Number(one.lag) - Number(other.lag));
   const facts = {
     "Calls per second": number(rates.length ? rates.reduce((sum, rate) => sum + rate) : null),
-    "Keys": number(health.members.find((member) => member.keys !== null)?.keys),
+    "Keys": number(current?.keys),
     "Revision": health.revision ?? "–",
   };
   return h(`div.card.summary.${tone(health)}`, {}, icon(tone(health)),
@@ -56,21 +57,35 @@ function members({ members, findings }) {
   const marked = (rule, column) => ({ ...column, cell: (row) => h(`span.${severity(rule, row) && "badge"}.${severity(rule, row)}`, {}, column.cell?.(row)) });
   /** @param {Member} member */
   const share = ({ usedBytes, quotaBytes }) => (usedBytes === null || quotaBytes === null ? null : usedBytes / quotaBytes);
+  /** Of a member with a limit, what that counts. @param {Member} member */
+  const memory = (member) => member.memoryUsedBytes ?? member.memoryBytes;
+  const seconds = Math.round(Math.max(0, ...members.map((member) => member.periodSeconds ?? 0)));
+  const hasPriorities = members.some((member) => (member.leaderPriority ?? 1) !== 1);
   return table("Members", members, [
     {
       title: "Member",
       value: (row) => row.name,
       cell: (row) => h("div.member", { title: `ID ${row.id}` }, h(`span.dot.${color(members.indexOf(row))}`), h("b", {}, row.name), h("small", {}, row.endpoint)),
     },
-    { title: "Role", value: (row) => row.role, cell: (row) => badge(row.role, { down: "critical", leaderless: "critical", leader: "accent" }[row.role]) },
+    {
+      title: "Role",
+      value: (row) => [row.role, ...row.conditions].join(", "),
+      cell: (row) => h("div.badges", {},
+        badge(row.role, { down: "critical", leaderless: "critical", leader: "accent" }[row.role]),
+        row.conditions.map((condition) => badge(condition, condition === "slow" ? "warning" : "critical")),
+        hasPriorities && row.leaderPriority !== null && badge(`priority ${row.leaderPriority}`)),
+    },
     { title: "Software", value: (row) => row.software },
     marked("lag", figure("Lag", (row) => row.lag, number, "entries")),
     marked("slow-disk", figure("Fsync p99", (row) => row.fsyncP99Ms, duration, "ms")),
-    figure("Commit p99", (row) => row.commitP99Ms, duration, "ms"),
+    marked("slow-commit", figure("Commit p99", (row) => row.commitP99Ms, duration, "ms")),
     marked("slow-network", figure("Round trip", (row) => row.roundTripMs, duration, "ms")),
-    figure("Memory", (row) => row.memoryBytes, bytes, "bytes"),
+    marked("memory", {
+      ...figure("Memory", memory, bytes, "bytes"),
+      cell: (row) => [bytes(memory(row)), row.memoryLimitBytes !== null && ` of ${bytes(row.memoryLimitBytes)}`],
+    }),
     { title: "Quota used", style: "number", value: share, cell: (row) => [percent(share(row)), share(row) !== null && bar(share(row) ?? 0, severity("quota", row))] },
-  ]);
+  ], { controls: h("small", {}, seconds > 0 && `p99 of the last ${seconds} s; round trips of up to a minute`) });
 }
 
 /** @type {(health: Health, charts: Charts) => Child} */
@@ -79,7 +94,7 @@ function lines({ members }, charts) {
   const named = (all) => all.map((values, place) => ({ name: members[place].name, values }));
   return h("div.pair", {},
     chart("Calls per second", charts.timesMs, named(charts.requestsPerSecond), number),
-    chart("Log fsync, p99", charts.timesMs, named(charts.fsyncP99Ms), duration),
-    chart("Database commit, p99", charts.timesMs, named(charts.commitP99Ms), duration),
+    chart("Log fsync, p99 over 10 s", charts.timesMs, named(charts.fsyncP99Ms), duration),
+    chart("Database commit, p99 over 10 s", charts.timesMs, named(charts.commitP99Ms), duration),
     chart("Size that the quota counts", charts.timesMs, named(charts.usedBytes), bytes));
 }

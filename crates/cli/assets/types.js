@@ -8,7 +8,8 @@
  * @typedef {number | null} Figure Null is unknown, not zero.
  *
  * @typedef {{id: string, name: string, endpoint: string, role: string, software: ?string, lag: Figure, requestsPerSecond: Figure,
- *   fsyncP99Ms: Figure, commitP99Ms: Figure, roundTripMs: Figure, usedBytes: Figure, quotaBytes: Figure, memoryBytes: Figure, keys: Figure}} Member
+ *   fsyncP99Ms: Figure, commitP99Ms: Figure, roundTripMs: Figure, usedBytes: Figure, quotaBytes: Figure, memoryBytes: Figure, keys: Figure,
+ *   conditions: string[], periodSeconds: Figure, memoryUsedBytes: Figure, memoryLimitBytes: Figure, leaderPriority: Figure}} Member
  * @typedef {{rule: string, severity: string, members: string[], text: string, remedy: string, command: ?string}} Finding
  * @typedef {{summary: string, cluster: ?string, revision: ?string, members: Member[], findings: Finding[], notes: string[]}} Health
  * @typedef {{timesMs: number[]} & Record<"requestsPerSecond" | "fsyncP99Ms" | "commitP99Ms" | "usedBytes", Figure[][]>} Charts

@@ -2,21 +2,26 @@
 
 use std::ffi::OsString;
 
+use client::Code;
 use proto::etcdserverpb::{
-    MemberListResponse, MemberPromoteResponse, MemberRemoveResponse, MemberUpdateResponse,
+    Member, MemberListResponse, MemberPromoteResponse, MemberRemoveResponse, MemberUpdateResponse,
 };
 
 use super::MAINTENANCE;
 use super::context::Context;
 use super::get::is_serializable;
 use crate::command::{Command, Flag, Invocation, Kind, run};
-use crate::exit::Failure;
+use crate::exit::{ERROR, Failure};
 use crate::go;
 use crate::printer::{MemberAdded, MemberChanged};
 
 const CONSISTENCY: Flag =
     Flag::with("consistency", Kind::String, "l", "Linearizable(l) or Serializable(s)");
 const LEARNER: Flag = Flag::switch("learner", "indicates if the new member is raft learner");
+const PROMOTE: Flag = Flag::switch(
+    "promote",
+    "the new member is a learner that promotes itself when it has caught up",
+);
 const NEW_PEER_URLS: Flag =
     Flag::text("peer-urls", "comma separated peer URLs for the new member.");
 const UPDATED_PEER_URLS: Flag =
@@ -26,6 +31,10 @@ const LIST_HELP: &str = "When --write-out is set to simple, this command prints 
      each endpoint.\nThe items in the lists are ID, Status, Name, Peer Addrs, Client Addrs, Is \
      Learner.\n";
 
+const REPLACE_HELP: &str = "Removes the member, and adds a learner with its peer URLs that promotes itself when it has caught \
+     up.\nA member with --auto-repair=full moves its data aside and takes that place by itself; with authentication \
+     enabled, that needs --peer-client-cert-auth. Start any other with an empty data directory and the printed settings.\n";
+
 /// The command.
 pub(super) const MEMBER: Command = Command {
     usage: "member <subcommand>",
@@ -34,7 +43,7 @@ pub(super) const MEMBER: Command = Command {
     group: MAINTENANCE,
     children: &[
         Command::leaf("add <memberName> [options]", "Adds a member into the cluster", run!(add))
-            .flags(&[LEARNER, NEW_PEER_URLS]),
+            .flags(&[LEARNER, NEW_PEER_URLS, PROMOTE]),
         Command::leaf("list", "Lists all members in the cluster", run!(list))
             .long(LIST_HELP)
             .flags(&[CONSISTENCY]),
@@ -45,6 +54,12 @@ pub(super) const MEMBER: Command = Command {
         )
         .long("Promotes a non-voting learner member to a voting one in the cluster.\n"),
         Command::leaf("remove <memberID>", "Removes a member from the cluster", run!(remove)),
+        Command::leaf(
+            "replace <memberName|memberID>",
+            "Replaces a member by a new one with its URLs",
+            run!(replace),
+        )
+        .long(REPLACE_HELP),
         Command::leaf(
             "update <memberID> [options]",
             "Updates a member in the cluster",
@@ -72,8 +87,80 @@ async fn add(invocation: Invocation) -> Result<(), Failure> {
     let is_learner = invocation.values.bool(&LEARNER);
     let context = Context::new(&invocation)?;
     let client = context.hurried_client().await?;
-    let answer = client.member_add(split(peer_urls), is_learner).await?;
+    let answer = if invocation.values.bool(&PROMOTE) {
+        client.member_add_promoting(split(peer_urls)).await.map_err(needs_this_release)?
+    } else {
+        client.member_add(split(peer_urls), is_learner).await?
+    };
     context.show(&MemberAdded { answer, name: &name, peer_urls })
+}
+
+async fn replace(invocation: Invocation) -> Result<(), Failure> {
+    let [text] = invocation.texts("member name or ID is not provided")?;
+    let context = Context::new(&invocation)?;
+    let MemberListResponse { header, members } =
+        context.hurried_client().await?.member_list(true).await?;
+    let id = go::parse_unsigned_hex(&text).ok();
+    let is_named = |member: &&Member| {
+        (!member.name.is_empty() && member.name == text) || Some(member.id) == id
+    };
+    let old = match members.iter().filter(is_named).collect::<Vec<_>>()[..] {
+        [old] => old,
+        [] => {
+            return Err(Failure::new(
+                ERROR,
+                format!("no member has the name or ID {text:?}; see `member list`"),
+            ));
+        }
+        _ => {
+            return Err(Failure::new(
+                ERROR,
+                format!("several members have the name {text:?}; give the ID"),
+            ));
+        }
+    };
+    // A member cannot add its own successor. The given endpoints come first, because advertised ones may not be reachable.
+    let others = members
+        .iter()
+        .filter(|it| it.id != old.id && !it.is_learner)
+        .flat_map(|it| it.client_urls.clone());
+    let mut endpoints = context.endpoints(false).await?;
+    endpoints.retain(|_| header.is_some_and(|header| header.member_id != old.id));
+    endpoints.extend(others);
+    let mut failure = Failure::new(ERROR, "no other voter has started");
+    for endpoint in endpoints {
+        let status = context.ask(&endpoint, async |client| client.status().await).await?;
+        if !status.is_ok_and(|status| {
+            !status.is_learner && status.header.is_some_and(|it| it.member_id != old.id)
+        }) {
+            failure = Failure::new(ERROR, "no other voter answers");
+            continue;
+        }
+        match context.ask(&endpoint, async |client| client.member_replace(old.id).await).await? {
+            Ok(answer) => {
+                return context.show(&MemberAdded {
+                    answer,
+                    name: &old.name,
+                    peer_urls: &old.peer_urls.join(","),
+                });
+            }
+            Err(error) if error.code() == Some(Code::Unimplemented) => {
+                failure = needs_this_release(error)
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(failure)
+}
+
+fn needs_this_release(error: client::Error) -> Failure {
+    if error.code() != Some(Code::Unimplemented) {
+        return error.into();
+    }
+    Failure::new(
+        ERROR,
+        "nothing was changed: etcd and earlier releases have no learners that promote themselves; use `member add --learner` and `member promote`",
+    )
 }
 
 async fn remove(invocation: Invocation) -> Result<(), Failure> {

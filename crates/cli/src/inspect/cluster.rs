@@ -14,7 +14,7 @@ use proto::etcdserverpb::{self as pb, StatusResponse};
 use proto::quoratepb::InfoResponse;
 
 use super::Problem;
-use super::metrics::{LIVE_BYTES, Metrics};
+use super::metrics::{self, Metrics};
 use super::name::escaped;
 use crate::command::Invocation;
 use crate::ctl::global::Context;
@@ -60,6 +60,7 @@ pub(crate) struct Member {
 #[derive(Debug, Clone)]
 pub(crate) struct Reading {
     pub(super) endpoint: String,
+    pub(super) time_ms: i64,
     pub(super) status: StatusResponse,
     /// Empty if they cannot be read.
     pub(super) metrics: Metrics,
@@ -163,10 +164,7 @@ impl Cluster {
         if let Some(client) = self.clients.borrow().get(&endpoints) {
             return Ok(client.clone());
         }
-        let client = Client::open(client::Config {
-            endpoints: endpoints.clone(),
-            ..self.context.config.clone()
-        })?;
+        let client = self.open(endpoints.clone())?;
         Box::pin(client.log_in(self.timeout())).await.map_err(|error| match error.code() {
             Some(Code::InvalidArgument) => error.into(),
             _ => Problem(format!(
@@ -176,6 +174,10 @@ impl Cluster {
         })?;
         self.clients.borrow_mut().insert(endpoints, client.clone());
         Ok(client)
+    }
+
+    fn open(&self, endpoints: Vec<String>) -> Result<Client, client::Error> {
+        Client::open(client::Config { endpoints, ..self.context.config.clone() })
     }
 
     async fn ask_everywhere(&self) -> Result<Survey, Problem> {
@@ -213,11 +215,15 @@ impl Cluster {
             }
         }
         if listed.is_empty() {
-            let cause = |answer: &Probed| {
-                answer.as_ref().err().map_or_else(
-                    || "it does not list the members".to_owned(),
-                    |cause| cause.0.clone(),
-                )
+            let cause = |answer: &Probed| match answer {
+                Ok((reading, _)) if reading.is_stalled() => {
+                    "its disk is stalled; add other members to --endpoints".to_owned()
+                }
+                Ok((reading, _)) if reading.shedding().is_some() => {
+                    "it is cut off; add other members to --endpoints".to_owned()
+                }
+                Ok(_) => "it does not list the members".to_owned(),
+                Err(cause) => cause.0.clone(),
             };
             let causes: Vec<_> = probed
                 .iter()
@@ -238,17 +244,40 @@ impl Cluster {
     }
 
     async fn probe(&self, endpoint: &str) -> Probed {
+        match Box::pin(self.ask(endpoint)).await {
+            Err(why) if self.context.config.credentials.is_some() => {
+                Ok((self.read_without_login(endpoint).await.ok_or(why)?, Vec::new()))
+            }
+            answer => answer,
+        }
+    }
+
+    /// A member that is stalled or sheds its clients takes no login, but its metrics need none. Returns `None` for others.
+    async fn read_without_login(&self, endpoint: &str) -> Option<Reading> {
+        let client = self.open(vec![endpoint.to_owned()]).ok()?.with_timeout(self.timeout() / 4);
+        let page = page::get(&self.context, &client, endpoint, "/metrics").await.ok()?;
+        let metrics = Metrics::parse(&page);
+        let reading = Reading {
+            endpoint: endpoint.to_owned(),
+            time_ms: jiff::Timestamp::now().as_millisecond(),
+            status: metrics.status()?,
+            metrics,
+            info: Err(Problem("it takes no login now".to_owned())),
+            is_auth_enabled: None,
+        };
+        (reading.is_stalled() || reading.shedding().is_some()).then_some(reading)
+    }
+
+    async fn ask(&self, endpoint: &str) -> Probed {
         let client = self.client(vec![endpoint.to_owned()]).await?.with_timeout(self.timeout());
         let status = client.status().await?;
+        let time_ms = jiff::Timestamp::now().as_millisecond();
         let metrics = page::get(&self.context, &client, endpoint, "/metrics");
         let (list, metrics, info) =
             tokio::join!(client.member_list(false), metrics, client.inspect_info());
         let metrics = Metrics::parse(&metrics.unwrap_or_default());
         let info = info.map_err(|error| match error.code() {
-            Some(Code::Unimplemented) if metrics.get(LIVE_BYTES).is_some() => {
-                Problem("this needs a newer Quorate".to_owned())
-            }
-            Some(Code::Unimplemented) => Problem("etcd does not report this".to_owned()),
+            Some(Code::Unimplemented) => Problem(metrics.why_unsupported().to_owned()),
             Some(Code::PermissionDenied) => Problem("this needs the role root".to_owned()),
             _ => error.into(),
         });
@@ -266,8 +295,14 @@ impl Cluster {
                 client.range(read).await.ok().map(|_response| false)
             }
         };
-        let reading =
-            Reading { endpoint: endpoint.to_owned(), status, metrics, info, is_auth_enabled };
+        let reading = Reading {
+            endpoint: endpoint.to_owned(),
+            time_ms,
+            status,
+            metrics,
+            info,
+            is_auth_enabled,
+        };
         let list = list.map(|list| list.members).unwrap_or_default();
         if !list.is_empty() && list.iter().all(|member| member.id != reading.id()) {
             return Err(Problem(
@@ -321,13 +356,23 @@ impl Survey {
         self.members.iter().filter_map(|member| Some((member, member.reading.as_ref().ok()?)))
     }
 
-    /// Returns those that are up, without the ones that are cut off from the leader.
+    /// Returns those that are up, without the ones that are cut off from the leader or shed their clients.
     pub(super) fn connected(&self) -> impl Iterator<Item = (&Member, &Reading)> + Clone {
-        self.up().filter(|(member, _)| !(member.is_leaderless() && self.has_leader()))
+        self.up().filter(|(member, reading)| {
+            reading.shedding().is_none() && !(member.is_leaderless() && self.has_leader())
+        })
+    }
+
+    pub(super) fn committed(&self) -> Option<u64> {
+        self.up().map(|(_, reading)| reading.status.raft_index).max()
     }
 
     pub(super) fn has_leader(&self) -> bool {
-        self.up().any(|(_, reading)| reading.status.leader != 0)
+        // A learner has no election timeout, and names its last leader for ever.
+        let has_voter = self.up().any(|(member, _)| !member.listed.is_learner);
+        self.up().any(|(member, reading)| {
+            reading.status.leader != 0 && !(has_voter && member.listed.is_learner)
+        })
     }
 
     pub(super) fn reading(&self, id: u64) -> Option<&Reading> {
@@ -359,5 +404,23 @@ impl Reading {
 
     pub(super) fn revision(&self) -> i64 {
         self.status.header.unwrap_or_default().revision
+    }
+
+    /// Returns how the member rates its disk: `healthy`, `slow` or `stalled`.
+    pub(super) fn health(&self) -> Option<&str> {
+        self.metrics.active(metrics::HEALTH, "state").next()
+    }
+
+    pub(super) fn is_stalled(&self) -> bool {
+        self.health() == Some("stalled")
+    }
+
+    /// Returns why the member sends its clients to others: `stalled` or `cut_off`.
+    pub(super) fn shedding(&self) -> Option<&str> {
+        self.metrics.active(metrics::SHEDDING, "reason").next()
+    }
+
+    pub(super) fn is_short_of_memory(&self) -> bool {
+        self.metrics.get(metrics::MEMORY_PRESSURE) > Some(0.0)
     }
 }

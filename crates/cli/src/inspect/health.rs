@@ -5,13 +5,14 @@ use std::rc::Rc;
 use serde::Serialize;
 
 use super::cluster::{Cluster, Member, Reading, Survey};
-use super::metrics::{self, Metrics};
+use super::metrics::{self, Quantile};
 use super::name::{Revision, escaped};
 use super::rules::{self, Finding};
 
-/// The period of percentiles in the table and the rules, and that in charts.
-const WINDOW_MS: i64 = 60_000;
-const CHART_WINDOW_MS: i64 = 10_000;
+/// The period of rates and percentiles. In a longer one, earlier fast syncs would hide a disk that has become slow.
+pub(super) const WINDOW_MS: i64 = 10_000;
+/// The period of round trips, which members measure rarely.
+const LONG_WINDOW_MS: i64 = 60_000;
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -32,6 +33,8 @@ pub(crate) struct MemberHealth {
     pub(crate) endpoint: String,
     /// `leader`, `follower`, `learner`, `leaderless` or `down`.
     pub(crate) role: &'static str,
+    /// Any of `stalled`, `slow`, `short of memory` and `sheds clients`.
+    pub(crate) conditions: Vec<&'static str>,
     pub(crate) software: Option<String>,
     #[serde(flatten)]
     pub(crate) figures: Figures,
@@ -42,14 +45,22 @@ pub(crate) struct MemberHealth {
 pub(crate) struct Figures {
     /// Committed entries that it has not applied.
     pub(crate) lag: Option<u64>,
+    /// The time that the rate and the percentiles cover.
+    pub(crate) period_seconds: Option<f64>,
     pub(crate) requests_per_second: Option<f64>,
     pub(crate) fsync_p99_ms: Option<f64>,
+    /// Of the last 7 syncs, which an idle member has too.
+    pub(crate) fsync_median_ms: Option<f64>,
     pub(crate) commit_p99_ms: Option<f64>,
     pub(crate) round_trip_ms: Option<f64>,
     /// What the quota counts: live data in Quorate, the file in etcd.
     pub(crate) used_bytes: Option<f64>,
     pub(crate) quota_bytes: Option<f64>,
     pub(crate) memory_bytes: Option<f64>,
+    /// What the limit counts.
+    pub(crate) memory_used_bytes: Option<f64>,
+    pub(crate) memory_limit_bytes: Option<f64>,
+    pub(crate) leader_priority: Option<f64>,
     pub(crate) keys: Option<f64>,
 }
 
@@ -80,6 +91,11 @@ impl Cluster {
         Moment::last_of(&surveys).health()
     }
 
+    /// Returns whether a further survey could decide a rule.
+    pub(crate) fn is_undecided(&self) -> bool {
+        rules::is_undecided(Moment::last_of(&self.surveys()))
+    }
+
     pub(crate) fn charts(&self) -> Charts {
         let surveys = self.surveys();
         let lines = |figure: &dyn Fn(Moment<'_>, &Reading) -> Option<f64>| {
@@ -92,16 +108,7 @@ impl Cluster {
             };
             Moment::last_of(&surveys).now.members.iter().map(line).collect()
         };
-        let p99 = |name| {
-            lines(&|moment, reading| {
-                reading.metrics.quantile(
-                    &moment.earlier(reading, CHART_WINDOW_MS)?.1.metrics,
-                    name,
-                    0.99,
-                    1.0,
-                )
-            })
-        };
+        let p99 = |name| lines(&|moment, reading| Some(moment.p99(reading, name)?.ms));
         Charts {
             times_ms: surveys.iter().map(|survey| survey.time_ms).collect(),
             requests_per_second: lines(&|moment, reading| moment.rate(reading)),
@@ -120,19 +127,24 @@ impl<'a> Moment<'a> {
 
     pub(super) fn health(self) -> Health {
         let up = self.now.up().map(|(_, reading)| reading);
+        let sick = self.now.up().filter_map(|(member, reading)| {
+            let is_refusing = reading.is_stalled() || reading.is_short_of_memory();
+            is_refusing.then(|| format!("{} is {}", member.name(), conditions(reading)[0]))
+        });
         Health {
-            summary: self.summary(),
+            summary: [self.summary()].into_iter().chain(sick).collect::<Vec<_>>().join("; "),
             cluster: up
                 .clone()
-                .find_map(|reading| Some(format!("{:x}", reading.status.header?.cluster_id))),
+                .find_map(|reading| reading.status.header.filter(|header| header.cluster_id != 0))
+                .map(|header| format!("{:x}", header.cluster_id)),
             revision: up.map(|reading| Revision(reading.revision())).max(),
             members: self.now.members.iter().map(|member| self.member(member)).collect(),
             findings: rules::findings(self),
-            notes: self.now.up().flat_map(notes).flatten().collect(),
+            notes: rules::notes(self),
         }
     }
 
-    /// Returns how many voters there are, and how many of them answer and are not cut off.
+    /// Returns how many voters there are, and how many of them answer, and are neither cut off nor shedding.
     pub(super) fn voters(self) -> (usize, usize) {
         let voters = self.now.members.iter().filter(|member| !member.listed.is_learner);
         (
@@ -143,15 +155,23 @@ impl<'a> Moment<'a> {
 
     fn summary(self) -> String {
         let (voters, up) = self.voters();
+        let stalled = self
+            .now
+            .connected()
+            .filter(|(member, reading)| !member.listed.is_learner && reading.is_stalled())
+            .count();
         let outlook = match up.checked_sub(voters / 2 + 1) {
             None if up == 0 => return "No voter reports its state".to_owned(),
             None if self.now.has_leader() => "the others cannot be reached from here".to_owned(),
             None => "the cluster has no quorum".to_owned(),
             Some(_) if !self.now.has_leader() => "there is no leader".to_owned(),
             Some(0) if voters == 1 => return "The only voter is up".to_owned(),
-            Some(0) => "one more failure stops the cluster".to_owned(),
-            Some(1) => "one may fail".to_owned(),
-            Some(spare) => format!("{spare} may fail"),
+            Some(spare) => match spare.checked_sub(stalled) {
+                None => "writes wait for a disk".to_owned(),
+                Some(0) => "one more failure stops the cluster".to_owned(),
+                Some(1) => "one may fail".to_owned(),
+                Some(spare) => format!("{spare} may fail"),
+            },
         };
         format!("{up} of {voters} voters {} up; {outlook}", if up == 1 { "is" } else { "are" })
     }
@@ -171,6 +191,7 @@ impl<'a> Moment<'a> {
                 Some(reading) if reading.status.leader == member.listed.id => "leader",
                 Some(_) => "follower",
             },
+            conditions: reading.map(conditions).unwrap_or_default(),
             software: reading.map(|reading| match &reading.info {
                 Ok(info) => format!("Quorate {}", escaped(info.version.as_bytes())),
                 Err(_) if is_quorate(reading) => "Quorate".to_owned(),
@@ -181,42 +202,50 @@ impl<'a> Moment<'a> {
     }
 
     pub(super) fn figures(self, reading: &Reading) -> Figures {
-        let (metrics, start) = (&reading.metrics, Metrics::default());
-        let earlier =
-            self.earlier(reading, WINDOW_MS).map_or(&start, |(_, earlier)| &earlier.metrics);
-        let committed = self.now.up().map(|(_, other)| other.status.raft_index).max();
+        let (metrics, committed) = (&reading.metrics, self.now.committed());
         // etcd before 3.6 has it only as a metric.
         let quota = [Some(reading.status.db_size_quota as f64), metrics.get(metrics::QUOTA)];
         Figures {
             lag: committed.map(|index| index.saturating_sub(reading.status.raft_applied_index)),
+            period_seconds: self.earlier(reading, WINDOW_MS).map(|(seconds, _)| seconds),
             requests_per_second: self.rate(reading),
-            fsync_p99_ms: metrics.p99(earlier, metrics::FSYNC),
-            commit_p99_ms: metrics.p99(earlier, metrics::COMMIT),
-            // Members measure it only every few seconds.
-            round_trip_ms: [earlier, &start]
-                .into_iter()
-                .find_map(|since| metrics.quantile(since, metrics::ROUND_TRIP, 0.5, 2.0)),
+            fsync_p99_ms: self.p99(reading, metrics::FSYNC).map(|p99| p99.ms),
+            fsync_median_ms: metrics.get(metrics::SYNC_MEDIAN).map(|seconds| 1000.0 * seconds),
+            commit_p99_ms: self.p99(reading, metrics::COMMIT).map(|p99| p99.ms),
+            round_trip_ms: self.round_trip(reading).map(|median| median.ms),
             used_bytes: Some(used_bytes(reading)),
             quota_bytes: quota.into_iter().flatten().find(|bytes| *bytes > 0.0),
             memory_bytes: metrics.get(metrics::MEMORY),
+            memory_used_bytes: metrics.get(metrics::MEMORY_USED),
+            memory_limit_bytes: metrics.get(metrics::MEMORY_LIMIT),
+            leader_priority: metrics.get(metrics::PRIORITY),
             keys: metrics.get(metrics::KEYS),
         }
     }
 
-    /// Returns the oldest reading of the same member within `window_ms`, with its age in seconds.
+    /// Returns the oldest reading of the same process within `window_ms`, with its age in seconds.
     pub(super) fn earlier(self, reading: &Reading, window_ms: i64) -> Option<(f64, &'a Reading)> {
-        let first =
-            self.before.partition_point(|survey| self.now.time_ms - survey.time_ms > window_ms);
-        self.before[first..].iter().find_map(|survey| {
-            Some((
-                (self.now.time_ms - survey.time_ms) as f64 / 1000.0,
-                survey.reading(reading.id())?,
-            ))
-        })
+        let age_ms = |survey: &Rc<Survey>| self.now.time_ms - survey.time_ms;
+        // A member that does not answer can make one survey longer than the window.
+        let window_ms = window_ms.max(age_ms(self.before.last()?).min(LONG_WINDOW_MS));
+        let first = self.before.partition_point(|survey| age_ms(survey) > window_ms);
+        let mut readings =
+            self.before[first..].iter().filter_map(|survey| survey.reading(reading.id()));
+        let earlier = readings.find(|earlier| reading.metrics.continues(&earlier.metrics))?;
+        Some(((reading.time_ms - earlier.time_ms) as f64 / 1000.0, earlier))
+    }
+
+    pub(super) fn p99(self, reading: &Reading, histogram: &'static str) -> Option<Quantile> {
+        reading.metrics.quantile(&self.earlier(reading, WINDOW_MS)?.1.metrics, histogram, 0.99)
+    }
+
+    pub(super) fn round_trip(self, reading: &Reading) -> Option<Quantile> {
+        let (_, earlier) = self.earlier(reading, LONG_WINDOW_MS)?;
+        reading.metrics.quantile(&earlier.metrics, metrics::ROUND_TRIP, 0.5)
     }
 
     fn rate(self, reading: &Reading) -> Option<f64> {
-        let (seconds, earlier) = self.earlier(reading, CHART_WINDOW_MS)?;
+        let (seconds, earlier) = self.earlier(reading, WINDOW_MS)?;
         Some(reading.metrics.growth(&earlier.metrics, metrics::MESSAGES)? / seconds)
     }
 }
@@ -231,10 +260,13 @@ fn used_bytes(reading: &Reading) -> f64 {
     reading.metrics.get(metrics::LIVE_BYTES).unwrap_or(size as f64)
 }
 
-fn notes((member, reading): (&Member, &Reading)) -> [Option<String>; 2] {
-    let name = member.name();
-    [
-        reading.metrics.get(metrics::KEYS).is_none().then(|| format!("Disk, network, watchers and backup of {name} are not checked: its client port does not serve /metrics.")),
-        reading.info.as_ref().err().map(|why| format!("Certificates and settings of {name} are not checked: {}.", why.0)),
-    ]
+/// Returns the gravest first.
+fn conditions(reading: &Reading) -> Vec<&'static str> {
+    let all = [
+        reading.is_stalled().then_some("stalled"),
+        reading.is_short_of_memory().then_some("short of memory"),
+        reading.shedding().map(|_| "sheds clients"),
+        (reading.health() == Some("slow")).then_some("slow"),
+    ];
+    all.into_iter().flatten().collect()
 }

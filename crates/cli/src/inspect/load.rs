@@ -4,8 +4,9 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
-use proto::quoratepb::{LoadRequest, LoadResponse, LoadRow, WatchersRow};
+use proto::quoratepb::{LoadRequest, LoadResponse, LoadRow, NotedCall, WatchersRow};
 use serde::{Deserialize, Serialize};
 
 use super::Problem;
@@ -89,19 +90,21 @@ impl Cluster {
         }
         let mut notes: Vec<String> = missing.iter().map(|why| format!("Without {why}.")).collect();
         let (mut loads, mut watchers, mut slow) = (Vec::new(), BTreeMap::new(), Vec::new());
-        for (member, (load, census, noted)) in answers {
+        for (member, (load, census, mut noted)) in answers {
             if load.period_ms / 1000 < query.seconds.into() {
                 notes.push(format!("{member} has run for only {} s.", load.period_ms / 1000));
             }
             add_watchers(&mut watchers, census.total.unwrap_or_default(), &census.clients);
+            noted.slow.retain(|call| matches(&request, call));
             slow.push((member, noted.slow));
             loads.push(load);
         }
         if loads.iter().any(|load| load.is_approximate) {
             notes.push("The filter is approximate: members keep the 200 largest combinations, and of each key only its first three folders.".to_owned());
         }
-        let mut watchers: Vec<Watchers> =
-            watchers.into_values().filter(|row| row.streams > 0).collect();
+        let is_shown =
+            |row: &Watchers| row.streams > 0 && has_matching_client(&request, &loads, row);
+        let mut watchers: Vec<Watchers> = watchers.into_values().filter(is_shown).collect();
         watchers.sort_by_key(|row| Reverse((row.stalled, row.count)));
         let windows = loads.iter().map(|load| load.window_requests.len()).max().unwrap_or_default();
         let rate = |window: usize| {
@@ -127,6 +130,27 @@ impl Cluster {
             notes,
         })
     }
+}
+
+/// Returns whether a slow call passes the filters.
+fn matches(filters: &LoadRequest, call: &NotedCall) -> bool {
+    // Calls are counted without the client's port.
+    let address = call.client.parse::<SocketAddr>().map(|address| address.ip().to_canonical());
+    let client = address.map_or_else(|_no_port| call.client.clone(), |address| address.to_string());
+    let method = call.method.as_bytes();
+    filters.client.as_ref().is_none_or(|wanted| *wanted == client)
+        && filters.user.as_ref().is_none_or(|wanted| *wanted == call.user)
+        && filters.method.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(method))
+        && filters.prefix.as_ref().is_none_or(|wanted| call.first_key.starts_with(wanted))
+}
+
+/// Members count watchers by client only, so the other filters select the clients whose calls pass them.
+fn has_matching_client(filters: &LoadRequest, loads: &[LoadResponse], row: &Watchers) -> bool {
+    let is_client = |name: &[u8]| row.client.as_deref() == Some(&*escaped(name));
+    if filters.user.is_none() && filters.method.is_none() && filters.prefix.is_none() {
+        return filters.client.as_deref().is_none_or(is_client);
+    }
+    loads.iter().flat_map(|load| &load.clients).any(|client| is_client(&client.name))
 }
 
 /// Adds one kind of rows up, the busiest first and the rest last.
@@ -203,4 +227,37 @@ fn add_watchers(
         rest.queued_bytes = rest.queued_bytes.saturating_sub(row.queued_bytes);
     }
     add(None, &rest);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_filter_applies_to_slow_calls_and_to_watchers() {
+        let call = NotedCall {
+            client: "[::1]:4711".to_owned(),
+            user: "u".into(),
+            method: "Txn".to_owned(),
+            first_key: "/registry/leases/a".into(),
+            ..NotedCall::default()
+        };
+        let filters = |field: usize, name: &'static str| {
+            let [client, user, method, prefix] =
+                [0, 1, 2, 3].map(|number| (number == field).then(|| name.into()));
+            LoadRequest { seconds: 60, client, user, method, prefix }
+        };
+        let row = Watchers { client: Some("::1".to_owned()), ..Watchers::default() };
+        let clients = vec![LoadRow { name: "::1".into(), ..LoadRow::default() }];
+        let loads = [LoadResponse { clients, ..LoadResponse::default() }];
+        let names =
+            [("::1", "::2"), ("u", "v"), ("txn", "Range"), ("/registry/", "/registry/pods/")];
+        for (field, (own, other)) in names.into_iter().enumerate() {
+            assert!(
+                matches(&filters(field, own), &call) && !matches(&filters(field, other), &call)
+            );
+            assert!(has_matching_client(&filters(field, own), &loads, &row), "{own}");
+            assert!(!has_matching_client(&filters(field, other), &[], &row), "{other}");
+        }
+    }
 }

@@ -1,99 +1,185 @@
-//! The few of a member's metrics that reports need. etcd has the same names.
+//! The few of a member's metrics that reports need. etcd has those without the prefix `quorate_`.
 
 use std::collections::BTreeMap;
 
-/// Fewer observations say nothing about a percentile.
-const OBSERVATIONS_MIN: f64 = 100.0;
+use proto::etcdserverpb::{ResponseHeader, StatusResponse};
 
-pub(super) const FSYNC: &str = "etcd_disk_wal_fsync_duration_seconds_bucket";
-pub(super) const COMMIT: &str = "etcd_disk_backend_commit_duration_seconds_bucket";
-pub(super) const ROUND_TRIP: &str = "etcd_network_peer_round_trip_time_seconds_bucket";
-pub(super) const MESSAGES: &str = "grpc_server_msg_received_total";
-pub(super) const LEADER_CHANGES: &str = "etcd_server_leader_changes_seen_total";
-pub(super) const SLOW_WATCHERS: &str = "etcd_debugging_mvcc_slow_watcher_total";
-pub(super) const KEYS: &str = "etcd_debugging_mvcc_keys_total";
-pub(super) const COMPACTED: &str = "etcd_debugging_mvcc_compact_revision";
-pub(super) const QUOTA: &str = "etcd_server_quota_backend_bytes";
-pub(super) const STARTED: &str = "process_start_time_seconds";
-pub(super) const MEMORY: &str = "process_resident_memory_bytes";
-pub(super) const LIVE_BYTES: &str = "quorate_store_live_bytes";
-pub(super) const BACKUP: &str = "quorate_backup_confirmed_timestamp_seconds";
+/// Defines a constant for each name, and a list of them.
+macro_rules! names {
+    ($list:ident: $($constant:ident = $name:literal,)+) => {
+        $(pub(super) const $constant: &str = $name;)+
+        const $list: &[&str] = &[$($constant),+];
+    };
+}
 
-const NAMES: [&str; 13] = [
-    FSYNC,
-    COMMIT,
-    ROUND_TRIP,
-    MESSAGES,
-    LEADER_CHANGES,
-    SLOW_WATCHERS,
-    KEYS,
-    COMPACTED,
-    QUOTA,
-    STARTED,
-    MEMORY,
-    LIVE_BYTES,
-    BACKUP,
-];
+names! { SUMMED:
+    FSYNC = "etcd_disk_wal_fsync_duration_seconds_bucket",
+    COMMIT = "etcd_disk_backend_commit_duration_seconds_bucket",
+    ROUND_TRIP = "etcd_network_peer_round_trip_time_seconds_bucket",
+    MESSAGES = "grpc_server_msg_received_total",
+    HAS_LEADER = "etcd_server_has_leader",
+    IS_LEADER = "etcd_server_is_leader",
+    IS_LEARNER = "etcd_server_is_learner",
+    LEADER_CHANGES = "etcd_server_leader_changes_seen_total",
+    PENDING = "etcd_server_proposals_pending",
+    APPLIED = "etcd_server_proposals_applied_total",
+    SLOW_WATCHERS = "etcd_debugging_mvcc_slow_watcher_total",
+    KEYS = "etcd_debugging_mvcc_keys_total",
+    COMPACTED = "etcd_debugging_mvcc_compact_revision",
+    QUOTA = "etcd_server_quota_backend_bytes",
+    STARTED = "process_start_time_seconds",
+    MEMORY = "process_resident_memory_bytes",
+    DESCRIPTORS = "process_open_fds",
+    DESCRIPTORS_MAX = "process_max_fds",
+    LIVE_BYTES = "quorate_store_live_bytes",
+    BACKUP = "quorate_backup_confirmed_timestamp_seconds",
+    MEMORY_USED = "quorate_memory_used_bytes",
+    MEMORY_LIMIT = "quorate_memory_limit_bytes",
+    MEMORY_PRESSURE = "quorate_memory_pressure",
+    CONNECTIONS = "quorate_client_connections",
+    CONNECTIONS_MAX = "quorate_client_connections_max",
+    QUEUE_REFUSED = "quorate_queue_refused_total",
+    QUEUE_TIMEOUTS = "quorate_queue_timeouts_total",
+    READ_FAULTS = "quorate_read_faults_total",
+    SCRUB_FAILURES = "quorate_scrub_failures_total",
+    OLDEST_JOB = "quorate_disk_oldest_job_seconds",
+    SYNC_MEDIAN = "quorate_disk_sync_median_seconds",
+    PRIORITY = "quorate_leader_priority",
+}
 
-/// Sums over all labels, by name and by the bits of a bucket's bound, which ascend with it.
+names! { LABELED:
+    ID = "etcd_server_id",
+    ACTIVE_PEERS = "etcd_network_active_peers",
+    DISK_AVAILABLE = "quorate_disk_available_bytes",
+    HEALTH = "quorate_member_health",
+    SHEDDING = "quorate_member_shedding",
+    HANDOVER_AGE = "quorate_leader_last_handover_age_seconds",
+    REPAIRS = "quorate_repair_timestamp_seconds",
+}
+
 #[derive(Debug, Default, Clone)]
-pub(crate) struct Metrics(BTreeMap<(&'static str, u64), f64>);
+pub(crate) struct Metrics {
+    /// Sums over all labels, by name and by the bits of a bucket's bound, which ascend with it.
+    sums: BTreeMap<(&'static str, u64), f64>,
+    /// The name, the labels as text, and the value.
+    series: Vec<(&'static str, String, f64)>,
+}
+
+/// A quantile of the durations that were observed between two readings.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Quantile {
+    pub(super) ms: f64,
+    /// At most the second longest duration, so that no single outlier raises it.
+    pub(super) repeated_ms: f64,
+}
 
 impl Metrics {
     pub(super) fn parse(page: &str) -> Self {
-        let sample = |line: &str| {
-            let name =
-                NAMES.into_iter().find(|name| Some(*name) == line.split(['{', ' ']).next())?;
-            let bound: f64 = line
-                .split_once("le=\"")
-                .map_or(Some(0.0), |(_, rest)| rest.split('"').next()?.parse().ok())?;
-            let value: f64 = line.rsplit(' ').next()?.parse().ok()?;
-            (!line.contains("quoratepb.Inspect")).then_some(((name, bound.to_bits()), value))
-        };
-        let mut sums = BTreeMap::new();
-        page.lines()
-            .filter_map(sample)
-            .for_each(|(key, value)| *sums.entry(key).or_default() += value);
-        Self(sums)
+        let mut metrics = Self::default();
+        for line in page.lines().filter(|line| !line.contains("quoratepb.Inspect")) {
+            let Some((series, value)) = line.rsplit_once(' ') else { continue };
+            let (name, labels) = series.split_once('{').unwrap_or((series, ""));
+            let bound = label(labels, "le").map_or(Ok(0.0), str::parse::<f64>);
+            let (Ok(bound), Ok(value)) = (bound, value.parse::<f64>()) else { continue };
+            if let Some(name) = SUMMED.iter().find(|known| **known == name) {
+                *metrics.sums.entry((name, bound.to_bits())).or_default() += value;
+            } else if let Some(name) = LABELED.iter().find(|known| **known == name) {
+                metrics.series.push((name, labels.to_owned(), value));
+            }
+        }
+        metrics
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.get(KEYS).is_none()
+    }
+
+    /// Says why the member lacks a call or a metric of this release.
+    pub(super) fn why_unsupported(&self) -> &'static str {
+        if self.get(LIVE_BYTES).is_some() {
+            "this needs a newer Quorate"
+        } else {
+            "etcd does not report this"
+        }
     }
 
     pub(super) fn get(&self, name: &'static str) -> Option<f64> {
-        self.0.get(&(name, 0)).copied()
+        self.sums.get(&(name, 0)).copied()
     }
 
-    /// Returns by how much a counter has grown; `None` after a restart.
+    /// Returns the series of `name`, each by its label `key`.
+    pub(super) fn by(
+        &self,
+        name: &'static str,
+        key: &'static str,
+    ) -> impl Iterator<Item = (&str, f64)> {
+        let series = self.series.iter().filter(move |(other, ..)| *other == name);
+        series.filter_map(move |(_, labels, value)| Some((label(labels, key)?, *value)))
+    }
+
+    /// Returns the label `key` of the series of `name` that are not 0.
+    pub(super) fn active(
+        &self,
+        name: &'static str,
+        key: &'static str,
+    ) -> impl Iterator<Item = &str> {
+        self.by(name, key).filter(|(_, value)| *value > 0.0).map(|(label, _)| label)
+    }
+
+    /// Returns the member's id, role and applied index. Metrics do not name another leader, so that has the id `u64::MAX`.
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "an index")]
+    pub(super) fn status(&self) -> Option<StatusResponse> {
+        let member_id = u64::from_str_radix(self.active(ID, "server_id").next()?, 16).ok()?;
+        let is_set = |name| self.get(name) > Some(0.0);
+        let leader = if is_set(IS_LEADER) { member_id } else { u64::MAX };
+        Some(StatusResponse {
+            header: Some(ResponseHeader { member_id, ..Default::default() }),
+            leader: if is_set(HAS_LEADER) { leader } else { 0 },
+            is_learner: is_set(IS_LEARNER),
+            raft_applied_index: self.get(APPLIED)? as u64,
+            ..Default::default()
+        })
+    }
+
+    /// Returns whether both were read from one run of a member, so that their counters can be compared.
+    pub(super) fn continues(&self, earlier: &Self) -> bool {
+        !earlier.is_empty() && self.get(STARTED) == earlier.get(STARTED)
+    }
+
+    /// Returns by how much a counter has grown.
     pub(super) fn growth(&self, earlier: &Self, name: &'static str) -> Option<f64> {
         Some(self.get(name)? - earlier.get(name)?).filter(|growth| *growth >= 0.0)
     }
 
-    /// Returns the 99th percentile since `earlier` in milliseconds, or since the start if little has happened.
-    pub(super) fn p99(&self, earlier: &Self, name: &'static str) -> Option<f64> {
-        [earlier, &Self::default()]
-            .into_iter()
-            .find_map(|since| self.quantile(since, name, 0.99, OBSERVATIONS_MIN))
-    }
-
-    /// Interpolates within a bucket, as Prometheus does.
+    /// Returns `None` if nothing was observed since `earlier`. Interpolates within a bucket, as Prometheus does.
     pub(super) fn quantile(
         &self,
         earlier: &Self,
         name: &'static str,
-        quantile: f64,
-        observations_min: f64,
-    ) -> Option<f64> {
-        let buckets = self.0.range((name, 0)..=(name, u64::MAX));
-        let buckets = buckets.map(|(key, count)| {
-            (f64::from_bits(key.1), count - earlier.0.get(key).unwrap_or(&0.0))
+        share: f64,
+    ) -> Option<Quantile> {
+        let buckets = self.sums.range((name, 0)..=(name, u64::MAX)).map(|(key, count)| {
+            (f64::from_bits(key.1), count - earlier.sums.get(key).unwrap_or(&0.0))
         });
-        let (_, total) =
-            buckets.clone().next_back().filter(|(_, total)| *total >= observations_min)?;
-        let (rank, mut low, mut below) = (quantile * total, 0.0, 0.0);
-        for (high, count) in buckets.filter(|(high, _)| high.is_finite()) {
-            if count >= rank {
-                return Some(1000.0 * (low + (high - low) * (rank - below) / (count - below)));
+        let (_, total) = buckets.clone().next_back().filter(|(_, total)| *total > 0.0)?;
+        let ms_at = |rank: f64| {
+            let (mut low, mut below) = (0.0, 0.0);
+            for (high, count) in buckets.clone().filter(|(high, _)| high.is_finite()) {
+                if count >= rank {
+                    let part = (rank - below) / f64::max(count - below, 1.0);
+                    return 1000.0 * (low + (high - low) * part);
+                }
+                (low, below) = (high, count);
             }
-            (low, below) = (high, count);
-        }
-        Some(1000.0 * low)
+            1000.0 * low
+        };
+        let rank = share * total;
+        Some(Quantile { ms: ms_at(rank), repeated_ms: ms_at(rank.min(total - 1.0)) })
     }
+}
+
+fn label<'a>(labels: &'a str, key: &str) -> Option<&'a str> {
+    labels
+        .split(',')
+        .find_map(|pair| pair.strip_prefix(key)?.strip_prefix("=\"")?.split('"').next())
 }

@@ -63,8 +63,11 @@ impl Answers {
         ] {
             answers.add(name, value);
         }
-        answers.observe(metrics::FSYNC, 0.004, 100);
-        answers.observe(metrics::ROUND_TRIP, 0.004, 100);
+        for peer in 1..=5 {
+            answers.add(&format!("{}{{Remote=\"{peer}\"}}", metrics::ACTIVE_PEERS), 1);
+        }
+        answers.observe(metrics::FSYNC, 0.004, 100_000);
+        answers.observe(metrics::ROUND_TRIP, 0.004, 100_000);
         answers
     }
 
@@ -81,10 +84,11 @@ impl Answers {
         }
     }
 
-    fn member(&self) -> Member {
+    fn member(&self, time_ms: i64) -> Member {
         let (id, problem) = (self.status.header.unwrap().member_id, || Problem("no".into()));
         let reading = Reading {
             endpoint: "10.0.0.1:2379".into(),
+            time_ms,
             status: self.status.clone(),
             metrics: Metrics::parse(&self.page.join("\n")),
             info: (!self.is_etcd).then(|| self.info.clone()).ok_or_else(problem),
@@ -97,18 +101,24 @@ impl Answers {
     }
 }
 
+/// Surveys twice. What `change` observes happens in between; all else holds for both.
 fn health(size: u64, change: impl Fn(&mut [Answers])) -> Health {
-    let mut all: Vec<_> = (1..=size).map(Answers::healthy).collect();
-    change(&mut all);
-    let survey = |time_ms| {
-        Rc::new(Survey {
-            ended: Instant::now(),
-            time_ms,
-            members: all.iter().map(Answers::member).collect(),
-            given: Vec::new(),
-        })
-    };
-    Moment::last_of(&[survey(NOW_MS - 2000), survey(NOW_MS)]).health()
+    let [mut before, mut now] =
+        [(); 2].map(|()| (1..=size).map(Answers::healthy).collect::<Vec<_>>());
+    change(&mut now);
+    for (before, now) in before.iter_mut().zip(&now) {
+        before.page.retain(|line| line.contains("_bucket"));
+        before.page.extend(now.page.iter().filter(|line| !line.contains("_bucket")).cloned());
+    }
+    between(&before, &now)
+}
+
+fn between(before: &[Answers], now: &[Answers]) -> Health {
+    let surveys = [(NOW_MS - 2000, before), (NOW_MS, now)].map(|(time_ms, all)| {
+        let members = all.iter().map(|answers| answers.member(time_ms)).collect();
+        Rc::new(Survey { ended: Instant::now(), time_ms, members, given: Vec::new() })
+    });
+    Moment::last_of(&surveys).health()
 }
 
 fn rules(size: u64, change: impl Fn(&mut [Answers])) -> Vec<(&'static str, Severity)> {
@@ -119,10 +129,8 @@ fn rules(size: u64, change: impl Fn(&mut [Answers])) -> Vec<(&'static str, Sever
 fn no_rule_fires_on_a_healthy_cluster_or_on_missing_metrics() {
     assert_eq!(rules(3, |all| all[2].is_etcd = true), []);
     let blind = health(3, |all| all[0].page.clear());
-    assert_eq!(
-        (blind.findings.len(), blind.notes.len(), blind.members[0].figures.fsync_p99_ms),
-        (0, 1, None)
-    );
+    assert_eq!((blind.findings.len(), blind.members[0].figures.fsync_p99_ms), (0, None));
+    assert!(blind.notes[0].starts_with("Not checked on m1: disk, network"), "{:?}", blind.notes);
     assert_eq!(blind.summary, "3 of 3 voters are up; one may fail");
 }
 
@@ -164,6 +172,86 @@ fn each_rule_fires_alone_in_its_case() {
 }
 
 #[test]
+fn one_slow_sync_is_shown_but_is_no_finding() {
+    let Health { findings, members, .. } = health(1, |all| all[0].observe(metrics::FSYNC, 0.5, 1));
+    assert!(findings.is_empty() && members[0].figures.fsync_p99_ms > Some(256.0));
+}
+
+#[test]
+fn earlier_syncs_do_not_count_for_an_idle_member_or_after_a_restart_or_a_failed_scrape() {
+    let changes: [fn(&mut Answers); 3] = [
+        |before| before.observe(metrics::FSYNC, 0.5, 9000),
+        |before| before.add(metrics::STARTED, -60),
+        |before| before.page.clear(),
+    ];
+    for change in changes {
+        let [mut before, mut now] = [1, 1].map(Answers::healthy);
+        change(&mut before);
+        now.observe(metrics::FSYNC, 0.5, 9000);
+        let Health { findings, members, notes, .. } = between(&[before], &[now]);
+        assert_eq!((findings.len(), members[0].figures.fsync_p99_ms), (0, None));
+        assert!(notes.concat().contains("Not checked on m1: slow-disk"), "{notes:?}");
+    }
+}
+
+#[test]
+fn members_share_a_finding_and_keep_their_figures() {
+    let Health { findings, .. } = health(3, |all| {
+        for (answers, watchers) in all.iter_mut().zip([4, 7, 4]) {
+            answers.add(metrics::SLOW_WATCHERS, watchers);
+        }
+    });
+    assert_eq!(findings[0].members, ["m1", "m2", "m3"]);
+    assert_eq!(findings[0].text, "Watchers are behind: 4 (m1, m3); 7 (m2)");
+}
+
+#[test]
+fn a_stalled_voter_is_no_spare_and_names_its_successor() {
+    let Health { summary, findings, .. } = health(3, |all| {
+        all[0].add(r#"quorate_member_health{state="stalled"}"#, 1);
+        all[0].add(r#"quorate_leader_last_handover_age_seconds{reason="stalled",to="2"}"#, 13);
+        all[0].add(metrics::OLDEST_JOB, 14);
+    });
+    assert_eq!(summary, "3 of 3 voters are up; one more failure stops the cluster; m1 is stalled");
+    assert_eq!(
+        findings.iter().map(|finding| &finding.text).collect::<Vec<_>>(),
+        [
+            "The disk is stalled: a sync or read has been running for 14 s; gave the leadership to m2 at 2027-01-15T07:59:47Z"
+        ]
+    );
+}
+
+#[test]
+fn stalled_disks_are_no_reason_to_force_a_new_cluster() {
+    let Health { findings, .. } = health(3, |all| {
+        for answers in all.iter_mut() {
+            answers.status.leader = 0;
+        }
+        all[1].add(r#"quorate_member_health{state="stalled"}"#, 1);
+    });
+    let found = findings.iter().find(|finding| finding.rule == "no-leader").expect("found");
+    assert!(found.remedy.contains("stalled disk") && !found.remedy.contains("force"), "{found:?}");
+}
+
+#[test]
+fn only_recent_repairs_of_damage_are_reported() {
+    let Health { findings, .. } = health(3, |all| {
+        for (age, cause, ms) in
+            [(0, "database", 120_000), (1, "removal", DAY_MS), (2, "disk", 8 * DAY_MS)]
+        {
+            let labels = format!(r#"{{age="{age}",cause="{cause}",source="http://m2:2380"}}"#);
+            all[0].add(&format!("{}{labels}", metrics::REPAIRS), (NOW_MS - ms) / 1000);
+        }
+    });
+    assert_eq!(
+        findings.iter().map(|finding| &finding.text).collect::<Vec<_>>(),
+        [
+            "The member has repaired itself: lost its database 2 minutes ago (source: http://m2:2380)"
+        ]
+    );
+}
+
+#[test]
 fn a_voter_that_is_cut_off_is_no_spare() {
     let Health { summary, members, .. } = health(3, |all| all[1].status.leader = 0);
     assert_eq!(
@@ -192,7 +280,7 @@ fn objects_of_kubernetes_have_their_kind_and_the_names_of_their_fields() {
         (
             "pod",
             "v1 Pod",
-            "  tolerations:\n    1: node.kubernetes.io/not-ready\n    2: Exists\n    5: 300\n",
+            "  tolerations:\n  - key: node.kubernetes.io/not-ready\n    operator: Exists\n    tolerationSeconds: 300\n",
         ),
         ("deployment", "apps/v1 Deployment", "spec:\n  replicas: 6\n"),
         ("lease", "coordination.k8s.io/v1 Lease", "  renewTime: 2026-12-20T09:14:03.25Z\n"),
@@ -210,6 +298,48 @@ fn objects_of_kubernetes_have_their_kind_and_the_names_of_their_fields() {
             value.text
         );
     }
+}
+
+/// A field of protobuf with fewer than 128 bytes.
+fn field(number: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let content = parts.concat();
+    [&[number << 3 | 2, u8::try_from(content.len()).unwrap()][..], &content].concat()
+}
+
+#[test]
+fn objects_of_kubernetes_have_lists_and_only_the_zeros_that_were_set() {
+    let volume = field(1, &[&field(1, &[b"tmp"]), &field(2, &[&field(2, &[])])]);
+    let ports = field(6, &[b"\x10\x00\x18\x50"]);
+    let first = field(2, &[&field(1, &[b"db"]), &field(4, &[b"-v"]), &field(4, &[]), &ports]);
+    let pod = field(2, &[&volume, &first, &field(2, &[&field(1, &[b"side"]), &field(8, &[])])]);
+    let spec = field(2, &[b"\x08\x00", &field(3, &[&pod]), b"\xf8\x07\x05"]);
+    let of_kind = |kind: &[u8]| {
+        let kind = field(1, &[&field(1, &[b"apps/v1"]), &field(2, &[kind])]);
+        let object = field(2, &[&field(1, &[&field(1, &[b"shop"])]), &spec]);
+        shown(&[b"k8s\0", &kind[..], &object].concat()).text
+    };
+    let expected = [
+        "metadata:",
+        "  name: shop",
+        "spec:",
+        "  replicas: 0",
+        "  template:",
+        "    spec:",
+        "      volumes:",
+        "      - name: tmp",
+        "        emptyDir: {}",
+        "      containers:",
+        "      - name: db",
+        "        args:",
+        "        - -v",
+        "        - \"\"",
+        "        ports:",
+        "        - containerPort: 80",
+        "      - name: side",
+        "  127: 5",
+    ];
+    assert_eq!(of_kind(b"StatefulSet").lines().collect::<Vec<_>>(), expected);
+    assert!(of_kind(b"Future").starts_with("metadata:\n  name: shop\n2:\n  3:\n"));
 }
 
 #[test]

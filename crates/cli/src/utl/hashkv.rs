@@ -8,6 +8,7 @@ use storage::backend::Options;
 use storage::{Disk, OsDisk};
 
 use super::files::open_file;
+use super::packed::with_unpacked;
 use super::report::{self, Column};
 use super::status::check_exists;
 use crate::command::{Command, Flag, Invocation};
@@ -31,9 +32,10 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let path = Path::new(path);
     check_exists("stat", path)?;
     let format = report::format(invocation)?;
-    let KeyValueHash { hash, revision, compact_revision } =
+    let KeyValueHash { hash, revision, compact_revision } = with_unpacked(path, |path| {
         hash(open_file(invocation, path)?, invocation.values.int(&REV))
-            .map_err(|error| Failure::new(ERROR, error))?;
+            .map_err(|error| Failure::new(ERROR, error))
+    })?;
     let column = |heading, field, json, value: serde_json::Value| {
         let cell = value.to_string();
         Column { heading, field, json, value, cell }

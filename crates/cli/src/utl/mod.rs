@@ -9,8 +9,10 @@ mod hashkv;
 pub(crate) mod log;
 mod migrate;
 mod owner;
+mod packed;
 mod report;
 pub(crate) mod restore;
+mod salvage;
 pub(crate) mod status;
 mod v2;
 
@@ -54,6 +56,7 @@ pub(crate) static ROOT: Command = Command {
         hashkv::HASHKV,
         HELP,
         migrate::MIGRATE,
+        salvage::SALVAGE,
         Command {
             usage: "snapshot <subcommand>",
             short: "Manages etcd node snapshots",

@@ -10,6 +10,7 @@ use storage::{Disk, OsDisk};
 
 use super::files::open_file;
 use super::owner::Owner;
+use super::packed::with_unpacked;
 use super::status::check_exists;
 use crate::command::{Command, Flag, Invocation, Kind};
 use crate::exit::{ERROR, Failure};
@@ -104,10 +105,12 @@ pub(crate) fn run(invocation: &Invocation) -> Result<(), Failure> {
     let snapshot = Path::new(snapshot);
     check_new(&data_dir, wal_dir.as_deref())?;
     check_exists("open", snapshot)?;
-    if !values.bool(&SKIP_HASH_CHECK) {
-        check_digest(snapshot)?;
-    }
-    let database = open_file(invocation, snapshot)?;
+    let database = with_unpacked(snapshot, |snapshot| {
+        if !values.bool(&SKIP_HASH_CHECK) {
+            check_digest(snapshot)?;
+        }
+        open_file(invocation, snapshot)
+    })?;
     warn_of_later_entries(snapshot);
     let shown = data_dir.display().to_string();
     tracing::info!(path = %snapshot.display(), "data-dir" = shown, "restoring snapshot");

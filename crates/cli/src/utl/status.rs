@@ -9,6 +9,7 @@ use proto::mvccpb::KeyValue;
 use storage::{Fault, remedy};
 
 use super::files::open_file;
+use super::packed::with_unpacked;
 use super::report::{self, Column};
 use crate::command::{Command, Invocation};
 use crate::exit::{ERROR, Failure};
@@ -33,8 +34,10 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let path = Path::new(path);
     check_exists("stat", path)?;
     let format = report::format(invocation)?;
-    let status = Status::read(&open_file(invocation, path)?, path)
-        .map_err(|fault| Failure::new(ERROR, fault))?;
+    let status = with_unpacked(path, |path| {
+        Status::read(&open_file(invocation, path)?, path)
+            .map_err(|fault| Failure::new(ERROR, fault))
+    })?;
     let column = |heading, field, json, value: serde_json::Value, cell| Column {
         heading,
         field,

@@ -245,7 +245,8 @@ fn help_explains_how_the_membership_is_changed() {
         "Adds a member into the cluster\n\nUsage:\n  etcdctl member add <memberName> [options] \
          [flags]\n\nFlags:\n  -h, --help               help for add\n      --learner            \
          indicates if the new member is raft learner\n      --peer-urls string   comma separated \
-         peer URLs for the new member.\nUse \"etcdctl options\" for a list of global command-line \
+         peer URLs for the new member.\n      --promote            the new member is a learner that \
+         promotes itself when it has caught up\nUse \"etcdctl options\" for a list of global command-line \
          options (applies to all commands).\n"
     );
     let (_, out, _) = run(&["member"], "");
@@ -255,6 +256,7 @@ fn help_explains_how_the_membership_is_changed() {
              list        Lists all members in the cluster\n  \
              promote     Promotes a non-voting member in the cluster\n  \
              remove      Removes a member from the cluster\n  \
+             replace     Replaces a member by a new one with its URLs\n  \
              update      Updates a member in the cluster\n"
         ),
         "{out}"

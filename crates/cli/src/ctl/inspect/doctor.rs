@@ -1,10 +1,11 @@
 //! `doctor`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::{command, paragraphs, show};
 use crate::command::{Command, Invocation, run};
 use crate::exit::{ERROR, Failure};
+use crate::inspect::Problem;
 use crate::inspect::cluster::Cluster;
 use crate::inspect::health::{Health, MemberHealth};
 use crate::inspect::rules::{Finding, Severity};
@@ -13,6 +14,8 @@ use crate::text::{columns, grouped, milliseconds, rounded, size};
 
 /// Rates and percentiles need two readings.
 const PAUSE: Duration = Duration::from_secs(2);
+/// For this long, further readings may tell an outlier from a slow member.
+const UNDECIDED_MAX: Duration = Duration::from_secs(7);
 
 pub(crate) const DOCTOR: Command =
     command("doctor", "Checks all members, and says what to do about each finding", run!(run));
@@ -22,8 +25,12 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     let cluster = Cluster::new(&invocation)?;
     let measured = async {
         cluster.survey().await?;
-        tokio::time::sleep(PAUSE).await;
-        cluster.survey().await
+        let began = Instant::now();
+        while cluster.is_undecided() && began.elapsed() < UNDECIDED_MAX {
+            tokio::time::sleep(PAUSE).await;
+            cluster.survey().await?;
+        }
+        Ok::<(), Problem>(())
     };
     while_waiting("measuring", measured).await?;
     let health = cluster.health();
@@ -45,18 +52,24 @@ fn text(health: &Health) -> String {
         ">SIZE",
         ">QUOTA",
     ];
-    let mut parts =
-        vec![format!("{}.", health.summary), columns(headings, health.members.iter().map(row))];
+    let periods = health.members.iter().filter_map(|member| member.figures.period_seconds);
+    let period = periods
+        .reduce(f64::max)
+        .map(|seconds| format!("Rates and latencies are those of the last {seconds:.0} s."));
+    let table = columns(headings, health.members.iter().map(row)) + &period.unwrap_or_default();
+    let mut parts = vec![format!("{}.", health.summary), table];
     parts.extend(health.findings.iter().map(finding));
     parts.extend(health.findings.is_empty().then(|| "No findings.".to_owned()));
     parts.push(health.notes.join("\n"));
     paragraphs(parts)
 }
 
-fn row(MemberHealth { name, role, software, figures, .. }: &MemberHealth) -> [String; 10] {
+fn row(
+    MemberHealth { name, role, conditions, software, figures, .. }: &MemberHealth,
+) -> [String; 10] {
     let cells = [
         Some(name.clone()),
-        Some((*role).to_owned()),
+        Some([&[*role], &conditions[..]].concat().join(", ")),
         software.clone(),
         figures.requests_per_second.map(rounded),
         figures.lag.map(grouped),

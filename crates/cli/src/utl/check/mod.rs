@@ -251,13 +251,20 @@ fn unread(path: &Path) -> String {
 }
 
 /// Cuts the general advice off the text of a fault: the report has the commands.
-fn without_remedy(fault: &str) -> &str {
-    let general = [remedy::LOG, remedy::LOG_END, remedy::NO_LOG, remedy::DATABASE, remedy::FILE];
+pub(super) fn without_remedy(fault: &str) -> &str {
+    let general = [
+        remedy::LOG,
+        remedy::LOG_END,
+        remedy::NO_LOG,
+        remedy::DATABASE,
+        remedy::HISTORY,
+        remedy::FILE,
+    ];
     general.iter().find_map(|it| fault.strip_suffix(it)?.strip_suffix("; ")).unwrap_or(fault)
 }
 
 /// Escapes control characters: names and keys are chosen by others, and must not command the terminal.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     let escape =
         |it: char| if it.is_control() { it.escape_default().to_string() } else { it.to_string() };
     text.chars().map(escape).collect()

@@ -67,6 +67,17 @@ pub(super) fn remedies(report: &Report) -> Vec<Remedy> {
             database.applied.index
         );
         remedies.push(words.restore(when, &format!("{} --skip-hash-check", word(&database.path))));
+    } else if !has_whole_history && report.data_dir().database().exists() {
+        let wal_dir =
+            words.wal_dir.as_ref().map(|dir| format!(" --wal-dir {dir}")).unwrap_or_default();
+        remedies.push(Remedy {
+            when: format!("{alone} save all that can still be read"),
+            commands: vec![format!(
+                "quorate utl salvage --data-dir {}{wal_dir} --output salvaged.db",
+                words.root
+            )],
+            then: "It lists what is missing. Then restore salvaged.db like a backup.",
+        });
     }
     remedies.push(words.restore(format!("{alone} go back to a backup"), "backup.db"));
     remedies

@@ -1,0 +1,146 @@
+//! Rules about the stored data: its size, its integrity and its backup.
+
+use super::{Case, Finding, warning};
+use crate::inspect::health::is_quorate;
+use crate::inspect::metrics;
+use crate::inspect::name::{Name, escaped};
+use crate::text::size;
+
+const QUOTA_WARNING: f64 = 0.8;
+const QUOTA_CRITICAL: f64 = 0.95;
+/// Below this size, space is not worth an operator's time.
+const LARGE_BYTES: f64 = 256e6;
+const BACKUP_AGE_SECONDS_MAX: f64 = 300.0;
+const REPAIR_AGE_SECONDS_MAX: f64 = 7.0 * 86_400.0;
+
+pub(super) fn no_space(case: &Case<'_>) -> Option<Finding> {
+    let remedy = "Delete keys and compact, or raise --quota-backend-bytes. An etcd member also needs a defragmentation. Then clear the alarm.";
+    has_alarm(case, "NOSPACE").then(|| {
+        warning("alarm", "The alarm NOSPACE is raised, so writes fail", remedy)
+            .critical_if(true)
+            .command("alarm disarm")
+    })
+}
+
+pub(super) fn corrupt(case: &Case<'_>) -> Option<Finding> {
+    let remedy = "If a member has logged 'the scrub found damage', replace or salvage it. Otherwise compare the hashes, and \
+                  replace the members that differ from the majority. Then clear the alarm.";
+    has_alarm(case, "CORRUPT").then(|| {
+        warning(
+            "alarm",
+            "The alarm CORRUPT is raised: members have different or damaged data",
+            remedy,
+        )
+        .critical_if(true)
+        .command("endpoint hashkv --cluster")
+    })
+}
+
+fn has_alarm(case: &Case<'_>, alarm: &str) -> bool {
+    case.reading.status.errors.iter().any(|error| error.contains(alarm))
+}
+
+pub(super) fn quota(case: &Case<'_>) -> Option<Finding> {
+    let quota = case.figures.quota_bytes?;
+    let share = case.figures.used_bytes? / quota;
+    let used = format!("{:.0} % of {}", 100.0 * share, size(quota));
+    let remedy = "At the quota, writes fail. Find what takes the space, then delete keys and compact, or raise --quota-backend-bytes.";
+    let found = warning("quota", "Uses most of its quota", remedy).detail(used).command("du");
+    (share > QUOTA_WARNING).then(|| found.critical_if(share > QUOTA_CRITICAL))
+}
+
+/// Each revision has a record, and each key only one that is current. So this needs no walk over the database.
+pub(super) fn history(Case { reading, figures, .. }: &Case<'_>) -> Option<Finding> {
+    let revisions = reading.revision() as f64 - reading.metrics.get(metrics::COMPACTED)?.max(0.0);
+    let (share, bytes) = (1.0 - figures.keys? / revisions, reading.status.db_size_in_use as f64);
+    let text = format!(
+        "At least {:.0} % of the records in {} are old revisions",
+        (100.0 * share).floor(),
+        size(bytes)
+    );
+    let remedy =
+        "Set or shorten --auto-compaction-retention, or look for the keys that are rewritten most.";
+    (bytes > LARGE_BYTES && revisions > 0.0 && share > 0.5)
+        .then(|| warning("history", text, remedy).command("du"))
+}
+
+pub(super) fn free_space(Case { reading, .. }: &Case<'_>) -> Option<Finding> {
+    let (file, used) = (reading.status.db_size as f64, reading.status.db_size_in_use as f64);
+    // Earlier releases of Quorate report the length of a file that grows by doubling.
+    let (factor, remedy) = if is_quorate(reading) {
+        (4.0, "A defragmentation returns the space to the file system. The member keeps serving.")
+    } else {
+        (
+            2.0,
+            "A defragmentation returns the space. It stops an etcd member while it runs, so do one at a time.",
+        )
+    };
+    let found = warning(
+        "free-space",
+        format!("The database file has {}, of which {} are in use", size(file), size(used)),
+        remedy,
+    );
+    let command = Name::of(reading.endpoint.as_bytes())
+        .argument()
+        .map(|endpoint| format!("quorate ctl defrag --command-timeout 10m --endpoints={endpoint}"));
+    (file > factor * used && file - used > LARGE_BYTES).then_some(Finding { command, ..found })
+}
+
+pub(super) fn read_faults(case: &Case<'_>) -> Option<Finding> {
+    let remedy = "Look for \"a read of the backend failed\" in its log, and check its disk. If the errors continue, replace the member.";
+    let found = warning("read-faults", "Reads of the database have failed", remedy);
+    let is_failing = case.growth(metrics::READ_FAULTS).is_some_and(|faults| faults > 0.0);
+    Some(found.detail(failures(case, metrics::READ_FAULTS)?).critical_if(is_failing))
+}
+
+pub(super) fn scrub(case: &Case<'_>) -> Option<Finding> {
+    let remedy = "Its log has the error. Check its disk, and replace the member if a page is damaged or stays unreadable.";
+    let found = warning("scrub", "Scrubs of the database have failed", remedy);
+    Some(found.detail(failures(case, metrics::SCRUB_FAILURES)?))
+}
+
+/// An operator's replacement is no sign of a bad disk.
+pub(super) fn repaired(Case { moment, reading, .. }: &Case<'_>) -> Option<Finding> {
+    let [causes, sources] =
+        ["cause", "source"].map(|key| reading.metrics.by(metrics::REPAIRS, key));
+    let mut repairs = Vec::new();
+    for ((cause, began), (source, _)) in causes.zip(sources) {
+        let age = moment.now.time_ms as f64 / 1000.0 - began;
+        if cause != "removal" && age < REPAIR_AGE_SECONDS_MAX {
+            let [cause, source] = [cause, source].map(|text| escaped(text.as_bytes()));
+            repairs.push(format!(
+                "lost its {cause} {:.0} minutes ago (source: {source})",
+                age.max(0.0) / 60.0
+            ));
+        }
+    }
+    let remedy = "It has all data again. Check its disk or volume. Its log names the cause, and any replaced files are in member.damaged in its data directory.";
+    (!repairs.is_empty()).then(|| {
+        warning("repaired", "The member has repaired itself", remedy).detail(repairs.join(", "))
+    })
+}
+
+/// A disk that has failed once stays suspect, so earlier failures count too.
+fn failures(case: &Case<'_>, counter: &'static str) -> Option<String> {
+    let all = case.reading.metrics.get(counter).filter(|all| *all > 0.0)?;
+    let recent = case.growth(counter).map(|recent| format!(", {recent} {}", case.period()));
+    Some(format!("{all} since its start{}", recent.unwrap_or_default()))
+}
+
+/// One member with a current backup is enough.
+pub(super) fn backup(Case { moment, .. }: &Case<'_>) -> Option<Finding> {
+    let ages = moment.now.up().filter_map(|(_, reading)| {
+        let (now, interval) = reading
+            .info
+            .as_ref()
+            .map_or((moment.now.time_ms, 0), |info| (info.time_ms, info.backup_interval_ms));
+        let since =
+            reading.metrics.get(metrics::BACKUP)?.max(reading.metrics.get(metrics::STARTED)?);
+        Some((now as f64 / 1000.0 - since, interval as f64 / 1000.0))
+    });
+    let (age, interval) = ages.min_by(|one, other| one.0.total_cmp(&other.0))?;
+    let remedy = "Look for \"the backup fails\" in a member's log, which has the store's answer. After a start, the first snapshot may still be on its way.";
+    (age > BACKUP_AGE_SECONDS_MAX.max(2.0 * interval)).then(|| {
+        warning("backup", format!("The backup lacks the last {:.0} minutes", age / 60.0), remedy)
+    })
+}

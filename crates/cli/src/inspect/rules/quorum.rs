@@ -1,0 +1,168 @@
+//! Rules about which members are up, which reach each other, and which one leads.
+
+use super::{Case, Finding, HOUR_MS, warning};
+use crate::inspect::cluster::{Reading, Survey, address};
+use crate::inspect::health::Moment;
+use crate::inspect::metrics;
+use crate::inspect::name::escaped;
+use crate::text::time;
+
+/// A rolling restart of three members causes up to three.
+const LEADER_CHANGES_MAX: f64 = 3.0;
+const NO_LEADER_REMEDY: &str = "Start a majority of the voters, and let them reach each other's peer URLs. If the others are lost for good, start one member with --force-new-cluster.";
+
+pub(super) fn members_down(moment: Moment<'_>) -> impl Iterator<Item = Finding> {
+    let (voters, up) = moment.voters();
+    let remedy = "Check that its process runs and is not paused, that this machine can reach it, and that it has not logged \"too many client connections\". If its disk is lost, start it with --auto-repair=full, or replace it.";
+    moment.now.members.iter().filter_map(move |member| {
+        let why = &member.reading.as_ref().err()?.0;
+        let text = format!("Is down or out of reach ({why})");
+        let found = if let Some((_, activity)) = why.split_once("the member repairs itself: ") {
+            let remedy = "Wait while it copies. If it waits for other members, start those, or follow its reasons.";
+            warning("repairing", format!("Repairs itself: {activity}"), remedy)
+        } else if member.is_leaderless() {
+            warning(
+                "no-leader",
+                "Runs, but has no leader, so a login with a password fails",
+                NO_LEADER_REMEDY,
+            )
+        } else {
+            warning("member-down", text, remedy)
+        };
+        let found = found.critical_if(!member.listed.is_learner && up <= voters / 2 + 1);
+        Some(Finding { members: vec![member.name()], ..found })
+    })
+}
+
+pub(super) fn strange_endpoints(survey: &Survey) -> impl Iterator<Item = Finding> {
+    let remedy = "Correct --endpoints. If a member has formed a cluster of its own, keep clients away from it, and replace it.";
+    survey.given.iter().filter_map(move |(endpoint, answer)| {
+        let mut listed = survey.members.iter().flat_map(|member| &member.listed.client_urls);
+        let why = match answer {
+            Ok(id) if survey.reading(*id).is_none() => "it belongs to another cluster",
+            Err(why) if !listed.any(|url| address(url) == address(endpoint)) => &why.0,
+            _ => return None,
+        };
+        Some(warning(
+            "endpoint",
+            format!("No member answers at {} ({why})", escaped(endpoint.as_bytes())),
+            remedy,
+        ))
+    })
+}
+
+pub(super) fn cut_links(moment: Moment<'_>) -> impl Iterator<Item = Finding> {
+    let remedy = "Check firewalls, routes and certificates between their peer URLs, in both directions. Their logs name the cause.";
+    let members = &moment.now.members;
+    let pairs = members
+        .iter()
+        .enumerate()
+        .flat_map(|(place, one)| members[place + 1..].iter().map(move |other| [one, other]));
+    pairs.filter_map(move |pair| {
+        let ids = pair.map(|member| member.listed.id);
+        // A member that has just started needs a moment to connect.
+        (is_cut(moment.now, ids) && is_cut(moment.before.last()?, ids)).then(|| Finding {
+            members: pair.map(|member| member.name()).into(),
+            ..warning("cut-link", "Both run, but the link between them is cut", remedy)
+        })
+    })
+}
+
+fn is_cut(survey: &Survey, ids: [u64; 2]) -> bool {
+    let [Some(one), Some(other)] = ids.map(|id| survey.reading(id)) else { return false };
+    [(one, other), (other, one)].into_iter().any(|(from, to)| {
+        let mut peers = from.metrics.active(metrics::ACTIVE_PEERS, "Remote");
+        !from.metrics.is_empty() && !peers.any(|peer| peer == format!("{:x}", to.id()))
+    })
+}
+
+pub(super) fn no_leader(case: &Case<'_>) -> Option<Finding> {
+    // A new cluster would lack what the stalled members have acknowledged.
+    let remedy = if case.moment.now.up().any(|(_, reading)| reading.is_stalled()) {
+        "A member with a stalled disk cannot vote. Get those disks working first."
+    } else {
+        NO_LEADER_REMEDY
+    };
+    let text = "There is no leader, so writes and linearizable reads fail";
+    (!case.moment.now.has_leader()).then(|| warning("no-leader", text, remedy).critical_if(true))
+}
+
+pub(super) fn cut_off(Case { moment, reading, .. }: &Case<'_>) -> Option<Finding> {
+    let text = if reading.shedding() == Some("cut_off") {
+        "Does not reach the leader, and sends its clients to other members"
+    } else if reading.status.leader == 0 && moment.now.has_leader() && !reading.is_stalled() {
+        "Has no leader, although the others have one"
+    } else {
+        return None;
+    };
+    let remedy = "Check the network and the certificates between its peer URL and the others'. Its log names the cause.";
+    Some(warning("cut-off", text, remedy).critical_if(!reading.status.is_learner))
+}
+
+pub(super) fn even_voters(case: &Case<'_>) -> Option<Finding> {
+    let (voters, _) = case.moment.voters();
+    let text = format!("{voters} voters tolerate no more failures than {}", voters.checked_sub(1)?);
+    // A learner that promotes itself is about to change the number.
+    let mut listed = case.moment.now.members.iter().map(|member| &member.listed);
+    let is_changing =
+        listed.any(|it| it.is_learner && machine::membership::is_self_promoting(it.id));
+    (voters % 2 == 0 && !is_changing)
+        .then(|| warning("even-voters", text, "Add or remove one voter.").command("member list"))
+}
+
+pub(super) fn leader_changes(Case { moment, reading, .. }: &Case<'_>) -> Option<Finding> {
+    let metrics = &reading.metrics;
+    let changes = match &reading.info {
+        Ok(info) => info.leader_changes_last_hour as f64,
+        // The first leader is no change.
+        Err(_) if is_young(moment.now, reading) => metrics.get(metrics::LEADER_CHANGES)? - 1.0,
+        Err(_) => {
+            metrics.growth(&moment.earlier(reading, HOUR_MS)?.1.metrics, metrics::LEADER_CHANGES)?
+        }
+    };
+    let remedy = "Unless members were restarted, look for a slow disk, a slow network or too few CPUs, or raise --election-timeout.";
+    (changes > LEADER_CHANGES_MAX).then(|| {
+        warning(
+            "leader-changes",
+            format!("The leader has changed {changes} times within an hour"),
+            remedy,
+        )
+    })
+}
+
+/// Returns whether the member has started within the last hour.
+pub(super) fn is_young(survey: &Survey, reading: &Reading) -> bool {
+    let started = reading.metrics.get(metrics::STARTED);
+    started.is_some_and(|started| (survey.time_ms - HOUR_MS) as f64 <= 1000.0 * started)
+}
+
+/// While the cause lasts, the finding about the disk names the hand-over.
+pub(super) fn handover(case: &Case<'_>) -> Option<Finding> {
+    let (reason, handover) = last_handover(case)?;
+    let text = match reason {
+        _ if case.reading.health() == Some(reason) => return None,
+        "stalled" => "Its disk was stalled",
+        "slow" => "Its disk was slow",
+        "connectivity" => "Did not reach all voters",
+        _ => return None,
+    };
+    let remedy = "Look for the cause in its log and the kernel's. If it recurs, give the member --leader-priority 0.";
+    Some(warning("handover", text, remedy).detail(handover))
+}
+
+/// Returns the reason and a description of the member's last hand-over, if that was within an hour.
+pub(super) fn last_handover<'a>(case: &Case<'a>) -> Option<(&'a str, String)> {
+    let (survey, metrics) = (case.moment.now, &case.reading.metrics);
+    let (to, age) = metrics.by(metrics::HANDOVER_AGE, "to").next()?;
+    let (reason, _) = metrics.by(metrics::HANDOVER_AGE, "reason").next()?;
+    let successor = survey.members.iter().find(|member| format!("{:x}", member.listed.id) == to);
+    let name = successor.map_or_else(|| "another member".to_owned(), |member| member.name());
+    #[expect(clippy::cast_possible_truncation, reason = "it saturates")]
+    let age_ms = (1000.0 * age) as i64;
+    (0..HOUR_MS).contains(&age_ms).then(|| {
+        (
+            reason,
+            format!("gave the leadership to {name} at {}", time(case.reading.time_ms - age_ms)),
+        )
+    })
+}

@@ -1,0 +1,63 @@
+//! Rules about what a member can run out of: memory, disk space, connections, and room in its queues.
+
+use super::{Case, Finding, warning};
+use crate::inspect::metrics;
+use crate::text::{rounded, size};
+
+/// A member refuses puts from 70 %.
+const MEMORY_WARNING: f64 = 0.6;
+/// About the reserve that a received snapshot must leave.
+const DATA_BYTES_WARNING: f64 = 1e9;
+/// Four segments of the log, and two.
+const WAL_BYTES_WARNING: f64 = 256e6;
+const DISK_BYTES_CRITICAL: f64 = 128e6;
+const CONNECTIONS_WARNING: f64 = 0.8;
+
+pub(super) fn memory(Case { reading, figures, .. }: &Case<'_>) -> Option<Finding> {
+    let (used, limit) = (figures.memory_used_bytes?, figures.memory_limit_bytes?);
+    let text = match reading.metrics.get(metrics::MEMORY_PRESSURE)? {
+        2.0.. => "Is short of memory, and refuses puts, reads, new leases and new watchers",
+        1.0.. => "Is short of memory, and refuses puts, new leases and new watchers",
+        _ if used > MEMORY_WARNING * limit => "Will refuse puts at 70 % of its memory limit",
+        _ => return None,
+    };
+    let remedy =
+        "Raise the limit of its container or --memory-limit-bytes, or delete keys and compact.";
+    let detail = format!("{:.0} % of {} are in use", 100.0 * used / limit, size(limit));
+    Some(warning("memory", text, remedy).detail(detail).critical_if(reading.is_short_of_memory()))
+}
+
+pub(super) fn disk_space(case: &Case<'_>) -> Option<Finding> {
+    let spaces = case.reading.metrics.by(metrics::DISK_AVAILABLE, "directory");
+    let low = spaces.filter_map(|(directory, bytes)| match directory {
+        "wal" => (bytes < WAL_BYTES_WARNING).then_some(("--wal-dir", bytes)),
+        _ => (bytes < DATA_BYTES_WARNING).then_some(("--data-dir", bytes)),
+    });
+    let (flag, bytes) = low.min_by(|one, other| one.1.total_cmp(&other.1))?;
+    let remedy = "A member stops on a full disk. Enlarge the file system, remove other programs' files, or lower --max-wals.";
+    let found = warning("disk-space", "The disk is nearly full", remedy);
+    let detail = format!("{} are left for {flag}", size(bytes));
+    Some(found.detail(detail).critical_if(bytes < DISK_BYTES_CRITICAL))
+}
+
+pub(super) fn connections(Case { reading, .. }: &Case<'_>) -> Option<Finding> {
+    // etcd reports only its descriptors.
+    let limits = [
+        (metrics::CONNECTIONS, metrics::CONNECTIONS_MAX, "client connections"),
+        (metrics::DESCRIPTORS, metrics::DESCRIPTORS_MAX, "file descriptors"),
+    ];
+    let detail = limits.into_iter().find_map(|(open, max, noun)| {
+        let (open, max) = (reading.metrics.get(open)?, reading.metrics.get(max)?);
+        (open > CONNECTIONS_WARNING * max)
+            .then(|| format!("{} of {} {noun} are open", rounded(open), rounded(max)))
+    })?;
+    let remedy = "At the limit, connections are closed or refused. Find the client that leaks them, or raise the limits on descriptors and memory.";
+    Some(warning("connections", "Has few connections left", remedy).detail(detail))
+}
+
+pub(super) fn queues(case: &Case<'_>) -> Option<Finding> {
+    let calls = case.growth(metrics::QUEUE_REFUSED)? + case.growth(metrics::QUEUE_TIMEOUTS)?;
+    let remedy = "Find the busiest client, and let it send fewer calls at a time. If there is none, check the disk.";
+    let found = warning("queue-full", "Calls are refused or time out in its queues", remedy);
+    (calls > 0.0).then(|| found.detail(format!("{calls} {}", case.period())).command("top"))
+}

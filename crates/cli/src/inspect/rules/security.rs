@@ -1,0 +1,80 @@
+//! Rules about certificates, and about who can reach the keys.
+
+use std::net::IpAddr;
+
+use proto::url::Url;
+
+use super::{Case, Finding, HOUR_MS, warning};
+use crate::inspect::cluster::Reading;
+use crate::inspect::name::escaped;
+use crate::text::counted;
+
+const CERTIFICATE_WARNING_DAYS: i64 = 30;
+const CERTIFICATE_CRITICAL_DAYS: i64 = 7;
+
+pub(super) fn certificate(case: &Case<'_>) -> Option<Finding> {
+    let info = case.reading.info.as_ref().ok()?;
+    let first = info.certificates.iter().min_by_key(|file| file.expires_ms)?;
+    let days = first.expires_ms.saturating_sub(info.time_ms).div_euclid(24 * HOUR_MS);
+    let when = u64::try_from(days).map_or_else(
+        |_past| "has expired".to_owned(),
+        |days| format!("expires within {}", counted(days + 1, "day")),
+    );
+    let found = warning(
+        "certificate",
+        format!("{} {when}", escaped(first.path.as_bytes())),
+        "Replace the file. The member reads it again without a restart.",
+    );
+    (days < CERTIFICATE_WARNING_DAYS).then(|| found.critical_if(days < CERTIFICATE_CRITICAL_DAYS))
+}
+
+pub(super) fn open_access(Case { reading, .. }: &Case<'_>) -> Option<Finding> {
+    let is_local = |url: Url| {
+        url.host() == "localhost"
+            || url.host().parse().is_ok_and(|address: IpAddr| address.is_loopback())
+    };
+    let remedy = "Enable authentication, or require client certificates with --client-cert-auth and --trusted-ca-file.";
+    (!reading.is_auth_enabled? && !open_urls(reading).all(is_local)).then(|| {
+        warning(
+            "open-access",
+            "Anyone who can reach the client port can read and change all keys",
+            remedy,
+        )
+    })
+}
+
+pub(super) fn browsers(Case { reading, .. }: &Case<'_>) -> Option<Finding> {
+    let info = reading.info.as_ref().ok()?;
+    let remedy = "Enable authentication, or name the allowed origins with --cors and the member's own names with --host-whitelist.";
+    (!info.is_auth_enabled && info.allows_any_origin && open_urls(reading).next().is_some()).then(
+        || {
+            warning(
+                "browsers",
+                "Any web page can read and change keys through a browser that reaches the member",
+                remedy,
+            )
+        },
+    )
+}
+
+pub(super) fn open_v2(Case { reading, .. }: &Case<'_>) -> Option<Finding> {
+    let info = reading.info.as_ref().ok()?;
+    let remedy = "Serve clients over TLS only, or list the member's own names in --host-whitelist.";
+    (info.serves_v2 && info.allows_any_host && open_urls(reading).any(|url| !url.is_secure())).then(
+        || {
+            warning(
+                "open-v2",
+                "The v2 API is served without TLS under any host name, which allows DNS rebinding",
+                remedy,
+            )
+        },
+    )
+}
+
+/// Returns the TCP listeners that need no client certificate. Of etcd, only the one that has let this command in is known.
+fn open_urls(reading: &Reading) -> impl Iterator<Item = Url> {
+    let own = [reading.endpoint.clone(), format!("http://{}", reading.endpoint)];
+    let urls =
+        reading.info.as_ref().map_or_else(|_etcd| own.to_vec(), |info| info.open_urls.clone());
+    urls.into_iter().filter_map(|url| Url::parse(&url).ok()).filter(|url| !url.is_unix())
+}
