@@ -24,6 +24,7 @@ use storage::{Disk, Fault, snap};
 use crate::check::ObservedEntry;
 use crate::disk::SimDisk;
 use crate::rng::Rng;
+use crate::scenario::Hang;
 use crate::serving_thread::{ServingThread, Settings};
 
 /// One member.
@@ -45,6 +46,8 @@ pub struct Member {
     pub paused_until: Duration,
     /// The disk is slow until then.
     pub slow_until: Duration,
+    /// What hangs, and until when.
+    pub hung: Option<(Hang, Duration)>,
     /// Whether it was removed from the cluster and has stopped because of that.
     pub is_removed: bool,
     /// How far its calendar was wrong when its process started.
@@ -145,6 +148,8 @@ pub struct WalThread {
     under_way: Option<(u64, bool)>,
     /// What was written since the last [`Self::take_written`].
     written: Vec<Written>,
+    /// The duration that the next sync reports.
+    pub sync_time: Duration,
     /// Whether the thread has ended because of a fault.
     has_ended: bool,
 }
@@ -177,6 +182,7 @@ impl Member {
             process: None,
             paused_until: Duration::ZERO,
             slow_until: Duration::ZERO,
+            hung: None,
             is_removed: false,
             set_back_ms: 0,
         }
@@ -191,8 +197,8 @@ impl Member {
     ) -> Result<Effects, StartError> {
         self.life += 1;
         let disk = self.disk.mount();
-        let unix_ms = UNIX_MS + u64::try_from(now.as_millis()).unwrap_or(0) - self.set_back_ms;
-        let config = Config { unix_ms, ..self.config.clone() };
+        let config = self.config_at(now);
+        let unix_ms = config.unix_ms;
         let observer = RecordingObserver::default();
         let Started { node, wal, data_dir, effects } =
             Node::start_observed(&disk, config, Now::default(), Box::new(observer.clone()))?;
@@ -215,6 +221,7 @@ impl Member {
                 jobs: VecDeque::new(),
                 under_way: None,
                 written: Vec::new(),
+                sync_time: Duration::ZERO,
                 has_ended: false,
             },
             backend: BackendThread { jobs: VecDeque::new(), is_busy: false },
@@ -224,6 +231,12 @@ impl Member {
             data_dir,
         });
         Ok(effects)
+    }
+
+    /// Returns the configuration of a process that starts `now`.
+    pub fn config_at(&self, now: Duration) -> Config {
+        let unix_ms = UNIX_MS + u64::try_from(now.as_millis()).unwrap_or(0) - self.set_back_ms;
+        Config { unix_ms, ..self.config.clone() }
     }
 
     /// Returns the time since the start of its process, by its own clock.
@@ -312,8 +325,8 @@ impl WalThread {
 
     fn report(&mut self, result: Result<(), Fault>) -> Event {
         self.has_ended |= result.is_err();
-        let job = self.under_way.take().map_or(0, |(job, _)| job);
-        Event::WalDone { job, result }
+        let (job, must_sync) = self.under_way.take().unwrap_or_default();
+        Event::WalDone { job, result: result.map(|()| must_sync.then_some(self.sync_time)) }
     }
 
     /// Does all queued jobs, like a thread whose queue is closed.

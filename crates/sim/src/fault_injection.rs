@@ -6,6 +6,8 @@ use service::fault_injection as in_service;
 use storage::fault_hooks as in_storage;
 
 use crate::check::Violation;
+use crate::lasting::Plan;
+use crate::repair;
 use crate::runner::run_seed;
 
 /// A deliberate bug.
@@ -24,7 +26,14 @@ pub enum Fault {
 }
 
 /// All of them.
-pub const ALL: [Fault; 36] = [
+pub const ALL: [Fault; 43] = [
+    Fault::Node(in_node::Planted::RejoinWithOldId),
+    Fault::Node(in_node::Planted::RefillDropsTail),
+    Fault::Node(in_node::Planted::RefillResetsVote),
+    Fault::Node(in_node::Planted::SilentPeerIgnored),
+    Fault::Node(in_node::Planted::NoHandOver),
+    Fault::Node(in_node::Planted::NoPause),
+    Fault::Node(in_node::Planted::StalledPrimary),
     Fault::Service(in_service::Planted::UnfairQueues),
     Fault::Service(in_service::Planted::OldSignedToken),
     Fault::Service(in_service::Planted::LateRevocation),
@@ -66,9 +75,25 @@ pub const ALL: [Fault; 36] = [
 /// Runs up to `seeds_max` seeds with `fault`, until one fails; returns that seed and the violation.
 pub fn find(fault: Fault, seeds_max: u64) -> Option<(u64, Violation)> {
     plant(Some(fault));
-    let found = (0..seeds_max).find_map(|seed| Some((seed, run_seed(seed, false).result.err()?)));
+    let mut seeds = (0..).filter(|seed| can_show(*seed, fault)).zip(0..seeds_max);
+    let found = seeds.find_map(|(seed, _)| Some((seed, run_seed(seed, false).result.err()?)));
     plant(None);
     found
+}
+
+/// Returns whether `seed` runs the code that has `fault`.
+fn can_show(seed: u64, fault: Fault) -> bool {
+    use in_node::Planted::{
+        NoHandOver, NoPause, RefillDropsTail, RefillResetsVote, RejoinWithOldId, SilentPeerIgnored,
+        StalledPrimary,
+    };
+    match fault {
+        Fault::Node(RejoinWithOldId | RefillDropsTail | RefillResetsVote | SilentPeerIgnored) => {
+            repair::is_in(seed)
+        }
+        Fault::Node(NoHandOver | NoPause | StalledPrimary) => Plan::of(seed).is_some(),
+        _ => !repair::is_in(seed),
+    }
 }
 
 fn plant(fault: Option<Fault>) {

@@ -15,9 +15,11 @@ pub mod event_queue;
 #[cfg(feature = "planted-faults")]
 pub mod fault_injection;
 pub mod history;
+pub mod lasting;
 pub mod model;
 pub mod noise;
 pub mod recovery;
+pub mod repair;
 pub mod rng;
 mod rounds;
 pub mod runner;

@@ -8,6 +8,7 @@ use std::ops::Range;
 use anyhow::{Context as _, Result, bail};
 use clap::{Parser, Subcommand, ValueEnum};
 use parking_lot::Mutex;
+use sim::lasting::Plan;
 use sim::recovery::Drill;
 use sim::runner::{Run, replay, run_seed, run_seeds, smoke};
 use sim::scenario::Scenario;
@@ -76,15 +77,22 @@ enum Feature {
     V2,
     /// A restore, or a member that returns with an old disk.
     Recovery,
+    /// A fault that lasts.
+    Lasting,
+    /// Damage that members repair by themselves.
+    Repair,
 }
 
 impl Feature {
     fn is_in(self, seed: u64) -> bool {
-        let scenario = Scenario::new(seed);
+        let (scenario, is_lasting) = (Scenario::new(seed), Plan::of(seed).is_some());
         match self {
-            Self::Cluster => scenario.configs.len() > 1,
+            Self::Repair => sim::repair::is_in(seed),
+            _ if sim::repair::is_in(seed) => false,
+            Self::Cluster => is_lasting || scenario.configs.len() > 1,
             Self::V2 => scenario.v2.clients > 0,
-            Self::Recovery => Drill::of(seed).is_some(),
+            Self::Recovery => !is_lasting && Drill::of(seed).is_some(),
+            Self::Lasting => is_lasting,
         }
     }
 }
@@ -159,6 +167,8 @@ struct Total {
     auth: sim::auth::Counts,
     /// In the clusters with a noisy client.
     noise: sim::noise::Counts,
+    /// In the clusters with damage.
+    repairs: sim::repair::Counts,
     /// Simulated time.
     hours: f64,
 }
@@ -179,6 +189,7 @@ impl Total {
                 self.damage_found += u64::from(summary.damage_found == Some(true));
                 self.auth.add(summary.auth);
                 self.noise.add(summary.noise);
+                self.repairs.add(summary.repairs);
                 self.hours += summary.time.as_secs_f64() / 3600.0;
                 Ok(())
             }

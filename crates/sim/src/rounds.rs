@@ -33,6 +33,26 @@ pub(crate) trait Clients {
         Ok(())
     }
 
+    /// Looks at a message that a member sends.
+    fn sent(&mut self, _message: &raftpb::Message) -> Result<(), Violation> {
+        Ok(())
+    }
+
+    /// Returns whether a member may stop for this reason. Its process still exists.
+    fn allows_stop(
+        &mut self,
+        _place: usize,
+        _member: &Member,
+        stop: &Stop,
+    ) -> Result<bool, Violation> {
+        Ok(matches!(stop, Stop::LostEntries(_)))
+    }
+
+    /// Returns whether reads of a member's disk may fail.
+    fn is_harmed(&self, _member: usize) -> bool {
+        false
+    }
+
     /// Has a turn at a member in each round. Returns events for its node.
     fn serve(
         &mut self,
@@ -184,8 +204,13 @@ impl<'a, C: Clients> Rounds<'a, C> {
             to.filter(|to| self.members[*to].process.as_ref().is_some_and(Process::is_idle))
         {
             self.have_snapshot.insert(to);
-            let file =
-                made_of(&reader, &mut message).map_err(|error| Violation(error.to_string()))?;
+            let file = match made_of(&reader, &mut message) {
+                Ok(file) => file,
+                Err(_) if self.clients.is_harmed(from) => {
+                    return self.give(from, Event::SnapshotSent { peer, is_done: false });
+                }
+                Err(error) => return Err(Violation(error.to_string())),
+            };
             let transfer = Transfer { from, from_life: 0, message, file };
             let stored = store(&self.members[to], &transfer);
             let prepared =
@@ -194,7 +219,7 @@ impl<'a, C: Clients> Rounds<'a, C> {
             self.give(
                 to,
                 Event::InstallSnapshot {
-                    token: Token(0),
+                    token: Token(u64::MAX),
                     message: Box::new(transfer.message),
                     prepared,
                 },
@@ -203,7 +228,7 @@ impl<'a, C: Clients> Rounds<'a, C> {
         self.give(from, Event::SnapshotSent { peer, is_done: to.is_some() })
     }
 
-    fn is_connected(&self, from: usize, to: usize) -> bool {
+    pub(crate) fn is_connected(&self, from: usize, to: usize) -> bool {
         self.isolated.is_none_or(|(member, isolation)| match isolation {
             Isolation::Whole => member != from && member != to,
             Isolation::Deaf => member != to,
@@ -222,7 +247,7 @@ impl<'a, C: Clients> Rounds<'a, C> {
         self.carry_out(member, effects)
     }
 
-    fn carry_out(&mut self, member: usize, effects: Effects) -> Result<(), Violation> {
+    pub(crate) fn carry_out(&mut self, member: usize, effects: Effects) -> Result<(), Violation> {
         let Effects {
             wal,
             backend,
@@ -248,12 +273,13 @@ impl<'a, C: Clients> Rounds<'a, C> {
             process.backend.push(job);
         }
         let read: Vec<Event> = log_reads.into_iter().map(|read| process.read_log(read)).collect();
+        messages.iter().try_for_each(|message| self.clients.sent(message))?;
         self.messages.extend(messages.into_iter().map(|message| (member, message)));
         self.clients.observe(member, process, completions)?;
         match stop {
             None => read.into_iter().try_for_each(|event| self.give(member, event)),
-            Some(Stop::LostEntries(lost)) => {
-                self.note(|| format!("{member} stops: {lost}"));
+            Some(stop) if self.clients.allows_stop(member, &self.members[member], &stop)? => {
+                self.note(|| format!("{member} stops: {stop:?}"));
                 self.messages.retain(|(from, _)| *from != member);
                 self.members[member].exit();
                 Ok(())

@@ -9,9 +9,10 @@ use std::thread;
 use parking_lot::Mutex;
 
 use crate::check::Violation;
+use crate::lasting::Plan;
 use crate::recovery::Drill;
 use crate::world::{Summary, World};
-use crate::{auth, noise};
+use crate::{auth, noise, repair};
 
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +33,17 @@ pub struct Run {
 pub fn run_seed(seed: u64, keeps_trace: bool) -> Run {
     let mut world = World::new(seed, keeps_trace);
     let run = || {
+        if repair::is_in(seed) {
+            return Ok(Summary {
+                repairs: repair::run(seed, &mut world.trace)?,
+                ..Summary::default()
+            });
+        }
         let mut summary = world.run()?;
+        // A run with a lasting fault takes as long as all of the following.
+        if Plan::of(seed).is_some() {
+            return Ok(summary);
+        }
         Drill::of(seed).map_or(Ok(()), |drill| drill.run(seed, &mut world.trace))?;
         summary.auth = auth::run(seed, &mut world.trace)?;
         summary.noise = noise::run(seed, &mut world.trace)?;

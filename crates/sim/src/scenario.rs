@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use machine::watch;
 use node::{
-    AutoCompaction, BackendConfig, Bootstrap, Config, Identity, InitialMember, Limits, RaftConfig,
-    SnapshotConfig,
+    AutoCompaction, BackendConfig, Bootstrap, Config, HealthConfig, Identity, InitialMember,
+    Limits, RaftConfig, SnapshotConfig,
 };
 use service::budget::Budget;
 use service::corruption;
@@ -47,6 +47,8 @@ pub enum Fault {
     Pause(Duration),
     /// A disk is slow.
     SlowDisk(Duration),
+    /// Calls to a disk do not return for this long.
+    HungDisk(Hang, Duration),
     /// A member cannot receive, or cannot send, or both.
     Isolate(Isolation, Duration),
     /// The members are split into two groups.
@@ -55,6 +57,17 @@ pub enum Fault {
     MoveLeader,
     /// A member receives a forged message with this term.
     ForgedTerm(u64),
+}
+
+/// The threads whose calls to the disk do not return.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Hang {
+    /// The WAL thread.
+    Wal,
+    /// The backend thread.
+    Backend,
+    /// Both, and those that read.
+    Everything,
 }
 
 /// The direction in which an isolated member is cut off.
@@ -142,7 +155,10 @@ impl Scenario {
         let base = config(seed, &mut rng);
         let requests = if is_cluster { rng.within(100..260) } else { rng.within(120..360) };
         Self {
-            configs: (1..=members).map(|number| for_member(&base, number, members)).collect(),
+            configs: with_health(
+                seed,
+                (1..=members).map(|number| for_member(&base, number, members)).collect(),
+            ),
             drifts: (0..7).map(|_| drift(&mut rng)).collect(),
             network: Network {
                 delay_max: rng.pick(&[300, 2_000, 20_000, 120_000]),
@@ -179,6 +195,17 @@ impl Scenario {
             configs.len()
         )
     }
+}
+
+/// Draws the priorities of the members, and when a stalled one exits.
+fn with_health(seed: u64, mut configs: Vec<Config>) -> Vec<Config> {
+    let mut rng = Rng::new(seed).fork(13);
+    // The first configuration is the base of other scenarios, too.
+    for config in &mut configs[1..] {
+        config.health.priority = rng.pick(&[0, 1, 1, 1, 2]);
+        config.health.stall_exit = rng.chance(50).then_some(Duration::from_secs(5));
+    }
+    configs
 }
 
 /// Draws the clients of the v2 API, which a fifth of the seeds have.
@@ -232,7 +259,7 @@ fn named(base: &Config, number: u64) -> Config {
 fn draw_fault(rng: &mut Rng, is_cluster: bool) -> Fault {
     if is_cluster && rng.chance(60) {
         let time = rng.micros(50_000..6_000_000);
-        return match rng.below(12) {
+        return match rng.below(15) {
             0..3 => Fault::Pause(time),
             3 => Fault::SlowDisk(time),
             4 | 5 => Fault::Isolate(Isolation::Whole, time),
@@ -240,6 +267,9 @@ fn draw_fault(rng: &mut Rng, is_cluster: bool) -> Fault {
             7 => Fault::Isolate(Isolation::Mute, time),
             8 | 9 => Fault::Split(time),
             10 => Fault::MoveLeader,
+            11..14 => {
+                Fault::HungDisk(rng.pick(&[Hang::Wal, Hang::Backend, Hang::Everything]), time)
+            }
             _ => Fault::CrashAll,
         };
     }
@@ -293,7 +323,9 @@ fn config(seed: u64, rng: &mut Rng) -> Config {
             joins: None,
         },
         forces_new_cluster: false,
+        repair: node::RepairConfig::default(),
         raft: RaftConfig { tick: TICK, seed, ..RaftConfig::default() },
+        health: HealthConfig::default(),
         snapshots: SnapshotConfig {
             count: rng.pick(&[5, 20, 60, 10_000]),
             catch_up_entries: rng.pick(&[0, 10, 40, 5_000]),
@@ -372,6 +404,7 @@ fn serving(rng: &mut Rng, v2: bool, queues: Sizes) -> Settings {
             slow_call: Duration::MAX,
             reports_defragmenting: false,
             strict_reconfig_check: rng.chance(50),
+            learners_max: 1,
             v2,
             v2_history: None,
             quota_bytes: 0,

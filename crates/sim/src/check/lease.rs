@@ -227,6 +227,23 @@ impl Checker {
         self.model().leases().values().all(|lease| lease.ttl > SHORT_TTL_MAX)
     }
 
+    /// Checks that no lease is more than `delay_max` past its TTL, which counts from `since` at the earliest.
+    pub fn leases_expire(
+        &self,
+        since: Duration,
+        now: Duration,
+        delay_max: Duration,
+    ) -> Result<(), Violation> {
+        let LeaseClock { renewed, granted, .. } = &self.leases;
+        for (id, lease) in self.model().leases().iter().filter(|(_, it)| it.ttl <= SHORT_TTL_MAX) {
+            let since = renewed.get(id).max(granted.get(id)).map_or(since, |at| since.max(*at));
+            check(now <= since + seconds(lease.ttl) + delay_max, || {
+                format!("lease {id} of {} s, held since {since:?}, does not expire", lease.ttl)
+            })?;
+        }
+        Ok(())
+    }
+
     /// Checks that no lease has outlived its TTL, given that no client has renewed any for `quiet`.
     pub fn no_lease_is_immortal(&self, quiet: Duration) -> Result<(), Violation> {
         for (id, lease) in self.model().leases() {

@@ -4,7 +4,7 @@
 //! revision, and if that is not older than what clients had seen when they asked.
 
 use bytes::Bytes;
-use node::Failure;
+use node::{Failure, Shedding};
 use proto::etcdserverpb as pb;
 use service::api::errors;
 use service::api::status::{Code, Status};
@@ -27,7 +27,9 @@ pub enum Verdict {
 }
 
 /// Reasons for which a member cannot answer.
-pub const FAILURES: [Failure; 14] = [
+pub const FAILURES: [Failure; 16] = [
+    Failure::Shedding(Shedding::Stalled),
+    Failure::Shedding(Shedding::CutOff),
     Failure::TooManyRequests,
     Failure::TimedOut,
     Failure::TimedOutLeaderFail,

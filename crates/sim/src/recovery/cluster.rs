@@ -223,7 +223,7 @@ impl Ledger {
 }
 
 /// Returns the value of a key: random, so that it is stored as it is, and so long that a few fill a page.
-pub(super) fn value_of(key: &[u8]) -> Bytes {
+pub(crate) fn value_of(key: &[u8]) -> Bytes {
     let mut rng = Rng::new(crc32c::crc32c(key).into());
     (0..100).flat_map(|_| rng.word().to_le_bytes()).collect()
 }

@@ -16,6 +16,7 @@ use storage::backend::Options;
 use storage::mem::MemDisk;
 use storage::{Disk, OpenMode};
 
+pub(crate) use self::cluster::value_of;
 use self::cluster::{Cluster, Keys, Ledger};
 use crate::check::{Violation, check};
 use crate::disk::SimDisk;

@@ -91,6 +91,12 @@ impl World {
             expected: None,
         };
         let is_queued = call.request.queue_key().is_some();
+        let is_long = match &call.request {
+            Request::Lock(_) | Request::Campaign(_) | Request::Defragment(_) => true,
+            Request::Compact(compaction) => compaction.physical,
+            _ => false,
+        };
+        self.time_call(number, member, is_long);
         self.history.begin(number, call);
         let percent = if is_queued { QUEUE_DEADLINES_PERCENT } else { DEADLINES_PERCENT };
         if self.rng.chance(percent) {
@@ -104,6 +110,7 @@ impl World {
 
     /// Lets the client of a call go away.
     pub(super) fn give_up(&mut self, number: u64) {
+        self.end_timed_call(number);
         if self.give_up_v2(number) {
             return;
         }
@@ -136,8 +143,15 @@ impl World {
                 self.history.revision_seen = self.history.revision_seen.max(revision);
             }
             Verdict::Refusal => self.history.counts.refused += 1,
-            Verdict::Failure => self.history.counts.failed += 1,
+            Verdict::Failure => {
+                self.history.counts.failed += 1;
+                // That result is due to another client's compaction, and to no fault.
+                if answer.as_ref().err() != Some(&service::api::errors::APPLIED_THEN_COMPACTED) {
+                    self.check_failed_call(number)?;
+                }
+            }
         }
+        self.end_timed_call(number);
         if verdict != Verdict::Failure {
             self.changes.removals.remove(&number);
             self.changes.promotions.remove(&number);

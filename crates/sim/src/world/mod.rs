@@ -7,6 +7,7 @@
 //! of them on a disk with flipped bits; what they return must still be correct, or a fault.
 
 mod clients;
+mod liveness;
 mod membership;
 mod network;
 mod phases;
@@ -27,6 +28,7 @@ use node::{Bootstrap, Event, LogRead, Token};
 use proto::raftpb;
 use service::runtime::MemberRequest;
 
+use self::liveness::Liveness;
 use self::network::Links;
 use self::snapshots::{Installing, Transfer};
 
@@ -37,9 +39,10 @@ use crate::client::watch::WatchClient;
 use crate::cluster::{Member, Process};
 use crate::event_queue::EventQueue;
 use crate::history::{Counts, History, Trace};
+use crate::lasting::Plan;
 use crate::rng::{Rng, mix};
 use crate::runtime::{Job, MemberResult};
-use crate::scenario::{Scenario, TTL_MIN};
+use crate::scenario::{Hang, Scenario, TTL_MIN};
 use crate::serving_thread::Asker;
 use crate::workload::Workload;
 
@@ -93,6 +96,8 @@ enum Due {
         answer: MemberResult,
     },
     Fault,
+    /// A lasting fault begins, or its consequences are checked.
+    Liveness,
     Quiesce,
     /// The quiet phase ends: check everything, and restart all members.
     LastStart,
@@ -129,6 +134,20 @@ enum Step {
     },
     StoreSnapshot(Box<Transfer>),
     PrepareSnapshot(Box<Transfer>, Box<node::IncomingSnapshot>),
+}
+
+impl Step {
+    /// Returns whether the step waits for as long as `hang` lasts.
+    fn is_blocked_by(&self, hang: Hang) -> bool {
+        match self {
+            Self::WalWrite | Self::WalSync => hang != Hang::Backend,
+            Self::Backend | Self::StoreSnapshot(_) => hang != Hang::Wal,
+            Self::LogRead(_) | Self::Work(_) | Self::MakeSnapshot { .. } => {
+                hang == Hang::Everything
+            }
+            _ => false,
+        }
+    }
 }
 
 /// The phase of a run.
@@ -171,6 +190,8 @@ pub struct Summary {
     pub auth: crate::auth::Counts,
     /// What came of the calls in the cluster with a noisy client.
     pub noise: crate::noise::Counts,
+    /// What members have repaired, in a seed with damage.
+    pub repairs: crate::repair::Counts,
 }
 
 /// Clients that send requests.
@@ -243,6 +264,7 @@ pub struct World {
     installs: Installs,
     changes: MembershipChanges,
     disks: FaultyDisks,
+    liveness: Option<Liveness>,
     schedule: Schedule,
     summary: Summary,
     /// The trace of the run.
@@ -252,7 +274,11 @@ pub struct World {
 impl World {
     /// Makes the world of `seed`. The trace is recorded if `keeps_trace` is set.
     pub fn new(seed: u64, keeps_trace: bool) -> Self {
-        let scenario = Scenario::new(seed);
+        let plan = Plan::of(seed);
+        let scenario = match &plan {
+            Some(plan) => plan.adapt(Scenario::new(seed)),
+            None => Scenario::new(seed),
+        };
         let rng = Rng::new(seed).fork(2);
         let members: Vec<Member> = scenario
             .configs
@@ -280,6 +306,7 @@ impl World {
             installs: Installs::default(),
             changes: MembershipChanges { left: scenario.changes, ..Default::default() },
             disks: FaultyDisks::default(),
+            liveness: plan.map(Liveness::new),
             schedule: Schedule {
                 phase: Phase::Work,
                 requests_made: 0,
@@ -311,6 +338,7 @@ impl World {
         for place in 0..self.watches.clients.len() {
             self.queue.after(Duration::ZERO, Due::Home { place });
         }
+        self.queue.after(Duration::ZERO, Due::Liveness);
         while self.schedule.phase != Phase::Over {
             let Some(due) = self.queue.take_next() else {
                 return Err(Violation::new("nothing happens any more"));
@@ -346,7 +374,7 @@ impl World {
         if self.queue.now() < self.members[member].slow_until {
             pause + self.rng.micros(100_000..1_500_000)
         } else {
-            pause
+            pause + self.lasting_disk_pause(member)
         }
     }
 
@@ -371,7 +399,10 @@ impl World {
     fn handle(&mut self, due: Due) -> Result<(), Violation> {
         match due {
             Due::In { member, life, step } => {
-                let rest = self.members[member].paused_until.saturating_sub(self.queue.now());
+                let Member { paused_until, hung, .. } = self.members[member];
+                let hung = hung.filter(|(hang, _)| step.is_blocked_by(*hang));
+                let until = hung.map_or(paused_until, |(_, until)| until.max(paused_until));
+                let rest = until.saturating_sub(self.queue.now());
                 if rest > Duration::ZERO {
                     self.queue.after(rest, Due::In { member, life, step });
                     return Ok(());
@@ -416,6 +447,7 @@ impl World {
                 self.inject_fault();
                 Ok(())
             }
+            Due::Liveness => self.tick_liveness(),
             Due::Quiesce => {
                 self.quiesce();
                 Ok(())

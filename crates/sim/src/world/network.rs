@@ -65,8 +65,29 @@ impl World {
         self.rng.micros(50..network.delay_max) * factor
     }
 
-    /// Sends a message of a member.
-    pub(super) fn send(&mut self, from: usize, message: raftpb::Message) {
+    /// Sends the messages and the report of a member.
+    pub(super) fn send_all(
+        &mut self,
+        from: usize,
+        messages: Vec<raftpb::Message>,
+        report: Option<Box<raftpb::HealthReport>>,
+    ) {
+        for message in messages {
+            self.send(from, message);
+        }
+        let Some(report) = report.filter(|_| self.has_reports()) else { return };
+        for to in (0..self.members.len()).filter(|to| *to != from) {
+            let is_lost = self.rng.below(1000) < self.network().lost_permille;
+            if !is_lost && self.links.is_open(from, to, self.queue.now()) {
+                let event =
+                    Event::PeerReport { peer: self.members[from].id, report: report.clone() };
+                let delay = self.delay();
+                self.soon(to, delay, Step::Arrive(event));
+            }
+        }
+    }
+
+    fn send(&mut self, from: usize, message: raftpb::Message) {
         let Some(to) = self.place_of(message.to) else { return };
         if message.r#type() == MessageType::MsgSnap {
             self.send_snapshot(from, to, message);
@@ -157,7 +178,7 @@ impl World {
                 if is_connected {
                     peers.up(id, clock)
                 } else {
-                    peers.down(id)
+                    peers.down(id, clock)
                 };
             }
         }
@@ -192,14 +213,25 @@ impl World {
 
     /// Closes the links of a member.
     pub(super) fn isolate(&mut self, member: usize, isolation: Isolation, time: Duration) {
-        let until = self.queue.now() + time;
         for other in (0..self.members.len()).filter(|other| *other != member) {
-            if isolation != Isolation::Mute {
-                self.links.close(other, member, until);
-            }
-            if isolation != Isolation::Deaf {
-                self.links.close(member, other, until);
-            }
+            self.cut(member, other, isolation, time);
+        }
+    }
+
+    /// Closes the link between a member and one other.
+    pub(super) fn cut(
+        &mut self,
+        member: usize,
+        other: usize,
+        isolation: Isolation,
+        time: Duration,
+    ) {
+        let until = self.queue.now() + time;
+        if isolation != Isolation::Mute {
+            self.links.close(other, member, until);
+        }
+        if isolation != Isolation::Deaf {
+            self.links.close(member, other, until);
         }
     }
 

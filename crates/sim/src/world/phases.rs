@@ -194,6 +194,7 @@ impl World {
             Fault::Stop => self.arrive(member, Event::Stop),
             Fault::Pause(time) => self.members[member].paused_until = now + time,
             Fault::SlowDisk(time) => self.members[member].slow_until = now + time,
+            Fault::HungDisk(hang, time) => self.members[member].hung = Some((hang, now + time)),
             Fault::Isolate(isolation, time) => self.isolate(member, isolation, time),
             Fault::Split(time) => self.split(time),
             Fault::MoveLeader => self.move_leader(),

@@ -8,7 +8,7 @@ use node::{
     WalJob,
 };
 
-use super::{Step, World};
+use super::{Due, Step, World};
 use crate::check::{Violation, check};
 use crate::cluster::{Member, Written};
 use crate::history::NodeRequest;
@@ -148,6 +148,10 @@ impl World {
             effects.append(process.node.handle(event));
         }
         effects.append(process.node.advance());
+        let is_primary = process.node.machine().lessor().is_primary() && effects.stop.is_none();
+        check(!is_primary || process.node.status().is_leader(), || {
+            format!("m{} answers for leases, but does not lead", member + 1)
+        })?;
         if effects.has_more || !process.inbox.is_empty() {
             process.is_turn_due = true;
             self.soon(member, Duration::from_micros(20), Step::Turn);
@@ -161,6 +165,7 @@ impl World {
             backend,
             log_reads,
             messages,
+            report,
             has_unsent_commit,
             completions,
             events,
@@ -209,9 +214,7 @@ impl World {
         if events_lost {
             process.serving.lose_events();
         }
-        for message in messages {
-            self.send(member, message);
-        }
+        self.send_all(member, messages, report);
         if has_unsent_commit {
             self.send_commit_soon(member);
         }
@@ -353,6 +356,14 @@ impl World {
                 }
                 self.lose_process(member, true);
             }
+            Stop::Stalled(_) => {
+                let Some((_, until)) = self.members[member].hung else {
+                    return Err(Violation::new("the member exits, but its disk has not hung"));
+                };
+                self.lose_process(member, false);
+                self.queue.after(until.saturating_sub(self.queue.now()), Due::Start { member });
+                return Ok(());
+            }
             Stop::LostEntries(lost) => {
                 return Err(Violation(format!("no disk was put back: {lost}")));
             }
@@ -381,12 +392,15 @@ impl World {
         for Written { entries, mark } in process.wal.take_written() {
             durability.write(*id, &entries, mark);
         }
-        if matches!(&report, Some(Event::WalDone { result: Ok(()), .. })) {
+        if matches!(&report, Some(Event::WalDone { result: Ok(_), .. })) {
             durability.sync(*id);
         }
         self.trace.line(self.queue.now(), || format!("m{} wal thread: {report:?}", member + 1));
         match report {
-            None => self.soon(member, pause, Step::WalSync),
+            None => {
+                process.wal.sync_time = pause;
+                self.soon(member, pause, Step::WalSync);
+            }
             Some(report) => {
                 if process.wal.is_due() {
                     let pause = self.disk_pause_of(member);

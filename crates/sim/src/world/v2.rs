@@ -100,6 +100,7 @@ impl World {
         let call = Call { member, client, request, task, floor, is_waiting: false };
         self.clients.v2.calls.insert(number, call);
         let waits = self.wait_of(client).is_some();
+        self.time_call(number, member, waits);
         if self.is_working() && self.rng.chance(DEADLINES_PERCENT[usize::from(waits)]) {
             let longest = self.rng.pick(&[1_000, 20_000, 2_000_000]);
             let timeout = self.rng.micros(0..longest);
@@ -149,6 +150,7 @@ impl World {
             Answer::Refused(error) if error.code == ErrorCode::RaftInternal => {
                 counts.failed += 1;
                 self.check_failure(&call, error)?;
+                self.check_failed_call(number)?;
             }
             _ => {
                 let is_refused = matches!(answer, Answer::Refused(_));
@@ -159,6 +161,7 @@ impl World {
             }
         }
         if is_last {
+            self.end_timed_call(number);
             self.continue_v2(call.client);
         } else {
             self.clients.v2.calls.insert(number, call);

@@ -71,7 +71,8 @@ impl World {
         match self.watches.clients[place].connection().ended() {
             None => self.soon(member, pause, Step::Read(place)),
             Some(Err(status))
-                if status == errors::NO_LEADER || status == errors::NOT_SUPPORTED_FOR_LEARNER =>
+                if [errors::NO_LEADER, errors::NOT_SUPPORTED_FOR_LEARNER].contains(&status)
+                    || [errors::DISK_STALLED, errors::CUT_OFF].contains(&status) =>
             {
                 self.leave_home(place);
             }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use sim::disk::{DiskFault, Loss, SimDisk};
+use sim::lasting::{Lasting, Plan};
 use sim::runner;
 use storage::backend::{Backend, DefragmentFault, Op, Options, TableId, WriteBatch};
 
@@ -12,6 +13,40 @@ const SMOKE_SEEDS: std::ops::Range<u64> = 0..12;
 #[test]
 fn smoke_seeds_are_good_and_equal_twice() {
     runner::smoke(SMOKE_SEEDS).unwrap_or_else(|violation| panic!("{violation}"));
+}
+
+#[test]
+fn the_cluster_gets_over_each_lasting_fault_of_its_leader() {
+    for fault in Lasting::ALL {
+        let is_it = |plan: Plan| plan.fault == fault && plan.strikes_leader;
+        let seed = (0..10_000).find(|seed| Plan::of(*seed).is_some_and(is_it)).unwrap();
+        if let Err(violation) = runner::run_seed(seed, false).result {
+            panic!("{violation}; {}", runner::replay(seed));
+        }
+    }
+}
+
+#[test]
+fn members_repair_themselves() {
+    let mut counts = sim::repair::Counts::default();
+    for seed in (0..).filter(|seed| sim::repair::is_in(*seed)).take(20) {
+        let summary = runner::run_seed(seed, false).result;
+        counts.add(
+            summary
+                .unwrap_or_else(|violation| panic!("{violation}; {}", runner::replay(seed)))
+                .repairs,
+        );
+    }
+    assert!(counts.refills > 3 && counts.rejoins > 3 && counts.interrupted > 3, "{counts:?}");
+}
+
+#[test]
+fn a_member_that_loses_its_disk_again_while_it_is_replaced_returns_or_stays_out() {
+    for seed in [36387, 35637] {
+        if let Err(violation) = runner::run_seed(seed, false).result {
+            panic!("{violation}; {}", runner::replay(seed));
+        }
+    }
 }
 
 /// Found by seed 194 of the first 300: the engine refuses a file that a crash left half created, so
