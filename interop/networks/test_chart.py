@@ -77,52 +77,63 @@ def refuses_to_start(pod, reason):
     assert reason in pod.log.read_text()
 
 
-def replace_member(release, scheme, *flags):
-    """The steps of the README, for kv-2."""
-    healthy, template = release.pods["kv-0"], release.set["template"]
-    release.upgrade(initialClusterState="existing")
-    assert release.set["template"] == template, "the healthy members would be restarted"
-    old = ids(healthy, *flags)["kv-2"]
-    ctl(healthy, *flags, "member", "remove", f"{old:x}")
-    pod = release.lose_volume("kv-2")
-    refuses_to_start(pod, "member count is unequal")
-    ctl(healthy, *flags, "member", "add", "kv-2", "--peer-urls", f"{scheme}://kv-2.kv-peers.data.svc:2380")
-    pod.start()
+def has_rejoined(release, old, *flags):
     release.wait()
-    assert ids(healthy, *flags)["kv-2"] != old
+    assert ids(release.pods["kv-0"], *flags)["kv-2"] != old
     own = [flag.replace("kv-0", "kv-2") for flag in flags]
-    assert ctl(pod, *own, "get", "key", "--consistency=s") == "key\nvalue\n"
-
-
-def test_lost_volume_with_state_new():
-    release = installed()
-    refuses_to_start(release.lose_volume("kv-2"), "has already been bootstrapped")
-    replace_member(release, "http")
+    assert ctl(release.pods["kv-2"], *own, "get", "key") == "key\nvalue\n"
 
 
 @ours_only
-def test_lost_volume_with_state_existing():
+def test_lost_volume():
+    release = installed()
+    old = ids(release.pods["kv-0"])["kv-2"]
+    release.lose_volume("kv-2").start()
+    has_rejoined(release, old)
+
+
+@ours_only
+def test_lost_volume_with_tls_and_state_existing():
     release = installed(flags=TLS_FLAGS, **all_tls())
     release.upgrade(initialClusterState="existing")
-    pod = release.lose_volume("kv-2")
-    refuses_to_start(pod, "has run before, but has no log")
-    replace_member(release, "https", *TLS_FLAGS)
+    old = ids(release.pods["kv-0"], *TLS_FLAGS)["kv-2"]
+    release.lose_volume("kv-2").start()
+    has_rejoined(release, old, *TLS_FLAGS)
 
 
+@ours_only
 def test_lost_volume_while_cut_off():
     release = installed()
-    release.upgrade(initialClusterState="existing")
+    old = ids(release.pods["kv-0"])["kv-2"]
     pod = release.lose_volume("kv-2")
     run(*pod.host.enter, "ip", "link", "set", "lan", "down")
-    refuses_to_start(pod, "cannot fetch cluster info")
+    pod.start()
+    eventually("the pod says why it waits", lambda: "did not answer" in pod.log.read_text(), TIMEOUT)
+    run(*pod.host.enter, "ip", "link", "set", "lan", "up")
+    has_rejoined(release, old)
 
 
+@ours_only
+def test_lost_volume_without_self_repair():
+    """The steps of the README."""
+    release = installed(autoRepair=False)
+    healthy, template = release.pods["kv-0"], release.set["template"]
+    old = ids(healthy)["kv-2"]
+    refuses_to_start(release.lose_volume("kv-2"), "has already been bootstrapped")
+    release.upgrade(initialClusterState="existing")
+    assert release.set["template"] == template, "the healthy members would be restarted"
+    eventually("the member is replaced", lambda: healthy.etcdctl("member", "replace", "kv-2").returncode == 0, TIMEOUT)
+    release.lose_volume("kv-2").start()
+    has_rejoined(release, old)
+
+
+@ours_only
 def test_one_more_member():
     release = installed()
-    ctl(release.pods["kv-0"], "member", "add", "kv-3", "--peer-urls", "http://kv-3.kv-peers.data.svc:2380")
-    release.upgrade(replicas=4, initialClusterState="existing")
+    ctl(release.pods["kv-0"], "member", "add", "kv-3", "--learner", "--promote", "--peer-urls", "http://kv-3.kv-peers.data.svc:2380")
+    release.upgrade(replicas=4)
     release.wait()
-    assert ctl(release.pods["kv-3"], "get", "key", "--consistency=s") == "key\nvalue\n"
+    assert ctl(release.pods["kv-3"], "get", "key") == "key\nvalue\n"
 
 
 def add_proxies(release, scheme, *flags, **values):

@@ -28,7 +28,7 @@ usage: cargo xtask <subcommand>
   cluster ...         start a cluster of several members on this machine
   codegen [--check]   generate crates/proto/src/generated from its definitions; only compare with --check
   diff ...            compare our binary with the real etcd, request by request
-  faults ...          check a cluster whose network and processes fail
+  faults ...          check a cluster whose disks, network and processes fail
   migrate ...         turn a cluster of etcds into ours and back while clients write
   mixed ...           check a cluster of ours and real etcds under load and faults
   package ...         build everything that users install

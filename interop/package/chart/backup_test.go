@@ -125,7 +125,7 @@ func TestClearingRestoreRestartsNoPod(t *testing.T) {
 			t.Error("the StatefulSet differs")
 		}
 		member, _ := backupPods(during)
-		variable := member.Spec.Containers[0].Env[2]
+		variable := member.Spec.Containers[0].Env[3]
 		source := variable.ValueFrom.ConfigMapKeyRef
 		value := during["ConfigMap "+source.Name].(*core.ConfigMap).Data[source.Key]
 		if variable.Name != "ETCD_RESTORE_FROM_BACKUP" || value != restore || !*source.Optional {

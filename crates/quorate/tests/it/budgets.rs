@@ -51,15 +51,15 @@ async fn a_client_that_finishes_no_request_does_not_block_others() {
     let follower = (cluster.wait_for_leader().await + 1) % 3;
     let client = cluster.client(follower).await;
     let server = cluster.places[follower].server.as_ref().expect("it runs");
-    // The frame of a message of 1.5 MB, of which 1.44 MB come.
+    // The frame of a message of 1.5 MB, of which the first window comes.
     let mut part = vec![0, 0, 0x16, 0xe3, 0x60];
     part.resize(16_000, b'x');
     let mut attacker = Connection::open(server.address()).await;
     let headers = call("/etcdserverpb.KV/Put");
-    for stream in (0..140).map(|number| 1 + 2 * number) {
-        assert!(attacker.room(90 * part.len() as i64).await, "closed at stream {stream}");
+    for stream in (0..2500).map(|number| 1 + 2 * number) {
+        assert!(attacker.room(4 * part.len() as i64).await, "closed at stream {stream}");
         let mut bytes = frame(HEADERS, END_HEADERS, stream, &headers);
-        bytes.extend(frame(DATA, 0, stream, &part).repeat(90));
+        bytes.extend(frame(DATA, 0, stream, &part).repeat(4));
         assert!(attacker.send(&bytes).await, "closed at stream {stream}");
     }
     ordinary_calls_succeed(&client).await;

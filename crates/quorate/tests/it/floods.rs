@@ -238,7 +238,7 @@ async fn messages_that_never_end_are_bounded() {
     let server = Setup::new().start();
     // The server's bound on incomplete messages, and room for what the flood itself costs.
     with_healthy_clients(&server, (256 << 20) + 3 * MEMORY_MAX, async {
-        // The frame of a message of 1.5 MB, of which 0.9 MB come.
+        // The frame of a message of 1.5 MB, of which the first window comes.
         let mut part = vec![0, 0, 0x16, 0xe3, 0x60];
         part.resize(16_000, b'x');
         let mut connections = Vec::new();
@@ -246,12 +246,12 @@ async fn messages_that_never_end_are_bounded() {
             let mut connection = Connection::open(server.address()).await;
             let headers = call("/etcdserverpb.KV/Put");
             let mut is_open = true;
-            let mut streams = (0..200).map(|number| 1 + 2 * number);
+            let mut streams = (0..1500).map(|number| 1 + 2 * number);
             // A connection that goes on after many refusals is closed in the end.
             while is_open && let Some(stream) = streams.next() {
-                is_open = connection.room(56 * part.len() as i64).await;
+                is_open = connection.room(4 * part.len() as i64).await;
                 let mut bytes = frame(HEADERS, END_HEADERS, stream, &headers);
-                bytes.extend(frame(DATA, 0, stream, &part).repeat(56));
+                bytes.extend(frame(DATA, 0, stream, &part).repeat(4));
                 is_open &= connection.send(&bytes).await;
             }
             connections.push(connection);
@@ -261,7 +261,7 @@ async fn messages_that_never_end_are_bounded() {
         for connection in connections {
             refused += connection.close().await.frames[usize::from(HEADERS)];
         }
-        assert!((1..800).contains(&refused), "{refused} of 800 refused");
+        assert!((1..6000).contains(&refused), "{refused} of 6000 refused");
     })
     .await;
 }

@@ -114,21 +114,28 @@ async fn the_health_service_reports_a_defragmentation_if_asked_to() {
 #[tokio::test]
 async fn a_websocket_ends_its_watch_when_it_breaks_the_protocol() {
     let server = Setup::new().start();
+    // Without a mask; a continuation of nothing; a ping in fragments; a message within another one.
+    for frames in [&b"\x81\x00"[..], b"\x80\x80", b"\x09\x80", b"\x01\x80\0\0\0\0\x81\x80"] {
+        break_websocket(&server, frames).await;
+    }
+}
+
+async fn break_websocket(server: &crate::harness::Server, frames: &[u8]) {
     let handshake = "GET /v3/watch HTTP/1.1\r\nHost: a\r\nUpgrade: WebSocket\r\nConnection: Upgrade\r\n\
                      Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
     let create = br#"{"create_request":{"key":"YQ=="}}"#;
-    let mut stream = TcpStream::connect(server.address()).await.unwrap();
+    let mut stream = TcpStream::connect(server.address()).await.expect("open");
     let frame = [&[0x81, 0x80 | create.len() as u8, 0, 0, 0, 0][..], create].concat();
-    stream.write_all(&[handshake.as_bytes(), &frame].concat()).await.unwrap();
+    stream.write_all(&[handshake.as_bytes(), &frame].concat()).await.expect("open");
     let mut received = Vec::new();
     while !received.ends_with(br#""created":true}}"#) {
-        assert_ne!(in_time("the watcher", stream.read_buf(&mut received)).await.unwrap(), 0);
+        assert_ne!(in_time("the watcher", stream.read_buf(&mut received)).await.expect("open"), 0);
     }
     // The example of RFC 6455.
     assert!(String::from_utf8_lossy(&received).contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="));
-    stream.write_all(b"\x81\x00").await.unwrap();
+    stream.write_all(frames).await.expect("open");
     received.clear();
-    in_time("the end", stream.read_to_end(&mut received)).await.unwrap();
+    in_time("the end", stream.read_to_end(&mut received)).await.expect("open");
     assert_eq!(received, b"\x88\x02\x03\xea");
     let metrics = async || http1::get(server.address(), "/metrics").await.body;
     in_time("no watcher", async {

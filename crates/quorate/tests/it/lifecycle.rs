@@ -78,7 +78,8 @@ async fn a_start_defragments_if_that_frees_the_configured_size() {
     let server = with_threshold(1).start();
     assert!(!server.log().contains("Skipping defragmentation"), "{}", server.log());
     let client = Client::connect(&server).await;
-    let (after, _) = size(&client).await;
+    let (after, in_use) = size(&client).await;
+    assert!(after - in_use < 4096, "{after} {in_use}");
     assert!(after < before - (4 << 20), "{before} {after}");
     assert_eq!(client.get("large").await.expect("readable").as_deref(), Some(&value[..]));
 }

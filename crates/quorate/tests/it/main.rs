@@ -10,6 +10,7 @@
 mod auth;
 mod authority;
 mod budgets;
+mod bursts;
 mod calls;
 mod canceled_requests;
 mod client;
@@ -52,5 +53,6 @@ mod restore;
 mod slow;
 mod slow_log;
 mod transactions;
+mod unusual_headers;
 mod v2;
 mod watch;

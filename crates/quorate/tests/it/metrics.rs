@@ -292,6 +292,9 @@ async fn the_store_has_the_metrics_of_etcd() {
         assert_eq!(http1::post(address, &path, &body).await.status, 200, "{path} {body}");
         assert_eq!(counts().await, expected, "{path} {body}");
     }
+    // The member's periodic checks count as nothing.
+    tokio::time::sleep(std::time::Duration::from_millis(1200)).await;
+    assert_eq!(counts().await, [6, 4, 9, 6]);
     let shown = scrape(address).await;
     assert_eq!(value(&shown, "etcd_debugging_mvcc_total_put_size_in_bytes"), 12);
 }

@@ -20,7 +20,7 @@ const HOSTS: &[&str] = &["127.0.0.1", "localhost"];
 const REVOKED_MAX: Duration = Duration::from_mins(1);
 
 /// A cluster whose members have certificates of `authority`, and trust those in `ca.pem` of its directory.
-fn planned(authority: &Authority) -> Cluster {
+pub(crate) fn planned(authority: &Authority) -> Cluster {
     let mut cluster = Cluster::planned(3);
     authority.revoke(&[]);
     for (serial, place) in (10..).zip(&mut cluster.places) {

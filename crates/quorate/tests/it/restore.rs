@@ -2,6 +2,7 @@
 //! With real etcds: `interop/restore`.
 
 use std::fs;
+use std::io::{Cursor, Write as _};
 use std::path::Path;
 
 use proto::etcdserverpb::{CompactionRequest, HashKvRequest};
@@ -63,6 +64,54 @@ async fn a_snapshot_becomes_a_new_cluster_with_the_same_content() {
     let (_, compacted, last) = state(&client).await;
     assert_eq!((compacted, last), (expected.2 + 1000, expected.2 + 1000));
     assert_eq!(client.get("key 1").await.expect("readable").as_deref(), Some(&b"value 29"[..]));
+}
+
+#[tokio::test]
+async fn a_packed_snapshot_is_read_or_named_for_what_it_is() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (plain, packed) = (dir.path().join("plain"), dir.path().join("packed"));
+    let server = Setup::new().start();
+    fill(&Client::connect(&server).await).await;
+    save(&server, &plain);
+    let snapshot = fs::read(&plain).unwrap();
+    let gzip = |content: &[u8]| {
+        let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        packed.write_all(content).unwrap();
+        packed.finish().unwrap()
+    };
+    let zip = |files: &[&[u8]]| {
+        let mut packed = zip::ZipWriter::new(Cursor::new(Vec::new()));
+        for (number, content) in files.iter().enumerate() {
+            packed
+                .start_file(format!("backup/{number}"), zip::write::SimpleFileOptions::default())
+                .unwrap();
+            packed.write_all(content).unwrap();
+        }
+        packed.finish().unwrap().into_inner()
+    };
+    let whole = gzip(&snapshot);
+    let mut flipped = snapshot.clone();
+    flipped[9000] ^= 1;
+    for (number, (content, refusal)) in [
+        (whole.clone(), None),
+        (zip(&[b"{}", &snapshot]), None),
+        (whole[..whole.len() - 9].to_vec(), Some("cannot unpack")),
+        (zip(&[&snapshot, &snapshot]), Some("it holds 2 snapshots")),
+        (gzip(&whole), Some("packed with gzip and gzip")),
+        (b"BZh9".to_vec(), Some("packed with bzip2")),
+        (gzip(&flipped), Some("/packed is not the one at its end")),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        fs::write(&packed, content).unwrap();
+        let restored = dir.path().join(number.to_string());
+        let (code, log) = restore(&packed, &restored, &[]);
+        assert!(log.contains(refusal.unwrap_or("restored snapshot")), "{log}");
+        assert_eq!((code == Some(0), restored.exists()), (refusal.is_none(), refusal.is_none()));
+    }
+    let server = Setup::new().data_dir(&dir.path().join("1")).start();
+    assert_eq!(Client::connect(&server).await.get("key 1").await.unwrap().unwrap(), "value 29");
 }
 
 #[tokio::test]

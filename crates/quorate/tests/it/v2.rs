@@ -1,6 +1,7 @@
 //! The v2 API on a cluster: what one member acknowledges, the others have, and v3 clients cannot harm it.
 
 mod memory;
+mod proxy;
 mod space;
 mod users;
 

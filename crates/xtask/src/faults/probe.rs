@@ -27,6 +27,7 @@ struct State {
     /// Beginning and end of each acknowledged write, by end.
     acknowledged: RefCell<Vec<(Instant, Instant)>>,
     open: Cell<usize>,
+    failures: Cell<usize>,
     progress: Notify,
 }
 
@@ -51,10 +52,18 @@ impl Probe {
         tokio::time::timeout(timeout, found).await.ok()
     }
 
+    /// Returns how many writes have failed.
+    pub(super) fn failures(&self) -> usize {
+        self.state.failures.get()
+    }
+
     /// Ends the prober; returns the longest time without an acknowledged write after `moment`.
     pub(super) fn stop(self, moment: Instant) -> Duration {
         self.task.abort();
-        longest_gap(&self.state.acknowledged.borrow(), moment)
+        let mut acknowledged = self.state.acknowledged.take();
+        // A pause that has not ended counts, too.
+        acknowledged.push((moment, Instant::now()));
+        longest_gap(&acknowledged, moment)
     }
 }
 
@@ -76,6 +85,8 @@ async fn probe(members: Vec<Api>, round: u64, state: Rc<State>) {
             if answer.is_ok() {
                 state.acknowledged.borrow_mut().push((begin, Instant::now()));
                 state.progress.notify_one();
+            } else {
+                state.failures.set(state.failures.get() + 1);
             }
         });
     }

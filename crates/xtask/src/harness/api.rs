@@ -10,9 +10,12 @@ use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
-    HashKvRequest, HashKvResponse, MemberAddRequest, MemberAddResponse, MoveLeaderRequest,
-    PutRequest, RangeRequest, RangeResponse, StatusRequest, StatusResponse,
+    HashKvRequest, HashKvResponse, LeaseGrantRequest, LeaseKeepAliveRequest, MemberAddRequest,
+    MemberAddResponse, MoveLeaderRequest, PutRequest, RangeRequest, RangeResponse, StatusRequest,
+    StatusResponse,
 };
+use proto::v3lockpb::lock_client::LockClient;
+use tokio_stream::StreamExt as _;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
@@ -25,7 +28,7 @@ const LIST_BYTES_MAX: usize = 64 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct Api {
     pub(crate) address: SocketAddr,
-    /// For the services KV and Maintenance.
+    /// For the services KV, Lease, Lock and Maintenance.
     pub(crate) token: Token,
     channel: Channel,
     timeout: Duration,
@@ -62,8 +65,12 @@ impl Api {
             .max_decoding_message_size(LIST_BYTES_MAX)
     }
 
-    pub(crate) fn lease(&self) -> LeaseClient<Channel> {
-        LeaseClient::new(self.channel.clone())
+    pub(crate) fn lease(&self) -> LeaseClient<InterceptedService<Channel, Token>> {
+        LeaseClient::with_interceptor(self.channel.clone(), self.token.clone())
+    }
+
+    pub(crate) fn lock(&self) -> LockClient<InterceptedService<Channel, Token>> {
+        LockClient::with_interceptor(self.channel.clone(), self.token.clone())
     }
 
     pub(crate) fn cluster(&self) -> ClusterClient<Channel> {
@@ -107,6 +114,23 @@ impl Api {
     /// A linearizable read of `key`.
     pub(crate) async fn get(&self, key: &str) -> Result<RangeResponse, Status> {
         self.range(RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() }).await
+    }
+
+    /// Grants a lease and returns its id.
+    pub(crate) async fn grant(&self, ttl: Duration) -> Result<i64, Status> {
+        let request = LeaseGrantRequest { id: 0, ttl: ttl.as_secs().cast_signed() };
+        Ok(self.call(self.lease().lease_grant(request)).await?.id)
+    }
+
+    /// Renews a lease once, and returns whether it exists.
+    pub(crate) async fn renew(&self, id: i64) -> Result<bool, Status> {
+        let requests =
+            tokio_stream::once(LeaseKeepAliveRequest { id }).chain(tokio_stream::pending());
+        let first = async {
+            let mut responses = self.lease().lease_keep_alive(requests).await?.into_inner();
+            responses.message().await.map(Response::new)
+        };
+        Ok(self.call(first).await?.is_some_and(|response| response.ttl > 0))
     }
 
     pub(crate) async fn status(&self) -> Result<StatusResponse, Status> {

@@ -118,6 +118,8 @@ pub(crate) struct Cluster {
     pub(crate) network: Network,
     /// Further flags of all members.
     pub(crate) flags: Vec<String>,
+    /// Further flags of the members of this release.
+    pub(crate) own_flags: Vec<String>,
     /// Where the certificates for TLS between members are, if there is TLS.
     certificates: Option<PathBuf>,
     directory: PathBuf,
@@ -132,6 +134,7 @@ impl Cluster {
             members: Vec::new(),
             network,
             flags: Vec::new(),
+            own_flags: Vec::new(),
             certificates: None,
             directory: directory.to_path_buf(),
             entries,
@@ -200,6 +203,9 @@ impl Cluster {
             command.args(member.software.forgetful(entries));
         }
         command.args(&self.flags);
+        if member.software.is_subject() {
+            command.args(&self.own_flags);
+        }
         if let Some(certificates) = &self.certificates {
             command.arg("--peer-client-cert-auth");
             command.args(certificates::flags(certificates, "--peer-"));

@@ -7,6 +7,7 @@ pub(crate) mod api;
 pub(crate) mod buckets;
 pub(crate) mod certificates;
 pub(crate) mod cluster;
+pub(crate) mod disk;
 pub(crate) mod hashes;
 pub(crate) mod load;
 pub(crate) mod logs;

@@ -96,6 +96,10 @@ fn expected(method: Method) -> (Row, &'static str, &'static str) {
         ),
         Method::MemberList => (USERS, "cluster/member/list", "{}"),
         Method::MemberPromote => (ADMINISTRATORS, "cluster/member/promote", r#"{"ID":1}"#),
+        Method::MemberAddPromoting => {
+            (ADMINISTRATORS, "", r#"{"peerURLs":["http://127.0.0.1:2"]}"#)
+        }
+        Method::MemberReplace => (ADMINISTRATORS, "", r#"{"ID":1}"#),
         Method::Alarm => (ADMINISTRATORS, "maintenance/alarm", r#"{"action":"DEACTIVATE"}"#),
         Method::StatusOf => (USERS, "maintenance/status", "{}"),
         Method::Defragment => (ADMINISTRATORS, "maintenance/defragment", "{}"),
@@ -292,7 +296,9 @@ async fn every_method_is_served_to_those_who_may_call_it() {
     // (`docs/compatibility.md`).
     let is_etcd = binary().ends_with("etcd");
     let mut differences = Vec::new();
-    for &method in Method::ALL.iter().filter(|method| !(is_etcd && method.is_inspection())) {
+    for &method in
+        Method::ALL.iter().filter(|method| !(is_etcd && method.service().starts_with("quoratepb.")))
+    {
         let (expected, path, json) = expected(method);
         let expected = if is_etcd && method == Method::Observe { [Passed; 6] } else { expected };
         for way in ["gRPC", "the gateway"] {

@@ -130,7 +130,7 @@ async fn a_put_passes_the_waiting_puts_of_another_connection() {
 }
 
 #[tokio::test]
-async fn few_logins_are_at_the_member_even_if_their_callers_go_away() {
+async fn few_logins_are_at_the_member_even_if_their_callers_go_away_and_the_others_wait() {
     let member = Setup::new().start();
     let (proxy, client) = proxy(member.url(), &[]).await;
     let log_in = |client: Client| async move {
@@ -144,6 +144,9 @@ async fn few_logins_are_at_the_member_even_if_their_callers_go_away() {
         drop(logins);
         until("they are gone", async || waiting_calls(&proxy, "logins").await == 0).await;
     }
+    // Longer than other calls wait.
+    let login = tokio::spawn(log_in(client));
+    tokio::time::sleep(std::time::Duration::from_secs(6)).await;
     member.signal(Signal::CONT);
-    assert_eq!(log_in(client).await.unwrap_err().code(), Code::FailedPrecondition);
+    assert_eq!(login.await.unwrap().unwrap_err().code(), Code::FailedPrecondition);
 }

@@ -182,3 +182,45 @@ async fn behind_a_load_balancer_all_calls_go_to_one_member() {
         assert_eq!(header.unwrap().member_id, put.header.unwrap().member_id);
     }
 }
+
+#[tokio::test]
+async fn nothing_is_shared_in_front_of_a_namespace_whose_revisions_may_have_no_event() {
+    let member = Setup::new().start();
+    let direct = Client::connect(&member).await;
+    for key in ["own/k", "other", "other"] {
+        direct.put(key, "v").await.unwrap();
+    }
+    let (inner, _client) = proxy(member.url(), &["--namespace=own/"]).await;
+    let (outer, client) = proxy(inner.url(), &[SHARED]).await;
+    let mut watch = open_watch(&client, from(1)).await;
+    expect_revisions(&mut watch, 2, 2).await;
+    assert_eq!(shared_streams(&outer).await, 0);
+}
+
+#[tokio::test]
+async fn a_list_whose_member_is_lost_ends_with_a_reset_that_clients_repeat() {
+    let mut member = Setup::new().start();
+    let (proxy, client) = proxy(member.url(), &[]).await;
+    for number in 0..30 {
+        client.put(format!("k{number}"), vec![b'v'; 1 << 20]).await.unwrap();
+    }
+    let stream = tokio::net::TcpStream::connect(proxy.address()).await.unwrap();
+    let (mut sender, connection) = h2::client::handshake(stream).await.unwrap();
+    tokio::spawn(connection);
+    let request = http::Request::post(format!("{}/etcdserverpb.KV/Range", proxy.url()));
+    let request = request.header("content-type", "application/grpc").body(()).unwrap();
+    let (response, mut body) = sender.send_request(request, false).unwrap();
+    let list = RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
+    body.send_data(crate::frames::message(&prost::Message::encode_to_vec(&list)).into(), true)
+        .unwrap();
+    // Nothing is read yet, so most of the list is still at the member.
+    let mut data = in_time("the list", response).await.unwrap().into_body();
+    member.kill();
+    let error = loop {
+        match in_time("data", data.data()).await.expect("no trailers follow half a message") {
+            Ok(piece) => drop(data.flow_control().release_capacity(piece.len())),
+            Err(error) => break error,
+        }
+    };
+    assert_eq!(error.reason(), Some(h2::Reason::REFUSED_STREAM));
+}

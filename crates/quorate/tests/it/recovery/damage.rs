@@ -215,7 +215,8 @@ impl Trial {
     /// Starts a member; returns whether it serves.
     async fn starts(&self) -> bool {
         let start = async || loop {
-            let mut server = Setup::new().data_dir(&self.root).spawn();
+            // With the learner's log, a repair would wait for the voter.
+            let mut server = Setup::new().flag("--auto-repair=off").data_dir(&self.root).spawn();
             if server.serves() {
                 return Ok(state(&Client::connect(&server).await).await);
             }

@@ -27,7 +27,7 @@ fn one_of_three_voters_of_3_5_16_does_not_lead_alone() {
     let server = Setup::new().data_dir(data.path()).spawn();
     server.wait_for_line("no leader: a majority");
     assert!(
-        server.log().contains(r#""voters":3"#) && !server.log().contains("leader elected"),
+        server.log().contains(r#""voters":3"#) && !server.log().contains("elected leader"),
         "{}",
         server.log()
     );

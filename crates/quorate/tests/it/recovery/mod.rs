@@ -5,4 +5,6 @@ mod directory;
 mod earlier_etcds;
 mod histories;
 mod pause;
+mod repair;
+mod salvage;
 mod tools;

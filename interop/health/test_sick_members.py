@@ -1,0 +1,275 @@
+#!/usr/bin/env python3
+"""One member is sick for as long as a test lasts, and the other two serve. $1 is the directory of the reference's binaries, $2
+the server, $WORK a directory of the suite's own; names of tests may follow.
+
+It needs root, FUSE and `bindfs`. Every call to a file system hangs while its `bindfs` is stopped.
+"""
+
+import base64
+import contextlib
+import fcntl
+import json
+import os
+import pathlib
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+import urllib.error
+import urllib.request
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
+from clusters import OURS, REFERENCE, WORK, Cluster, eventually, ports, run
+
+OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+# So that a test writes more than the buffers hold.
+SMALL = ["--proposals-in-flight-bytes-max=2000000", "--write-behind-bytes=2000000"]
+CLEANUP = contextlib.ExitStack()
+
+
+def http(address, path, body=None, timeout=10):
+    """Returns status and text, with status 0 if there is no answer."""
+    data = None if body is None else json.dumps(body).encode()
+    try:
+        with OPENER.open(f"http://{address}{path}", data, timeout) as response:
+            return response.status, response.read().decode()
+    except urllib.error.HTTPError as error:
+        return error.code, error.read().decode()
+    except OSError as error:
+        return 0, str(error)
+
+
+def b64(data):
+    return base64.b64encode(data).decode()
+
+
+def puts(address, value=b"value", key=b"key"):
+    return http(address, "/v3/kv/put", {"key": b64(key), "value": b64(value)})[0] == 200
+
+
+def status(cluster, member):
+    return json.loads(http(cluster.clients[member], "/v3/maintenance/status", {})[1])
+
+
+def leads(cluster, member):
+    found = status(cluster, member)
+    return found.get("leader") == found["header"]["member_id"]
+
+
+def member_id(cluster, member):
+    return f"{int(status(cluster, member)['header']['member_id']):x}"
+
+
+def move_leader(cluster, member):
+    return cluster.succeeds("move-leader", member_id(cluster, member))
+
+
+def background(*command, **options):
+    process = subprocess.Popen(list(map(str, command)), **options)
+    CLEANUP.callback(process.kill)
+    return process
+
+
+def file_system(path):
+    """Mounts a file system, and returns its process."""
+    below = pathlib.Path(f"{path}.below")
+    below.mkdir(0o700)
+    path.mkdir()
+    CLEANUP.callback(run, "umount", "--lazy", path)
+    process = background("bindfs", "-f", below, path)
+    eventually("the mount", path.is_mount)
+    return process
+
+
+def new_cluster(name):
+    cluster = Cluster(name, 3)
+    CLEANUP.callback(cluster.remove)
+    return cluster
+
+
+def start(cluster, *options):
+    """Starts all members. The first one has `options`, and leads."""
+    cluster.launch([OURS], *SMALL, *options)
+    cluster.start([OURS], *SMALL, members=[1, 2])
+    eventually("the first member leads", lambda: move_leader(cluster, 0))
+
+
+def check_the_others_serve(cluster):
+    for number in range(60):
+        eventually("a put", lambda member=1 + number % 2: puts(cluster.clients[member], os.urandom(200_000)), 20)
+    lease = cluster.ctl("lease", "grant", "3", members=[1]).split()[1]
+    cluster.ctl("put", "leased", "value", f"--lease={lease}", members=[1])
+    cluster.ctl("lease", "keep-alive", "--once", lease, members=[2])
+    eventually("the lease expires", lambda: not cluster.ctl("get", "leased", members=[2]), 15)
+
+
+def test_a_member_with_a_hung_file_system_sheds_its_clients_until_it_recovers():
+    cluster = new_cluster("hung")
+    disk, sick = file_system(cluster.dirs[0]), cluster.clients[0]
+    start(cluster, "--enable-v2")
+    proxy = f"127.0.0.1:{ports(1)[0]}"
+    background(OURS, "gateway", "start", f"--listen-addr={proxy}", f"--endpoints={','.join(cluster.clients)}", stderr=subprocess.DEVNULL)
+    eventually("the gateway", lambda: puts(proxy))
+    # The gateway takes turns, so one of these is at the sick member.
+    outputs = [WORK / f"watch-{number}" for number in range(3)]
+    for output in outputs:
+        background(REFERENCE / "etcdctl", f"--endpoints={proxy}", "watch", "--rev=1", "--prefix", "", stdout=output.open("w"))
+        eventually("a watch", output.read_bytes)
+    disk.send_signal(signal.SIGSTOP)
+    puts(cluster.clients[1])
+    eventually("the probe fails", lambda: "disk of this member is stalled" in http(sick, "/readyz")[1], 10)
+    assert http(sick, "/livez")[0] == 200
+    assert http(sick, "/v3/kv/range", {"key": b64(b"key"), "serializable": True, "count_only": True})[0] == 200
+    code, text = http(sick, "/v3/kv/put", {"key": b64(b"refused")})
+    assert code == 503 and "use another member" in text, text
+    assert http(sick, "/v2/keys/key?wait=true")[0] == 500
+    assert not cluster.succeeds("snapshot", "save", WORK / "stale.db", members=[0])
+    assert not move_leader(cluster, 0)
+    run(OURS, "ctl", f"--endpoints={','.join(cluster.clients)}", "put", "key", "during the stall")
+    eventually("all watches move", lambda: all(b"during the stall" in output.read_bytes() for output in outputs), 15)
+    check_the_others_serve(cluster)
+    assert "unhealthy cluster" in cluster.refused("member", "remove", member_id(cluster, 2))
+    assert 'quorate_leader_handovers_total{reason="stalled"} 1' in http(sick, "/metrics")[1]
+    disk.send_signal(signal.SIGCONT)
+    eventually("the member recovers", lambda: http(sick, "/readyz")[0] == 200)
+    assert not cluster.ctl("get", "refused")
+    cluster.hashes()
+
+
+def test_a_leader_with_a_hung_database_hands_over_and_exits():
+    cluster = new_cluster("backend")
+    disk = file_system(cluster.dirs[0])
+    start(cluster, f"--wal-dir={WORK / 'backend-wal'}", "--disk-stall-exit=6s")
+    disk.send_signal(signal.SIGSTOP)
+    check_the_others_serve(cluster)
+    eventually("the exit", lambda: "--disk-stall-exit)" in cluster.log(0).read_text())
+    for address in (cluster.clients[0], cluster.peers[0]):
+        with socket.socket() as probe:
+            assert probe.connect_ex(("127.0.0.1", int(address.rpartition(":")[2]))), f"{address} is open"
+    disk.send_signal(signal.SIGCONT)
+    assert cluster.processes[0].wait(30) == 1
+    cluster.start([OURS], f"--wal-dir={WORK / 'backend-wal'}", members=[0])
+    cluster.hashes()
+
+
+def test_a_leader_that_blocks_while_it_applies_is_replaced_and_fails_its_probe():
+    cluster = new_cluster("blocked")
+    disk = file_system(cluster.dirs[0])
+    options = [f"--wal-dir={WORK / 'blocked-wal'}", "--disk-stall-exit=3s", "--engine-cache-bytes=1048576"]
+    start(cluster, *options)
+    for number in range(10):
+        assert puts(cluster.clients[1], os.urandom(200_000), b"cold%d" % number)
+    cluster.stop()
+    start(cluster, *options)
+    with open(cluster.dirs[0] / "member/snap/db", "rb") as database:
+        os.posix_fadvise(database.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    disk.send_signal(signal.SIGSTOP)
+    compare = {"key": b64(b"cold"), "range_end": b64(b"cole"), "target": "VALUE", "result": "NOT_EQUAL", "value": b64(b"x")}
+    http(cluster.clients[1], "/v3/kv/txn", {"compare": [compare], "success": [{"request_put": {"key": b64(b"a")}}]})
+    check_the_others_serve(cluster)
+    eventually("the probe fails", lambda: http(cluster.clients[0], "/livez", timeout=1)[0] != 200)
+
+
+def test_a_hung_backup_directory_and_a_blocked_log_cost_no_leadership():
+    cluster, pipe = new_cluster("side"), WORK / "pipe"
+    backup = file_system(WORK / "backup")
+    os.mkfifo(pipe)
+    unread = os.open(pipe, os.O_RDWR)
+    fcntl.fcntl(unread, fcntl.F_SETPIPE_SZ, 4096)
+    start(cluster, f"--backup-url={WORK / 'backup'}", "--backup-buffer-bytes=1048576", f"--log-outputs={pipe}", "--log-level=debug")
+    backup.send_signal(signal.SIGSTOP)
+    check_the_others_serve(cluster)
+    assert leads(cluster, 0) and puts(cluster.clients[0])
+
+
+def test_a_leader_with_a_full_disk_exits():
+    cluster = new_cluster("full")
+    cluster.dirs[0].mkdir()
+    run("mount", "-t", "tmpfs", "-o", "size=6m,mode=700", "none", cluster.dirs[0])
+    CLEANUP.callback(run, "umount", "--lazy", cluster.dirs[0])
+    start(cluster, f"--wal-dir={WORK / 'full-wal'}")
+    check_the_others_serve(cluster)
+    assert cluster.processes[0].wait(30) == 1
+
+
+def test_a_leader_that_is_short_of_memory_refuses_only_its_own_clients():
+    cluster = new_cluster("memory")
+    start(cluster, f"--memory-limit-bytes={64 << 20}")
+    while "short of memory" not in http(cluster.clients[0], "/v3/kv/put", {"key": b64(b"key")})[1]:
+        assert puts(cluster.clients[1], key=os.urandom(300_000))
+    check_the_others_serve(cluster)
+
+
+def test_a_shed_waiter_keeps_the_lock_that_it_gets_from_etcd():
+    cluster = new_cluster("lock")
+    disk, (sick, _, etcd) = file_system(cluster.dirs[0]), cluster.clients
+    cluster.launch([REFERENCE / "etcd"], member=2)
+    cluster.start([OURS], members=[0, 1])
+    eventually("the second member leads", lambda: move_leader(cluster, 1))
+
+    def locks(address, lease, timeout=20):
+        http(etcd, "/v3/lease/grant", {"ID": lease, "TTL": 300})
+        return http(address, "/v3/lock/lock", {"name": b64(b"lock"), "lease": lease}, timeout)[0] == 200
+
+    assert locks(etcd, 1)
+    waiter = threading.Thread(target=locks, args=(sick, 2, 60))
+    waiter.start()
+    eventually("the waiter's key", lambda: cluster.ctl("get", "lock/2", members=[0]))
+    disk.send_signal(signal.SIGSTOP)
+    cluster.ctl("del", "lock/1", members=[2])
+    waiter.join(15)
+    assert not waiter.is_alive() and locks(etcd, 2)
+    disk.send_signal(signal.SIGCONT)
+    eventually("the member recovers", lambda: puts(sick))
+    assert not locks(etcd, 3, 2)
+
+
+def test_a_stalled_learner_gets_no_vote_and_a_learner_is_no_sign_of_a_leader():
+    cluster = new_cluster("learner")
+    disk, everybody = file_system(cluster.dirs[2]), cluster.initial
+    cluster.initial = everybody.rpartition(",")[0]
+    cluster.start([OURS], members=[0, 1])
+    eventually("the addition", lambda: cluster.succeeds("member", "add", "m2", "--learner", f"--peer-urls={cluster.peers[2]}"))
+    assert move_leader(cluster, 0) and all(puts(cluster.clients[0]) for _ in range(50))
+    cluster.initial = everybody
+    cluster.launch([OURS], "--initial-cluster-state=existing", member=2)
+    eventually("the learner", lambda: http(cluster.clients[2], "/livez")[0] == 200)
+    learner = member_id(cluster, 2)
+    disk.send_signal(signal.SIGSTOP)
+    puts(cluster.clients[0])
+    eventually("the stall", lambda: "stalled" in str(status(cluster, 2).get("errors")))
+    # The leader learns of it by the next report.
+    time.sleep(1)
+    assert not cluster.succeeds("member", "promote", learner, members=[0])
+    disk.send_signal(signal.SIGCONT)
+    cluster.stop("kill", members=[1])
+    eventually("no leader", lambda: not leads(cluster, 0))
+    # Longer than a member waits before it counts as cut off.
+    time.sleep(4)
+    assert status(cluster, 0)["errors"] == ["etcdserver: no leader"]
+    doctor = subprocess.run([OURS, "ctl", f"--endpoints={cluster.clients[0]}", "doctor"], capture_output=True, text=True)
+    assert "the cluster has no quorum" in doctor.stdout, doctor.stdout
+
+
+def test_priorities_choose_the_successor_and_yield_to_an_operator():
+    cluster = new_cluster("priority")
+    cluster.launch([OURS], "--leader-priority=0")
+    cluster.launch([OURS], "--leader-priority=7", member=1)
+    cluster.start([OURS], members=[2])
+    eventually("another member leads", lambda: not leads(cluster, 0))
+    assert move_leader(cluster, 0)
+    # Longer than a leader with priority 0 waits for a successor.
+    time.sleep(8)
+    assert leads(cluster, 0)
+    cluster.stop(members=[0])
+    assert leads(cluster, 1)
+
+
+for name, test in list(globals().items()):
+    if name.startswith("test_") and any(word in name for word in sys.argv[3:] or [""]):
+        began = time.monotonic()
+        with CLEANUP:
+            test()
+        print(f"passed  {name} ({time.monotonic() - began:.0f}s)", flush=True)

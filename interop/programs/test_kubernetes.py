@@ -1,0 +1,117 @@
+"""Kubernetes' API server and controllers. There is no node, so pods stay pending."""
+
+import concurrent.futures
+import contextlib
+import functools
+import itertools
+import json
+import threading
+import time
+
+from lab import PROGRAMS, eventually, http, run
+
+URL = "https://127.0.0.1:6443"
+CORE = "/api/v1/namespaces/default"
+DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
+WIDGETS = "/apis/example.com/v1/namespaces/default/widgets"
+
+
+def api(method, path, body=None):
+    kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
+    status, text = http(URL + path, method, body and json.dumps(body).encode(), {"Authorization": "Bearer admin", "Content-Type": kind})
+    return status, json.loads(text) if text.startswith(b"{") else {}
+
+
+def change(method, path, body=None):
+    """Repeats a request that a lost member has interrupted; the first attempt may have taken effect."""
+    done = {"POST": (201, 409), "PATCH": (200,), "DELETE": (200, 404)}[method]
+    eventually(f"{method} {path}", lambda: api(method, path, body)[0] in done, 60)
+
+
+def names(path):
+    status, found = api("GET", path)
+    return {item["metadata"]["name"] for item in found["items"]} if status == 200 else None
+
+
+def wait_for_pods(count):
+    eventually(f"there are {count} pods", lambda: (pods := names(f"{CORE}/pods")) is not None and len(pods) == count, 90)
+
+
+def start(lab, release, endpoints):
+    binaries = PROGRAMS / f"kubernetes-server-{release}/bin"
+    run("openssl", "genrsa", "-out", lab.folder / "accounts.key", "2048")
+    (lab.folder / "tokens").write_text('admin,admin,1,"system:masters"\n')
+    (lab.folder / "admin.conf").write_text(json.dumps({
+        "apiVersion": "v1", "kind": "Config", "current-context": "own",
+        "users": [{"name": "admin", "user": {"token": "admin"}}],
+        "clusters": [{"name": "own", "cluster": {"server": URL, "insecure-skip-tls-verify": True}}],
+        "contexts": [{"name": "own", "context": {"cluster": "own", "user": "admin"}}],
+    }))
+    lab.start("apiserver", binaries / "kube-apiserver", f"--etcd-servers={','.join(endpoints)}", "--etcd-compaction-interval=15s",
+              "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--cert-dir=pki",
+              "--token-auth-file=tokens", "--authorization-mode=RBAC", "--service-cluster-ip-range=10.0.0.0/16",
+              "--service-account-issuer=https://localhost", "--service-account-key-file=accounts.key",
+              "--service-account-signing-key-file=accounts.key")
+    eventually("the API server is ready", lambda: api("GET", "/readyz")[0] == 200, 120)
+    lab.start("controllers", binaries / "kube-controller-manager", "--kubeconfig=admin.conf", "--secure-port=0", "--leader-elect=false",
+              "--kube-api-qps=200", "--kube-api-burst=400", "--service-account-private-key-file=accounts.key", "--flex-volume-plugin-dir=plugins")
+    eventually("the controllers run", lambda: api("GET", f"{CORE}/serviceaccounts/default")[0] == 200, 120)
+
+
+@contextlib.contextmanager
+def writing():
+    """Creates config maps meanwhile, and checks afterwards that all are there that were acknowledged."""
+    stop = threading.Event()
+
+    def write():
+        acknowledged = set()
+        for number in itertools.takewhile(lambda _: not stop.wait(0.05), itertools.count()):
+            if api("POST", f"{CORE}/configmaps", {"metadata": {"name": f"written-{number}"}})[0] == 201:
+                acknowledged.add(f"written-{number}")
+        return acknowledged
+
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        writer = pool.submit(write)
+        try:
+            yield
+        finally:
+            stop.set()
+    assert len(writer.result()) > 10 and writer.result() <= names(f"{CORE}/configmaps")
+    # This list comes from the API server's cache, which its watch fills.
+    eventually("the cache has all", lambda: writer.result() <= names(f"{CORE}/configmaps?resourceVersion=0"))
+
+
+def define_widgets():
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    change("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", {
+        "metadata": {"name": "widgets.example.com"},
+        "spec": {"group": "example.com", "scope": "Namespaced", "names": {"plural": "widgets", "kind": "Widget"},
+                 "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}]},
+    })
+
+
+def control_plane(lab, release, has_proxy):
+    start(lab, release, lab.start_cluster(has_proxy=has_proxy))
+    labels = {"app": "web"}
+    template = {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "web", "image": "none"}]}}
+    with writing():
+        change("POST", DEPLOYMENTS, {"metadata": {"name": "web"}, "spec": {"replicas": 10, "selector": {"matchLabels": labels}, "template": template}})
+        define_widgets()
+        wait_for_pods(10)
+        with lab.without_leader():
+            change("PATCH", f"{DEPLOYMENTS}/web", {"spec": {"replicas": 30}})
+            change("POST", WIDGETS, {"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "first"}})
+            wait_for_pods(30)
+        time.sleep(2)
+        with lab.without_leader():
+            # The garbage collector removes the replica set, and then its pods.
+            change("DELETE", f"{DEPLOYMENTS}/web")
+            wait_for_pods(0)
+    assert names(WIDGETS) == {"first"}
+
+
+TESTS = {
+    f"kubernetes-{release}{'-proxy' if has_proxy else ''}": functools.partial(control_plane, release=release, has_proxy=has_proxy)
+    for release in ["1.22.4", "1.34.3"]
+    for has_proxy in [False, True]
+}
