@@ -55,6 +55,50 @@ groups:
           summary: "One fsync in a hundred of {{ $labels.instance }} takes over {{ $value | humanizeDuration }}"
           description: Every write waits for the disk. Something else uses it, or it is too slow.
 
+      - alert: QuorateMemberStalled
+        # The range keeps the alert up after the member has exited because of the stall.
+        expr: max_over_time(quorate_member_health{state="stalled"}[5m]) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has stalled"
+          description: A healthy majority goes on without the member. Check the disk and the kernel's log.
+
+      - alert: QuorateMemberSlow
+        expr: quorate_member_health{state="slow"} == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is far slower than the others'"
+          description: If another member fails, every write waits for this disk.
+
+      - alert: QuorateLeaderHandovers
+        # Each member counts only its own.
+        expr: sum by (job) (increase(quorate_leader_handovers_total[1h])) >= 3
+        labels:
+          severity: warning
+        annotations:
+          summary: "The leaders of {{ $labels.job }} handed over 3 or more times in an hour"
+          description: Disks or links fail repeatedly. The label reason of the metric says which.
+
+      - alert: QuorateMemberRepaired
+        expr: time() - quorate_repair_timestamp_seconds{age="0", cause!="removal"} < 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} had lost its {{ $labels.cause }}, and has repaired itself"
+          description: It has all data again. Check its disk. After three repairs in a day, it stays down.
+
+      - alert: QuorateRepairTakesLong
+        expr: quorate_repair_in_progress == 1
+        for: 1h
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has been repairing itself for an hour"
+          description: The cluster lacks this member meanwhile. Its log says what it waits for.
+
       - alert: QuorateFailedProposals
         expr: rate(etcd_server_proposals_failed_total[5m]) > 0.1
         for: 5m

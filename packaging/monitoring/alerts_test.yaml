@@ -261,3 +261,102 @@ tests:
       - expr: count_over_time(ALERTS{alertstate="firing"}[90m])
         eval_time: 90m
         exp_samples: []
+
+  - name: a member stalls and exits
+    interval: 1m
+    input_series:
+      - series: quorate_member_health{job="quorate", instance="a", state="stalled"}
+        values: 0x4 1 stale
+      - series: quorate_member_health{job="quorate", instance="b", state="healthy"}
+        values: 1x20
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: QuorateMemberStalled
+        exp_alerts: []
+      - eval_time: 8m
+        alertname: QuorateMemberStalled
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: a, state: stalled}
+            exp_annotations:
+              summary: The disk of a has stalled
+              description: A healthy majority goes on without the member. Check the disk and the kernel's log.
+      - eval_time: 12m
+        alertname: QuorateMemberStalled
+        exp_alerts: []
+
+  - name: one member stays slow, and another recovers
+    interval: 1m
+    input_series:
+      - series: quorate_member_health{job="quorate", instance="a", state="slow"}
+        values: 1x20
+      - series: quorate_member_health{job="quorate", instance="b", state="slow"}
+        values: 1x5 0x15
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: QuorateMemberSlow
+        exp_alerts: []
+      - eval_time: 11m
+        alertname: QuorateMemberSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a, state: slow}
+            exp_annotations:
+              summary: The disk of a is far slower than the others'
+              description: If another member fails, every write waits for this disk.
+
+  - name: the hand-overs of all members add up
+    interval: 1m
+    input_series:
+      - series: quorate_leader_handovers_total{job="quorate", instance="a", reason="stalled"}
+        values: 0x9 1x19 2x70
+      - series: quorate_leader_handovers_total{job="quorate", instance="b", reason="slow"}
+        values: 0x19 1x80
+    alert_rule_test:
+      - eval_time: 29m
+        alertname: QuorateLeaderHandovers
+        exp_alerts: []
+      - eval_time: 31m
+        alertname: QuorateLeaderHandovers
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate}
+            exp_annotations:
+              summary: The leaders of quorate handed over 3 or more times in an hour
+              description: Disks or links fail repeatedly. The label reason of the metric says which.
+      - eval_time: 75m
+        alertname: QuorateLeaderHandovers
+        exp_alerts: []
+
+  - name: a repair is reported for a day, and an ordered replacement is not
+    interval: 1m
+    input_series:
+      - series: quorate_repair_timestamp_seconds{job="quorate", instance="a", age="0", cause="database"}
+        values: 60x1500
+      - series: quorate_repair_timestamp_seconds{job="quorate", instance="b", age="0", cause="removal"}
+        values: 60x1500
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: QuorateMemberRepaired
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a, age: "0", cause: database}
+            exp_annotations:
+              summary: a had lost its database, and has repaired itself
+              description: It has all data again. Check its disk. After three repairs in a day, it stays down.
+      - eval_time: 1450m
+        alertname: QuorateMemberRepaired
+        exp_alerts: []
+
+  - name: a repair does not end
+    interval: 1m
+    input_series:
+      - series: quorate_repair_in_progress{job="quorate", instance="a"}
+        values: 1x70
+    alert_rule_test:
+      - eval_time: 59m
+        alertname: QuorateRepairTakesLong
+        exp_alerts: []
+      - eval_time: 61m
+        alertname: QuorateRepairTakesLong
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: a}
+            exp_annotations:
+              summary: a has been repairing itself for an hour
+              description: The cluster lacks this member meanwhile. Its log says what it waits for.

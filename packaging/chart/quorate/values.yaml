@@ -7,8 +7,10 @@ imagePullSecrets: []
 
 # Members. An odd number: 3 survive the loss of one, 5 of two. In a running cluster, `member add` comes first (README.md).
 replicas: 3
-# What a pod with an empty volume does: `new` forms a cluster, `existing` joins one. Set `existing` once all pods are ready, and
-# keep it (README.md). A change restarts no pod.
+# What a pod gets from the others by itself: `full` heals a lost volume, `data` only a damaged database, "off" nothing. A change
+# applies at each pod's next start.
+autoRepair: full
+# With `existing`, pods never form a cluster. Unless autoRepair is `full`, set that once all pods are ready (README.md).
 initialClusterState: new
 
 storage:

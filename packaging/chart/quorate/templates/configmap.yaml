@@ -6,6 +6,8 @@ metadata:
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
 data:
+  {{- /* A release that is upgraded with --reuse-values lacks the value, and YAML reads off as false. */}}
+  autoRepair: {{ dig "autoRepair" "full" .Values.AsMap | default "off" | quote }}
   initialClusterState: {{ .Values.initialClusterState | quote }}
   {{- with (include "quorate.backup" . | fromYaml).restore }}
   restoreFromBackup: {{ quote . }}

@@ -133,6 +133,11 @@ spec:
                 configMapKeyRef:
                   name: {{ .Release.Name }}-bootstrap
                   key: initialClusterState
+            - name: ETCD_AUTO_REPAIR
+              valueFrom:
+                configMapKeyRef:
+                  name: {{ .Release.Name }}-bootstrap
+                  key: autoRepair
           {{- if $backup.url }}
             - name: ETCD_RESTORE_FROM_BACKUP
               valueFrom:
