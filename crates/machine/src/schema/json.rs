@@ -83,15 +83,14 @@ struct DowngradeJson {
 /// Encodes JSON like Go: `<`, `>`, `&` and two line separators are escaped.
 pub fn go_json(value: &impl Serialize) -> String {
     // This cannot fail for maps with string keys, strings and numbers. Readers would refuse an empty text.
-    let text = serde_json::to_string(value).unwrap_or_default();
-    if !text.contains(['<', '>', '&', '\u{2028}', '\u{2029}']) {
-        return text;
+    let mut text = serde_json::to_string(value).unwrap_or_default();
+    // A search for one character compares whole words. A search for any of several would decode each character.
+    for special in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
+        if text.contains(special) {
+            text = text.replace(special, &format!("\\u{:04x}", u32::from(special)));
+        }
     }
-    text.replace('<', "\\u003c")
-        .replace('>', "\\u003e")
-        .replace('&', "\\u0026")
-        .replace('\u{2028}', "\\u2028")
-        .replace('\u{2029}', "\\u2029")
+    text
 }
 
 /// Encodes a member.
