@@ -38,8 +38,17 @@ pub(crate) struct Member {
 impl Member {
     /// Starts `binary` and waits until it serves.
     pub(crate) async fn start(binary: &Path, through: Option<&Through>) -> Result<Self> {
-        let mut member =
-            Self::spawn(binary, &["--unsafe-no-fsync", "--bcrypt-cost=4", "--log-level=error"])?;
+        Self::start_with(binary, through, &[]).await
+    }
+
+    /// Starts `binary` with further flags, and waits until it serves.
+    pub(crate) async fn start_with(
+        binary: &Path,
+        through: Option<&Through>,
+        flags: &[&str],
+    ) -> Result<Self> {
+        let usual = ["--unsafe-no-fsync", "--bcrypt-cost=4", "--log-level=error"];
+        let mut member = Self::spawn(binary, &[&usual, flags].concat())?;
         member.wait_until_serving(Api::V3).await?;
         if let Some(through) = through {
             let address = ([127, 0, 0, 1], member.port).into();

@@ -3,6 +3,7 @@
 //! Each seed starts both servers afresh, with the same name, token and advertised URLs so that all ids are equal, and
 //! sends both the same random sequence. A difference ends its seed and is printed with all it takes to repeat it.
 
+mod access;
 mod compare;
 pub(crate) mod gateway;
 mod generate;
@@ -23,7 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::harness::proxy::Through;
 use crate::workspace;
@@ -33,7 +34,8 @@ const USAGE: &str = "\
 usage: cargo xtask diff --reference PATH --subject PATH [--seeds A..B] [--steps N] [--gateway-every K] [--jobs J] [--users yes | --v2 yes]
                         [--through relayed|shared [--namespace PREFIX]]
 
---through puts the subject's proxy in front of it. A proxy has no v2 API. With users, it has to be `relayed` without a namespace.";
+--through puts the subject's proxy in front of it. With users, it has to be `relayed` without a namespace.
+With v2, the proxy has no namespace, and is compared with its own member while authentication is switched on and off: omit --reference.";
 
 /// What a seed has counted and whether it found a difference, unless it could not be run.
 type Outcome = Result<(Tally, Result<()>)>;
@@ -48,7 +50,7 @@ struct Options {
     jobs: usize,
     /// With authentication enabled, as several users.
     users: bool,
-    /// The v2 API. The reference is an etcd 2.0 or 3.5.
+    /// The v2 API. The reference is an etcd 2.0 or 3.5, or for a proxy its member.
     v2: bool,
     through: Option<Through>,
 }
@@ -119,7 +121,9 @@ fn run_seed(options: &Options, seed: u64) -> Outcome {
     };
     let mut tally = Tally::default();
     let local = tokio::task::LocalSet::new();
-    let result = if options.v2 {
+    let result = if options.v2 && options.through.is_some() {
+        local.block_on(&runtime, access::run(plan, seed, &mut tally))
+    } else if options.v2 {
         local.block_on(&runtime, v2::run(plan, seed, &mut tally))
     } else if options.users {
         local.block_on(&runtime, users::run(plan, seed, &mut tally))
@@ -163,6 +167,10 @@ impl Options {
                 _ => bail!("{USAGE}"),
             }
         }
+        if v2 && mode.is_some() {
+            ensure!(reference.is_none() && namespace.is_none() && !users, "{USAGE}");
+            reference.clone_from(&subject);
+        }
         let (Some(reference), Some(subject)) = (reference, subject) else { bail!("{USAGE}") };
         if seeds.is_empty() || jobs == 0 {
             bail!("{USAGE}");
@@ -170,7 +178,7 @@ impl Options {
         let through = Through::parse(mode, namespace)?;
         if let Some(through) = &through {
             // Users share no watches, and their permissions name keys with the prefix.
-            if v2 || (users && (through.is_shared || namespace.is_some())) {
+            if users && (through.is_shared || namespace.is_some()) {
                 bail!("{USAGE}");
             }
             gateway_every = 0;

@@ -1,4 +1,6 @@
-//! A watch stream with one watcher.
+//! A watch stream.
+
+use std::fmt;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use prost::Message as _;
@@ -13,6 +15,16 @@ const UNAVAILABLE: &str = "14";
 pub(crate) struct Watch {
     sender: Sender,
     responses: Frames,
+}
+
+/// The error of [`Watch::next`] for a response that cancels or refuses a watcher.
+#[derive(Debug)]
+pub(crate) struct Canceled(pub(crate) WatchResponse);
+
+impl fmt::Display for Canceled {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the watcher was canceled: {:?}", self.0)
+    }
 }
 
 impl Watch {
@@ -36,8 +48,13 @@ impl Watch {
             bail!(self.responses.status().await?);
         };
         let response = WatchResponse::decode(message)?;
-        ensure!(!response.canceled, "the watcher was canceled: {response:?}");
+        ensure!(!response.canceled, Canceled(response));
         Ok(response)
+    }
+
+    /// Requests another watcher on this stream. If the stream has ended, [`Self::next`] returns the reason.
+    pub(crate) fn add(&mut self, create: WatchCreateRequest) {
+        let _has_ended = self.sender.send(&request(RequestUnion::CreateRequest(create)));
     }
 
     pub(crate) fn request_progress(&mut self) -> Result<()> {
