@@ -1,5 +1,5 @@
 // The rules of `doctor`, each by causing its condition in members that have worked well before. commands.test.js has those about
-// settings and members that are down. Run it in `unshare --map-root-user --mount --net`; `--all` adds a test of five minutes.
+// settings and members that are down. Run it in `unshare --map-root-user --mount --net`.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -53,7 +53,7 @@ const idOf = async (cluster, member) => /server_id="(\w+)"/.exec((await request(
 const lead = (cluster, member) => eventually(async () => cluster.ctl("move-leader", await idOf(cluster, member), `--endpoints=${cluster.urls}`));
 
 suite("doctor", { concurrency: 4 }, () => {
-  test("a backup whose store is full", { skip: !process.argv.includes("--all") }, async (t) => {
+  test("a backup whose store is full", async (t) => {
     const store = disk("4m");
     const cluster = await used(t, [OURS], [`--backup-url=${store}`]);
     await lacks(cluster, /^backup/m);

@@ -1,0 +1,86 @@
+"""The runner, on tables of its own. $SERVER is our binary."""
+
+import collections
+import os
+import pathlib
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+
+import turns
+from main import INTEROP, Run
+from table import Step, load
+
+
+class Turns(unittest.TestCase):
+    def test_every_suite_gets_a_turn_on_a_machine_without_spare_time(self):
+        table = load(INTEROP / "suites.toml")
+        cost, taken = Run(table, pathlib.Path()).cost, collections.Counter()
+        for commit in range(5000):
+            taken.update(suite.name for suite in turns.take(table.turns, str(commit), cost, lambda: -1))
+        self.assertEqual(set(taken), {suite.name for suite in table.turns})
+        self.assertEqual(taken.total(), 5000)
+
+    def test_a_run_fills_its_time_and_does_not_exceed_it(self):
+        suites = [Step(str(seconds), "", seconds=seconds) for seconds in (90, 10, 60, 20, 30)]
+        for commit in range(50):
+            taken = []
+            for suite in turns.take(suites, str(commit), lambda suite: suite.seconds, lambda: 100 - sum(taken)):
+                taken.append(suite.seconds)
+            shortest_other = min(suite.seconds for suite in suites if suite.seconds not in taken)
+            self.assertTrue(100 - shortest_other < sum(taken) <= 100, taken)
+
+
+class Command(unittest.TestCase):
+    def run_table(self, table, *arguments):
+        self.folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        shutil.copytree(INTEROP / "runner", self.folder / "runner")
+        (self.folder / "suites.toml").write_text(table)
+        command = [sys.executable, self.folder / "runner/main.py", *arguments, os.environ["SERVER"]]
+        done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        return done.returncode, done.stdout
+
+    def test_a_broken_prerequisite_runs_once_and_fails_each_of_its_suites(self):
+        status, output = self.run_table("""
+            prerequisites.broken = { run = 'echo once >>count; echo the cause; false; true' }
+            prerequisites.indirect = { run = 'true', needs = ['broken'] }
+            always.a = { run = 'true', needs = ['broken'] }
+            always.b = { run = 'true', needs = ['indirect'] }
+            always.c = { run = '"$SERVER" ctl --endpoints="$ENDPOINT" put k v' }
+        """)
+        self.assertEqual((status, output.splitlines()[-1]), (1, "1 passed, 2 failed, 0 skipped"))
+        self.assertIn("the cause", output)
+        self.assertEqual((self.folder / "count").read_text(), "once\n")
+
+    def test_a_skipped_suite_fails_a_run_that_asks_for_it(self):
+        table = """
+            prerequisites.root = { run = 'false', skip = 'it needs root' }
+            always.a = { run = 'true', needs = ['root'] }
+        """
+        output = "skipped a: it needs root\n0 passed, 0 failed, 1 skipped\n"
+        self.assertEqual(self.run_table(table), (0, output))
+        self.assertEqual(self.run_table(table, "--all"), (1, output))
+        self.assertEqual(self.run_table(table, "--only=a"), (1, output))
+
+    def test_a_suite_that_exceeds_its_limit_leaves_no_process(self):
+        status, output = self.run_table("""always.a = { run = '(trap "" TERM; while sleep 0.1; do touch alive; done) & wait', limit = 2 }""")
+        self.assertEqual(status, 1)
+        self.assertIn("did not finish within 2 s", output)
+        (self.folder / "alive").unlink()
+        time.sleep(0.5)
+        self.assertFalse((self.folder / "alive").exists())
+
+    def test_mistakes_are_refused_before_any_suite_runs(self):
+        for table, arguments, expected in [
+            ("turns.b = { run = 'true', needs = ['missing'] }", [], "b needs missing"),
+            ("turns.b = { run = 'true', need = [] }", [], "'need'"),
+            ("turn.b = { run = 'true' }", [], "[turn]"),
+            ("turns.a = { run = 'true' }", [], "two suites"),
+            ("", ["--only=a,b"], "no suite is named b"),
+        ]:
+            status, output = self.run_table(f"always.a = {{ run = 'true' }}\n{table}", *arguments)
+            self.assertEqual(status, 2)
+            self.assertIn(expected, output)
