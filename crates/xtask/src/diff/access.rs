@@ -12,7 +12,7 @@ use http::Method as Verb;
 use prost::Message;
 use proto::etcdserverpb::{
     AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest, AuthenticateResponse,
-    PutRequest, PutResponse, RangeRequest, WatchCreateRequest,
+    PutRequest, PutResponse, RangeRequest, RangeResponse, WatchCreateRequest,
 };
 use proto::mvccpb::Event;
 use tokio::time::{sleep, timeout};
@@ -26,6 +26,7 @@ use crate::grpc::{Answer, Connection, TIMEOUT};
 use crate::harness::watch::{Canceled, Watch, is_resumable};
 use crate::random::Random;
 
+const OPEN: &str = "no authentication";
 const MARKER: &str = "marker";
 const PASSWORD: &str = "p";
 /// The key of the v2 user with its password hash.
@@ -65,14 +66,23 @@ pub(super) async fn run(plan: Plan<'_>, seed: u64, tally: &mut Tally) -> Result<
         watchers: VecDeque::new(),
     };
     comparison.add_roots().await?;
+    let (proxy, through) = member.proxy.as_ref().zip(plan.through).context("no proxy")?;
+    // Only a switch that follows shared events can find a proxy with history in its memory.
+    let (mut shared_events, mut switches_while_sharing) = (0.0, 0);
     for step in 0..plan.steps {
+        let before = comparison.state();
         let result = comparison.step(tally).await;
         result.with_context(|| format!("seed {seed}, step {step}, {}", comparison.state()))?;
+        if before == OPEN && comparison.state() != OPEN {
+            let earlier = std::mem::replace(&mut shared_events, proxy.shared_events().await?);
+            switches_while_sharing += usize::from(shared_events > earlier);
+        }
     }
-    if let Some((proxy, through)) = member.proxy.as_ref().zip(plan.through) {
-        let shared = proxy.shared_events().await?;
-        ensure!((shared > 0.0) == through.is_shared, "seed {seed}: {shared} shared events");
-    }
+    ensure!(
+        (switches_while_sharing >= 3) == through.is_shared,
+        "seed {seed}: authentication was enabled {switches_while_sharing} times while watches were shared; \
+         a sharing proxy needs about 500 steps"
+    );
     Ok(())
 }
 
@@ -90,7 +100,7 @@ impl Comparison {
 
     fn state(&self) -> &'static str {
         match (self.has_v2_auth, self.has_v3_auth) {
-            (false, false) => "no authentication",
+            (false, false) => OPEN,
             (true, false) => "authentication of v2",
             (false, true) => "authentication of v3",
             (true, true) => "authentication of both",
@@ -133,6 +143,7 @@ impl Comparison {
     }
 
     async fn finish_switch(&mut self, tally: &mut Tally) -> Result<()> {
+        self.check_member().await?;
         tally.count(&format!("switch to {}", self.state()), "0");
         self.token = None;
         if self.has_v2_auth || self.has_v3_auth {
@@ -143,6 +154,15 @@ impl Comparison {
         if self.random.chance(if self.token.is_none() { 400 } else { 50 }) {
             sleep(PROXY_CHECKS).await;
         }
+        Ok(())
+    }
+
+    /// Checks that the member withholds the password hash exactly while it has to. Otherwise equal answers would prove nothing.
+    async fn check_member(&self) -> Result<()> {
+        let get = RangeRequest { key: ROOT_KEY.into(), ..Default::default() };
+        let message = call(&self.member, &method::RANGE, &get).await?.messages.pop();
+        let found = RangeResponse::decode(message.unwrap_or_default())?.kvs;
+        ensure!(found.len() == usize::from(self.state() == OPEN), "the member answers {found:?}");
         Ok(())
     }
 
@@ -256,7 +276,11 @@ impl Watcher {
                     Ok(events) => received.events.extend(events),
                     Err(error) if is_resumable(&error) => self.stream = None,
                     Err(error) => {
-                        received.cancel_reason = Some(error.downcast::<Canceled>()?.0.cancel_reason)
+                        let Canceled(response) = error.downcast()?;
+                        // A refusal has the ID -1.
+                        if [self.request.watch_id, -1].contains(&response.watch_id) {
+                            received.cancel_reason = Some(response.cancel_reason);
+                        }
                     }
                 }
             }
