@@ -1,7 +1,8 @@
 """Runs real clients, real programs and the real etcd against our binary.
 
 Without options, runs the suites of [always] in interop/suites.toml. Prints one line per suite, and then
-"N passed, N failed, N skipped". A suite whose prerequisite cannot be built has failed. Logs are in interop/.cache/logs.
+"N passed, N failed, N skipped". A suite whose prerequisite cannot be built has failed. With --all, --only or --within,
+a skipped suite fails the command too. The log of each suite's last run is in interop/.cache/logs.
 """
 
 import argparse
@@ -44,7 +45,7 @@ class Run:
             "XTASK": str(TARGET / "debug/xtask"),
             # Go compiles a package again for other settings, so all prerequisites have those of the reference.
             "CGO_ENABLED": "0",
-            "GOFLAGS": f"{os.environ.get('GOFLAGS', '')} -trimpath",
+            "GOFLAGS": f"{subprocess.getoutput('go env GOFLAGS 2>/dev/null')} -trimpath",
             "CHROMIUM": os.environ.get("CHROMIUM", "/usr/bin/chromium"),
         }
 
@@ -61,7 +62,7 @@ class Run:
             outcome, detail = "passed", f" ({time.monotonic() - started:.0f} s)"
         except Skipped as reason:
             outcome, detail = "skipped", f": {reason}"
-        except Failure as reason:
+        except (Failure, OSError) as reason:
             outcome, detail = "FAILED", f": {reason}"
         self.outcomes[suite.name] = outcome
         print(f"{outcome:8}{suite.name}{detail}", flush=True)
@@ -95,8 +96,8 @@ def command_line() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser("interop/run", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("server", nargs="?", type=pathlib.Path, default=TARGET / "release/quorate", help="target/release/quorate by default")
     choice = parser.add_mutually_exclusive_group()
-    choice.add_argument("--all", action="store_true", help="run every suite, and fail if one has to be skipped")
-    choice.add_argument("--only", metavar="NAME,...", help="run these suites, and fail if one has to be skipped; a name may contain *")
+    choice.add_argument("--all", action="store_true", help="run every suite")
+    choice.add_argument("--only", metavar="NAME,...", help="run these suites; a name may contain *")
     choice.add_argument("--within", metavar="SECONDS", type=int, help="also run suites of [turns] until this time is used, and at least one")
     choice.add_argument("--list", action="store_true", help="print the suites and their usual times")
     return parser
@@ -134,7 +135,8 @@ def main() -> int:
         print("left for other commits:", *(suite.name for suite in table.turns if suite.name not in run.outcomes))
     counts = collections.Counter(run.outcomes.values())
     print(f"{counts['passed']} passed, {counts['FAILED']} failed, {counts['skipped']} skipped")
-    return int(counts["FAILED"] > 0 or (patterns is not None and counts["skipped"] > 0))
+    may_skip = patterns is None and arguments.within is None
+    return int(counts["FAILED"] > 0 or (counts["skipped"] > 0 and not may_skip))
 
 
 if __name__ == "__main__":

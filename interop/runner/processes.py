@@ -1,4 +1,4 @@
-"""Starts commands and the server of a suite, and leaves none of their processes behind."""
+"""Starts commands and the server of a suite, each in a process group that is stopped afterwards."""
 
 import contextlib
 import os
@@ -36,11 +36,22 @@ def started(command: list[str], variables: dict[str, str], log: pathlib.Path) ->
         yield process
     finally:
         with contextlib.suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGTERM)
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                process.wait(STOP_SECONDS)
-            os.killpg(process.pid, signal.SIGKILL)
+            stop_group(process)
         process.wait()
+
+
+def stop_group(leader: subprocess.Popen[bytes]) -> None:
+    """Gives all processes of the group time to stop their own children. Raises ProcessLookupError when none is left."""
+    deadline = time.monotonic() + STOP_SECONDS
+    try:
+        os.killpg(leader.pid, signal.SIGTERM)
+        while time.monotonic() < deadline:
+            # An exited leader stays in its group until its status is read.
+            leader.poll()
+            os.killpg(leader.pid, 0)
+            time.sleep(0.02)
+    finally:
+        os.killpg(leader.pid, signal.SIGKILL)
 
 
 def shell(name: str, script: str, limit: int, variables: dict[str, str], log: pathlib.Path) -> None:

@@ -2,6 +2,7 @@
 
 import dataclasses
 import fnmatch
+import graphlib
 import pathlib
 import tomllib
 
@@ -16,6 +17,13 @@ class Step:
     seconds: int = 1
     limit: int = 900
     skip: str = ""
+
+    def __post_init__(self) -> None:
+        for field, kind in {"run": str, "needs": list, "seconds": int, "limit": int, "skip": str}.items():
+            if not isinstance(getattr(self, field), kind):
+                raise TypeError(f"{field} is no {kind.__name__}")
+        if not self.run.strip() or min(self.seconds, self.limit) < 1:
+            raise ValueError(f"{self.name} needs a script, and times of at least 1")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -54,17 +62,23 @@ def load(path: pathlib.Path) -> Table:
     """Raises ValueError for a mistake anywhere in the table, so that it does not wait for its suite's turn."""
     sections: dict[str, list[Step]] = {"prerequisites": [], "always": [], "turns": []}
     for section, rows in tomllib.loads(path.read_text(encoding="utf-8-sig")).items():
-        if section not in sections:
-            raise ValueError(f"[{section}] is none of {', '.join(sections)}")
+        if section not in sections or not isinstance(rows, dict):
+            raise ValueError(f"[{section}] is none of the tables {', '.join(sections)}")
         for name, fields in rows.items():
             try:
                 sections[section].append(Step(name, **fields))
             except TypeError as error:
                 raise ValueError(f"{name} in [{section}]: {error}") from error
     table = Table({step.name: step for step in sections["prerequisites"]}, sections["always"], sections["turns"])
+    if not table.always:
+        raise ValueError("[always] has no suite")
+    # A cycle raises a ValueError.
+    graphlib.TopologicalSorter({name: step.needs for name, step in table.prerequisites.items()}).prepare()
     names = [suite.name for suite in table.suites]
     for suite in table.suites:
         if names.count(suite.name) > 1:
             raise ValueError(f"two suites are named {suite.name}")
+        if suite.skip:
+            raise ValueError(f"{suite.name} has `skip`, which is for prerequisites")
         table.needed_by(suite)
     return table

@@ -11,21 +11,22 @@ import time
 import unittest
 
 import turns
-from main import INTEROP, Run
+from main import CACHE, INTEROP, Run
 from table import Step, load
 
 
 class Turns(unittest.TestCase):
     def test_every_suite_gets_a_turn_on_a_machine_without_spare_time(self):
         table = load(INTEROP / "suites.toml")
-        cost, taken = Run(table, pathlib.Path()).cost, collections.Counter()
-        for commit in range(5000):
-            taken.update(suite.name for suite in turns.take(table.turns, str(commit), cost, lambda: -1))
+        run, taken = Run(table, pathlib.Path()), collections.Counter()
+        costs = {suite.name: run.cost(suite) for suite in table.turns}
+        for commit in range(50_000):
+            taken.update(suite.name for suite in turns.take(table.turns, str(commit), lambda suite: costs[suite.name], lambda: -1))
         self.assertEqual(set(taken), {suite.name for suite in table.turns})
-        self.assertEqual(taken.total(), 5000)
+        self.assertEqual(taken.total(), 50_000)
 
     def test_a_run_fills_its_time_and_does_not_exceed_it(self):
-        suites = [Step(str(seconds), "", seconds=seconds) for seconds in (90, 10, 60, 20, 30)]
+        suites = [Step(str(seconds), "true", seconds=seconds) for seconds in (90, 10, 60, 20, 30)]
         for commit in range(50):
             taken = []
             for suite in turns.take(suites, str(commit), lambda suite: suite.seconds, lambda: 100 - sum(taken)):
@@ -36,7 +37,8 @@ class Turns(unittest.TestCase):
 
 class Command(unittest.TestCase):
     def run_table(self, table, *arguments):
-        self.folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        # Inside the checkout, because --within reads the commit.
+        self.folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(dir=CACHE)))
         shutil.copytree(INTEROP / "runner", self.folder / "runner")
         (self.folder / "suites.toml").write_text(table)
         command = [sys.executable, self.folder / "runner/main.py", *arguments, os.environ["SERVER"]]
@@ -64,6 +66,8 @@ class Command(unittest.TestCase):
         self.assertEqual(self.run_table(table), (0, output))
         self.assertEqual(self.run_table(table, "--all"), (1, output))
         self.assertEqual(self.run_table(table, "--only=a"), (1, output))
+        status, output = self.run_table(table, "--within=0")
+        self.assertEqual((status, output.splitlines()[-1]), (1, "0 passed, 0 failed, 1 skipped"))
 
     def test_a_suite_that_exceeds_its_limit_leaves_no_process(self):
         status, output = self.run_table("""always.a = { run = '(trap "" TERM; while sleep 0.1; do touch alive; done) & wait', limit = 2 }""")
@@ -77,6 +81,9 @@ class Command(unittest.TestCase):
         for table, arguments, expected in [
             ("turns.b = { run = 'true', needs = ['missing'] }", [], "b needs missing"),
             ("turns.b = { run = 'true', need = [] }", [], "'need'"),
+            ("turns.b = { run = 'true', limit = '5' }", [], "limit is no int"),
+            ("turns.b = { run = '' }", [], "needs a script"),
+            ("prerequisites.p = { run = 'true', needs = ['p'] }", [], "cycle"),
             ("turn.b = { run = 'true' }", [], "[turn]"),
             ("turns.a = { run = 'true' }", [], "two suites"),
             ("", ["--only=a,b"], "no suite is named b"),

@@ -13,6 +13,8 @@ def take(suites: list[Step], commit: str, cost: Callable[[Step], float], seconds
     suites out for good. Those are more often first, because they seldom fit after another one. The others follow in the order
     of the table, in which neighbors share their prerequisites.
     """
+    if not suites:
+        return
     (first,) = random.Random(commit).choices(range(len(suites)), weights=[cost(suite) for suite in suites])
     yield suites[first]
     for suite in suites[first + 1 :] + suites[:first]:
