@@ -275,19 +275,18 @@ impl Watcher {
                 match self.next_events().await {
                     Ok(events) => received.events.extend(events),
                     Err(error) if is_resumable(&error) => self.stream = None,
-                    Err(error) => {
-                        let Canceled(response) = error.downcast()?;
-                        // A refusal has the ID -1.
-                        if [self.request.watch_id, -1].contains(&response.watch_id) {
-                            received.cancel_reason = Some(response.cancel_reason);
-                        }
-                    }
+                    Err(error) => received.cancel_reason = self.own_reason(error.downcast()?),
                 }
             }
             anyhow::Ok(())
         };
         timeout(TIMEOUT, reading).await.context("the watcher has stalled")??;
         Ok(received)
+    }
+
+    /// Returns `None` if an earlier watcher of the stream was canceled. A refusal has the ID -1.
+    fn own_reason(&self, Canceled(response): Canceled) -> Option<String> {
+        [self.request.watch_id, -1].contains(&response.watch_id).then_some(response.cancel_reason)
     }
 
     async fn next_events(&mut self) -> Result<Vec<Event>> {
