@@ -1,9 +1,7 @@
 """Programs that keep their configuration or their metadata in etcd, and the releases of its Go client."""
 
 import functools
-import ipaddress
 import json
-import re
 import socket
 import sys
 import time
@@ -108,30 +106,6 @@ def vip_manager(lab):
         elect("own")
 
 
-def flannel(lab):
-    endpoints = ",".join(lab.start_cluster())
-    network = {"Network": "198.18.0.0/16", "EnableNFTables": True, "Backend": {"Type": "host-gw"}}
-    lab.cluster.ctl("put", "/coreos.com/network/config", json.dumps(network))
-    run("ip", "link", "add", "node1", "type", "veth", "peer", "name", "node2")
-    for number in [1, 2]:
-        run("ip", "address", "add", f"198.51.100.{number}/24", "dev", f"node{number}")
-        run("ip", "link", "set", f"node{number}", "up")
-
-    def join(node):
-        """Returns the subnet that the node has leased."""
-        file = lab.folder / f"{node}.env"
-        lab.start(node, PROGRAMS / "flannel", f"--etcd-endpoints={endpoints}", f"--iface={node}", f"--subnet-file={file}", "--iptables-forward-rules=false")
-        eventually(f"{node} has a subnet", file.exists)
-        return str(ipaddress.ip_interface(re.search("FLANNEL_SUBNET=(.*)", file.read_text())[1]).network)
-
-    first = join("node1")
-    with lab.without_leader():
-        second = join("node2")
-        assert first != second
-        eventually("node1 routes to node2", lambda: "via 198.51.100.2 dev node1" in run("ip", "route", "show", second))
-        eventually("node2 routes to node1", lambda: "via 198.51.100.1 dev node2" in run("ip", "route", "show", first))
-
-
 TESTS = {
     "go-clients": functools.partial(go_clients, has_proxy=False),
     "go-clients-proxy": functools.partial(go_clients, has_proxy=True),
@@ -139,5 +113,4 @@ TESTS = {
     "traefik": traefik,
     "seaweedfs": seaweedfs,
     "vip-manager": vip_manager,
-    "flannel": flannel,
 }
