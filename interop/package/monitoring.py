@@ -1,0 +1,38 @@
+#!/usr/bin/env python3
+"""Every metric that an alert or the dashboard names is one that a member shows, or that etcd's recording has for members with
+peers. $1 is the directory of the reference's binaries, $2 the server, $WORK a directory of the suite's own.
+"""
+
+import pathlib
+import re
+import sys
+import urllib.request
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
+from clusters import OURS, WORK, Cluster, eventually
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+
+# Some metrics exist only with a backup, or after a repair.
+(WORK / "store").mkdir()
+cluster, option = Cluster("monitored", 3), f"--backup-url={WORK}/store"
+cluster.start([OURS], option)
+cluster.stop(members=[0])
+with open(cluster.dirs[0] / "member/snap/db", "r+b") as database:
+    database.truncate(4096)
+cluster.start([OURS], option, members=[0])
+eventually("the member is repaired", lambda: "replaced the database" in cluster.log(0).read_text())
+
+files = [ROOT / "packaging/monitoring" / name for name in ["alerts.yaml", "dashboard.json"]]
+text = urllib.request.urlopen(f"http://{cluster.clients[0]}/metrics", timeout=5).read().decode()
+shown = set(re.findall(r"^# TYPE (\S+)", text, re.MULTILINE)) | {"up"}
+recorded = ROOT / "crates/server/testdata/metrics/recorded"
+rows = [line.split("\t") for line in recorded.read_text().splitlines()]
+shown |= {row[0] for row in rows if row[3:4] in (["peers"], ["use"])}
+named = {
+    re.sub("_(bucket|sum|count)$", "", name)
+    for file in files
+    for name in re.findall(r"\b(?:etcd|grpc|process|quorate|os)_[a-z0-9_]+|\bup\b", file.read_text())
+} - {"grpc_method", "grpc_code", "grpc_service"}
+missing = named - shown
+assert len(named) > 20 and not missing, f"{len(named)} named, not there: {sorted(missing)}"
