@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use machine::watch::{Header, Hub, Refused, StreamId};
@@ -14,7 +15,7 @@ use service::api::status::{Code, Status};
 use service::api::streams::{RequestStream, ResponseStream};
 use service::api::{decode, errors};
 use service::pressure::Level;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::Watches;
 use super::feed::TOO_LARGE;
@@ -23,6 +24,7 @@ use crate::handler::Proxy;
 use crate::metrics::Counted;
 use crate::upstream::{Checked, Consistency, RETRY_PAUSE};
 
+const CANCEL_WAIT_MAX: Duration = Duration::from_millis(250);
 const NOT_SHARED: Status = Status::fixed(
     Code::Unavailable,
     "the proxy has stopped sharing watches; open the stream again",
@@ -123,7 +125,8 @@ impl Stream<'_> {
         // A kind of a later release is ignored, as etcd does.
         let Some(request) = decode::<WatchRequest>(message)?.request_union else { return Ok(()) };
         let checked = if matches!(request, RequestUnion::CancelRequest(_)) {
-            0
+            // The feed may not have reached the client's own write. Unlike the others, this request needs no member.
+            timeout(CANCEL_WAIT_MAX, self.member_revision()).await.unwrap_or(Ok(0))?
         } else {
             self.member_revision().await?
         };
