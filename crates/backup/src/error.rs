@@ -30,7 +30,7 @@ pub enum Error {
     /// The backup does not have what was asked for.
     #[error("{0}")]
     Unreachable(String),
-    /// Chains of different histories have what was asked for.
+    /// Several histories have what was asked for. The caller adds how the user chooses one.
     #[error("{0}")]
     Ambiguous(String),
     /// A local file cannot be written.

@@ -49,7 +49,13 @@ impl From<client::Error> for Failure {
 
 impl From<backup::Error> for Failure {
     fn from(error: backup::Error) -> Self {
-        Self::new(ERROR, error)
+        match error {
+            backup::Error::Ambiguous(_) => Self::new(
+                ERROR,
+                format!("{error}\nChoose one with --history, or one chain with --chain."),
+            ),
+            _ => Self::new(ERROR, error),
+        }
     }
 }
 

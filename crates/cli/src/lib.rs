@@ -15,10 +15,12 @@ mod console;
 mod exit;
 mod go;
 mod inspect;
+mod offer;
 pub mod printer;
 mod program;
 mod progress;
 mod text;
+mod times;
 
 pub use program::speak_as_quorate;
 

@@ -9,6 +9,7 @@ use storage::bolt::writer::PAGE_BYTES;
 use storage::bolt::{Planner, Writer};
 
 use crate::fault::{Fault, ReadError};
+use crate::label::{History, Label};
 use crate::membership::Membership;
 use crate::schema::{self, ConfState};
 
@@ -76,6 +77,15 @@ impl Snapshot {
     /// Reads the membership after that entry.
     pub fn membership(&self) -> Result<Membership, Fault> {
         schema::membership(&self.engine)
+    }
+
+    /// Reads the history that the member's label names.
+    pub fn history(&self) -> Result<History, storage::Fault> {
+        let label = self.engine.get(schema::LABEL, schema::LABEL_KEY)?;
+        Ok(label
+            .and_then(|label| Label::decode(&label))
+            .map(|label| label.history)
+            .unwrap_or_default())
     }
 
     /// Makes the database file. The image keeps the view alive.

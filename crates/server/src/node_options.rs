@@ -199,7 +199,7 @@ pub fn node(
 }
 
 fn first_start(config: &Config) -> FirstStart {
-    let restores = config.backup.as_ref().is_some_and(|backup| backup.restore.is_some());
+    let restores = config.restore.is_some();
     match config.cluster.state {
         config::ClusterState::Existing => FirstStart::Joins,
         config::ClusterState::New if restores => FirstStart::Restores,
@@ -215,6 +215,7 @@ pub fn backup(
     Ok(backup::ship::Settings {
         store: backup::Store::open(&given.location, environment)?,
         keys: backup::Keys::read(given.key_file.as_deref())?,
+        interval: given.interval,
         snapshot_interval: given.snapshot_interval,
         retention: given.retention,
         buffer_bytes: given.buffer_bytes,

@@ -4,7 +4,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use backup::ship::Settings;
 use node::repair::{Joining, Repair, Start};
 use node::{Identity, Node, Now, Purpose, StartError, Started};
 use service::budget::Budget;
@@ -32,7 +31,7 @@ pub(crate) fn start_observed(
     config: &Config,
     process: &Process<'_>,
     disk: &Arc<dyn Disk>,
-    backup: Option<&Settings>,
+    backup: Option<&restore::Stores>,
     origin: Instant,
 ) -> Result<(Started, Vec<KnownMember>, Arc<Metrics>), Exit> {
     restore::clean_up(config, disk).map_err(start_failed)?;
@@ -53,7 +52,7 @@ type Begun = (Started, Vec<KnownMember>);
 struct Starter<'a> {
     process: &'a Process<'a>,
     disk: &'a Arc<dyn Disk>,
-    backup: Option<&'a Settings>,
+    backup: Option<&'a restore::Stores>,
     origin: Instant,
 }
 
@@ -167,15 +166,16 @@ fn restore_if_asked(
     config: &Config,
     connector: &Connector,
     disk: &Arc<dyn Disk>,
-    backup: Option<&Settings>,
+    backup: Option<&restore::Stores>,
 ) -> Result<bool, Exit> {
-    let wanted = config.backup.as_ref().and_then(|backup| backup.restore);
-    let (Some(settings), Some(wanted), ClusterState::New) = (backup, wanted, config.cluster.state)
+    let wanted = config.restore.as_ref();
+    let (Some(stores), Some(wanted), ClusterState::New) = (backup, wanted, config.cluster.state)
     else {
         return Ok(false);
     };
     let cluster = node_options::node(config, false, None, 0).map_err(start_failed)?.bootstrap;
-    restore::restore((config, connector), disk, settings, wanted, cluster).map_err(start_failed)
+    restore::restore((config, connector), disk, stores, wanted, cluster)
+        .map_err(|error| Exit::restore_failed(error.to_string()))
 }
 
 /// Compares the data of a member that is about to start with that of the others. Blocks until they have answered.

@@ -24,6 +24,7 @@ use storage::os::OsDisk;
 use storage::wal::Wal;
 use tokio::sync::oneshot;
 
+use crate::cluster::restore;
 use crate::config::{self, Config, Environment, Exit, Feature, Memory, TlsInfo, texts};
 use crate::http::serving::Limits;
 use crate::listen::accept::{AcceptedSocket, Acceptor};
@@ -136,6 +137,7 @@ fn start_and_serve(
         .map_err(|error| Exit::start_failed(error.to_string()))?;
     let backup = config.backup.as_ref().map(|given| node_options::backup(given, environment));
     let backup = backup.transpose().map_err(start_failed)?;
+    let stores = restore::Stores::open(config, environment).map_err(start_failed)?;
     let peer_tls = peer_certificates(config)?;
     let connector = connector(config, &peer_tls)?;
     let (listeners, spans) = {
@@ -159,7 +161,7 @@ fn start_and_serve(
     let notify = environment.get("NOTIFY_SOCKET").map(String::as_str);
     let process =
         Process { runtime: &runtime, listeners: &listeners, connector: &connector, notify };
-    let member = Member::start(config, &process, spans, backup)?;
+    let member = Member::start(config, &process, spans, backup, stores.as_ref())?;
     runtime.block_on(member.serve(config, listeners, signals.first(), notify))
 }
 
@@ -274,11 +276,12 @@ impl Member {
         process: &Process<'_>,
         spans: Option<Spans>,
         backup: Option<Settings>,
+        stores: Option<&restore::Stores>,
     ) -> Result<Self, Exit> {
         let (origin, connector) = (Instant::now(), process.connector);
         let disk: Arc<dyn Disk> = Arc::new(OsDisk);
         let (Started { node, wal, data_dir, effects }, known_members, metrics) =
-            start_observed(config, process, &disk, backup.as_ref(), origin)?;
+            start_observed(config, process, &disk, stores, origin)?;
         let backup = backup.zip(metrics.backup.clone());
         let backup = backup.map(|(settings, stats)| backup_thread::spawn(settings, &node, stats));
         let backup = backup.transpose().map_err(no_thread)?;

@@ -4,6 +4,7 @@
 
 pub(crate) mod keys;
 pub(crate) mod names;
+pub(crate) mod notes;
 pub mod operation;
 
 use aws_lc_rs::aead::{Aad, NONCE_LEN, Nonce};
@@ -22,7 +23,7 @@ pub(crate) const NOT_ENCRYPTED: &str =
     "is not encrypted: if you trust it, leave out --backup-key-file";
 
 const MAGIC: &[u8] = b"QUORBKUP";
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 const PLAIN: Fingerprint = [0; 8];
 const SALT_BYTES: usize = 32;
 const ZSTD_LEVEL: i32 = 1;
@@ -66,7 +67,9 @@ pub fn open(name: &str, keys: &Keys, mut file: Vec<u8>) -> Result<Bytes, String>
         Some((checked, sum)) if crc32c::crc32c(checked).to_be_bytes() == *sum => checked,
         _ => return Err("is damaged or cut short: its checksum is wrong".to_owned()),
     };
-    if let Some(version) = checked.get(MAGIC.len()).filter(|version| **version != VERSION) {
+    if let Some(version) =
+        checked.get(MAGIC.len()).filter(|version| !(1..=VERSION).contains(*version))
+    {
         return Err(format!("has format {version}, which needs a newer release of Quorate"));
     }
     let header = Header::decode(checked).ok_or("is damaged: its header is incomplete")?;

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-/// The directories of a chain, by [`Kind`].
-pub(crate) const DIRECTORIES: [&str; 2] = ["snapshots", "changes"];
+/// The directories of a chain. The first are by [`Kind`].
+pub(crate) const DIRECTORIES: [&str; 3] = ["snapshots", "changes", NOTES];
+pub(crate) const NOTES: &str = "notes";
 
 /// Milliseconds since 1970. Printed as RFC 3339 in UTC.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,16 +27,21 @@ impl Time {
         Self(self.0.saturating_sub(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)))
     }
 
+    /// Returns the time that is `duration` later.
+    pub fn after(self, duration: Duration) -> Self {
+        Self(self.0.saturating_add(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)))
+    }
+
     fn timestamp(self) -> Timestamp {
         Timestamp::from_millisecond(self.0).unwrap_or_default()
     }
 
     /// Without colons, which some file systems refuse.
-    fn in_name(self) -> impl fmt::Display {
+    pub(super) fn in_name(self) -> impl fmt::Display {
         self.timestamp().strftime("%Y%m%dT%H%M%S%.3fZ")
     }
 
-    fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         Some(Self(text.parse::<Timestamp>().ok()?.as_millisecond()))
     }
 }
@@ -59,7 +65,7 @@ pub struct ChainName {
 }
 
 impl ChainName {
-    pub(crate) fn path(&self, file: &FileName) -> String {
+    pub(crate) fn path(&self, file: &impl fmt::Display) -> String {
         format!("{self}/{file}")
     }
 
@@ -106,8 +112,34 @@ pub(crate) struct BatchName {
     pub(crate) sequence: u64,
     /// The revision after it.
     pub(crate) revision: i64,
-    /// When a snapshot was opened. For changes, the confirmed time: the chain up to here has all writes before it.
+    /// The applied index after it; 0 in a name of format 1.
+    pub(crate) index: u64,
+    /// Counts from 1, and grows with each step of the member's clock; 0 in a name of format 1.
+    pub(crate) era: u32,
+    /// When a snapshot was opened. For changes, the last confirmation, or else the beginning of the era.
     pub(crate) time: Time,
+    /// Whether the chain up to here has all writes before `time`.
+    pub(crate) is_confirmed: bool,
+}
+
+/// Orders the states of one history. The index orders changes of leases and users, which keep the revision.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Position {
+    pub(crate) revision: i64,
+    pub(crate) index: u64,
+}
+
+/// An era and a time in it. Unlike a time, it never goes back in a chain.
+pub(crate) type Moment = (u32, Time);
+
+impl BatchName {
+    pub(crate) fn position(&self) -> Position {
+        Position { revision: self.revision, index: self.index }
+    }
+
+    pub(crate) fn moment(&self) -> Moment {
+        (self.era, self.time)
+    }
 }
 
 /// The path of a file below its chain.
@@ -121,24 +153,37 @@ pub(crate) struct FileName {
 
 impl FileName {
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let mut fields = text.split(['/', '-']);
-        let batch = BatchName {
-            kind: if fields.next()? == DIRECTORIES[0] { Kind::Snapshot } else { Kind::Changes },
-            sequence: fields.next().filter(|digits| digits.len() == 12)?.parse().ok()?,
-            revision: fields.next()?.parse().ok()?,
-            time: Time::parse(fields.next()?)?,
+        let fields: Vec<&str> = text.trim_end_matches("-last").split(['/', '-']).collect();
+        let [directory, sequence, revision, time, ref added @ .., part] = fields[..] else {
+            return None;
         };
-        let part = fields.next()?.parse().ok()?;
-        let name = Self { batch, part, is_last: fields.next().is_some() };
+        let [index, era] = added.try_into().unwrap_or(["0", "u0"]);
+        let batch = BatchName {
+            kind: if directory == DIRECTORIES[0] { Kind::Snapshot } else { Kind::Changes },
+            sequence: sequence.parse().ok().filter(|_| sequence.len() == 12)?,
+            revision: revision.parse().ok()?,
+            index: index.parse().ok()?,
+            era: era.get(1..)?.parse().ok()?,
+            time: Time::parse(time)?,
+            is_confirmed: era.starts_with('c'),
+        };
+        let name = Self { batch, part: part.parse().ok()?, is_last: text.ends_with("-last") };
         (name.to_string() == text).then_some(name)
     }
 }
 
 impl fmt::Display for FileName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { batch: BatchName { kind, sequence, revision, time }, part, is_last } = *self;
-        let directory = DIRECTORIES[kind as usize];
-        let (time, last) = (time.in_name(), if is_last { "-last" } else { "" });
-        write!(f, "{directory}/{sequence:012}-{revision:019}-{time}-{part:06}{last}")
+        let BatchName { kind, sequence, revision, index, era, time, is_confirmed } = self.batch;
+        write!(
+            f,
+            "{}/{sequence:012}-{revision:019}-{}",
+            DIRECTORIES[kind as usize],
+            time.in_name()
+        )?;
+        if era > 0 {
+            write!(f, "-{index}-{}{era}", if is_confirmed { 'c' } else { 'u' })?;
+        }
+        write!(f, "-{:06}{}", self.part, if self.is_last { "-last" } else { "" })
     }
 }

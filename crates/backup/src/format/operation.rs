@@ -15,7 +15,15 @@ pub struct Operation {
     pub(crate) change: Change,
     /// The revision from which on it is part of the state; 0 in a snapshot.
     pub(crate) revision: i64,
-    /// The time of its commit; 0 in a snapshot.
+    pub(crate) stamp: Stamp,
+}
+
+/// When the writes of a commit were acknowledged. Both times are 0 in a snapshot.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Stamp {
+    /// The last confirmation before the commit; 0 if its era has none, and in format 1.
+    pub(crate) after: Time,
+    /// When this member stored them.
     pub(crate) time: Time,
 }
 
@@ -25,6 +33,17 @@ pub(crate) enum Change {
     Record { key: Bytes, record: Record },
     /// A change of leases, users, roles, members or metadata.
     Other(TableId, Op),
+}
+
+/// The buckets beside the keys that a restored cluster takes over.
+pub(crate) const CLIENT_TABLES: [TableId; 4] =
+    [schema::AUTH, schema::AUTH_ROLES, schema::AUTH_USERS, schema::LEASE];
+
+impl Change {
+    /// Returns whether a client of a restored cluster could notice it.
+    pub(crate) fn is_visible(&self) -> bool {
+        !matches!(self, Self::Other(table, _) if !CLIENT_TABLES.contains(table))
+    }
 }
 
 /// A pair of the key bucket.
@@ -48,12 +67,14 @@ struct Message {
     revision: i64,
     #[prost(int64, tag = "5")]
     time: i64,
+    #[prost(int64, tag = "6")]
+    after: i64,
 }
 
 /// Appends an operation to `content`. Leaves out what describes only the members of this cluster: labels and alarms.
 pub(crate) fn encode(
     (table, op, revision): (TableId, Op, i64),
-    time: Time,
+    stamp: Stamp,
     content: &mut Vec<u8>,
 ) -> Result<(), Error> {
     if table == schema::LABEL || table == schema::ALARM {
@@ -69,15 +90,21 @@ pub(crate) fn encode(
         Op::Put(key, value) => (key, Some(value)),
         Op::Delete(key) => (key, None),
     };
-    let message =
-        Message { bucket: schema::name(table).into(), key, value, revision, time: time.0 };
+    let message = Message {
+        bucket: schema::name(table).into(),
+        key,
+        value,
+        revision,
+        time: stamp.time.0,
+        after: stamp.after.0,
+    };
     message.encode_length_delimited(content).expect("a vector grows");
     Ok(())
 }
 
 /// Takes the next operation from `content`; `None` if it is invalid.
 pub fn decode(content: &mut Bytes) -> Option<Operation> {
-    let Message { bucket, key, value, revision, time } =
+    let Message { bucket, key, value, revision, time, after } =
         Message::decode_length_delimited(content).ok()?;
     let (table, _) = schema::tables().find(|(_, name)| *name == bucket)?;
     let change = match value {
@@ -89,5 +116,5 @@ pub fn decode(content: &mut Bytes) -> Option<Operation> {
         Some(value) => Change::Other(table, Op::Put(key, value)),
         None => Change::Other(table, Op::Delete(key)),
     };
-    Some(Operation { change, revision, time: Time(time) })
+    Some(Operation { change, revision, stamp: Stamp { after: Time(after), time: Time(time) } })
 }

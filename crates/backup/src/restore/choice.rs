@@ -1,21 +1,17 @@
-//! Chooses the files that give a revision or a time, by their names.
-//!
-//! Chains of one history are interchangeable. A location can also hold several histories: two clusters, or one that was
-//! restored or came back empty. Their revisions mean different data, so the user has to choose.
+//! Chooses the history and the files that give a revision or a time, by their names.
 
 use std::fmt;
-use std::time::Duration;
 
+use super::times::{self, Trust};
+use crate::catalog::history::ambiguous;
 use crate::catalog::{Batch, File};
-use crate::{Catalog, Chain, ChainName, Error, Point, Restorable, Time};
-
-/// How far the clocks of members may be apart.
-const SKEW_MAX: Duration = Duration::from_mins(1);
+use crate::format::names::{BatchName, Moment, Position};
+use crate::{Catalog, Chain, ChainName, Error, History, HistoryId, Point, Restorable, Time};
 
 /// The state to restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
-    /// The newest one.
+    /// The newest one of the current history.
     Latest,
     /// The last one with this revision.
     Revision(i64),
@@ -30,184 +26,218 @@ pub enum Scope {
     All,
     /// Those of the cluster with this id.
     Cluster(u64),
-    /// Only this one.
+    /// Those of this history.
+    History(HistoryId),
+    /// Only this one. Its times are taken as they are, whatever the store's clock said.
     Chain(ChainName),
 }
 
 impl Scope {
-    pub(crate) fn includes(self, chain: &ChainName) -> bool {
+    /// Returns whether `chain` is among them.
+    pub fn includes(self, chain: &Chain) -> bool {
         match self {
             Self::All => true,
-            Self::Cluster(id) => chain.cluster == id,
-            Self::Chain(name) => *chain == name,
+            Self::Cluster(id) => chain.name.cluster == id,
+            Self::History(id) => chain.history == id,
+            Self::Chain(name) => chain.name == name,
         }
     }
+
+    fn trust(self) -> Trust {
+        if matches!(self, Self::Chain(_)) { Trust::Any } else { Trust::Checked }
+    }
+}
+
+/// What a restore has to reach. It is fixed before a file is read, so that damage cannot lead to another state.
+#[derive(Debug)]
+pub(crate) struct Goal {
+    target: Target,
+    trust: Trust,
+    /// None if no history has the target.
+    pub(super) history: Option<HistoryId>,
+    /// The last state with the target's revision that a name shows.
+    position: Position,
+    /// Chains that have turned out not to know the state at the target's time.
+    pub(super) excluded: Vec<ChainName>,
+}
+
+/// Where the reading of a chain ends.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum End {
+    Revision(i64),
+    Moment(Moment),
 }
 
 /// What to read.
 #[derive(Debug)]
-pub(crate) struct Plan {
-    pub(crate) chain: ChainName,
+pub(crate) struct Plan<'a> {
+    pub(crate) chain: &'a Chain,
     pub(super) files: Vec<File>,
+    pub(super) end: End,
+    /// The last revision of the files.
+    pub(super) revision: i64,
     /// All writes before this time are part of the snapshot.
-    pub(super) confirmed: Time,
+    pub(super) confirmed: Moment,
 }
 
-/// Returns the chains that ran when the newest one did, if they are of one history.
-pub(crate) fn newest_chains(catalog: &Catalog) -> Result<Vec<&Chain>, Error> {
-    let ends = catalog
-        .chains
-        .iter()
-        .filter(|chain| !chain.is_void())
-        .filter_map(|chain| Some((chain, chain.newest()?.time)));
-    let Some((newest, end)) = ends.clone().max_by_key(|(_, end)| *end) else {
-        return Ok(Vec::new());
-    };
-    let concurrent =
-        ends.filter(|(chain, end)| chain.name == newest.name || *end > newest.name.started);
-    for (chain, other_end) in concurrent.clone() {
-        let is_same_member = chain.name.member == newest.name.member && chain.name != newest.name;
-        if chain.name.cluster != newest.name.cluster || is_same_member {
-            return Err(ambiguous(Target::Time(other_end.min(end)), chain, newest));
+impl Goal {
+    pub(crate) fn new(catalog: &Catalog, scope: Scope, target: Target) -> Result<Self, Error> {
+        let trust = scope.trust();
+        let has_target = |history: &&History| {
+            let mut chains = catalog.chains_of(history.id);
+            match target {
+                Target::Latest => true,
+                Target::Revision(revision) => {
+                    chains.clone().filter_map(Chain::first_revision).any(|first| first <= revision)
+                        && chains.filter_map(Chain::newest).any(|last| revision <= last.revision)
+                }
+                Target::Time(time) => chains.any(|chain| {
+                    times::named(chain, trust).iter().any(|period| period.contains(time))
+                }),
+            }
+        };
+        let mut histories: Vec<&History> = catalog.histories.iter().filter(has_target).collect();
+        if let Target::Revision(revision) = target {
+            // Up to the branch, parent and child have the same states.
+            let parents: Vec<HistoryId> = histories.iter().map(|it| it.id).collect();
+            histories.retain(|it| {
+                !it.parent.is_some_and(|from| {
+                    revision <= from.revision && parents.contains(&from.history)
+                })
+            });
+        }
+        let history = match histories[..] {
+            [] => None,
+            _ if target == Target::Latest => Some(catalog.head()?.id),
+            [history] => Some(history.id),
+            ref several => {
+                return Err(ambiguous(&format!("several histories have {target}"), several));
+            }
+        };
+        let chains = catalog.chains().filter(|chain| Some(chain.history) == history);
+        let position = match target {
+            Target::Latest => last_position(chains),
+            Target::Revision(revision) => Position { revision, index: 0 },
+            Target::Time(time) => {
+                times::check_is_unique(chains, trust, time).map(|()| Position::default())?
+            }
+        };
+        Ok(Self { target, trust, history, position, excluded: Vec::new() })
+    }
+
+    /// Returns `None` if no chain reaches the goal.
+    pub(crate) fn plan<'a>(&self, catalog: &'a Catalog) -> Option<Plan<'a>> {
+        let chains =
+            catalog.chains_of(self.history?).filter(|chain| !self.excluded.contains(&chain.name));
+        let parts =
+            chains.flat_map(Chain::restorable).filter_map(|part| Some((self.end_in(&part)?, part)));
+        let (end, best) = parts.max_by_key(|(end, part)| {
+            // Leases and users can change after a chain has ended at the revision.
+            let reach = match *end {
+                End::Revision(revision) if revision < part.last.revision => {
+                    Position { revision, index: u64::MAX }
+                }
+                End::Revision(_) => part.end(),
+                End::Moment(_) => Position::default(),
+            };
+            (reach, confirmed(part, |batch| !end.precedes(batch)).1)
+        })?;
+        let mut snapshots = best.spans.iter().map(|span| &span.snapshot);
+        let snapshot = snapshots.rfind(|batch| !end.precedes(&batch.name))?;
+        let (mut files, mut revision) = (snapshot.files.to_vec(), snapshot.name.revision);
+        for batch in best.changes().filter(|batch| batch.name.sequence >= snapshot.name.sequence) {
+            files.extend(batch.files);
+            revision = batch.name.revision;
+            if end.precedes(&batch.name) {
+                break;
+            }
+        }
+        let confirmed = confirmed(&best, |batch| batch.sequence < snapshot.name.sequence);
+        Some(Plan { chain: best.chain, files, end, revision, confirmed })
+    }
+
+    fn end_in(&self, part: &Restorable<'_>) -> Option<End> {
+        match self.target {
+            _ if part.end() < self.position => None,
+            // An unknown file may be the newest one under another name.
+            Target::Latest => part.chain.unknown.is_empty().then_some(End::Revision(i64::MAX)),
+            Target::Revision(revision) => {
+                (part.first.revision <= revision).then_some(End::Revision(revision))
+            }
+            Target::Time(time) => {
+                let period = times::restorable(part, self.trust)
+                    .into_iter()
+                    .find(|period| period.contains(time))?;
+                Some(End::Moment((period.era, time)))
+            }
         }
     }
-    Ok(concurrent.map(|(chain, _)| chain).collect())
-}
 
-/// Returns the revision that a restore of the latest state has to reach.
-pub(crate) fn latest_revision(chains: &[&Chain]) -> i64 {
-    let newest = |has_snapshot: bool| {
-        let chains = chains.iter().filter(|chain| chain.first_sequence().is_some() == has_snapshot);
-        chains.filter_map(|chain| chain.newest()).max()
-    };
-    match (newest(true), newest(false)) {
-        // A member that has just started is a little ahead, and has no snapshot yet.
-        (Some(whole), Some(begun)) if whole.time >= begun.time.before(SKEW_MAX) => whole.revision,
-        (whole, begun) => whole.max(begun).map_or(0, |point| point.revision),
+    /// Says what can be restored instead, in lines.
+    pub(super) fn alternatives(&self, catalog: &Catalog) -> Vec<String> {
+        let chains =
+            catalog.chains().filter(|chain| self.history.is_none_or(|id| chain.history == id));
+        let parts: Vec<_> = chains.flat_map(Chain::restorable).collect();
+        if parts.is_empty() {
+            let others = catalog.histories.iter().filter(|it| Some(it.id) != self.history);
+            let none = "there is no good revision: no chain of its history has a complete snapshot that can be read";
+            return [none.to_owned()].into_iter().chain(others.map(ToString::to_string)).collect();
+        }
+        let mut ends: Vec<(Point, ChainName)> = Vec::new();
+        for part in &parts {
+            let mut points = vec![part.first, part.last];
+            if matches!(self.target, Target::Time(_)) {
+                points = times::restorable(part, self.trust)
+                    .iter()
+                    .flat_map(|period| [period.first, period.last])
+                    .collect();
+            }
+            ends.extend(points.into_iter().map(|point| (point, part.chain.name)));
+        }
+        let distance = |(point, _): &&(Point, ChainName)| match self.target {
+            Target::Latest => point.revision.saturating_sub(i64::MAX),
+            Target::Revision(revision) => point.revision.saturating_sub(revision),
+            Target::Time(time) => point.time.0.saturating_sub(time.0),
+        };
+        let before = ends.iter().filter(|end| distance(end) < 0).max_by_key(distance);
+        let after = ends.iter().filter(|end| distance(end) > 0).min_by_key(distance);
+        let mut lines = Vec::new();
+        for (which, end) in [("last good point before", before), ("first good point after", after)]
+        {
+            lines.extend(end.map(|(point, chain)| {
+                format!("the {which} it is {point}: {chain}@{}", point.revision)
+            }));
+        }
+        lines
     }
 }
 
-/// Plans a restore of `target` from `chains`; `None` if none has it.
-pub(crate) fn choose<'a>(
-    chains: impl Iterator<Item = &'a Chain>,
-    target: Target,
-    revision_min: i64,
-) -> Result<Option<Plan>, Error> {
-    let mut parts: Vec<_> = chains.flat_map(Chain::restorable).collect();
-    parts.retain(|Restorable { first, last, .. }| match target {
-        Target::Latest => last.revision >= revision_min,
-        Target::Revision(revision) => (first.revision..=last.revision).contains(&revision),
-        Target::Time(time) => (first.time..=last.time).contains(&time),
-    });
-    // A member that was cut off has committed late, so its state at a time is older than the cluster's.
-    let Some(best) = parts.iter().max_by_key(|part| confirmed(part, target)) else {
-        return Ok(None);
-    };
-    if let Some(other) = parts.iter().find(|other| are_different(best, other, target)) {
-        return Err(ambiguous(target, other.chain, best.chain));
+/// Returns the last state that `chains` name.
+fn last_position<'a>(chains: impl Iterator<Item = &'a Chain>) -> Position {
+    let mut last = Position::default();
+    for chain in chains {
+        let end = chain.end();
+        // Each start raises the index, so a chain that has ended right after its start shows no change by it.
+        last = last.max(if chain.is_void() { Position { index: 0, ..end } } else { end });
     }
-    let mut spans = best.spans.iter();
-    let span =
-        spans.rfind(|span| !target.precedes(&span.snapshot)).expect("the part has the target");
-    let before = span.changes.iter().take_while(|batch| !target.precedes(batch)).count();
-    let batches = [&span.snapshot].into_iter().chain(span.changes.iter().take(before + 1));
-    let files = batches.flat_map(|batch| batch.files).copied().collect();
-    let earlier = best.changes().rfind(|batch| batch.name.sequence < span.snapshot.name.sequence);
-    let confirmed = earlier.map_or(best.chain.name.started, |batch| batch.name.time);
-    Ok(Some(Plan { chain: best.chain.name, files, confirmed }))
+    last
 }
 
-impl Target {
-    fn precedes(self, batch: &Batch<'_>) -> bool {
+/// Returns the last confirmation among the batches that `is_included`.
+fn confirmed(part: &Restorable<'_>, is_included: impl Fn(&BatchName) -> bool) -> Moment {
+    let confirms =
+        |batch: &&Batch<'_>| part.chain.confirms(&batch.name) && is_included(&batch.name);
+    let start = if part.chain.is_format_1() { part.chain.name.started } else { Time(0) };
+    part.changes().rfind(confirms).map_or((0, start), |batch| batch.name.moment())
+}
+
+impl End {
+    fn precedes(self, batch: &BatchName) -> bool {
         match self {
-            Self::Latest => false,
-            Self::Revision(revision) => revision < batch.name.revision,
-            Self::Time(time) => time < batch.name.time,
+            Self::Revision(revision) => revision < batch.revision,
+            Self::Moment(moment) => moment < batch.moment(),
         }
     }
-}
-
-/// Returns the last confirmed time up to `target`.
-fn confirmed(part: &Restorable<'_>, target: Target) -> Time {
-    let last = part.changes().rfind(|batch| !target.precedes(batch));
-    last.map_or(part.chain.name.started, |batch| batch.name.time)
-}
-
-/// Returns whether two parts that both have `target` belong to different histories.
-fn are_different(one: &Restorable<'_>, other: &Restorable<'_>, target: Target) -> bool {
-    let [older, newer] =
-        if one.chain.name < other.chain.name { [one, other] } else { [other, one] };
-    let is_same_member = older.chain.name.member == newer.chain.name.member;
-    if older.chain.name.cluster != newer.chain.name.cluster {
-        return true;
-    }
-    match target {
-        _ if older.chain.name == newer.chain.name => false,
-        Target::Latest => false,
-        Target::Time(_) => is_same_member,
-        Target::Revision(revision) => {
-            let has_gone_back = is_same_member && newer.first.revision < older.last.revision;
-            has_gone_back || lags(one, other, revision) || lags(other, one, revision)
-        }
-    }
-}
-
-/// Returns whether `one` confirms a revision below `revision` well after `other` has had it.
-fn lags(one: &Restorable<'_>, other: &Restorable<'_>, revision: i64) -> bool {
-    let below = Target::Revision(revision - 1);
-    let reached = if other.first.revision == revision {
-        other.first.time
-    } else {
-        let before = confirmed(other, below);
-        other
-            .changes()
-            .map(|batch| batch.name.time)
-            .find(|time| *time > before)
-            .unwrap_or(other.last.time)
-    };
-    one.first.revision < revision && confirmed(one, below).before(SKEW_MAX) > reached
-}
-
-fn ambiguous(target: Target, one: &Chain, other: &Chain) -> Error {
-    Error::Ambiguous(format!(
-        "two clusters, or one before and after a restore, both have {target}; choose one with --chain:\n  {}\n  {}",
-        one.name, other.name
-    ))
-}
-
-/// Says what can be restored instead of `target`.
-pub(super) fn alternatives(catalog: &Catalog, target: Target) -> String {
-    let parts: Vec<_> = catalog.chains.iter().flat_map(Chain::restorable).collect();
-    let distance = |point: &Point| match target {
-        Target::Latest => point.time.0.saturating_sub(i64::MAX),
-        Target::Revision(revision) => point.revision.saturating_sub(revision),
-        Target::Time(time) => point.time.0.saturating_sub(time.0),
-    };
-    let before = parts
-        .iter()
-        .filter(|part| distance(&part.last) < 0)
-        .max_by_key(|part| distance(&part.last));
-    let after = parts
-        .iter()
-        .filter(|part| distance(&part.first) > 0)
-        .min_by_key(|part| distance(&part.first));
-    let before = before.map(|part| {
-        format!(
-            "\n  the last good point before it is {}: {}@{}",
-            part.last, part.chain.name, part.last.revision
-        )
-    });
-    let after = after.map(|part| {
-        format!(
-            "\n  the first good point after it is {}: {}@{}",
-            part.first, part.chain.name, part.first.revision
-        )
-    });
-    if parts.is_empty() {
-        return "\n  there is no good revision: no chain has a complete snapshot that can be read"
-            .to_owned();
-    }
-    before.into_iter().chain(after).collect()
 }
 
 impl fmt::Display for Target {

@@ -1,4 +1,4 @@
-//! Reads files in order, while the next ones are downloaded.
+//! Reads files in order, while the next ones are downloaded. A large one is also opened ahead, on another thread.
 
 use std::collections::VecDeque;
 
@@ -9,11 +9,13 @@ use super::Backup;
 use crate::catalog::File;
 use crate::format::operation::{self, Operation};
 use crate::format::{self, FILE_BYTES_MAX};
-use crate::{ChainName, Error};
+use crate::{ChainName, Error, Keys};
 
 /// Downloads at a time. A day has thousands of small files, and each takes a round trip.
 const AHEAD_FILES_MAX: usize = 16;
 const AHEAD_BYTES_MAX: u64 = 32 << 20;
+/// A smaller file is opened faster than a thread is woken.
+const OPENED_AHEAD_BYTES_MIN: u64 = 256 << 10;
 
 pub(super) struct Files<'a> {
     backup: &'a Backup,
@@ -21,6 +23,8 @@ pub(super) struct Files<'a> {
     /// Those that were not returned yet. The first ones are in `downloads`.
     left: &'a [File],
     downloads: VecDeque<JoinHandle<Result<Bytes, Error>>>,
+    /// Whether the first download returns the content. Only one does, because the size of a file does not bound that.
+    is_first_opened: bool,
 }
 
 /// The operations of a file whose envelope is intact.
@@ -32,7 +36,7 @@ pub(super) struct Content {
 
 impl<'a> Files<'a> {
     pub(super) fn new(backup: &'a Backup, chain: ChainName, files: &'a [File]) -> Self {
-        Self { backup, chain, left: files, downloads: VecDeque::new() }
+        Self { backup, chain, left: files, downloads: VecDeque::new(), is_first_opened: false }
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Content>, Error> {
@@ -44,11 +48,26 @@ impl<'a> Files<'a> {
             return Ok(None);
         };
         let path = self.chain.path(&file.name);
-        let bytes = download.await.expect("a download is not aborted")?;
-        match format::open(&path, &self.backup.keys, bytes.into()) {
-            Ok(rest) => Ok(Some(Content { file, path, rest })),
-            Err(what) => Err(Error::file(path, what)),
+        let mut rest = download.await.expect("a download is not aborted")?;
+        if !std::mem::take(&mut self.is_first_opened) {
+            rest = open(&path, &self.backup.keys, rest)?;
         }
+        self.open_ahead().await;
+        Ok(Some(Content { file, path, rest }))
+    }
+
+    async fn open_ahead(&mut self) {
+        let Some(file) = self.left.first().filter(|file| file.bytes >= OPENED_AHEAD_BYTES_MIN)
+        else {
+            return;
+        };
+        let Some(download) = self.downloads.pop_front() else { return };
+        let (path, keys) = (self.chain.path(&file.name), self.backup.keys.clone());
+        // Here, because this thread runs no task while it merges.
+        let downloaded = download.await.expect("a download is not aborted");
+        self.downloads
+            .push_front(tokio::task::spawn_blocking(move || open(&path, &keys, downloaded?)));
+        self.is_first_opened = true;
     }
 
     fn download_ahead(&mut self) {
@@ -71,6 +90,10 @@ impl<'a> Files<'a> {
             }));
         }
     }
+}
+
+fn open(path: &str, keys: &Keys, file: Bytes) -> Result<Bytes, Error> {
+    format::open(path, keys, file.into()).map_err(|what| Error::file(path, what))
 }
 
 impl Content {

@@ -6,28 +6,31 @@
 pub(crate) mod choice;
 mod files;
 pub(crate) mod log;
+mod maintenance;
 mod newest;
+mod output;
 mod state;
+pub(crate) mod times;
 pub(crate) mod verify;
 
 use std::fmt::Write as _;
-use std::io::BufWriter;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use bytes::Bytes;
 
 use crate::catalog::total_bytes;
-use crate::format::names::{FileName, Kind};
-use crate::{Catalog, Chain, ChainName, Error, Keys, Store, Time};
-use choice::{Plan, Scope, Target};
+use crate::format::names::FileName;
+use crate::format::operation::Operation;
+use crate::{Catalog, Chain, ChainName, Error, HistoryId, Keys, Parent, Store, Time};
+use choice::{End, Goal, Plan, Scope, Target};
 use files::Files;
 use state::{Merge, State};
+use times::Coverage;
 
 /// Memory for a listing: about ten million files.
 const LISTING_BYTES_MAX: usize = 512 << 20;
 const PROBLEMS_SHOWN_MAX: usize = 5;
-const OUTPUT_BUFFER_BYTES: usize = 1 << 20;
 
 /// Is called with the current step, and how much of how much is done.
 pub type Progress<'a> = dyn FnMut(&'static str, u64, u64) + 'a;
@@ -46,23 +49,40 @@ pub struct Backup {
 pub struct Rebuilt {
     /// Where it comes from.
     pub chain: ChainName,
-    /// It has all writes that were acknowledged before this time, and may have later ones.
+    /// The history of that chain.
+    pub history: HistoryId,
+    /// It has all writes that were acknowledged before this time, and may have later ones; 0 if the chain names none.
     pub confirmed: Time,
-    state: State,
+    pub(crate) state: State,
 }
 
 impl Backup {
-    /// Lists the chains of `scope`. Only [`Scope::All`] may have none.
-    pub async fn open(store: Store, keys: Keys, scope: Scope) -> Result<Self, Error> {
-        let catalog = store.list(scope, LISTING_BYTES_MAX).await?;
+    /// Lists all chains.
+    pub async fn open(store: Store, keys: Keys) -> Result<Self, Error> {
+        let catalog = store.list(LISTING_BYTES_MAX).await?;
+        Ok(Self { store, keys, scope: Scope::All, catalog })
+    }
+
+    /// Uses only the chains of `scope` from now on.
+    pub fn narrow(&mut self, scope: Scope) -> Result<(), Error> {
+        self.check_has(scope)?;
+        self.catalog.narrow(scope);
+        self.scope = scope;
+        Ok(())
+    }
+
+    /// Fails if `scope` names chains that do not exist.
+    pub fn check_has(&self, scope: Scope) -> Result<(), Error> {
         let wanted = match scope {
-            Scope::Cluster(id) if catalog.chains.is_empty() => format!("of cluster {id:x}"),
-            Scope::Chain(name) if catalog.chains.is_empty() => name.to_string(),
-            _ => return Ok(Self { store, keys, scope, catalog }),
+            _ if self.catalog.chains().any(|chain| scope.includes(chain)) => return Ok(()),
+            Scope::All => return Ok(()),
+            Scope::Cluster(id) => format!("of cluster {id:x}"),
+            Scope::History(id) => format!("of history {id}"),
+            Scope::Chain(name) => name.to_string(),
         };
-        let location = store.name();
+        let location = self.store.name();
         Err(Error::Unreachable(format!(
-            "{location} has no chain {wanted}; `quorate utl backup list` shows the names for --chain"
+            "{location} has no chain {wanted}; `quorate utl backup list` shows the names for --history and --chain"
         )))
     }
 
@@ -72,23 +92,17 @@ impl Backup {
     }
 
     /// Returns the chain and the revision of the latest state, if by the names of the files it can be restored.
-    pub fn latest(&self) -> Option<(ChainName, i64)> {
-        let chains = choice::newest_chains(&self.catalog)
-            .ok()
-            .filter(|_| self.catalog.misplaced.is_none())?;
-        let revision = choice::latest_revision(&chains);
-        let plan = choice::choose(
-            chains.into_iter().filter(|chain| chain.unknown.is_empty()),
-            Target::Latest,
-            revision,
-        )
-        .ok()??;
-        Some((plan.chain, revision))
+    pub fn latest(&self) -> Result<(ChainName, i64), Error> {
+        let goal = self.goal(Target::Latest)?;
+        let plan = goal.plan(&self.catalog).map(|plan| (plan.chain.name, plan.revision));
+        plan.ok_or_else(|| {
+            self.unreachable(Target::Latest, &goal, self.causes(Target::Latest, &goal))
+        })
     }
 
     /// Fails if there is no chain.
     pub fn check_exists(&self) -> Result<(), Error> {
-        if self.catalog.chains.is_empty() {
+        if self.catalog.chains().next().is_none() {
             self.catalog.check_places()?;
             let location = self.store.name();
             return Err(Error::Unreachable(format!(
@@ -106,141 +120,155 @@ impl Backup {
         scratch: &Path,
         progress: &mut Progress<'_>,
     ) -> Result<Rebuilt, Error> {
-        self.check_exists()?;
-        let (mut chains, mut revision_min) = (self.catalog.chains.iter().collect(), 0);
-        if target == Target::Latest {
-            self.catalog
-                .check_places()
-                .map_err(|error| self.unreachable(target, [&error].into_iter()))?;
-            chains = choice::newest_chains(&self.catalog)?;
-            revision_min = choice::latest_revision(&chains);
-        }
-        let problems: Vec<Error> = chains.iter().copied().flat_map(Chain::problems).collect();
-        // An unknown file may be the newest one under another name.
-        let is_usable = |chain: &&Chain| target != Target::Latest || chain.unknown.is_empty();
-        let names: Vec<ChainName> =
-            chains.into_iter().filter(is_usable).map(|chain| chain.name).collect();
-        let mut damage = Vec::new();
+        let mut goal = self.goal(target)?;
+        let (causes, mut failures) = (self.causes(target, &goal), Vec::new());
         loop {
-            let chains = self.catalog.chains.iter().filter(|chain| names.contains(&chain.name));
-            let Some(plan) = choice::choose(chains, target, revision_min)? else {
-                return Err(self.unreachable(target, damage.iter().chain(&problems)));
+            let Some(plan) = goal.plan(&self.catalog) else {
+                return Err(self.unreachable(target, &goal, [failures, causes].concat()));
             };
-            match self.merge(&plan, target, is_wanted, scratch, progress).await {
+            let chain = plan.chain.name;
+            match self.merge(&plan, is_wanted, scratch, progress).await {
                 Err(Error::File { file, what }) if self.catalog.forget(&file) => {
-                    damage.push(Error::File { file, what })
+                    failures.push(Error::File { file, what }.to_string())
                 }
-                merged => {
-                    let rebuilt = merged?;
-                    self.warn(target, &rebuilt, &damage);
-                    return Ok(rebuilt);
+                Err(Error::Unreachable(reason)) => {
+                    goal.excluded.push(chain);
+                    failures.push(reason);
                 }
+                merged => return merged.inspect(|rebuilt| Self::warn(target, rebuilt, &failures)),
             }
         }
     }
 
+    fn goal(&self, target: Target) -> Result<Goal, Error> {
+        self.check_exists()?;
+        let goal = Goal::new(&self.catalog, self.scope, target)?;
+        match self.catalog.check_places() {
+            Err(error) if target == Target::Latest => {
+                Err(self.unreachable(target, &goal, vec![error.to_string()]))
+            }
+            _ => Ok(goal),
+        }
+    }
+
+    /// Fails with [`Error::Unreachable`] if the chain does not cover the time of `plan`.
     async fn merge(
         &self,
-        plan: &Plan,
-        target: Target,
+        plan: &Plan<'_>,
         is_wanted: &dyn Fn(&[u8]) -> bool,
         scratch: &Path,
         progress: &mut Progress<'_>,
     ) -> Result<Rebuilt, Error> {
-        let revision_max =
-            if let Target::Revision(revision) = target { revision } else { i64::MAX };
-        let mut merge = Merge::new(scratch, plan.files[0].name.batch.revision)?;
+        let (chain, snapshot) = (plan.chain, plan.files[0].name.batch);
+        let (revision_max, moment_max, mut coverage) = match plan.end {
+            End::Revision(revision) => (revision, (u32::MAX, Time(i64::MAX)), None),
+            End::Moment(moment) => {
+                (i64::MAX, moment, Some(Coverage::new(chain, &snapshot, moment)))
+            }
+        };
+        let mut merge = Merge::new(scratch, snapshot.revision)?;
         let (mut read, total) = (0, total_bytes(&plan.files));
-        let mut files = Files::new(self, plan.chain, &plan.files);
-        let mut confirmed = plan.confirmed;
+        let mut files = Files::new(self, chain.name, &plan.files);
+        // The last confirmation so far, and the last one before the first change that is left out.
+        let (mut confirmed, mut complete) = (plan.confirmed, None);
         'files: while let Some(mut content) = files.next().await? {
-            while let Some(operation) = content.next()? {
-                if matches!(target, Target::Time(time) if operation.time > time) {
+            let FileName { batch, is_last, .. } = content.file.name;
+            while let Some(Operation { change, revision, stamp }) = content.next()? {
+                if stamp.after.0 > 0 {
+                    confirmed = (batch.era, stamp.after);
+                }
+                if revision <= revision_max && (batch.era, stamp.time) <= moment_max {
+                    merge.add(&content, &change, is_wanted)?;
+                } else if change.is_visible() {
+                    complete.get_or_insert(confirmed);
+                }
+                let Some(coverage) = coverage.as_mut().filter(|_| change.is_visible()) else {
+                    continue;
+                };
+                coverage.commit(batch.era, stamp, confirmed);
+                if coverage.is_decided() {
                     break 'files;
                 }
-                if operation.revision <= revision_max {
-                    merge.add(&content, &operation.change, is_wanted)?;
-                }
             }
-            merge.check_end(&content, revision_max)?;
-            let FileName { batch, is_last, .. } = content.file.name;
-            if is_last && batch.kind == Kind::Changes && batch.revision <= revision_max {
-                confirmed = batch.time;
+            if coverage.is_none() || complete.is_none() {
+                merge.check_end(&content, revision_max)?;
+            }
+            if is_last && chain.confirms(&batch) {
+                confirmed = batch.moment();
             }
             read += content.file.bytes;
             progress("reading", read, total);
         }
-        Ok(Rebuilt { chain: plan.chain, confirmed, state: merge.finish()? })
+        coverage
+            .map_or(Ok(()), |it| it.finish(chain.name, confirmed))
+            .map_err(Error::Unreachable)?;
+        merge.set_parent(chain.history);
+        let confirmed = complete.unwrap_or(confirmed);
+        // By the clock that claims less.
+        let skew_ms = chain.skew_ms(confirmed.0).map_or(i64::MAX, |skew| skew.max(0));
+        let confirmed = Time(confirmed.1.0.saturating_sub(skew_ms).max(0));
+        Ok(Rebuilt { chain: chain.name, history: chain.history, confirmed, state: merge.finish()? })
     }
 
-    fn unreachable<'a>(&self, target: Target, problems: impl Iterator<Item = &'a Error>) -> Error {
-        let mut lines: Vec<String> =
-            problems.take(PROBLEMS_SHOWN_MAX).map(Error::to_string).collect();
-        if lines.is_empty() {
-            let has_target =
-                |chain: &&Chain| match (target, chain.files.first().zip(chain.newest())) {
-                    (Target::Revision(revision), Some((first, last))) => {
-                        (first.name.batch.revision..=last.revision).contains(&revision)
-                    }
-                    (Target::Time(time), Some((_, last))) => {
-                        (chain.name.started..=last.time).contains(&time)
-                    }
-                    _ => target == Target::Latest,
-                };
-            let chain = self
-                .catalog
-                .chains
-                .iter()
-                .filter(has_target)
-                .rfind(|chain| chain.first_sequence().is_none());
-            lines.push(chain.map_or_else(
-                || "no chain has it".to_owned(),
-                |chain| chain.lacks_snapshot().to_string(),
-            ));
+    /// Returns what the names say about why `target` might be out of reach.
+    fn causes(&self, target: Target, goal: &Goal) -> Vec<String> {
+        let chains =
+            self.catalog.chains().filter(|chain| goal.history.is_none_or(|id| chain.history == id));
+        let mut causes = Vec::new();
+        if let (Target::Time(time), false) = (target, matches!(self.scope, Scope::Chain(_))) {
+            causes.extend(chains.clone().filter_map(|chain| times::distrust(chain, time)));
         }
-        let (location, instead) = (self.store.name(), choice::alternatives(&self.catalog, target));
+        causes.extend(chains.clone().flat_map(Chain::problems).map(|problem| problem.to_string()));
+        let has_target = |chain: &&Chain| match (target, chain.first_revision().zip(chain.newest()))
+        {
+            (Target::Revision(revision), Some((first, last))) => {
+                (first..=last.revision).contains(&revision)
+            }
+            (Target::Time(time), Some((_, last))) => {
+                (chain.name.started..=last.time).contains(&time)
+            }
+            _ => target == Target::Latest,
+        };
+        let unfinished = chains.filter(has_target).rfind(|chain| chain.first_sequence().is_none());
+        causes.extend(
+            unfinished
+                .filter(|_| causes.is_empty())
+                .map(|chain| chain.lacks_snapshot().to_string()),
+        );
+        causes
+    }
+
+    fn unreachable(&self, target: Target, goal: &Goal, mut lines: Vec<String>) -> Error {
+        lines.truncate(PROBLEMS_SHOWN_MAX);
+        if lines.is_empty() {
+            lines.push("no chain has it".to_owned());
+        }
+        // Such a chain has named nearer times.
+        if goal.excluded.is_empty() {
+            lines.extend(goal.alternatives(&self.catalog));
+        }
         Error::Unreachable(format!(
-            "cannot restore {target} from {location}:\n  {}{instead}",
-            lines.join("\n  ")
+            "cannot restore {target} from {}:
+  {}",
+            self.store.name(),
+            lines.join(
+                "
+  "
+            )
         ))
     }
 
-    fn warn(&self, target: Target, rebuilt: &Rebuilt, damage: &[Error]) {
-        for error in damage {
-            tracing::warn!(%error, "restored without a file; changes of leases and users after the last change of a key may be missing");
+    fn warn(target: Target, rebuilt: &Rebuilt, failures: &[String]) {
+        for error in failures {
+            tracing::warn!(
+                error,
+                "restored from other files; changes of leases and users after the last change of a key may be missing"
+            );
         }
-        let chains = &self.catalog.chains;
-        let has_gone_back = |chain: &Chain, revision: i64| {
-            let mut later = chains
-                .iter()
-                .filter(|later| later.name.member == chain.name.member && later.name > chain.name);
-            revision > rebuilt.revision()
-                || later.any(|later| {
-                    later.files.first().is_some_and(|file| file.name.batch.revision < revision)
-                })
-        };
-        let mut ends = chains.iter().filter_map(|chain| Some((chain, chain.newest()?.revision)));
-        if target == Target::Latest
-            && let Some((chain, revision)) =
-                ends.rfind(|(chain, revision)| has_gone_back(chain, *revision))
+        if matches!(target, Target::Time(time) if rebuilt.confirmed < time.before(times::SHORTFALL_MAX))
         {
-            tracing::warn!(chain = %chain.name, revision, "an unfinished chain is ahead, or the cluster's revision has gone back; if the cluster has lost its data, name the older chain with --chain");
+            tracing::warn!(after = %rebuilt.confirmed, "the chain does not prove that the result has the last writes before the time");
         }
-    }
-
-    /// Deletes all chains that were listed.
-    pub async fn delete(&self, progress: &mut Progress<'_>) -> Result<(), Error> {
-        let total: usize = self.catalog.chains.iter().map(|chain| chain.files.len()).sum();
-        let mut deleted = 0;
-        let mut count = |files: usize| {
-            deleted += files;
-            progress("deleting", deleted as u64, total as u64);
-        };
-        for chain in &self.catalog.chains {
-            chain.delete(&self.store, |_| true, &mut count).await?;
-            self.store.delete(chain.unknown.iter().cloned(), &mut |_| ()).await?;
-        }
-        Ok(())
     }
 }
 
@@ -248,6 +276,11 @@ impl Rebuilt {
     /// Returns its revision.
     pub fn revision(&self) -> i64 {
         self.state.revision
+    }
+
+    /// Returns its place in the backup.
+    pub fn origin(&self) -> Parent {
+        Parent { history: self.history, revision: self.revision() }
     }
 
     /// Reads the keys that exist, as encoded `mvccpb.KeyValue`s, in the order of their last changes.
@@ -267,12 +300,7 @@ impl Rebuilt {
     ) -> Result<String, Error> {
         let file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path);
         let file = file.map_err(Error::local(path))?;
-        let digest = self.state.write(
-            &mut BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, &file),
-            path,
-            progress,
-        )?;
-        file.sync_all().map_err(Error::local(path))?;
+        let digest = self.state.write(&file, path, progress)?;
         Ok(digest.as_ref().iter().fold(String::new(), |mut text, byte| {
             write!(text, "{byte:02x}").expect("a string grows");
             text

@@ -6,10 +6,11 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
-use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Seek as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Seek as _, Write};
 use std::path::Path;
 
 use machine::Revision;
+use tempfile::SpooledTempFile;
 
 use crate::format::operation::Record;
 
@@ -23,7 +24,7 @@ pub(super) struct Spool {
     headers: BufWriter<File>,
     records: BufWriter<File>,
     /// For each record: the hash of its key, and its number.
-    partitions: Vec<BufWriter<File>>,
+    partitions: Vec<BufWriter<SpooledTempFile>>,
     hashers: [RandomState; 2],
     count: u64,
 }
@@ -52,11 +53,13 @@ impl Spool {
         let file = |buffer| {
             tempfile::tempfile_in(directory).map(|file| BufWriter::with_capacity(buffer, file))
         };
-        let partitions = (0..PARTITIONS).map(|_| file(BUFFER_BYTES / usize::from(PARTITIONS)));
+        let buffer = BUFFER_BYTES / usize::from(PARTITIONS);
+        let partitions = (0..PARTITIONS)
+            .map(|_| BufWriter::with_capacity(buffer, SpooledTempFile::new_in(buffer, directory)));
         Ok(Self {
             headers: file(BUFFER_BYTES)?,
             records: file(BUFFER_BYTES)?,
-            partitions: partitions.collect::<io::Result<_>>()?,
+            partitions: partitions.collect(),
             hashers: Default::default(),
             count: 0,
         })
@@ -77,8 +80,8 @@ impl Spool {
         let mut is_kept = vec![0; size(self.count.div_ceil(64))];
         let mut numbers = HashMap::new();
         for partition in self.partitions {
-            let file = partition.into_inner()?;
-            let mut entries = from_start(&file)?;
+            let mut entries = BufReader::new(partition.into_inner()?);
+            entries.rewind()?;
             while !entries.fill_buf()?.is_empty() {
                 let [high, low, number] = read_words(&mut entries)?;
                 numbers.insert([high, low], number);
@@ -130,7 +133,7 @@ fn from_start(mut file: &File) -> io::Result<BufReader<&File>> {
     Ok(BufReader::with_capacity(BUFFER_BYTES, file))
 }
 
-fn write_words(file: &mut BufWriter<File>, words: [u64; 3]) -> io::Result<()> {
+fn write_words(file: &mut impl Write, words: [u64; 3]) -> io::Result<()> {
     file.write_all(words.map(u64::to_le_bytes).as_flattened())
 }
 

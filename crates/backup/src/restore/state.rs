@@ -4,8 +4,8 @@
 //! cluster had.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use aws_lc_rs::digest::{Context, Digest, SHA256};
 use bytes::Bytes;
@@ -14,17 +14,18 @@ use storage::backend::{Op, TableId};
 use storage::bolt::writer::PAGE_BYTES;
 use storage::bolt::{Planner, Writer};
 
-use super::Progress;
 use super::files::Content;
 use super::newest::{Newest, Spool};
-use crate::Error;
+use super::{Progress, output};
 use crate::format::names::Kind;
 use crate::format::operation::{Change, Record};
+use crate::{Error, HistoryId, Parent};
 
 /// Memory for leases, users and roles: about ten million leases.
 const SMALL_BYTES_MAX: usize = 1 << 30;
 /// What a pair costs in a map, beside its bytes.
 const PAIR_OVERHEAD_BYTES: usize = 80;
+const PIECE_BYTES: usize = 1 << 20;
 
 type Bucket = BTreeMap<Box<[u8]>, Box<[u8]>>;
 type Pairs<'a> = Box<dyn Iterator<Item = Result<schema::Pair, storage::Fault>> + 'a>;
@@ -43,7 +44,7 @@ pub(super) struct Merge {
 
 /// The state at one revision.
 #[derive(Debug)]
-pub(super) struct State {
+pub(crate) struct State {
     scratch: PathBuf,
     newest: Newest,
     small: BTreeMap<TableId, Bucket>,
@@ -115,6 +116,12 @@ impl Merge {
         self.small_bytes -= former.map_or(0, |value| PAIR_OVERHEAD_BYTES + key.len() + value.len());
     }
 
+    /// Records in the state that it comes from `history`. The chains of a cluster that is made of it then name their parent.
+    pub(super) fn set_parent(&mut self, history: HistoryId) {
+        let parent = Parent { history, revision: self.revision };
+        self.change(schema::META, &Op::Put(Parent::KEY.into(), parent.encode().into()));
+    }
+
     pub(super) fn finish(mut self) -> Result<State, Error> {
         let mark = schema::record_key(Revision::new(self.revision, 0), false);
         for key in [schema::SCHEDULED_COMPACT, schema::FINISHED_COMPACT] {
@@ -137,28 +144,30 @@ impl State {
         }
     }
 
-    pub(super) fn bucket(&self, table: TableId) -> impl Iterator<Item = (&[u8], &[u8])> {
+    pub(crate) fn bucket(&self, table: TableId) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.small.get(&table).into_iter().flatten().map(|(key, value)| (&**key, &**value))
     }
 
     /// Writes a database file with its SHA-256 to `out`, which is at `path`, and returns the SHA-256.
     pub(super) fn write(
         &self,
-        out: &mut impl Write,
+        out: &fs::File,
         path: &Path,
         progress: &mut Progress<'_>,
     ) -> Result<Digest, Error> {
         let mut image = Writer::new(self.plan()?.finish(), |name: &[u8]| self.pairs(name));
-        let (mut piece, mut written, mut digest) = (Vec::new(), 0, Context::new(&SHA256));
-        while image.next_piece(&mut piece)? {
-            digest.update(&piece);
-            out.write_all(&piece).map_err(Error::local(path))?;
-            written += piece.len() as u64;
-            progress("writing", written, image.image_len());
-        }
-        let digest = digest.finish();
-        out.write_all(digest.as_ref()).and_then(|()| out.flush()).map_err(Error::local(path))?;
-        Ok(digest)
+        let (mut written, mut digest, mut is_complete) = (0, Context::new(&SHA256), false);
+        output::write(out, path, |piece| {
+            if image.fill_piece(piece, PIECE_BYTES)? {
+                digest.update(piece);
+                written += piece.len() as u64;
+                progress("writing", written, image.image_len());
+                return Ok(true);
+            }
+            piece.extend(digest.clone().finish().as_ref());
+            Ok(!std::mem::replace(&mut is_complete, true))
+        })?;
+        Ok(digest.finish())
     }
 
     fn plan(&self) -> Result<Planner, Error> {

@@ -1,19 +1,39 @@
 //! Checks a whole backup: every file that a restore could need, and that each snapshot is the result of the one before and
-//! the changes in between. It only reads, and members may write and delete meanwhile.
+//! the changes in between. Intact files are not enough, so it also checks the window of the current history.
+//! It only reads, and members may write and delete meanwhile.
 
 use std::path::Path;
 
 use aws_lc_rs::digest::{Context, SHA256, digest};
 use bytes::Bytes;
-use machine::schema;
 
 use super::files::Files;
 use super::state::Merge;
-use super::{Backup, LISTING_BYTES_MAX, Progress, choice};
+use super::{Backup, LISTING_BYTES_MAX, Progress};
 use crate::catalog::{Batch, File, Span, total_bytes};
 use crate::format::NOT_ENCRYPTED;
-use crate::format::operation::Change;
-use crate::{Catalog, Chain, ChainName, Error, Keys, Point, Restorable};
+use crate::format::operation::{CLIENT_TABLES, Change};
+use crate::{
+    Catalog, Chain, ChainName, Error, Expectation, Finding, Keys, Point, Restorable, Scope, Time,
+    Window,
+};
+
+/// The result for a location.
+#[derive(Debug)]
+pub struct Verdict {
+    /// What reading each chain has shown.
+    pub chains: Vec<Verified>,
+    /// What the intact files of the current history can restore, or why there is no such history.
+    pub window: Result<Window, Error>,
+}
+
+impl Verdict {
+    /// Returns whether nothing is damaged, and the whole window can be restored.
+    pub fn is_good(&self) -> bool {
+        self.chains.iter().all(|chain| chain.problems.is_empty())
+            && self.window.as_ref().is_ok_and(|window| window.findings.is_empty())
+    }
+}
 
 /// The result for one chain.
 #[derive(Debug)]
@@ -38,12 +58,13 @@ struct Verifier<'a, 'b> {
 }
 
 impl Backup {
-    /// Verifies all chains. Temporary files go to `scratch`.
+    /// Verifies all chains, which were listed at the time `listed`. Temporary files go to `scratch`.
     pub async fn verify(
-        &self,
+        mut self,
+        (listed, expected): (Time, Expectation),
         scratch: &Path,
         progress: &mut Progress<'_>,
-    ) -> Result<Vec<Verified>, Error> {
+    ) -> Result<Verdict, Error> {
         self.check_exists()?;
         let (mut done, total) =
             (0, total_bytes(self.catalog.chains.iter().flat_map(|chain| &chain.files)));
@@ -52,36 +73,51 @@ impl Backup {
             progress("verifying", done, total);
         };
         let mut results = Vec::new();
-        let current = choice::newest_chains(&self.catalog);
+        let current = self
+            .catalog
+            .current()
+            .into_iter()
+            .filter_map(|history| Some(history.end?.0))
+            .collect::<Vec<_>>();
         let without_key = Self {
             store: self.store.clone(),
             keys: Keys::default(),
             scope: self.scope,
             catalog: Catalog::default(),
         };
-        for chain in &self.catalog.chains {
+        for chain in self.catalog.chains() {
             let mut result = self.verify_chain(chain, scratch, read).await?;
             let is_plain = matches!(result.problems.last(), Some(Error::File { what, .. }) if what == NOT_ENCRYPTED);
             // Chains from before encryption was turned on stay for the retention.
-            if is_plain
-                && result.files == 0
-                && !current.iter().flatten().any(|other| other.name == chain.name)
-            {
+            if is_plain && result.files == 0 && !current.contains(&chain.name) {
                 result = without_key.verify_chain(chain, scratch, read).await?;
             }
             results.push(result);
         }
         if results.iter().any(|result| !result.problems.is_empty()) {
-            drop_outdated(&mut results, &self.store.list(self.scope, LISTING_BYTES_MAX).await?);
+            drop_outdated(&mut results, &self.store.list(LISTING_BYTES_MAX).await?);
         }
-        // Intact files are not enough: a restore has to find the latest state.
-        if let (None, Some((newest, result))) =
-            (self.latest(), self.catalog.chains.last().zip(results.last_mut()))
-        {
-            let lacking = newest.first_sequence().is_none().then(|| newest.lacks_snapshot());
-            result.problems.extend(self.catalog.check_places().and(current).err().or(lacking));
+        for problem in results.iter().flat_map(|result| &result.problems) {
+            if let Error::File { file, .. } = problem {
+                self.catalog.forget(file);
+            }
         }
-        Ok(results)
+        Ok(Verdict { chains: results, window: self.window(listed, expected) })
+    }
+
+    /// Checks the current history by the names of its files. One chain is checked only by what the caller expects.
+    pub fn window(&self, now: Time, expected: Expectation) -> Result<Window, Error> {
+        self.check_exists()?;
+        self.catalog.check_places()?;
+        let mut window = self.catalog.window(self.catalog.head()?.id, now, expected);
+        if matches!(self.scope, Scope::Chain(_)) {
+            window.findings.retain(|finding| match finding {
+                Finding::Stale(newest) => newest.is_none() || expected.age_max.is_some(),
+                Finding::Lost(..) => expected.since.is_some(),
+                other => matches!(other, Finding::Gap(..)),
+            });
+        }
+        Ok(window)
     }
 
     async fn verify_chain(
@@ -182,7 +218,7 @@ fn fingerprint(merge: Merge) -> Result<Vec<u8>, Error> {
             hash.update(&record.bytes);
         }
     }
-    for table in [schema::AUTH, schema::AUTH_ROLES, schema::AUTH_USERS, schema::LEASE] {
+    for table in CLIENT_TABLES {
         for bytes in state.bucket(table).flat_map(<[_; 2]>::from) {
             hash.update(&bytes.len().to_be_bytes());
             hash.update(bytes);

@@ -1,5 +1,6 @@
 //! The chain that is being written: cuts commits into files, and decides when a snapshot is taken.
 
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,11 +9,15 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::feed::{Buffered, Operation};
+use super::clock::Era;
+use super::feed::{Buffered, Confirmation, Operation};
+use super::lineage::Lineage;
 use super::snapshot::{self, View};
 use super::upload::{Stored, Upload};
-use super::{Context, retention};
-use crate::format::names::{BatchName, FileName, Kind};
+use super::{Context, audit};
+use crate::format::names::{BatchName, FileName, Kind, Position};
+use crate::format::notes::Note;
+use crate::format::operation::Stamp;
 use crate::format::{self, operation};
 use crate::{ChainName, Error, Time};
 
@@ -20,28 +25,30 @@ use crate::{ChainName, Error, Time};
 const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 /// Changes that call for a snapshot, unless the last snapshot was larger. It bounds the work of a restore.
 const CHANGES_BYTES_MIN: u64 = 1 << 30;
+const CONFIRMATIONS_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct OpenChain {
     context: Rc<Context>,
     uploads: UnboundedSender<Upload>,
     stored: Rc<Stored>,
-    /// The applied index of the last commit.
-    index: u64,
     /// The name that the open batch would get now.
     batch: BatchName,
     /// The full parts of the open batch, compressed.
     parts: Vec<Vec<u8>>,
     /// The rest of it.
     content: Vec<u8>,
-    /// The time of the last commit or snapshot. It never goes back.
+    era: Era,
+    /// The time of the last commit or snapshot. It never goes back in an era.
     clock: Time,
+    /// Confirmations whose commits have not arrived.
+    ahead: VecDeque<Confirmation>,
     last_file: Instant,
     /// Whether a commit is later than the confirmed time in the store, so that a restore by time cannot reach it.
     is_unconfirmed: bool,
     snapshots: Snapshots,
     /// Ends with the chain.
-    _retention: JoinSet<()>,
+    _audit: JoinSet<()>,
 }
 
 #[derive(Debug)]
@@ -56,37 +63,39 @@ struct Snapshots {
 }
 
 impl OpenChain {
+    /// Begins with the state of `view`.
     pub(super) fn begin(
         context: &Rc<Context>,
         uploads: UnboundedSender<Upload>,
-        confirmed: Time,
-    ) -> Result<Self, Error> {
-        let view = context.open_view()?;
-        let (cluster, member) = (context.source.cluster, context.source.member);
-        let chain = ChainName {
-            started: confirmed,
-            cluster,
-            member,
-            random: u64::from_be_bytes(format::random()),
-        };
-        let (snapshot, snapshot_bytes, changes, has_lost_a_file) = Default::default();
-        let stored = Rc::new(Stored { chain, snapshot, snapshot_bytes, changes, has_lost_a_file });
+        view: View,
+        lineage: Lineage,
+    ) -> Self {
+        let (cluster, member, era) =
+            (context.source.cluster, context.source.member, context.clock.era());
+        let (started, random) = (era.now(), u64::from_be_bytes(format::random()));
+        let stored = Rc::new(Stored::new(ChainName { started, cluster, member, random }, lineage));
         let mut tasks = JoinSet::new();
-        tasks.spawn_local(retention::run(Rc::clone(context), Rc::clone(&stored)));
+        tasks.spawn_local(audit::run(Rc::clone(context), Rc::clone(&stored)));
+        let Position { revision, index } = view.position;
+        let batch = BatchName {
+            kind: Kind::Changes,
+            sequence: 0,
+            revision,
+            index,
+            era: 1,
+            time: started,
+            is_confirmed: false,
+        };
         let mut chain = Self {
             context: Rc::clone(context),
             uploads,
             stored,
-            index: view.snapshot.index(),
-            batch: BatchName {
-                kind: Kind::Changes,
-                sequence: 0,
-                revision: view.revision,
-                time: confirmed,
-            },
+            batch,
             parts: Vec::new(),
             content: Vec::new(),
-            clock: confirmed,
+            era,
+            clock: started,
+            ahead: VecDeque::new(),
             last_file: Instant::now(),
             is_unconfirmed: true,
             snapshots: Snapshots {
@@ -96,12 +105,15 @@ impl OpenChain {
                 changes_bytes: 0,
                 changes_bytes_max: u64::MAX,
             },
-            _retention: tasks,
+            _audit: tasks,
         };
         chain.start_snapshot();
-        // An empty file says where the chain begins, even if its snapshot never arrives.
+        // An empty file says where the chain begins, even if its snapshot never arrives. It has a name of format 1, so that
+        // a release that knows no other does not take an older chain for the latest.
+        chain.batch.era = 0;
         chain.end_batch();
-        Ok(chain)
+        chain.batch.era = 1;
+        chain
     }
 
     pub(super) fn name(&self) -> ChainName {
@@ -109,7 +121,7 @@ impl OpenChain {
     }
 
     pub(super) fn index(&self) -> u64 {
-        self.index
+        self.batch.index
     }
 
     pub(super) fn has_lost_a_file(&self) -> bool {
@@ -117,22 +129,24 @@ impl OpenChain {
     }
 
     /// Adds the next commit. After an error the open batch is lost, and the chain has to end.
-    pub(super) fn add(&mut self, committed: Committed, time: Time) -> Result<(), Error> {
+    pub(super) fn add(&mut self, committed: Committed, at: Instant) -> Result<(), Error> {
         let (mut parts, mut content) =
             (std::mem::take(&mut self.parts), std::mem::take(&mut self.content));
         let (index, revision, part_bytes) =
             (committed.index, committed.revision, self.context.part_bytes());
-        self.clock = self.clock.max(time);
+        self.clock = self.clock.max(self.era.time_of(at));
+        let after = if self.batch.is_confirmed { self.batch.time } else { Time(0) };
         self.snapshots.changes_bytes += committed.bytes();
         for op in committed.into_ops() {
             if content.len() >= part_bytes {
                 parts.push(format::compress(&content));
                 content.clear();
             }
-            operation::encode(op, self.clock, &mut content)?;
+            operation::encode(op, Stamp { after, time: self.clock }, &mut content)?;
         }
-        (self.parts, self.content, self.index, self.batch.revision) =
+        (self.parts, self.content, self.batch.index, self.batch.revision) =
             (parts, content, index, revision);
+        self.take_confirmations();
         // Ending at half of a part leaves room for the last commit, so most batches are one file.
         if !self.parts.is_empty() || self.content.len() >= part_bytes / 2 {
             self.end_batch();
@@ -141,9 +155,53 @@ impl OpenChain {
         Ok(())
     }
 
-    /// Ends an interval, in which all writes before `confirmed` have arrived.
-    pub(super) fn tick(&mut self, confirmed: Option<Time>) {
-        self.batch.time = self.batch.time.max(confirmed.unwrap_or_default());
+    /// Takes a confirmation, which counts when the chain has reached its index.
+    pub(super) fn confirm(&mut self, confirmation: Confirmation) {
+        // The monotonic clock stands still while a machine is suspended, so an earlier instant may be much earlier.
+        if confirmation.asked < self.era.began {
+            return;
+        }
+        if self.ahead.len() == CONFIRMATIONS_MAX {
+            self.ahead.pop_back();
+        }
+        self.ahead.push_back(confirmation);
+        self.take_confirmations();
+    }
+
+    fn take_confirmations(&mut self) {
+        let (batch, era) = (&mut self.batch, self.era);
+        let reached = self.ahead.iter().filter(|it| it.index <= batch.index);
+        if let Some(time) = reached.map(|it| era.time_of(it.asked)).max() {
+            batch.time = if batch.is_confirmed { batch.time.max(time) } else { time };
+            batch.is_confirmed = true;
+        }
+        self.ahead.retain(|it| it.index > batch.index);
+    }
+
+    /// Goes on by the clock of `era`. No batch has times of two eras.
+    pub(super) fn begin_era(&mut self, era: Era) {
+        let is_store_idle = self.context.waiting.get() == 0;
+        if !self.content.is_empty() || is_store_idle {
+            self.end_batch();
+        }
+        (self.era, self.clock, self.is_unconfirmed) = (era, era.now(), true);
+        self.batch = BatchName {
+            era: self.batch.era + 1,
+            time: self.clock,
+            is_confirmed: false,
+            ..self.batch
+        };
+        self.ahead.clear();
+        if is_store_idle {
+            self.end_batch();
+        }
+    }
+
+    /// Ends an interval.
+    pub(super) fn tick(&mut self, confirmed: Option<Confirmation>) {
+        if let Some(confirmation) = confirmed {
+            self.confirm(confirmation);
+        }
         let is_news = self.is_unconfirmed || self.last_file.elapsed() >= IDLE_INTERVAL;
         // Empty files do not queue up while the store is down.
         if !self.content.is_empty()
@@ -152,7 +210,7 @@ impl OpenChain {
             self.end_batch();
         }
         if confirmed.is_some() && self.is_snapshot_due() {
-            match self.context.open_view() {
+            match View::open(&self.context.source.reader) {
                 Ok(view) => self.snapshots.ahead = Some(view),
                 Err(error) => self.context.failed(Operation::Snapshot, &error),
             }
@@ -162,13 +220,14 @@ impl OpenChain {
 
     /// Ends the chain because the member stops. Waits for a first snapshot, without which the chain is of no use.
     pub(super) async fn finish(mut self) {
-        self.tick(None);
-        if self.stored.snapshot.get().is_none() {
+        // Also without changes: the last confirmation makes the times since the last file restorable.
+        self.end_batch();
+        if !self.stored.notes.borrow().iter().any(|note| matches!(note, Note::Window(_))) {
             self.snapshots.running.join_next().await;
         }
     }
 
-    fn end_batch(&mut self) {
+    pub(super) fn end_batch(&mut self) {
         self.parts.push(format::compress(&std::mem::take(&mut self.content)));
         let mut parts = (0..).zip(self.parts.drain(..)).peekable();
         while let Some((part, compressed)) = parts.next() {
@@ -180,13 +239,18 @@ impl OpenChain {
             );
             let buffered = Buffered::new(&self.context.stats, bytes.len() as u64);
             self.context.waiting.update(|files| files + 1);
-            let upload =
-                Upload { stored: Rc::clone(&self.stored), name, bytes, _buffered: buffered };
+            let upload = Upload {
+                stored: Rc::clone(&self.stored),
+                name,
+                era: self.era,
+                bytes,
+                _buffered: buffered,
+            };
             self.uploads.send(upload).expect("uploads end after the chains");
         }
         self.batch.sequence += 1;
         self.last_file = Instant::now();
-        self.is_unconfirmed = self.clock > self.batch.time;
+        self.is_unconfirmed = !self.batch.is_confirmed || self.clock > self.batch.time;
     }
 
     fn is_snapshot_due(&mut self) -> bool {
@@ -200,7 +264,7 @@ impl OpenChain {
         }
         let is_busy = !snapshots.running.is_empty() || snapshots.ahead.is_some();
         // A view keeps the database from reusing space, so none is opened for a store that is down.
-        let is_store_down = self.context.is_failing.get();
+        let is_store_down = self.context.is_failing();
         let is_due = Instant::now() >= snapshots.due
             || snapshots.changes_bytes > snapshots.changes_bytes_max;
         is_due && !is_busy && !is_store_down
@@ -208,11 +272,12 @@ impl OpenChain {
 
     /// Starts the snapshot that waits, if the commits have reached it.
     fn start_snapshot(&mut self) {
-        let Some(view) = self.snapshots.ahead.take_if(|view| view.snapshot.index() <= self.index)
+        let Some(view) =
+            self.snapshots.ahead.take_if(|view| view.snapshot.index() <= self.batch.index)
         else {
             return;
         };
-        if view.snapshot.index() < self.index {
+        if view.snapshot.index() < self.batch.index {
             return;
         }
         // Two snapshots must differ in their sequence numbers.
@@ -221,10 +286,16 @@ impl OpenChain {
         if !self.content.is_empty() || is_repeated {
             self.end_batch();
         }
-        self.clock = self.clock.max(view.time);
-        let name = BatchName { kind: Kind::Snapshot, time: self.clock, ..self.batch };
+        self.clock = self.clock.max(self.era.now());
+        let name =
+            BatchName { kind: Kind::Snapshot, time: self.clock, is_confirmed: false, ..self.batch };
         let (context, stored) = (Rc::clone(&self.context), Rc::clone(&self.stored));
-        self.snapshots.running.spawn_local(snapshot::upload(context, stored, name, view.snapshot));
+        self.snapshots.running.spawn_local(snapshot::upload(
+            context,
+            stored,
+            (name, self.era),
+            view.snapshot,
+        ));
         self.snapshots.due = Instant::now() + self.context.settings.snapshot_interval;
         self.snapshots.changes_bytes = 0;
     }

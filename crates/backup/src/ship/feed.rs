@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 
 use machine::Committed;
 use tokio::sync::mpsc::UnboundedSender;
-
-use crate::Time;
+use tokio::time::Instant;
 
 /// Hands commits and confirmations to a shipper.
 #[derive(Debug, Clone)]
@@ -20,32 +19,38 @@ pub struct Feed {
 
 #[derive(Debug)]
 pub(super) enum Message {
-    Commit(Committed, Time, Buffered),
+    Commit(Committed, Instant, Buffered),
+    Confirm(Confirmation),
     Tick(Option<Confirmation>),
     Stop,
 }
 
-/// Says that the commits up to `index` have every write that the cluster acknowledged before `time`.
+/// Says that the commits up to `index` have every write that the cluster acknowledged before `asked`.
 #[derive(Debug, Clone, Copy)]
 pub struct Confirmation {
-    /// An applied index that is durable.
+    /// An applied index.
     pub index: u64,
     /// When the member asked for it.
-    pub time: Time,
+    pub asked: Instant,
 }
 
 impl Feed {
-    /// Passes a commit of `time`. Must be called before its index counts as durable.
-    pub fn commit(&self, committed: Committed, time: Time) {
+    /// Passes a commit that began `at`. Must be called before its index counts as durable.
+    pub fn commit(&self, committed: Committed, at: Instant) {
         // One commit may exceed the bound: a large deletion is what a backup is needed for.
         if self.stats.buffered_bytes.load(Relaxed) >= self.bytes_max {
             return self.stats.has_dropped.store(true, Relaxed);
         }
         let buffered = Buffered::new(&self.stats, committed.bytes());
-        self.send(Message::Commit(committed, time, buffered));
+        self.send(Message::Commit(committed, at, buffered));
     }
 
-    /// Ends an interval. Without a quorum there is no confirmation.
+    /// Passes a confirmation, whose commits may still be to come. A time can be restored only if one precedes it closely.
+    pub fn confirm(&self, confirmation: Confirmation) {
+        self.send(Message::Confirm(confirmation));
+    }
+
+    /// Ends an interval, after the commits of `confirmation`. Without a quorum there is no confirmation.
     pub fn tick(&self, confirmation: Option<Confirmation>) {
         self.send(Message::Tick(confirmation));
     }
@@ -68,6 +73,12 @@ pub struct Stats {
     pub confirmed_ms: AtomicU64,
     /// The time of the newest complete snapshot, likewise.
     pub snapshot_ms: AtomicU64,
+    /// The time from which every revision of the history can be restored, likewise.
+    pub oldest_ms: AtomicU64,
+    /// How far the member's clock is ahead of the store's; 0 if they agree.
+    pub skew_ms: AtomicI64,
+    /// What the last listing has shown, in the order of [`Self::PROBLEMS`].
+    pub problems: [AtomicU64; 5],
     /// Changes that wait for their upload.
     pub buffered_bytes: AtomicU64,
     /// The size of all files that were stored.
@@ -76,6 +87,8 @@ pub struct Stats {
     pub failures: [AtomicU64; 4],
     /// Chains that were begun, in the order of [`Self::REASONS`].
     pub chains: [AtomicU64; 4],
+    /// Whether the last attempt to store a file has failed.
+    pub is_failing: AtomicBool,
     /// Whether a commit was dropped since the chain began.
     pub(super) has_dropped: AtomicBool,
 }
@@ -83,6 +96,8 @@ pub struct Stats {
 impl Stats {
     /// What can fail.
     pub const OPERATIONS: [&str; 4] = ["upload", "snapshot", "list", "delete"];
+    /// What a listing can show.
+    pub const PROBLEMS: [&str; 5] = ["gap", "lost", "damage", "fork", "retention"];
     /// Why a chain begins.
     pub const REASONS: [&str; 4] = ["start", "buffer_full", "leader_snapshot", "missing_file"];
 }

@@ -1,12 +1,15 @@
 //! Copies a member's commits to a store.
 //!
 //! Four activities share one thread: `chain` cuts commits into files, `upload` stores them in order, `snapshot` copies the
-//! whole state beside them, and `retention` deletes old files. The member never waits for any of them. If a commit is
+//! whole state beside them, and `audit` checks the store and deletes old files. The member never waits for any of them. If a commit is
 //! lost on the way, the chain ends, and a new one begins with a snapshot.
 
+mod audit;
 mod chain;
+mod clock;
 mod feed;
-pub(crate) mod retention;
+mod lineage;
+mod notes;
 mod snapshot;
 mod upload;
 
@@ -18,19 +21,27 @@ use std::time::Duration;
 
 use machine::{Committed, Reader};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::watch;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
 use crate::format::PART_BYTES;
-use crate::{Error, Keys, Store, Time};
+use crate::{Catalog, Error, Keys, Store, Time};
 use chain::OpenChain;
+pub use clock::WallClock;
+use clock::{Clock, Era};
+use feed::{Buffered, Message, Operation, Reason};
 pub use feed::{Confirmation, Feed, Stats};
-use feed::{Message, Operation, Reason};
+use lineage::{Lineage, Place};
+use snapshot::View;
 use upload::Upload;
 
 /// Each chain costs a snapshot.
 const CHAIN_INTERVAL_MIN: Duration = Duration::from_mins(1);
+const SKEWED_ERA_MAX: Duration = Duration::from_hours(1);
 const WARNING_INTERVAL: Duration = Duration::from_mins(1);
+/// Enough for a week of five members.
+const LISTING_BYTES_MIN: usize = 32 << 20;
 
 /// How a member is backed up.
 #[derive(Debug, Clone)]
@@ -39,6 +50,8 @@ pub struct Settings {
     pub store: Store,
     /// What encrypts the files.
     pub keys: Keys,
+    /// The time between two uploads.
+    pub interval: Duration,
     /// The time between two snapshots.
     pub snapshot_interval: Duration,
     /// How far back restores stay possible; `None` if nothing is ever deleted.
@@ -57,7 +70,7 @@ pub struct Source {
     /// Its id.
     pub member: u64,
     /// Its clock.
-    pub clock: fn() -> Time,
+    pub clock: WallClock,
 }
 
 /// The receiving end of a [`Feed`].
@@ -65,6 +78,15 @@ pub struct Source {
 pub struct Shipper {
     context: Context,
     messages: UnboundedReceiver<Message>,
+    startup: Option<Startup>,
+}
+
+/// The state that the member has started with, and the commits since. A first chain that begins there leaves no gap after
+/// the chain before the restart.
+#[derive(Debug)]
+struct Startup {
+    view: View,
+    commits: Vec<(Committed, Buffered)>,
 }
 
 /// What the activities share.
@@ -73,10 +95,18 @@ struct Context {
     settings: Settings,
     source: Source,
     stats: Arc<Stats>,
+    clock: Clock,
+    /// The history of all chains of this process, once the store has answered.
+    place: Cell<Option<Place>>,
+    /// The time from which that history has to be restorable, and its first revision.
+    since: Cell<Option<(Time, i64)>>,
+    /// The last one that has arrived.
+    confirmation: watch::Sender<Option<Confirmation>>,
+    /// The newest confirmation that can be restored, and the newest snapshot.
+    confirmed: Cell<Option<(Time, Era)>>,
+    snapshot: Cell<Option<(Time, Era)>>,
     /// Files of changes that are not stored yet.
     waiting: Cell<usize>,
-    /// Whether the last attempt to store a file has failed.
-    is_failing: Cell<bool>,
     /// By [`Operation`].
     warned: [Cell<Option<Instant>>; 4],
 }
@@ -88,10 +118,11 @@ struct Chains {
     /// The chain, or why the next one is needed.
     current: Result<OpenChain, Reason>,
     next_allowed: Instant,
+    startup: Option<Startup>,
 }
 
 impl Shipper {
-    /// Creates a shipper with its feed.
+    /// Creates a shipper with its feed, before the member commits anything.
     pub fn new(settings: Settings, source: Source, stats: Arc<Stats>) -> (Self, Feed) {
         let (sender, messages) = unbounded_channel();
         let feed = Feed {
@@ -99,14 +130,25 @@ impl Shipper {
             stats: Arc::clone(&stats),
             bytes_max: settings.buffer_bytes as u64,
         };
-        let (waiting, is_failing, warned) = Default::default();
-        (
-            Self {
-                context: Context { settings, source, stats, waiting, is_failing, warned },
-                messages,
-            },
-            feed,
-        )
+        // An error shows again when the chain begins.
+        let view = View::open(&source.reader).ok();
+        let startup = view.map(|view| Startup { view, commits: Vec::new() });
+        let clock = Clock::new(source.clock.clone());
+        let (place, since, confirmation, confirmed, snapshot, waiting, warned) = Default::default();
+        let context = Context {
+            settings,
+            source,
+            stats,
+            clock,
+            place,
+            since,
+            confirmation,
+            confirmed,
+            snapshot,
+            waiting,
+            warned,
+        };
+        (Self { context, messages, startup }, feed)
     }
 
     /// Runs until [`Feed::stop`] was called and everything before it is stored.
@@ -119,6 +161,7 @@ impl Shipper {
             uploads,
             current: Err(Reason::Start),
             next_allowed: Instant::now(),
+            startup: self.startup,
         };
         let all =
             async { tokio::join!(chains.run(self.messages), upload::in_order(&context, queue)) };
@@ -129,8 +172,10 @@ impl Shipper {
 impl Chains {
     async fn run(mut self, mut messages: UnboundedReceiver<Message>) {
         while let Some(message) = messages.recv().await {
+            self.check_clock();
             match message {
-                Message::Commit(committed, time, _buffered) => self.commit(committed, time),
+                Message::Commit(committed, at, buffered) => self.commit(committed, at, buffered),
+                Message::Confirm(it) => self.confirm(it),
                 Message::Tick(confirmation) => self.tick(confirmation),
                 Message::Stop => break,
             }
@@ -142,7 +187,27 @@ impl Chains {
         }
     }
 
-    fn commit(&mut self, committed: Committed, time: Time) {
+    fn confirm(&mut self, confirmation: Confirmation) {
+        self.context.confirmation.send_replace(Some(confirmation));
+        if let Ok(chain) = &mut self.current {
+            chain.confirm(confirmation);
+        }
+    }
+
+    fn check_clock(&mut self) {
+        let Context { clock, stats, .. } = &*self.context;
+        // Each era is compared with the store's clock, which may have been the wrong one.
+        if clock.check() || stats.skew_ms.load(Relaxed) != 0 && clock.renew_after(SKEWED_ERA_MAX) {
+            self.context.publish_times();
+            self.current.iter_mut().for_each(|chain| chain.begin_era(self.context.clock.era()));
+        }
+    }
+
+    fn commit(&mut self, committed: Committed, at: Instant, buffered: Buffered) {
+        self.startup.take_if(|startup| startup.index() != committed.previous_index);
+        if let Some(startup) = &mut self.startup {
+            return startup.commits.push((committed, buffered));
+        }
         let Ok(chain) = &mut self.current else { return };
         if committed.index <= chain.index() {
             // The first snapshot contains it.
@@ -151,19 +216,23 @@ impl Chains {
         if committed.previous_index != chain.index() {
             return self.end(self.cause_of_gap());
         }
-        if let Err(error) = chain.add(committed, time) {
+        if let Err(error) = chain.add(committed, at) {
             self.context.failed(Operation::Upload, &error);
             self.end(Reason::BufferFull);
         }
     }
 
     fn tick(&mut self, confirmation: Option<Confirmation>) {
+        let has_dropped = self.context.stats.has_dropped.load(Relaxed);
+        self.startup.take_if(|startup| {
+            has_dropped || confirmation.is_some_and(|it| it.index > startup.index())
+        });
         match (&mut self.current, confirmation) {
             (Ok(chain), _) if chain.has_lost_a_file() => self.end(Reason::MissingFile),
             (Ok(chain), Some(it)) if it.index > chain.index() => self.end(self.cause_of_gap()),
-            (Ok(chain), _) => chain.tick(confirmation.map(|it| it.time)),
+            (Ok(chain), _) => chain.tick(confirmation),
             // Only a confirmed member has a state that is worth a snapshot.
-            (&mut Err(reason), Some(it)) => self.begin(reason, it.time),
+            (&mut Err(reason), Some(it)) => self.begin(reason, it),
             (Err(_), None) => {}
         }
     }
@@ -176,14 +245,14 @@ impl Chains {
         }
     }
 
-    fn begin(&mut self, reason: Reason, confirmed: Time) {
-        let context = &self.context;
+    fn begin(&mut self, reason: Reason, confirmation: Confirmation) {
+        let context = Rc::clone(&self.context);
         if context.waiting.get() > 0 || Instant::now() < self.next_allowed {
             return;
         }
         self.next_allowed = Instant::now() + CHAIN_INTERVAL_MIN;
         context.stats.has_dropped.store(false, Relaxed);
-        match OpenChain::begin(context, self.uploads.clone(), confirmed) {
+        match self.open_chain(confirmation) {
             Ok(chain) => {
                 context.stats.chains[reason as usize].fetch_add(1, Relaxed);
                 let (location, reason) =
@@ -195,6 +264,21 @@ impl Chains {
         }
     }
 
+    fn open_chain(&mut self, confirmation: Confirmation) -> Result<OpenChain, Error> {
+        let (source, startup) = (&self.context.source, self.startup.take());
+        let view = View::open(&source.reader)?;
+        let start = startup.as_ref().map_or(view.position, |startup| startup.view.position);
+        let lineage = Lineage::read(source, start, &view)?;
+        let Startup { view, commits } = startup.unwrap_or(Startup { view, commits: Vec::new() });
+        let mut chain = OpenChain::begin(&self.context, self.uploads.clone(), view, lineage);
+        for (committed, _buffered) in commits {
+            chain.add(committed, confirmation.asked)?;
+        }
+        chain.confirm(confirmation);
+        chain.end_batch();
+        Ok(chain)
+    }
+
     fn end(&mut self, reason: Reason) {
         if let Ok(mut chain) = std::mem::replace(&mut self.current, Err(reason)) {
             chain.tick(None);
@@ -204,10 +288,20 @@ impl Chains {
     }
 }
 
+impl Startup {
+    fn index(&self) -> u64 {
+        self.commits.last().map_or(self.view.position.index, |(committed, _)| committed.index)
+    }
+}
+
 impl Context {
     /// Returns the size of content at which a file ends. A few files are in memory beside the buffer.
     fn part_bytes(&self) -> usize {
         PART_BYTES.min(self.settings.buffer_bytes / 16)
+    }
+
+    fn is_failing(&self) -> bool {
+        self.stats.is_failing.load(Relaxed)
     }
 
     fn failed(&self, operation: Operation, error: &dyn std::fmt::Display) {
@@ -220,8 +314,19 @@ impl Context {
         }
     }
 
-    fn open_view(&self) -> Result<snapshot::View, Error> {
-        let snapshot = self.source.reader.snapshot()?;
-        Ok(snapshot::View { revision: snapshot.revision()?, time: (self.source.clock)(), snapshot })
+    async fn list(&self) -> Result<Catalog, Error> {
+        self.settings.store.list(self.settings.buffer_bytes.max(LISTING_BYTES_MIN)).await
+    }
+
+    /// Sets the metrics by the present clock. A step forward may be a pause of the machine, so it confirms nothing.
+    fn publish_times(&self) {
+        let now = self.clock.era();
+        let confirmed = self.confirmed.get().map(|(time, era)| era.convert(time, now).min(time));
+        let snapshot = self.snapshot.get().map(|(time, era)| era.convert(time, now));
+        for (time, metric) in
+            [(confirmed, &self.stats.confirmed_ms), (snapshot, &self.stats.snapshot_ms)]
+        {
+            metric.store(time.map_or(0, |time| time.0.max(0).cast_unsigned()), Relaxed);
+        }
     }
 }

@@ -5,15 +5,17 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use machine::{Snapshot, schema};
+use machine::{Reader, Snapshot, schema};
 use storage::backend::{Op, TableId};
 
-use super::Context;
+use super::clock::Era;
 use super::feed::Operation;
 use super::upload::{Stored, put};
-use crate::format::names::{BatchName, FileName};
+use super::{Context, notes};
+use crate::Error;
+use crate::format::names::{BatchName, FileName, Position};
+use crate::format::operation::Stamp;
 use crate::format::{self, operation};
-use crate::{Error, Time};
 
 const PART_TIMEOUT: Duration = Duration::from_mins(5);
 /// The database may double, and grow by this much more.
@@ -27,8 +29,17 @@ type Pairs = Box<dyn Iterator<Item = Result<(TableId, schema::Pair), storage::Fa
 #[derive(Debug)]
 pub(super) struct View {
     pub(super) snapshot: Snapshot,
-    pub(super) revision: i64,
-    pub(super) time: Time,
+    pub(super) position: Position,
+}
+
+impl View {
+    pub(super) fn open(reader: &Reader) -> Result<Self, Error> {
+        let snapshot = reader.snapshot()?;
+        Ok(Self {
+            position: Position { revision: snapshot.revision()?, index: snapshot.index() },
+            snapshot,
+        })
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -47,17 +58,22 @@ enum Failure {
 pub(super) async fn upload(
     context: Rc<Context>,
     stored: Rc<Stored>,
-    batch: BatchName,
+    (batch, era): (BatchName, Era),
     snapshot: Snapshot,
 ) -> Result<u64, Duration> {
     let mut next = FileName { batch, part: 0, is_last: false };
+    let is_first = stored.snapshot.get().is_none();
     let copied = tokio::select! {
-        copied = copy(&context, &stored, &mut next, snapshot) => copied,
+        copied = copy(&context, &stored, (&mut next, era), snapshot) => copied,
         () = has_grown(&context) => Err(Failure::Grown),
     };
     let failure = match copied {
         Ok(bytes) => {
             tracing::info!(chain = %stored.chain, revision = batch.revision, bytes, "stored a snapshot in the backup");
+            if is_first {
+                notes::promise(&context, &stored, batch).await;
+                stored.first_snapshot.notify_one();
+            }
             return Ok(bytes);
         }
         Err(failure) => failure,
@@ -76,7 +92,7 @@ pub(super) async fn upload(
 async fn copy(
     context: &Context,
     stored: &Stored,
-    next: &mut FileName,
+    (next, era): (&mut FileName, Era),
     snapshot: Snapshot,
 ) -> Result<u64, Failure> {
     let pairs = schema::tables()
@@ -90,10 +106,10 @@ async fn copy(
         next.is_last = reading.is_none();
         let file = format::seal(&stored.chain.path(next), &context.settings.keys, part.compressed);
         tokio::select! {
-            () = put(context, stored, next, &file) => file_bytes += file.len() as u64,
+            () = put(context, stored, (next, era), &file) => file_bytes += file.len() as u64,
             () = tokio::time::sleep(PART_TIMEOUT) => return Err(Failure::Stalled),
             // No work is lost yet, so the view is not held for a store that is down.
-            () = until(|| context.is_failing.get()), if next.part == 0 && !next.is_last => return Err(Failure::Stalled),
+            () = until(|| context.is_failing()), if next.part == 0 && !next.is_last => return Err(Failure::Stalled),
         }
         next.part += 1;
         bytes += part.content_bytes as u64;
@@ -115,7 +131,7 @@ fn read_part(mut pairs: Pairs, part_bytes: usize) -> Result<Part, Error> {
         && let Some(pair) = pairs.next()
     {
         let (table, (key, value)) = pair?;
-        operation::encode((table, Op::Put(key, value), 0), Time(0), &mut content)?;
+        operation::encode((table, Op::Put(key, value), 0), Stamp::default(), &mut content)?;
     }
     let rest = (content.len() >= part_bytes).then_some(pairs);
     Ok(Part { compressed: format::compress(&content), content_bytes: content.len(), rest })

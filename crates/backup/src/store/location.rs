@@ -38,6 +38,8 @@ pub(super) struct Options {
     pub(super) endpoint: Option<String>,
     pub(super) region: Option<String>,
     pub(super) cacert: Option<PathBuf>,
+    /// Whether requests to S3 name the bucket in the host, and not in the path.
+    pub(super) is_virtual_hosted: Option<bool>,
     /// Whether the cloud's metadata service may be asked for credentials.
     pub(super) asks_platform: bool,
 }
@@ -97,10 +99,13 @@ fn options(query: &str) -> Result<Options, String> {
             ("endpoint", value) => options.endpoint = Some(decoded(value)),
             ("region", value) => options.region = Some(decoded(value)),
             ("cacert", value) => options.cacert = Some(decoded(value).into()),
+            ("addressing", style @ ("virtual" | "path")) => {
+                options.is_virtual_hosted = Some(style == "virtual")
+            }
             ("credentials", "platform") => options.asks_platform = true,
             (name, _) => {
                 return Err(format!(
-                    "the backup URL has the invalid option {name:?}; it takes endpoint=URL, region=NAME, cacert=FILE and credentials=platform"
+                    "the backup URL has the invalid option {name:?}; it takes endpoint=URL, region=NAME, cacert=FILE, addressing=virtual or path, and credentials=platform"
                 ));
             }
         }

@@ -3,12 +3,16 @@
 //! Each call runs on a blocking thread of its own, and its caller waits for a limited time. A mount that hangs then costs
 //! one thread, and so does an answer on which the library panics ([`is_in_library`]).
 
+mod bucket;
+mod directory;
+mod federation;
 pub(crate) mod location;
+#[cfg(test)]
+pub(crate) mod memory;
 mod providers;
 mod transport;
 
 use std::cell::Cell;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -24,8 +28,9 @@ use tokio::sync::Semaphore;
 
 use crate::catalog::{Catalog, Listing};
 use crate::format::FILE_BYTES_MAX;
-use crate::format::names::DIRECTORIES;
-use crate::{ChainName, Error, Scope, Time};
+use crate::format::names::NOTES;
+use crate::format::notes::Note;
+use crate::{ChainName, Error, Time};
 use location::{Environment, Location, Place};
 
 /// Calls in progress, including those that never return.
@@ -34,8 +39,7 @@ const CALL_TIMEOUT: Duration = Duration::from_mins(6);
 const LIST_TIMEOUT: Duration = Duration::from_mins(30);
 const DELETIONS_PER_CALL: usize = 256;
 const CAUSE_CHARACTERS_MAX: usize = 700;
-/// Files contain all values and password hashes.
-const CHAIN_MODE: u32 = 0o750;
+const NOTES_BYTES_MAX: usize = 16 << 20;
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
@@ -70,7 +74,9 @@ pub struct Store {
 enum Backend {
     /// Opened for each call: it may be mounted later, and is never created.
     Directory(PathBuf),
-    Bucket(Arc<dyn ObjectStore>),
+    Bucket(Arc<bucket::Client>),
+    #[cfg(test)]
+    Memory(memory::Memory),
 }
 
 impl Store {
@@ -80,6 +86,7 @@ impl Store {
             Place::Directory(path) => Backend::Directory(path.clone()),
             Place::Bucket(bucket) => Backend::Bucket(
                 providers::open(bucket, environment)
+                    .map(Arc::new)
                     .map_err(|error| Error::Settings(format!("cannot use {location}: {error}")))?,
             ),
         };
@@ -93,10 +100,17 @@ impl Store {
 
     /// Stores a file, wholly or not at all. It is durable on return.
     pub(crate) async fn put(&self, file: &str, bytes: Bytes) -> Result<(), Error> {
+        #[cfg(test)]
+        if let Backend::Memory(memory) = &self.backend {
+            return memory.put(file, bytes).await;
+        }
         let (path, backend) = (Path::from(file), self.backend.clone());
         let put = async move |store: &dyn ObjectStore| {
-            if let (Backend::Directory(root), Some(chain)) = (&backend, path.parts().next()) {
-                create_chain_directory(root, chain.as_ref())?;
+            if let Backend::Bucket(bucket) = &backend {
+                return Ok(bucket.put(&path, bytes).await?);
+            }
+            if let Backend::Directory(root) = &backend {
+                directory::create_parents(root, &path)?;
             }
             store.put(&path, bytes.into()).await?;
             Ok(())
@@ -105,6 +119,10 @@ impl Store {
     }
 
     pub(crate) async fn get(&self, file: &str) -> Result<Bytes, Error> {
+        #[cfg(test)]
+        if let Backend::Memory(memory) = &self.backend {
+            return memory.get(file);
+        }
         let (path, is_local) = (Path::from(file), matches!(self.backend, Backend::Directory(_)));
         let get = async move |store: &dyn ObjectStore| {
             let read = match store.get(&path).await {
@@ -129,12 +147,29 @@ impl Store {
         self.call(("read", file), CALL_TIMEOUT, get).await?.map_err(|what| Error::file(file, what))
     }
 
-    /// Lists the chains of `scope`, in about `bytes_max` of memory.
-    pub(crate) async fn list(&self, scope: Scope, bytes_max: usize) -> Result<Catalog, Error> {
+    /// Lists all chains, in about `bytes_max` of memory.
+    pub(crate) async fn list(&self, bytes_max: usize) -> Result<Catalog, Error> {
+        self.list_below(None, bytes_max).await
+    }
+
+    /// Returns the notes of `chain`, each with the time at which the store took it.
+    pub(crate) async fn notes(&self, chain: ChainName) -> Result<Vec<(Note, Time)>, Error> {
+        let catalog = self.list_below(Some(chain.path(&NOTES).into()), NOTES_BYTES_MAX).await?;
+        Ok(catalog.chains.into_iter().flat_map(|chain| chain.notes).collect())
+    }
+
+    async fn list_below(&self, prefix: Option<Path>, bytes_max: usize) -> Result<Catalog, Error> {
+        #[cfg(test)]
+        if let Backend::Memory(memory) = &self.backend {
+            return memory.list(prefix.unwrap_or_default().as_ref());
+        }
         let backend = self.backend.clone();
         let list = async move |store: &dyn ObjectStore| {
             let mut listing = Listing::default();
-            let prefixes = stream::iter(backend.prefixes(scope)?);
+            let prefixes = stream::iter(match (&backend, prefix) {
+                (Backend::Directory(root), None) => directory::prefixes(root, &mut listing)?,
+                (_, prefix) => vec![prefix],
+            });
             let mut found = prefixes.flat_map(|prefix| store.list(prefix.as_ref()));
             // The caller's timeout does not end this thread, and a store may send empty pages without end.
             while let Some(file) = tokio::time::timeout(CALL_TIMEOUT, found.try_next()).await?? {
@@ -147,52 +182,52 @@ impl Store {
                     return Err("it has too many files; give the backup a prefix of its own, or delete old chains".into());
                 }
             }
-            let mut catalog = listing.finish();
-            catalog.chains.retain(|chain| scope.includes(&chain.name));
-            Ok(catalog)
+            Ok(listing.finish())
         };
         self.call(("list", ""), LIST_TIMEOUT, list).await
     }
 
-    /// Deletes those of `files` that exist, and calls `progress` with each further number of them.
+    /// Deletes those of `files` that exist, and calls `progress` with each further number of them. It goes on after a
+    /// file that cannot be deleted, and returns the first error.
     pub(crate) async fn delete(
         &self,
         files: impl Iterator<Item = String>,
         progress: &mut dyn FnMut(usize),
     ) -> Result<(), Error> {
-        let mut files = files.map(|file| Ok(Path::parse(file)?)).peekable();
+        #[cfg(test)]
+        if let Backend::Memory(memory) = &self.backend {
+            return memory.delete(files).await;
+        }
+        let (mut files, mut result) = (files.map(|file| Ok(Path::parse(file)?)).peekable(), Ok(()));
         while files.peek().is_some() {
             let paths: Vec<_> = files.by_ref().take(DELETIONS_PER_CALL).collect();
             let count = paths.len();
             let delete = async move |store: &dyn ObjectStore| {
-                let results = store.delete_stream(stream::iter(paths).boxed());
-                let results = results.map(|result| match result {
-                    Err(object_store::Error::NotFound { .. }) => Ok(()),
-                    result => result.map(drop),
-                });
-                Ok(results.try_collect::<()>().await?)
+                let results: Vec<_> =
+                    store.delete_stream(stream::iter(paths).boxed()).collect().await;
+                let errors = results.into_iter().filter_map(Result::err);
+                Ok(errors
+                    .filter(|error| !matches!(error, object_store::Error::NotFound { .. }))
+                    .collect())
             };
-            self.call(("delete from", ""), CALL_TIMEOUT, delete).await?;
-            progress(count);
+            let errors: Vec<object_store::Error> =
+                self.call(("delete from", ""), CALL_TIMEOUT, delete).await?;
+            if let Some(error) = errors.first() {
+                result = result.and_then(|()| Err(self.error(("delete from", ""), error)));
+            }
+            if errors.len() >= count {
+                break;
+            }
+            progress(count - errors.len());
         }
-        Ok(())
+        result
     }
 
     /// Deletes what interrupted uploads have left of `chain` in a directory. Listings do not show it.
     pub(crate) async fn delete_unfinished(&self, chain: ChainName) -> Result<(), Error> {
         let Backend::Directory(root) = &self.backend else { return Ok(()) };
         let chain = root.join(chain.to_string());
-        let delete = async move |_: &dyn ObjectStore| {
-            for directory in DIRECTORIES.map(|name| chain.join(name)).iter().chain([&chain]) {
-                let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-                entries
-                    .filter(|entry| entry.file_name().to_string_lossy().contains('#'))
-                    .try_for_each(|entry| fs::remove_file(entry.path()))?;
-                // It stays if it has files of others.
-                drop(fs::remove_dir(directory));
-            }
-            Ok(())
-        };
+        let delete = async move |_: &dyn ObjectStore| Ok(directory::remove_unfinished(&chain)?);
         self.call(("delete from", ""), CALL_TIMEOUT, delete).await
     }
 
@@ -218,18 +253,25 @@ impl Store {
                 .await
                 .map_err(|_elapsed| "it does not answer")??
         };
-        called.await.map_err(|cause: Cause| Error::Store {
-            operation,
-            target: format!("{}/{file}", self.name).trim_end_matches('/').to_owned(),
-            cause: describe(&cause.to_string()),
-        })
+        called.await.map_err(|cause: Cause| self.error((operation, file), &cause))
+    }
+
+    fn error(
+        &self,
+        (operation, file): (&'static str, &str),
+        cause: &dyn std::fmt::Display,
+    ) -> Error {
+        let target = format!("{}/{file}", self.name).trim_end_matches('/').to_owned();
+        Error::Store { operation, target, cause: describe(&cause.to_string()) }
     }
 }
 
 impl Backend {
     fn open(&self) -> Result<Arc<dyn ObjectStore>, Cause> {
         match self {
-            Self::Bucket(store) => Ok(Arc::clone(store)),
+            #[cfg(test)]
+            Self::Memory(_) => Err("it has no library".into()),
+            Self::Bucket(bucket) => Ok(Arc::clone(&bucket.store)),
             Self::Directory(root) => {
                 fs::read_dir(root).map_err(|error| {
                     format!(
@@ -241,32 +283,6 @@ impl Backend {
                 Ok(Arc::new(store.with_fsync(true).with_automatic_cleanup(true)))
             }
         }
-    }
-
-    /// Returns what to list. A directory may have parts that we cannot read, such as `lost+found`.
-    fn prefixes(&self, scope: Scope) -> io::Result<Vec<Option<Path>>> {
-        if let Scope::Chain(chain) = scope {
-            return Ok(vec![Some(chain.to_string().into())]);
-        }
-        let Self::Directory(root) = self else { return Ok(vec![None]) };
-        let mut chains = Vec::new();
-        for entry in fs::read_dir(root)? {
-            let name = entry?.file_name().to_string_lossy().into_owned();
-            let is_misplaced = |_name| {
-                DIRECTORIES.iter().any(|part| name == *part || root.join(&name).join(part).exists())
-            };
-            if name.parse().map_or_else(is_misplaced, |chain| scope.includes(&chain)) {
-                chains.push(Some(Path::parse(name).map_err(io::Error::other)?));
-            }
-        }
-        Ok(chains)
-    }
-}
-
-fn create_chain_directory(root: &std::path::Path, chain: &str) -> io::Result<()> {
-    match fs::DirBuilder::new().mode(CHAIN_MODE).create(root.join(chain)) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        created => created.and_then(|()| fs::File::open(root)?.sync_all()),
     }
 }
 

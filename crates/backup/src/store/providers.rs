@@ -7,12 +7,14 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as S3};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as S3, Checksum};
 use object_store::azure::{AzureConfigKey as Azure, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey as Google};
 use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore, RetryConfig};
 
+use super::bucket::Client;
+use super::federation::Federation;
 use super::location::{Bucket, Environment, Provider, is_endpoint, is_name};
 use super::transport::Transport;
 
@@ -24,25 +26,46 @@ const ALIASES: [(&str, &str); 2] = [
     ("AZURE_STORAGE_KEY", "AZURE_STORAGE_ACCOUNT_KEY"),
 ];
 
-pub(super) fn open(bucket: &Bucket, environment: &Environment) -> Opened {
+pub(super) fn open(
+    bucket: &Bucket,
+    environment: &Environment,
+) -> Result<Client, Box<dyn std::error::Error>> {
     let bundle = environment
         .get("AWS_CA_BUNDLE")
         .filter(|path| !path.is_empty() && matches!(bucket.provider, Provider::S3));
     let transport =
         Transport::new(bucket.options.cacert.clone().or_else(|| bundle.map(Into::into)))?;
-    let store = match bucket.provider {
-        Provider::S3 => s3(bucket, environment, transport),
-        Provider::Azure => azure(bucket, environment, transport),
-        Provider::Google => google(bucket, environment, transport),
+    let below_prefix = |store: Arc<dyn ObjectStore>| -> Arc<dyn ObjectStore> {
+        Arc::new(PrefixStore::new(store, bucket.prefix.clone()))
     };
-    Ok(Arc::new(PrefixStore::new(store?, bucket.prefix.clone())))
+    Ok(match bucket.provider {
+        Provider::S3 => {
+            let builder = s3(bucket, environment)?.with_http_connector(transport);
+            let with_checksums =
+                builder.clone().with_checksum_algorithm(Checksum::SHA256).build()?;
+            Client::new(
+                below_prefix(Arc::new(builder.build()?)),
+                Some(below_prefix(Arc::new(with_checksums))),
+            )
+        }
+        Provider::Azure => Client::new(below_prefix(azure(bucket, environment, transport)?), None),
+        Provider::Google => {
+            Client::new(below_prefix(google(bucket, environment, transport)?), None)
+        }
+    })
 }
 
-fn s3(bucket: &Bucket, environment: &Environment, transport: Transport) -> Opened {
+fn s3(bucket: &Bucket, environment: &Environment) -> Result<AmazonS3Builder, String> {
     let mut settings = Settings::read(environment, "AWS_");
     settings.set(S3::S3Endpoint, bucket.options.endpoint.as_deref());
     settings.set(S3::Region, bucket.options.region.as_deref());
-    settings.check_endpoints(&[S3::Endpoint, S3::S3Endpoint, S3::StsEndpoint])?;
+    settings.check_endpoints(&[
+        S3::Endpoint,
+        S3::S3Endpoint,
+        S3::StsEndpoint,
+        S3::ContainerCredentialsFullUri,
+    ])?;
+    set_addressing(&mut settings, bucket)?;
     settings.check(&[S3::Region, S3::DefaultRegion], is_name, "the region is not a valid name")?;
     let is_header = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
     settings.check(
@@ -50,19 +73,47 @@ fn s3(bucket: &Bucket, environment: &Environment, transport: Transport) -> Opene
         is_header,
         "AWS_ACCESS_KEY_ID or AWS_SESSION_TOKEN contains a space or an invalid character",
     )?;
-    let logins: [&[S3]; 2] =
-        [&[S3::AccessKeyId, S3::SecretAccessKey], &[S3::WebIdentityTokenFile, S3::RoleArn]];
+    // The library would prefer it to Pod Identity, and it names a metadata address.
+    settings.0.retain(|(key, _)| {
+        *key != S3::ContainerCredentialsRelativeUri || bucket.options.asks_platform
+    });
+    let logins: [&[S3]; 3] = [
+        &[S3::AccessKeyId, S3::SecretAccessKey],
+        &[S3::WebIdentityTokenFile, S3::RoleArn],
+        &[S3::ContainerCredentialsFullUri, S3::ContainerAuthorizationTokenFile],
+    ];
     settings.check_login(bucket, &logins, "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")?;
     let builder = settings.apply(AmazonS3Builder::new(), AmazonS3Builder::with_config);
     // Not every server has it.
     let builder = builder.with_config(S3::DisableBulkDelete, "true");
-    Ok(Arc::new(
-        builder
-            .with_bucket_name(&bucket.name)
-            .with_http_connector(transport)
-            .with_retry(retries())
-            .build()?,
-    ))
+    Ok(builder.with_bucket_name(&bucket.name).with_retry(retries()))
+}
+
+/// For virtual-hosted requests, the library expects an endpoint that already names the bucket.
+fn set_addressing(settings: &mut Settings<S3>, bucket: &Bucket) -> Result<(), String> {
+    let chosen = bucket.options.is_virtual_hosted.map(|it| it.to_string());
+    settings.set(S3::VirtualHostedStyleRequest, chosen.as_deref());
+    let is_true =
+        |text: &str| ["1", "true", "on", "yes", "y"].contains(&text.to_ascii_lowercase().as_str());
+    let endpoint = settings.get(&S3::S3Endpoint).or_else(|| settings.get(&S3::Endpoint));
+    let Some((scheme, server)) =
+        endpoint.and_then(|url| url.trim_end_matches('/').split_once("://"))
+    else {
+        return Ok(());
+    };
+    let name = &bucket.name;
+    let names_bucket =
+        server.starts_with(&format!("{name}.")) || server.ends_with(&format!("/{name}"));
+    if names_bucket || !settings.get(&S3::VirtualHostedStyleRequest).is_some_and(is_true) {
+        return Ok(());
+    }
+    let host = server.split([':', '/']).next().unwrap_or_default();
+    if host.starts_with('[') || host.parse::<std::net::Ipv4Addr>().is_ok() {
+        return Err("virtual-hosted requests need a host name as the endpoint; give one, or add addressing=path to the URL".to_owned());
+    }
+    let endpoint = format!("{scheme}://{name}.{server}");
+    settings.set(S3::S3Endpoint, Some(&endpoint));
+    Ok(())
 }
 
 fn azure(bucket: &Bucket, environment: &Environment, transport: Transport) -> Opened {
@@ -106,8 +157,17 @@ fn google(bucket: &Bucket, environment: &Environment, transport: Transport) -> O
         &[Google::ServiceAccountKey],
     ];
     settings.check_login(bucket, &logins, "GOOGLE_APPLICATION_CREDENTIALS")?;
-    let builder =
-        settings.apply(GoogleCloudStorageBuilder::new(), GoogleCloudStorageBuilder::with_config);
+    let mut builder = GoogleCloudStorageBuilder::new();
+    let has_key = settings
+        .get(&Google::ServiceAccount)
+        .or_else(|| settings.get(&Google::ServiceAccountKey))
+        .is_some();
+    if let Some(path) = settings.get(&Google::ApplicationCredentials).filter(|_| !has_key)
+        && let Some(federation) = Federation::read(path, transport.clone())?
+    {
+        builder = builder.with_credentials(Arc::new(federation));
+    }
+    let builder = settings.apply(builder, GoogleCloudStorageBuilder::with_config);
     Ok(Arc::new(
         builder
             .with_bucket_name(&bucket.name)

@@ -58,7 +58,7 @@ impl Transport {
         Some(idle.swap_remove(position).connection)
     }
 
-    async fn exchange(&self, mut request: Request<Bytes>) -> io::Result<HttpResponse> {
+    pub(super) async fn exchange(&self, mut request: Request<Bytes>) -> io::Result<HttpResponse> {
         let server =
             address(&mut request).ok_or_else(|| io::Error::other("the URL names no server"))?;
         let mut connection = match self.take_idle(&server) {

@@ -1,12 +1,11 @@
-//! Choice of chain and retention, which need only the names of files.
+//! Choice of chain and retention, for names of format 1, which have only times to go by.
 
 use std::time::Duration;
 
 use crate::catalog::Listing;
 use crate::format::names::{BatchName, FileName, Kind};
-use crate::restore::choice::{choose, latest_revision, newest_chains};
-use crate::ship::retention::expired;
-use crate::{Catalog, ChainName, Error, Target, Time};
+use crate::restore::choice::Goal;
+use crate::{Catalog, ChainName, Error, Scope, Target, Time};
 
 /// Cluster, member, and files as `REVISION@SECOND`, with an `s` before snapshots. A chain is known by its position.
 type Chains<'a> = &'a [(u64, u64, &'a str)];
@@ -23,7 +22,15 @@ fn catalog(chains: Chains<'_>) -> Catalog {
             let chain =
                 ChainName { started: *started.get_or_insert(time), cluster, member, random };
             let name = FileName {
-                batch: BatchName { kind, sequence, revision, time },
+                batch: BatchName {
+                    kind,
+                    sequence,
+                    revision,
+                    time,
+                    index: 0,
+                    era: 0,
+                    is_confirmed: false,
+                },
                 part: 0,
                 is_last: true,
             };
@@ -36,13 +43,7 @@ fn catalog(chains: Chains<'_>) -> Catalog {
 
 fn chosen(chains: Chains<'_>, target: Target) -> Result<Option<u64>, Error> {
     let catalog = catalog(chains);
-    let chains = if target == Target::Latest {
-        newest_chains(&catalog)?
-    } else {
-        catalog.chains.iter().collect()
-    };
-    let plan = choose(chains.iter().copied(), target, latest_revision(&chains))?;
-    Ok(plan.map(|plan| plan.chain.random))
+    Ok(Goal::new(&catalog, Scope::All, target)?.plan(&catalog).map(|plan| plan.chain.name.random))
 }
 
 #[test]
@@ -62,10 +63,10 @@ fn the_latest_state_has_the_highest_revision_whatever_the_clocks_say() {
 }
 
 #[test]
-fn a_chain_without_a_snapshot_is_passed_over_beside_a_current_one_or_if_it_has_no_write() {
+fn a_chain_without_a_snapshot_is_passed_over_only_if_it_has_no_further_write() {
     assert_eq!(
         chosen(&[(1, 1, "s1@0 8@100"), (1, 2, "7@95 9@105")], Target::Latest).unwrap(),
-        Some(0)
+        None
     );
     assert_eq!(
         chosen(&[(1, 1, "s1@0 8@100"), (1, 1, "8@105 9@110")], Target::Latest).unwrap(),
@@ -95,8 +96,10 @@ fn a_revision_that_a_restored_cluster_has_reached_again_needs_a_choice() {
         let chains = [(1, 1, "s1@0 5@10 8@20"), again];
         assert!(chosen(&chains, Target::Revision(4)).is_err());
         assert_eq!(chosen(&chains, Target::Revision(7)).unwrap(), Some(0));
-        assert_eq!(chosen(&chains, Target::Latest).unwrap(), Some(1));
+        assert!(chosen(&chains, Target::Latest).is_err());
     }
+    let bumped = [(1, 1, "s1@0 8@20"), (2, 2, "s1005@30"), (3, 3, "s2005@40 2006@50")];
+    assert_eq!(chosen(&bumped, Target::Latest).unwrap(), Some(2));
     let restarted = [(1, 1, "s1@0 5@10 5@900"), (1, 1, "s5@1000 6@2000")];
     assert_eq!(chosen(&restarted, Target::Revision(5)).unwrap(), Some(1));
 }
@@ -105,10 +108,8 @@ fn a_revision_that_a_restored_cluster_has_reached_again_needs_a_choice() {
 fn deleted(chains: Chains<'_>) -> Vec<(u64, u64)> {
     let catalog = catalog(chains);
     let own = catalog.chains.iter().max_by_key(|chain| chain.name.random).unwrap();
-    expired(&catalog, own, Duration::from_secs(100))
-        .iter()
-        .map(|(chain, end)| (chain.name.random, *end))
-        .collect()
+    let expired = catalog.expired(own.history, own.written(), Duration::from_secs(100));
+    expired.iter().map(|it| (it.chain.name.random, it.end)).collect()
 }
 
 #[test]
@@ -117,13 +118,18 @@ fn retention_keeps_the_newest_snapshot_before_its_period() {
 }
 
 #[test]
+fn retention_keeps_a_chain_that_ends_with_the_snapshot_that_it_needs() {
+    assert_eq!(deleted(&[(1, 1, "s1@0 2@10 s2@20"), (1, 1, "s2@900")]), [(0, 1)]);
+}
+
+#[test]
 fn retention_deletes_only_ended_chains_of_its_own_cluster() {
     let chains =
         [(1, 1, "s1@0 2@10"), (2, 9, "s1@0 2@10"), (1, 2, "s1@0 2@60"), (1, 1, "s2@50 3@200")];
-    assert_eq!(deleted(&chains), [(0, u64::MAX), (3, 0)]);
+    assert_eq!(deleted(&chains), [(0, u64::MAX)]);
 }
 
 #[test]
 fn a_cluster_that_returns_empty_after_a_long_time_deletes_nothing() {
-    assert_eq!(deleted(&[(1, 1, "s1@0 900@10"), (1, 1, "s1@9000 1@9099")]), []);
+    assert_eq!(deleted(&[(1, 1, "s1@0 900@10"), (1, 1, "s1@9000 1@9999")]), []);
 }

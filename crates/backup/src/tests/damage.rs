@@ -26,9 +26,11 @@ fn with_checksum(mut file: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn backups_of_format_1_are_restored() {
-    for (name, key) in [("plain", ""), ("encrypted", KEY)] {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/format-1").join(name);
+fn backups_of_each_format_are_restored() {
+    for (name, key) in
+        [("1/plain", ""), ("1/encrypted", KEY), ("2/plain", ""), ("2/encrypted", KEY)]
+    {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("testdata/format-{name}"));
         for (revision, expected) in [(4, "a=2 b=leased"), (5, "b=leased"), (6, "")] {
             let machine = paused(async {
                 restore(open(&root, keys(key)).await, Target::Revision(revision)).await
@@ -67,7 +69,7 @@ fn a_newer_format_and_too_much_content_are_refused() {
     let open = |file| format::open("name", &keys(""), file).unwrap_err();
     let mut file = seal("name", &keys(""), compress(&vec![0; FILE_BYTES_MAX + 1])).to_vec();
     assert!(open(file.clone()).contains("claims more content"));
-    file[8] = 2;
+    file[8] = 3;
     assert!(open(with_checksum(file)).contains("needs a newer release"));
 }
 
@@ -86,10 +88,10 @@ fn damage_names_the_file_and_the_last_good_revision() {
         paused(async {
             let lab = four_files(KEY, 9999).await;
             let files = lab.files("changes").await;
-            damage(&lab.root.join(&files[3]), &lab.root.join(&files[1])).unwrap();
+            damage(&lab.root.join(&files[4]), &lab.root.join(&files[1])).unwrap();
             for target in [Target::Latest, Target::Revision(4), Target::Revision(5)] {
                 let refusal = lab.refusal(target).await;
-                let parts = [text, "changes/000000000003-", "before it is revision 3 "];
+                let parts = [text, "changes/000000000004-", "before it is revision 3 "];
                 assert!(parts.iter().all(|part| refusal.contains(part)), "{refusal}");
             }
             lab.check(Target::Revision(3), 3).await;
@@ -165,7 +167,7 @@ fn deleting_a_chain_removes_its_unfinished_uploads() {
     paused(async {
         let lab = four_files("", 9999).await;
         fs::write(lab.root.join(lab.files("snapshots").await.remove(0) + "#1"), "values").unwrap();
-        lab.open().await.delete(&mut |_, _, _| ()).await.unwrap();
+        lab.open().await.delete(crate::Scope::All, &mut |_, _, _| ()).await.unwrap();
         assert_eq!(fs::read_dir(&lab.root).unwrap().count(), 0);
     });
 }

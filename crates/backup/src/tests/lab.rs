@@ -16,8 +16,8 @@ use storage::{Disk, LogPosition, OsDisk};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use crate::ship::{Confirmation, Feed, Settings, Shipper, Source, Stats};
-use crate::{Backup, Environment, Error, Keys, Scope, Store, Target, Time};
+use crate::ship::{Confirmation, Feed, Settings, Shipper, Source, Stats, WallClock};
+use crate::{Backup, Environment, Error, Expectation, Keys, Store, Target, Time};
 
 pub(super) const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 pub(super) const OTHER_KEY: &str = "BBECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
@@ -32,8 +32,9 @@ pub(super) fn paused<T>(test: impl Future<Output = T>) -> T {
 }
 
 pub(super) fn clock() -> Time {
-    thread_local!(static START: Instant = Instant::now());
-    Time(1_798_000_000_000 + i64::try_from(START.with(Instant::elapsed).as_millis()).unwrap())
+    // It begins at the real time, which the files of a directory have.
+    thread_local!(static START: (Time, Instant) = (Time::now(), Instant::now()));
+    START.with(|(time, instant)| time.after(instant.elapsed()))
 }
 
 pub(super) fn keys(text: &str) -> Keys {
@@ -74,11 +75,17 @@ impl Lab {
         let settings = Settings {
             store: store(&root),
             keys: keys.clone(),
+            interval: Duration::from_secs(10),
             snapshot_interval: Duration::from_secs(snapshot_seconds),
             retention: None,
             buffer_bytes: 64 << 10,
         };
-        let source = Source { reader: machine.reader(), cluster: 0xc1, member: 0xa1, clock };
+        let source = Source {
+            reader: machine.reader(),
+            cluster: 0xc1,
+            member: 0xa1,
+            clock: WallClock(Arc::new(clock)),
+        };
         let (shipper, feed) = Shipper::new(settings, source, Arc::clone(&stats));
         let (history, shipper) =
             (BTreeMap::from([(1, held(&machine))]), tokio::task::spawn_local(shipper.run()));
@@ -114,7 +121,7 @@ impl Lab {
 
     pub(super) fn commit(&mut self) {
         let Some(job) = self.machine.take_commit() else { return };
-        let done = job.run_and_pass(&mut |committed| self.feed.commit(committed, clock()));
+        let done = job.run_and_pass(&mut |committed| self.feed.commit(committed, Instant::now()));
         self.machine.backend_done(done).unwrap();
     }
 
@@ -122,8 +129,10 @@ impl Lab {
     pub(super) async fn intervals(&mut self, count: usize) {
         for _ in 0..count {
             self.commit();
-            self.feed
-                .tick(Some(Confirmation { index: self.machine.applied().index, time: clock() }));
+            self.feed.tick(Some(Confirmation {
+                index: self.machine.applied().index,
+                asked: Instant::now(),
+            }));
             tokio::time::sleep(Duration::from_secs(10)).await;
         }
     }
@@ -159,14 +168,25 @@ impl Lab {
     }
 
     pub(super) async fn problems(&self) -> String {
-        let results =
-            self.open().await.verify(&std::env::temp_dir(), &mut |_, _, _| ()).await.unwrap();
-        results.iter().flat_map(|result| &result.problems).map(Error::to_string).collect()
+        let expected = (clock(), Expectation::default());
+        let verdict = self
+            .open()
+            .await
+            .verify(expected, &std::env::temp_dir(), &mut |_, _, _| ())
+            .await
+            .unwrap();
+        let problems = verdict
+            .chains
+            .iter()
+            .flat_map(|result| &result.problems)
+            .chain(verdict.window.as_ref().err());
+        let findings = verdict.window.iter().flat_map(|window| &window.findings);
+        problems.map(Error::to_string).chain(findings.map(ToString::to_string)).collect()
     }
 }
 
 pub(super) async fn open(root: &Path, keys: Keys) -> Backup {
-    Backup::open(store(root), keys, Scope::All).await.unwrap()
+    Backup::open(store(root), keys).await.unwrap()
 }
 
 /// Returns a machine that has started on the snapshot of `target`.

@@ -98,7 +98,7 @@ fn a_snapshot_for_a_store_that_is_down_closes_its_view_and_is_repeated() {
 fn a_snapshot_waits_for_the_commits_that_it_contains() {
     paused(async {
         let mut lab = Lab::new("", 10).await;
-        lab.feed.tick(Some(Confirmation { index: 0, time: clock() }));
+        lab.feed.tick(Some(Confirmation { index: 0, asked: tokio::time::Instant::now() }));
         lab.put("before the shipper runs", 1);
         lab.intervals(1).await;
         assert!(lab.files("snapshots").await[1].contains("-0000000000000000002-"));
@@ -114,7 +114,7 @@ fn a_missing_file_or_a_cut_snapshot_begins_a_new_chain() {
         lab.intervals(40).await;
         assert_eq!(chains(&lab), [1, 0, 0, 0]);
         let files = lab.files("changes").await;
-        assert_eq!(files.len(), 8, "an idle member writes one file a minute");
+        assert_eq!(files.len(), 9, "an idle member writes one file a minute");
         std::fs::remove_file(lab.root.join(&files[0])).unwrap();
         lab.intervals(360).await;
         assert_eq!(chains(&lab), [1, 0, 0, 1]);
@@ -130,6 +130,8 @@ fn a_time_gives_the_commits_up_to_it_once_it_is_confirmed() {
     paused(async {
         let (mut lab, mut times) = (Lab::new("", DAY).await, Vec::new());
         for key in ["a/1", "b", "a/2"] {
+            let index = lab.machine.applied().index;
+            lab.feed.confirm(Confirmation { index, asked: tokio::time::Instant::now() });
             lab.put(key, 10);
             lab.commit();
             times.push(clock());
@@ -138,7 +140,7 @@ fn a_time_gives_the_commits_up_to_it_once_it_is_confirmed() {
         lab.feed.tick(None);
         tokio::time::sleep(Duration::from_secs(1)).await;
         lab.check(Target::Latest, 4).await;
-        assert!(lab.refusal(Target::Time(times[1])).await.contains("last good point"));
+        assert!(lab.refusal(Target::Time(clock())).await.contains("last good point"));
         lab.intervals(1).await;
         lab.check(Target::Time(times[1]), 3).await;
         lab.check(Target::Time(Time(times[1].0 - 1)), 2).await;
@@ -165,7 +167,9 @@ fn a_stop_uploads_the_rest_even_of_a_commit_above_the_buffer() {
         (&mut lab.shipper).await.unwrap();
         lab.check(Target::Latest, 31).await;
         // What a crash during the upload leaves is no damage.
-        std::fs::remove_file(lab.root.join(lab.files("changes").await.pop().unwrap())).unwrap();
+        for file in lab.files("changes").await.iter().rev().take(2) {
+            std::fs::remove_file(lab.root.join(file)).unwrap();
+        }
         lab.check(Target::Latest, 1).await;
         assert_eq!(lab.problems().await, "");
     });

@@ -119,6 +119,7 @@ pub(crate) struct Context {
 impl Context {
     /// Combines the options of `invocation` with the environment. May ask for a password.
     pub(crate) fn new(invocation: &Invocation) -> Result<Self, Failure> {
+        crate::offer::remember(&invocation.values);
         let values = with_environment(invocation)?;
         log::start(values.bool(&DEBUG));
         if values.bool(&DEBUG) {

@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::Problem;
 use super::cluster::Cluster;
 use super::name::{Name, Revision, escaped};
+use crate::offer;
 
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -76,14 +77,14 @@ impl Call {
 
 /// Returns the command that shows how to bring back a range that `revision` has deleted.
 pub(crate) fn undo(key: &[u8], range_end: &[u8], revision: i64) -> Option<String> {
-    let word = |bytes| Name::of(bytes).argument();
-    let keys = match (key, range_end) {
+    let word = |bytes: &[u8]| Name::of(bytes).argument();
+    let (option, keys) = match (key, range_end) {
         ([], _) => return None,
-        ([0], [0]) => "--prefix -- ''".to_owned(),
-        (_, []) => format!("-- {}", word(key)?),
-        (_, [0]) => format!("--from-key -- {}", word(key)?),
-        _ if *range_end == prefix_end(key) => format!("--prefix -- {}", word(key)?),
-        _ => format!("-- {} {}", word(key)?, word(range_end)?),
+        ([0], [0]) => (" --prefix", vec![word(b"")?]),
+        (_, []) => ("", vec![word(key)?]),
+        (_, [0]) => (" --from-key", vec![word(key)?]),
+        _ if *range_end == prefix_end(key) => (" --prefix", vec![word(key)?]),
+        _ => ("", vec![word(key)?, word(range_end)?]),
     };
-    Some(format!("quorate ctl revert --to-revision {} {keys}", revision - 1))
+    Some(offer::ctl(&format!("revert --to-revision {}{option}", revision - 1), &keys))
 }

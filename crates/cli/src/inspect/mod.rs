@@ -10,7 +10,7 @@ pub(crate) mod cluster;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod keys;
-mod kubernetes;
+pub(crate) mod kubernetes;
 pub(crate) mod load;
 mod metrics;
 pub(crate) mod name;

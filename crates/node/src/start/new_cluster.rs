@@ -23,6 +23,13 @@ pub(super) struct NewCluster {
     pub(super) entries: Vec<raftpb::Entry>,
 }
 
+impl Bootstrap {
+    /// Returns the ids that the member `name` gets in this new cluster.
+    pub fn identity(&self, name: &str) -> Result<Identity, StartError> {
+        Ok(NewCluster::new(self, name)?.identity)
+    }
+}
+
 impl NewCluster {
     /// Derives the cluster from its configuration, for the member `name`.
     pub(super) fn new(bootstrap: &Bootstrap, name: &str) -> Result<Self, StartError> {

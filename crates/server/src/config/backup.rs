@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use backup::format::PAIR_BYTES_MAX;
-use backup::{Location, Scope, Target};
+use backup::{ChainName, Location};
 use service::go_duration::GoDuration;
 
 use super::values::Values;
@@ -30,16 +30,26 @@ pub struct Backup {
     pub retention: Option<Duration>,
     /// Memory for changes that wait for the store.
     pub buffer_bytes: usize,
-    /// What a member without data begins with.
-    pub restore: Option<(Scope, Target)>,
+}
+
+/// What a member without data begins with.
+#[derive(Debug, Clone)]
+pub struct Restore {
+    /// Where from. A restore only reads there.
+    pub location: Location,
+    /// Whether that is the member's own backup, which is empty at its first start.
+    pub is_own: bool,
+    /// The keys that decrypt it.
+    pub key_file: Option<PathBuf>,
+    /// The chain and the revision; `None` for the latest state.
+    pub point: Option<(ChainName, i64)>,
 }
 
 /// Returns the settings for a process that may use `memory_bytes`; `None` without a URL.
 pub(super) fn resolve(values: &Values, memory_bytes: usize) -> Result<Option<Backup>, String> {
-    let (url, restore) = (values.text("backup-url"), restore(&values.text("restore-from-backup"))?);
+    let url = values.text("backup-url");
     if url.is_empty() {
-        return restore
-            .map_or(Ok(None), |_| Err("--restore-from-backup needs --backup-url".to_owned()));
+        return Ok(None);
     }
     let request_bytes_max = PAIR_BYTES_MAX - RECORD_MARGIN_BYTES;
     if values.count("max-request-bytes") > request_bytes_max {
@@ -69,26 +79,44 @@ pub(super) fn resolve(values: &Values, memory_bytes: usize) -> Result<Option<Bac
         snapshot_interval: duration("backup-snapshot-interval")?,
         retention: deletes.then(|| duration("backup-retention")).transpose()?,
         buffer_bytes,
-        restore,
     }))
 }
 
-fn restore(text: &str) -> Result<Option<(Scope, Target)>, String> {
-    match (text, text.split_once('@').map(|(chain, revision)| (chain, revision.parse()))) {
-        ("", _) => Ok(None),
-        ("latest", _) => Ok(Some((Scope::All, Target::Latest))),
-        (_, Some((chain, Ok(revision @ 1..)))) => {
-            Ok(Some((Scope::Chain(chain.parse()?), Target::Revision(revision))))
+/// Returns `None` without `--restore-from-backup`.
+pub(super) fn restore(values: &Values) -> Result<Option<Restore>, String> {
+    let (text, source) = (values.text("restore-from-backup"), values.text("restore-from-url"));
+    let point = match (
+        &*text,
+        text.split_once('@').map(|(chain, revision)| (chain, revision.parse())),
+    ) {
+        ("", _) if source.is_empty() => return Ok(None),
+        ("", _) => return Err("--restore-from-url needs --restore-from-backup".to_owned()),
+        ("latest", _) => None,
+        (_, Some((chain, Ok(revision @ 1..)))) => Some((chain.parse()?, revision)),
+        _ => {
+            return Err(format!(
+                "--restore-from-backup is {text:?}, and takes `latest` or CHAIN@REVISION; `quorate utl backup list` shows chains and revisions"
+            ));
         }
-        _ => Err(format!(
-            "--restore-from-backup is {text:?}, and takes `latest` or CHAIN@REVISION; `quorate utl backup list` shows chains and revisions"
-        )),
+    };
+    let is_own = source.is_empty();
+    let url = if is_own { values.text("backup-url") } else { source };
+    if url.is_empty() {
+        return Err("--restore-from-backup needs --backup-url or --restore-from-url".to_owned());
     }
+    Ok(Some(Restore {
+        location: url.parse()?,
+        is_own,
+        key_file: values.path("backup-key-file"),
+        point,
+    }))
 }
 
 /// Returns `value` for the log, if it follows or contains the `name` of a flag. A mistaken URL may have a secret.
 pub(super) fn loggable(name: &str, value: &str) -> String {
-    let is_url = name.ends_with("backup-url") || value.contains("-backup-url=");
+    let is_url = ["backup-url", "restore-from-url"]
+        .iter()
+        .any(|flag| name.ends_with(flag) || value.contains(&format!("-{flag}=")));
     match value.split_once("://").filter(|(_, rest)| is_url && rest.contains(['@', '?'])) {
         Some((scheme, _)) => format!("{scheme}://…"),
         None => value.to_owned(),

@@ -69,6 +69,12 @@ impl Exit {
         Self::fatal(Notice::new(Level::Fatal, "discovery failed").with("error", error.into()))
     }
 
+    /// A restore from the backup that failed or was refused.
+    #[track_caller]
+    pub fn restore_failed(error: impl Into<String>) -> Self {
+        Self::fatal(Notice::new(Level::Fatal, "the restore has failed").with("error", error.into()))
+    }
+
     /// A fault that stopped the member while it was serving.
     #[track_caller]
     pub fn member_stopped(error: impl Into<String>) -> Self {

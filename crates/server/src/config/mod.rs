@@ -42,7 +42,7 @@ pub use proto::url::{Scheme, Url, UrlError, texts};
 pub use service::ETCD_VERSION;
 pub use service::go_duration::GoDuration;
 
-pub use self::backup::Backup;
+pub use self::backup::{Backup, Restore};
 use crate::logging;
 pub use bootstrap::{
     BootstrapError, NAMES_PAUSE, NAMES_TIMEOUT, Resolve, equal as equal_urls, members_in,
@@ -98,6 +98,8 @@ pub struct Config {
     pub memory: Memory,
     /// The continuous backup, if there is one.
     pub backup: Option<Backup>,
+    /// What a member without data restores.
+    pub restore: Option<Restore>,
 }
 
 /// Listen and advertise URLs; each list sorted by text.

@@ -79,6 +79,7 @@ pub(super) fn config(
         monitoring: monitoring(values),
         logging: logging(values).map_err(|error| Exit::invalid(error.to_string()))?,
         features: values.gates("feature-gates"),
+        restore: super::backup::restore(values).map_err(Exit::invalid)?,
         backup: super::backup::resolve(values, memory.limit_bytes).map_err(Exit::invalid)?,
         memory,
         name,

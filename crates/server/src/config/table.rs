@@ -376,7 +376,8 @@ const BACKUP: &[Flag] = flags! {
         "Bytes of changes that may wait for the store. The default shrinks with --memory-limit-bytes.";
     "backup-key-file": Text = "", Top, "Keys of 32 bytes in base64, one per line; the first encrypts the backup.";
     "restore-from-backup": Text = "", Top,
-        "What a member without data restores from --backup-url: CHAIN@REVISION, or 'latest' in a cluster of one.";
+        "What a member without data restores: CHAIN@REVISION, or 'latest' in a cluster of one.";
+    "restore-from-url": Text = "", Top, "The backup to restore, if not --backup-url. It is never written to.";
 };
 
 const UNSAFE: &[Flag] = flags! {

@@ -8,7 +8,6 @@ use std::sync::mpsc::Receiver;
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
-use backup::Time;
 use backup::ship::Feed;
 use machine::{BackendJob, JobKind};
 use node::Event;
@@ -47,9 +46,8 @@ impl BackendThread {
             }
             let done = match &self.backup {
                 Some(feed) => {
-                    // Before the disk adds its delay: all of the commit's changes have happened by now.
-                    let time = Time::now();
-                    job.run_and_pass(&mut |committed| feed.commit(committed, time))
+                    // Before the disk adds its delay: all of the commit's changes had happened by then.
+                    job.run_and_pass(&mut |committed| feed.commit(committed, started.into()))
                 }
                 None => job.run(),
             };

@@ -3,7 +3,6 @@
 use serde::Serialize;
 
 use super::{HIDE, SHOW_SECRETS, command, paragraphs, secrets, show};
-use crate::backup_flags;
 use crate::command::{Command, Flag, Invocation, Kind, run};
 use crate::ctl::get::range;
 use crate::exit::Failure;
@@ -14,6 +13,7 @@ use crate::inspect::history::{Change, Page, Query, REVISIONS_MAX};
 use crate::inspect::name::{Name, Revision};
 use crate::progress::while_waiting;
 use crate::text::{columns, counted, grouped, time};
+use crate::times;
 
 const DELETIONS: Flag = Flag::switch("deletions", "Show only deletions");
 const DIFF: Flag =
@@ -23,7 +23,7 @@ const PREFIX: Flag = Flag::switch("prefix", "Show the changes of keys with match
 const REV: Flag = Flag::int("rev", "The newest revision to show");
 const SINCE: Flag = Flag::text(
     "since",
-    "The oldest time to show: 2026-12-27T14:02:07Z, 14:02 in local time, or 15m for that long ago",
+    "The oldest time to show: 2026-12-27T14:02:07Z, 14:02 in local time, or 15m or 2d for that long ago",
 );
 
 pub(crate) const HISTORY: Command = command(
@@ -52,7 +52,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
             "history takes at most one key, and a --limit of 1 to 200",
         ));
     };
-    let since = backup_flags::time(values, &SINCE)?.map(|time| time.0);
+    let since = times::time(values, &SINCE)?.map(|time| time.0);
     let cluster = Cluster::new(&invocation)?;
     let after = match since {
         Some(since) => cluster.revision_at(since).await,
@@ -165,8 +165,13 @@ fn text(History { page, calls, undo }: &History) -> String {
     } else {
         columns(["TIME", "CLIENT", "USER", "DELETIONS AND ADMINISTRATION"], calls.iter().map(call))
     };
-    let undo =
-        undo.as_ref().map(|undo| format!("To bring back the newest of these deletions: {undo}"));
+    let newest = page.changes.iter().find(|change| change.deleted > 0);
+    let undo = undo.as_ref().zip(newest).map(|(undo, change)| {
+        format!(
+            "To bring back the newest of these deletions, that of revision {}: {undo}",
+            change.revision.0
+        )
+    });
     let end = match (page.older, page.compacted) {
         (Some(Revision(older)), _) => Some(format!("For older changes, add --rev {older}.")),
         (None, compacted) => compacted

@@ -15,7 +15,12 @@ const BY_METHOD: Flag =
     Flag::text("by-method", "Count only the calls of this method, such as Range");
 const BY_USER: Flag = Flag::text("by-user", "Count only the calls of this user");
 const LIMIT: Flag = Flag::with("limit", Kind::Uint, "5", "Rows of each table");
-const SINCE: Flag = Flag::with("since", Kind::Duration, "1m", "The period to add up, at most 15m");
+const SINCE: Flag = Flag::with(
+    "since",
+    Kind::String,
+    "1m",
+    "The period to add up, at most 15m, or the time at which it begins",
+);
 const SORT: Flag =
     Flag::with("sort", Kind::String, "calls", "The order of rows: calls, bytes, errors or time");
 
@@ -28,8 +33,8 @@ pub(crate) const TOP: Command = command(
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {
     let values = &invocation.values;
-    let (Ok(seconds @ 1..=900), 0 | 1) =
-        (values.duration(&SINCE).as_secs().try_into(), invocation.arguments.len())
+    let period = crate::times::age(values, &SINCE)?.unwrap_or_else(|| values.duration(&SINCE));
+    let (Ok(seconds @ 1..=900), 0 | 1) = (period.as_secs().try_into(), invocation.arguments.len())
     else {
         return Err(Failure::bad_arguments(
             "top takes at most one prefix, and a --since of 1s to 15m",

@@ -3,27 +3,28 @@
 //! It never deletes, and writes a key only if that has not changed since it was read. So it can be repeated, but it is not
 //! atomic.
 
+mod kubernetes;
 mod report;
+mod source;
 mod writer;
 
 use std::cell::Cell;
 
-use backup::{Scope, Target};
-use bytes::Bytes;
-use client::Client;
-use prost::Message as _;
+use backup::Target;
 use proto::etcdserverpb::RangeRequest;
-use proto::mvccpb::KeyValue;
 
 use super::KEY_VALUE;
 use super::context::Context;
 use super::get::{BOTH, TOO_MANY, range};
-use crate::backup_flags::{self, CHAIN, KEY_FILE, TO_REVISION, TO_TIME};
-use crate::command::{Command, Flag, Invocation, Values, run};
+use crate::backup_flags::{self, CHAIN, HISTORY, KEY_FILE, TO_REVISION, TO_TIME};
+use crate::command::{Command, Flag, Invocation, run};
 use crate::exit::{ERROR, Failure};
-use crate::progress::{showing, steps};
-use crate::text::{counted, is_json};
+use crate::go::quote;
+use crate::inspect::name::Name;
+use crate::offer;
+use crate::text::{is_json, shell_word};
 use report::Report;
+use source::Source;
 use writer::Writer;
 
 const APPLY: Flag =
@@ -36,10 +37,11 @@ const LIST: Flag = Flag::switch("list", "Name all keys, not only the first ten o
 const OVERWRITE: Flag =
     Flag::switch("overwrite", "Also reset keys that exist with another value or lease");
 const PREFIX: Flag = Flag::switch("prefix", "Revert keys with matching prefix");
-
-/// Pages of history grow up to this many keys while they stay below `PAGE_BYTES`.
-const PAGE_KEYS_MAX: i64 = 1024;
-const PAGE_BYTES: usize = 2 << 20;
+const NAMESPACE: Flag =
+    Flag::text("kubernetes-namespace", "Revert only this namespace of Kubernetes and its objects");
+const CONTROLLERS_STOPPED: Flag =
+    Flag::switch("controllers-stopped", "Confirm that the controllers of Kubernetes do not run");
+const FORCE: Flag = Flag::switch("force", "Write even objects that Kubernetes will delete again");
 
 pub(super) const REVERT: Command = Command {
     group: KEY_VALUE,
@@ -57,7 +59,11 @@ pub(super) const REVERT: Command = Command {
         KEY_FILE,
         BACKUP_URL,
         CHAIN,
+        CONTROLLERS_STOPPED,
+        FORCE,
         FROM_KEY,
+        HISTORY,
+        NAMESPACE,
         LIST,
         OVERWRITE,
         PREFIX,
@@ -73,26 +79,71 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         return Err(Failure::bad_arguments("revert needs --to-revision or --to-time"));
     }
     if values.text(&BACKUP_URL).is_empty()
-        && (values.is_set(TO_TIME.name) || values.is_set(CHAIN.name))
+        && (values.is_set(TO_TIME.name) || backup_flags::scope(values)?.is_some())
     {
-        return Err(Failure::bad_arguments("--to-time and --chain need --backup-url"));
+        return Err(Failure::bad_arguments("--to-time, --history and --chain need --backup-url"));
     }
     let context = Context::new(&invocation)?;
     let is_json = is_json(context.printer.format)?;
     let (client, done) = (context.client().await?, Cell::new(0));
-    let mut report = Report::new(values.bool(&APPLY), values.bool(&LIST));
-    let mut writer = Writer::new(
-        (&client, context.command_timeout),
-        values.bool(&OVERWRITE),
-        &mut report,
-        &done,
-    );
-    let reverted = revert(&mut writer, values, keys, target, &done).await;
+    let (mut source, cluster) =
+        (Source::new(values, keys, target), (&client, context.command_timeout));
+    if !values.bool(&APPLY) || !values.bool(&FORCE) {
+        // Before anything is written: a part of the objects would do more harm than none.
+        let mut report = Report::new(false, values.bool(&LIST));
+        source.read(&mut Writer::new(cluster, values, &mut report, &done)).await?;
+        let objects = &mut report.objects;
+        let is_safe = objects.obstacle().is_none()
+            && (!objects.need_stopped_controllers() || values.bool(&CONTROLLERS_STOPPED));
+        if !values.bool(&APPLY) || !is_safe {
+            if backup_flags::scope(values)?.is_none() {
+                objects.find_beginning(&client.with_timeout(context.command_timeout)).await;
+            }
+            report.next = next_command(&invocation, target, &report);
+            report.print(is_json)?;
+            let refusal = "nothing was written, because Kubernetes would delete objects again; follow the advice above, or add --force";
+            return if values.bool(&APPLY) { Err(Failure::new(ERROR, refusal)) } else { Ok(()) };
+        }
+    }
+    done.set(0);
+    let mut report = Report::new(true, values.bool(&LIST));
+    let reverted = source.read(&mut Writer::new(cluster, values, &mut report, &done)).await;
     // After a failure, too, the user has to learn what was written.
     if reverted.is_ok() || done.get() > 0 {
         report.print(is_json)?;
     }
     reverted.and_then(|()| report.result())
+}
+
+/// Returns the command that follows a dry run. It has an absolute time, because `15m` moves on while the user reads.
+fn next_command(invocation: &Invocation, target: Target, report: &Report) -> Option<String> {
+    let (values, objects) = (&invocation.values, &report.objects);
+    let mut words = vec![match (&objects.doomed, target) {
+        (Some((_, revision)), _) => format!("revert --to-revision {revision}"),
+        _ if objects.obstacle().is_some() || !report.has_writes() => return None,
+        (None, Target::Time(time)) => format!("revert --to-time {time} --apply"),
+        (None, _) => format!("revert --to-revision {} --apply", report.revision),
+    }];
+    if objects.doomed.is_none() && objects.need_stopped_controllers() {
+        words.push(format!("--{}", CONTROLLERS_STOPPED.name));
+    }
+    for flag in [PREFIX, FROM_KEY, OVERWRITE].iter().filter(|flag| values.bool(flag)) {
+        words.push(format!("--{}", flag.name));
+    }
+    for name in [
+        NAMESPACE.name,
+        BACKUP_URL.name,
+        KEY_FILE.name,
+        HISTORY.name,
+        CHAIN.name,
+        "command-timeout",
+        "max-request-bytes",
+    ] {
+        words.extend(values.given(name).map(|value| format!("--{name}={}", shell_word(value))));
+    }
+    let keys = (0..invocation.arguments.len())
+        .map(|position| Name(invocation.bytes(position)?).argument());
+    Some(offer::ctl(&words.join(" "), &keys.collect::<Option<Vec<String>>>()?))
 }
 
 fn keys(invocation: &Invocation) -> Result<RangeRequest, Failure> {
@@ -107,73 +158,14 @@ fn keys(invocation: &Invocation) -> Result<RangeRequest, Failure> {
             ));
         }
     };
+    let is_option = |flag: &Flag| range_end.strip_prefix(b"--") == Some(flag.name.as_bytes());
+    if !matches!(range_end[..], [] | [0])
+        && (range_end <= key || REVERT.flags.iter().any(is_option))
+    {
+        let (key, end) = (quote(&key), quote(&range_end));
+        return Err(Failure::bad_arguments(format!(
+            "{end} is not the end of a range that begins at {key}; options have to precede --"
+        )));
+    }
     Ok(RangeRequest { key, range_end, ..RangeRequest::default() })
-}
-
-async fn revert(
-    writer: &mut Writer<'_>,
-    values: &Values,
-    mut keys: RangeRequest,
-    target: Target,
-    done: &Cell<u64>,
-) -> Result<(), Failure> {
-    let status = || format!("compared {}", counted(done.get(), "key"));
-    // A chain may be of another history, whose revisions mean other data.
-    if let (Target::Revision(revision), false) = (target, values.is_set(CHAIN.name)) {
-        writer.report.revision = revision;
-        match showing(status, Box::pin(from_history(writer, &mut keys, revision))).await {
-            Err(error) if error.is_compacted() && values.text(&BACKUP_URL).is_empty() => {
-                return Err(Failure::new(
-                    ERROR,
-                    format!("revision {revision} is compacted; name the backup with --backup-url"),
-                ));
-            }
-            Err(error) if error.is_compacted() => {}
-            ended => return Ok(ended?),
-        }
-    }
-    let scope = Scope::Cluster(cluster_id(&writer.client(), &keys.key).await?);
-    let mut backup = backup_flags::open(values.text(&BACKUP_URL), values, scope).await?;
-    let is_wanted = |key: &[u8]| match &keys.range_end[..] {
-        [] => key == keys.key,
-        end => *key >= keys.key && (end == [0] || key < end),
-    };
-    let rebuilt = backup.rebuild(target, &is_wanted, &std::env::temp_dir(), &mut steps()).await?;
-    (writer.report.revision, writer.report.chain) = (rebuilt.revision(), Some(rebuilt.chain));
-    let written = async {
-        for record in rebuilt.records() {
-            writer
-                .add(KeyValue::decode(record?).map_err(|error| Failure::new(ERROR, error))?)
-                .await?;
-        }
-        Ok(writer.flush().await?)
-    };
-    showing(status, Box::pin(written)).await
-}
-
-/// Reverts `keys` page by page. After an error, `keys` are those that are left.
-async fn from_history(
-    writer: &mut Writer<'_>,
-    keys: &mut RangeRequest,
-    revision: i64,
-) -> Result<(), client::Error> {
-    let mut limit = 16;
-    loop {
-        let page = writer.client().range(RangeRequest { revision, limit, ..keys.clone() }).await?;
-        limit = if page.encoded_len() < PAGE_BYTES { limit * 2 } else { limit / 2 }
-            .clamp(1, PAGE_KEYS_MAX);
-        let next = page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat());
-        for old in page.kvs {
-            writer.add(old).await?;
-        }
-        writer.flush().await?;
-        let Some(next) = next else { return Ok(()) };
-        keys.key = next.into();
-    }
-}
-
-/// Asks with a read that the user needs the permission for anyway.
-async fn cluster_id(client: &Client, key: &Bytes) -> Result<u64, client::Error> {
-    let request = RangeRequest { key: key.clone(), count_only: true, ..RangeRequest::default() };
-    Ok(client.range(request).await?.header.unwrap_or_default().cluster_id)
 }

@@ -1,9 +1,10 @@
 //! What `revert` has done, or would do.
 
-use backup::ChainName;
+use backup::{ChainName, Time};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 
+use super::kubernetes::Objects;
 use crate::ctl::print;
 use crate::exit::{ERROR, Failure};
 use crate::go::quote;
@@ -41,8 +42,11 @@ const SKIP: [&str; 2] = ["would skip", "skipped"];
 pub(super) struct Report {
     pub(super) is_applied: bool,
     pub(super) revision: i64,
-    /// Where the keys come from, unless it is the cluster's history.
-    pub(super) chain: Option<ChainName>,
+    /// Where the keys come from, unless it is the cluster's history, and the time before which it has all writes.
+    pub(super) chain: Option<(ChainName, Time)>,
+    pub(super) objects: Objects,
+    /// The command that follows a dry run.
+    pub(super) next: Option<String>,
     names_all: bool,
     /// By [`Outcome`]: how many keys, and those that are named.
     keys: [(u64, Vec<Vec<u8>>); WORDS.len()],
@@ -64,6 +68,9 @@ impl Report {
 
     pub(super) fn result(&self) -> Result<(), Failure> {
         match self.count(Outcome::TooLarge) {
+            0 if self.keys.iter().all(|(count, _)| *count == 0) => {
+                Err(Failure::new(ERROR, "found nothing to bring back"))
+            }
             0 => Ok(()),
             _ => Err(Failure::new(
                 ERROR,
@@ -76,14 +83,19 @@ impl Report {
         print(&(if is_json { self.json().to_string() } else { self.lines().join("\n") } + "\n"))
     }
 
+    pub(super) fn has_writes(&self) -> bool {
+        self.count(Outcome::Created) + self.count(Outcome::Reset) > 0
+    }
+
     fn count(&self, outcome: Outcome) -> u64 {
         self.keys[outcome as usize].0
     }
 
     fn json(&self) -> Value {
-        let chain = self.chain.map(|chain| chain.to_string());
-        let mut report =
-            json!({ "applied": self.is_applied, "revision": self.revision, "chain": chain });
+        let (chain, confirmed) =
+            self.chain.map(|(chain, time)| (chain.to_string(), time.to_string())).unzip();
+        let advice = self.objects.advice(self.is_applied);
+        let mut report = json!({ "applied": self.is_applied, "revision": self.revision, "chain": chain, "confirmed": confirmed, "advice": advice, "next": self.next });
         for ((name, ..), (count, named)) in WORDS.iter().zip(&self.keys) {
             let keys: Value = named.iter().map(|key| BASE64_STANDARD.encode(key)).collect();
             report[name] = json!({ "count": count, "keys": keys });
@@ -92,9 +104,10 @@ impl Report {
     }
 
     fn lines(&self) -> Vec<String> {
-        let source = self
-            .chain
-            .map_or_else(|| "the cluster's history".to_owned(), |chain| format!("chain {chain}"));
+        let source = self.chain.map_or_else(
+            || "the cluster's history".to_owned(),
+            |(chain, _)| format!("chain {chain}"),
+        );
         let mut lines = vec![format!("revision {}, from {source}", self.revision)];
         for ((_, verbs, reason), (count, named)) in
             WORDS.iter().zip(&self.keys).filter(|(_, (count, _))| *count > 0)
@@ -112,11 +125,17 @@ impl Report {
         }
         if lines.len() == 1 {
             lines.push(
-                "no such key existed then. A path needs --prefix, and data from before a restore or a loss of all members needs --chain".to_owned(),
+                "no such key existed then. A path needs --prefix, and data from before a restore or a loss of all members needs --history or --chain".to_owned(),
             );
-        } else if !self.is_applied && self.count(Outcome::Created) + self.count(Outcome::Reset) > 0
-        {
-            lines.push("Nothing was written. Repeat with --apply.".to_owned());
+        }
+        if let Some((_, confirmed @ Time(1..))) = self.chain {
+            lines.push(format!("That revision has at least all writes before {confirmed}."));
+        }
+        lines.extend(self.objects.advice(self.is_applied));
+        if !self.is_applied && self.has_writes() {
+            let step = if self.objects.obstacle().is_some() { "" } else { " Repeat with --apply." };
+            lines.push(format!("Nothing was written.{step}"));
+            lines.extend(self.next.as_ref().map(|command| format!("\n  {command}")));
         }
         lines
     }

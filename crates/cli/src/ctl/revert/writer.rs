@@ -11,7 +11,11 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use proto::mvccpb::KeyValue;
 
+use super::kubernetes::is_of_namespace;
 use super::report::{Outcome, Report};
+use super::{APPLY, NAMESPACE, OVERWRITE};
+use crate::command::Values;
+use crate::inspect::kubernetes::Lifecycle;
 
 /// Below the defaults of `--max-txn-ops` and `--max-request-bytes`.
 const TXN_KEYS_MAX: usize = 100;
@@ -22,8 +26,11 @@ pub(super) struct Writer<'a> {
     /// For each call: the whole command may take long.
     timeout: Duration,
     overwrites: bool,
+    namespace: Option<&'a str>,
+    /// For the pass before the writes, which only looks for what Kubernetes would undo.
+    is_for_kubernetes: bool,
     pub(super) report: &'a mut Report,
-    done: &'a Cell<u64>,
+    pub(super) done: &'a Cell<u64>,
     batch: Vec<KeyValue>,
     batch_bytes: usize,
 }
@@ -34,11 +41,23 @@ type Write = (KeyValue, i64);
 impl<'a> Writer<'a> {
     pub(super) fn new(
         (client, timeout): (&'a Client, Duration),
-        overwrites: bool,
+        values: &'a Values,
         report: &'a mut Report,
         done: &'a Cell<u64>,
     ) -> Self {
-        Self { client, timeout, overwrites, report, done, batch: Vec::new(), batch_bytes: 0 }
+        let (overwrites, namespace) = (values.bool(&OVERWRITE), values.given(NAMESPACE.name));
+        let is_for_kubernetes = values.bool(&APPLY) && !report.is_applied;
+        Self {
+            client,
+            timeout,
+            overwrites,
+            namespace,
+            is_for_kubernetes,
+            report,
+            done,
+            batch: Vec::new(),
+            batch_bytes: 0,
+        }
     }
 
     pub(super) fn client(&self) -> Client {
@@ -46,6 +65,11 @@ impl<'a> Writer<'a> {
     }
 
     pub(super) async fn add(&mut self, old: KeyValue) -> Result<(), Error> {
+        if self.namespace.is_some_and(|namespace| !is_of_namespace(&old, namespace))
+            || self.is_for_kubernetes && Lifecycle::of(&old.value).is_none()
+        {
+            return Ok(());
+        }
         // A node of v2 is several keys, and only that API keeps them consistent.
         if old.key.starts_with(service::V2_PREFIX) {
             self.report.add(Outcome::V2, &old.key);
@@ -73,9 +97,13 @@ impl<'a> Writer<'a> {
         for (old, mut found) in batch.into_iter().zip(present) {
             match found.kvs.pop() {
                 Some(now) if (&now.value, now.lease) == (&old.value, old.lease) => {
+                    self.report.objects.keep(&now);
                     self.report.add(Outcome::Unchanged, &old.key)
                 }
-                Some(_) if !self.overwrites => self.report.add(Outcome::Differs, &old.key),
+                Some(now) if !self.overwrites => {
+                    self.report.objects.keep(&now);
+                    self.report.add(Outcome::Differs, &old.key)
+                }
                 _ if !self.lease_exists(old.lease, &mut leases).await? => {
                     self.report.add(Outcome::LeaseEnded, &old.key)
                 }
@@ -109,6 +137,7 @@ impl<'a> Writer<'a> {
 
     fn count(&mut self, written: &[Write]) {
         for (old, now) in written {
+            self.report.objects.add(old);
             self.report.add(if *now == 0 { Outcome::Created } else { Outcome::Reset }, &old.key);
         }
     }

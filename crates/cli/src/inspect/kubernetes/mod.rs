@@ -20,7 +20,52 @@ enum Field<'a> {
     Bytes(&'a [u8]),
 }
 
-pub(super) fn kind(value: &[u8]) -> Option<String> {
+/// What decides whether Kubernetes keeps an object.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Lifecycle {
+    /// It has `ownerReferences`, or is encrypted.
+    pub(crate) may_have_owner: bool,
+    /// It has a `namespace`, or is encrypted.
+    pub(crate) may_have_namespace: bool,
+    /// It has a `deletionTimestamp`.
+    pub(crate) is_terminating: bool,
+}
+
+impl Lifecycle {
+    const NAMESPACE: u64 = 3;
+    const DELETION_TIMESTAMP: u64 = 9;
+    const OWNER_REFERENCES: u64 = 13;
+
+    /// Returns `None` if `value` is no object of Kubernetes.
+    pub(crate) fn of(value: &[u8]) -> Option<Self> {
+        if value.starts_with(b"k8s:enc:") {
+            return Some(Self {
+                may_have_owner: true,
+                may_have_namespace: true,
+                is_terminating: false,
+            });
+        }
+        if let Some(envelope) = value.strip_prefix(MAGIC) {
+            let metadata = part(part(envelope, 2)?, 1)?;
+            let has = |number| part(metadata, number).is_some_and(|field| !field.is_empty());
+            return Some(Self {
+                may_have_owner: has(Self::OWNER_REFERENCES),
+                may_have_namespace: has(Self::NAMESPACE),
+                is_terminating: has(Self::DELETION_TIMESTAMP),
+            });
+        }
+        // Custom resources are JSON.
+        let object: serde_json::Value = serde_json::from_slice(value).ok()?;
+        let has = |name: &str| !object["metadata"][name].is_null();
+        (object["apiVersion"].is_string() && has("uid")).then(|| Self {
+            may_have_owner: has("ownerReferences"),
+            may_have_namespace: has("namespace"),
+            is_terminating: has("deletionTimestamp"),
+        })
+    }
+}
+
+pub(crate) fn kind(value: &[u8]) -> Option<String> {
     Some(escaped(part(part(value.strip_prefix(MAGIC)?, 1)?, 2)?))
 }
 

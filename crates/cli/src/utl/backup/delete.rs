@@ -5,8 +5,8 @@ use std::time::Duration;
 use backup::{Chain, Scope, Time};
 use serde_json::json;
 
-use super::{is_json, open};
-use crate::backup_flags::CHAIN;
+use super::{is_json, open_all};
+use crate::backup_flags::scope;
 use crate::command::{Command, Flag, Invocation, run};
 use crate::ctl::print;
 use crate::exit::{ERROR, Failure};
@@ -21,27 +21,27 @@ const SILENCE_MIN: Duration = Duration::from_mins(5);
 
 pub(super) const DELETE: Command = Command::leaf(
     "delete <url> --chain <name>",
-    "Deletes a chain, or all chains of a former cluster",
+    "Deletes a chain, a history, or all chains of a former cluster",
     run!(run),
 )
 .flags(&[CLUSTER, FORCE]);
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {
     let (is_json, values) = (is_json(&invocation)?, &invocation.values);
-    let scope = match (values.given(CHAIN.name), values.given(CLUSTER.name)) {
-        (Some(name), None) => name.parse().map(Scope::Chain),
+    let scope = match (scope(values)?, values.given(CLUSTER.name)) {
+        (Some(scope), None) => Ok(scope),
         (None, Some(id)) => parse_unsigned_hex(id)
             .map(Scope::Cluster)
             .map_err(|_syntax| format!("--cluster {id:?} is no hexadecimal ID")),
-        _ => Err("backup delete needs either --chain or --cluster".to_owned()),
+        _ => Err("backup delete needs either --chain or --cluster or --history".to_owned()),
     };
-    let backup = open(&invocation, scope.map_err(Failure::bad_arguments)?).await?;
-    let chains = &backup.catalog().chains;
-    let is_recent = |chain: &&Chain| {
-        chain.newest().map_or(chain.name.started, |point| point.time)
-            > Time::now().before(SILENCE_MIN)
-    };
-    if let Some(Chain { name, .. }) = chains.iter().find(is_recent).filter(|_| !values.bool(&FORCE))
+    let (scope, backup) = (scope.map_err(Failure::bad_arguments)?, open_all(&invocation).await?);
+    backup.check_has(scope)?;
+    let chains: Vec<&Chain> =
+        backup.catalog().chains().filter(|chain| scope.includes(chain)).collect();
+    let is_recent = |chain: &&Chain| chain.written() > Time::now().before(SILENCE_MIN);
+    if let Some(Chain { name, .. }) =
+        chains.iter().copied().find(is_recent).filter(|_| !values.bool(&FORCE))
     {
         return Err(Failure::new(
             ERROR,
@@ -51,7 +51,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
             ),
         ));
     }
-    backup.delete(&mut steps()).await?;
+    backup.delete(scope, &mut steps()).await?;
     let names: Vec<String> = chains.iter().map(|chain| chain.name.to_string()).collect();
     if is_json {
         return print(&format!("{}\n", json!({ "deleted": names })));

@@ -1,47 +1,70 @@
 //! `backup list`.
 
-use backup::{Chain, Scope};
+use backup::{Chain, Expectation, History, Time};
 use serde_json::{Value, json};
 
-use super::{is_json, open, point, texts};
+use super::{is_json, open, point, texts, window_json, window_problems};
 use crate::command::{Command, Invocation, run};
 use crate::ctl::print;
 use crate::exit::Failure;
 use crate::printer::si_bytes;
 use crate::text::counted;
 
-pub(super) const LIST: Command =
-    Command::leaf("list <url>", "Lists the chains, what each can restore, and gaps", run!(run));
+pub(super) const LIST: Command = Command::leaf(
+    "list <url>",
+    "Lists the chains, what each can restore, gaps and forks",
+    run!(run),
+);
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {
     let is_json = is_json(&invocation)?;
-    let backup = open(&invocation, Scope::All).await?;
-    let (chains, gaps) = (&backup.catalog().chains, backup.catalog().gaps());
+    let backup = open(&invocation).await?;
+    let (chains, gaps) = (backup.catalog().chains(), backup.catalog().gaps());
+    let (histories, window) =
+        (&backup.catalog().histories, backup.window(Time::now(), Expectation::default()));
     let latest = backup.latest().map(|(chain, revision)| format!("{chain}@{revision}"));
     if is_json {
         let gaps: Vec<_> = gaps
             .iter()
             .map(|(after, before)| json!({ "after": point(*after), "before": point(*before) }))
             .collect();
-        let chains: Vec<_> = chains.iter().map(as_json).collect();
+        let chains: Vec<_> = chains.map(as_json).collect();
+        let histories: Value = histories.iter().map(history_json).collect();
         return print(&format!(
             "{}\n",
-            json!({ "chains": chains, "gaps": gaps, "latest": latest })
+            json!({ "chains": chains, "gaps": gaps, "histories": histories, "latest": latest.ok(), "window": window_json(&window) })
         ));
     }
-    let mut lines: Vec<String> = chains.iter().flat_map(as_lines).collect();
-    lines.extend(
-        backup
-            .check_exists()
-            .and_then(|()| backup.catalog().check_places())
-            .err()
-            .map(|empty| empty.to_string()),
-    );
+    let mut lines: Vec<String> = chains.flat_map(as_lines).collect();
+    if histories.len() > 1 {
+        let current = backup.catalog().head().ok().map(|head| format!("current: {head}"));
+        lines.extend(
+            histories
+                .iter()
+                .filter(|it| it.is_replaced)
+                .map(|it| format!("replaced: {it}"))
+                .chain(current),
+        );
+    }
     lines.extend(
         gaps.iter().map(|(after, before)| format!("gap: nothing between {after} and {before}")),
     );
-    lines.extend(latest.map(|latest| format!("latest: {latest}")));
+    let problems = window_problems(&window).into_iter().filter(|(kind, _)| *kind != "gap");
+    lines.extend(problems.map(|(_, text)| format!("problem: {text}")));
+    match latest {
+        Ok(latest) => lines.push(format!("latest: {latest}")),
+        Err(error) => lines.extend(window.is_ok().then(|| format!("problem: {error}"))),
+    }
     print(&(lines.join("\n") + "\n"))
+}
+
+fn history_json(history: &History) -> Value {
+    json!({
+        "name": history.id.to_string(),
+        "parent": history.parent.map(|it| json!({ "history": it.history.to_string(), "revision": it.revision })),
+        "replaced": history.is_replaced,
+        "latest": history.end.map(|(chain, end)| format!("{chain}@{}", end.revision)),
+    })
 }
 
 fn as_json(chain: &Chain) -> Value {
@@ -51,6 +74,7 @@ fn as_json(chain: &Chain) -> Value {
         "name": chain.name.to_string(),
         "cluster": format!("{:x}", chain.name.cluster),
         "member": format!("{:x}", chain.name.member),
+        "history": chain.history.to_string(),
         "files": files,
         "bytes": bytes,
         "restorable": parts.collect::<Value>(),
@@ -64,6 +88,7 @@ fn as_lines(chain: &Chain) -> Vec<String> {
     let mut lines = vec![
         name.to_string(),
         format!("  member {:x} of cluster {:x}: {size}", name.member, name.cluster),
+        format!("  in history {}", chain.history),
     ];
     lines.extend(parts.iter().map(|part| {
         format!(

@@ -3,14 +3,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use backup::{Scope, Time};
+use backup::Time;
 use serde_json::json;
-use server::cluster::restore::REVISION_BUMP;
 
 use super::{is_json, open};
 use crate::backup_flags::{TO_REVISION, TO_TIME, target};
 use crate::command::{Command, Flag, Invocation, run};
-use crate::ctl::print;
+use crate::ctl::{complain, print};
 use crate::exit::{ERROR, Failure};
 use crate::go::system_text;
 use crate::printer::si_bytes;
@@ -46,10 +45,19 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         .parent()
         .filter(|parent| !parent.as_os_str().is_empty())
         .unwrap_or_else(|| Path::new("."));
-    let rebuilt = open(&invocation, Scope::All)
-        .await?
-        .rebuild(target, &|_| true, directory, &mut steps())
-        .await?;
+    let mut backup = open(&invocation).await?;
+    let rebuilt = backup.rebuild(target, &|_| true, directory, &mut steps()).await?;
+    let (histories, bump) =
+        (&backup.catalog().histories, backup.catalog().revision_bump(rebuilt.revision()));
+    if let Some(history) =
+        histories.iter().find(|it| it.id == rebuilt.history && histories.len() > 1)
+    {
+        let role = if history.is_replaced { "replaced" } else { "current" };
+        complain(&format!(
+            "the state is from one of {} histories; the {role} {history}\n",
+            histories.len()
+        ))?;
+    }
     // If it cannot be removed, it cannot be created either, and that is reported.
     let remove_partial = || drop(fs::remove_file(&partial));
     remove_partial();
@@ -60,15 +68,23 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     let (revision, bytes) = (rebuilt.revision(), output.metadata()?.len());
     let (chain, confirmed) = (rebuilt.chain.to_string(), rebuilt.confirmed.to_string());
     if is_json {
-        let result = json!({ "output": name, "bytes": bytes, "sha256": sha256, "revision": revision, "confirmed": confirmed, "chain": chain });
+        let result = json!({ "output": name, "bytes": bytes, "sha256": sha256, "revision": revision, "confirmed": confirmed, "chain": chain, "history": rebuilt.history.to_string(), "bumpRevision": bump });
         return print(&format!("{result}\n"));
     }
-    let (tool, file) = (localized("etcdutl".to_owned()), shell_word(name));
+    let (tool, file) = (
+        localized("etcdutl".to_owned()),
+        shell_word(&if name.starts_with('-') { format!("./{name}") } else { name.to_owned() }),
+    );
+    let complete = if rebuilt.confirmed.0 > 0 {
+        format!("It has at least all writes before {confirmed}. ")
+    } else {
+        String::new()
+    };
     print(&format!(
         "wrote revision {revision} to {file} ({}), from chain {chain}\n\
-         It has at least all writes before {confirmed}. To make a cluster of it, run this for each member,\n\
+         {complete}To make a cluster of it, run this for each member,\n\
          with its --name, --data-dir, --initial-cluster and --initial-advertise-peer-urls:\n\n  \
-         {tool} snapshot restore {file} --bump-revision {REVISION_BUMP} --mark-compacted --initial-cluster-token restored-{}\n",
+         {tool} snapshot restore {file} --bump-revision {bump} --mark-compacted --initial-cluster-token restored-{}\n",
         si_bytes(bytes),
         Time::now().0 / 1000
     ))

@@ -1,33 +1,29 @@
-//! What a location contains, and what can be restored from it, by the names of its files.
+//! What the names of one chain's files say: which parts can be restored, and what is missing.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use crate::format::names::{BatchName, DIRECTORIES, FileName, Kind};
-use crate::{ChainName, Error, Store, Time};
+use crate::format::names::{BatchName, FileName, Kind, NOTES, Position};
+use crate::format::notes::{Ancestry, Note};
+use crate::{ChainName, Error, HistoryId, Time};
 
-/// What rsync, NFS and file managers leave behind.
-const LITTER: [&str; 4] = ["/.", "/Thumbs.db", "/desktop.ini", "/@eaDir"];
 /// A chain that has run for longer has had time for its first snapshot.
 const FIRST_SNAPSHOT_MAX: Duration = Duration::from_hours(1);
-
-/// The chains of a location.
-#[derive(Debug, Default)]
-pub struct Catalog {
-    /// The oldest first.
-    pub chains: Vec<Chain>,
-    /// A file of a chain that is outside of any chain.
-    pub(crate) misplaced: Option<String>,
-}
+/// Stands for the files of a directory that cannot be listed.
+pub(crate) const UNREADABLE: &str = "*";
 
 /// The files of one chain.
 #[derive(Debug)]
 pub struct Chain {
     /// Its name.
     pub name: ChainName,
+    /// The history that it is a part of.
+    pub history: HistoryId,
     /// Invariant: sorted by name.
     pub(crate) files: Vec<File>,
+    /// Each with the time at which the store took it.
+    pub(crate) notes: Vec<(Note, Time)>,
     /// Paths of files with other names than ours. One of ours may have been renamed.
     pub(crate) unknown: Vec<String>,
 }
@@ -63,7 +59,7 @@ pub struct Point {
     pub time: Time,
 }
 
-/// A part of a chain in which every revision and time can be restored.
+/// A part of a chain in which every revision can be restored.
 #[derive(Debug, Clone)]
 pub struct Restorable<'a> {
     pub(crate) chain: &'a Chain,
@@ -75,47 +71,6 @@ pub struct Restorable<'a> {
     pub(crate) spans: Vec<Span<'a>>,
 }
 
-impl Catalog {
-    /// Fails if a chain was renamed, or if the location is inside of one.
-    pub fn check_places(&self) -> Result<(), Error> {
-        let what = "is in no chain: the URL has to name the directory above the chains, and a chain has to keep its name; move copies elsewhere";
-        self.misplaced
-            .as_ref()
-            .map_or(Ok(()), |path| Err(Error::file(path.escape_debug().to_string(), what)))
-    }
-
-    /// Forgets the file at `path`. Returns whether it was known.
-    pub(crate) fn forget(&mut self, path: &str) -> bool {
-        let Some((chain, position)) = self.position(path) else { return false };
-        self.chains[chain].files.remove(position);
-        true
-    }
-
-    pub(crate) fn position(&self, path: &str) -> Option<(usize, usize)> {
-        let (chain, file) = path.split_once('/')?;
-        let (name, file): (ChainName, _) = (chain.parse().ok()?, FileName::parse(file)?);
-        let chain = self.chains.iter().position(|chain| chain.name == name)?;
-        Some((chain, self.chains[chain].files.binary_search_by_key(&file, |file| file.name).ok()?))
-    }
-
-    /// Returns the ends of the ranges of revisions that no chain of their cluster can restore.
-    pub fn gaps(&self) -> Vec<(Point, Point)> {
-        let mut parts: Vec<_> = self.chains.iter().flat_map(Chain::restorable).collect();
-        parts.sort_by_key(|part| part.first.time);
-        let (mut gaps, mut reached) = (Vec::new(), BTreeMap::new());
-        for Restorable { chain, first, last, .. } in parts {
-            let reached = reached.entry(chain.name.cluster).or_insert(first);
-            if first.revision - 1 > reached.revision {
-                gaps.push((*reached, first));
-            }
-            if last.time >= reached.time {
-                *reached = last;
-            }
-        }
-        gaps
-    }
-}
-
 impl Chain {
     /// Returns the number of its files and their size.
     pub fn size(&self) -> (usize, u64) {
@@ -124,7 +79,77 @@ impl Chain {
 
     /// Returns the newest point that a file names, whether it can be restored or not.
     pub fn newest(&self) -> Option<Point> {
-        self.finished().map(|batch| batch.point()).max()
+        let newest =
+            self.finished().max_by_key(|batch| (batch.name.position(), batch.name.moment()));
+        newest.map(|batch| batch.point())
+    }
+
+    /// Returns when the store took its last file.
+    pub fn written(&self) -> Time {
+        let notes = self.notes.iter().map(|(_, modified)| *modified);
+        self.files
+            .iter()
+            .map(|file| file.modified)
+            .max()
+            .or_else(|| notes.max())
+            .unwrap_or_default()
+    }
+
+    /// Returns the last state that a finished batch names.
+    pub(crate) fn end(&self) -> Position {
+        self.finished().map(|batch| batch.name.position()).max().unwrap_or_default()
+    }
+
+    /// Returns whether no file names a higher revision or a higher index.
+    pub(crate) fn ends_by(&self, position: Position) -> bool {
+        let mut batches = self.files.iter().map(|file| &file.name.batch);
+        batches.all(|batch| batch.revision <= position.revision && batch.index <= position.index)
+    }
+
+    pub(crate) fn first_revision(&self) -> Option<i64> {
+        self.files.iter().map(|file| file.name.batch.revision).min()
+    }
+
+    /// Returns how many batches of changes its member has begun to store.
+    pub(crate) fn batch_count(&self) -> u64 {
+        // After retention, a snapshot may be all that is left.
+        let batches = self.files.iter().map(|file| &file.name.batch);
+        batches
+            .map(|batch| batch.sequence + u64::from(batch.kind == Kind::Changes))
+            .max()
+            .unwrap_or(0)
+    }
+
+    pub(crate) fn is_format_1(&self) -> bool {
+        // `backup choose` adds that note to any chain.
+        self.notes.iter().all(|(note, _)| matches!(note, Note::Replaces { .. }))
+            && [self.files.first(), self.files.last()]
+                .iter()
+                .flatten()
+                .all(|file| file.name.batch.era == 0)
+    }
+
+    pub(crate) fn ancestry(&self) -> Option<Ancestry> {
+        self.notes.iter().find_map(|(note, _)| match note {
+            Note::History(ancestry) => Some(*ancestry),
+            _ => None,
+        })
+    }
+
+    /// Returns how far its clock was ahead of the store's in `era`; `None` if the note is missing.
+    pub(crate) fn skew_ms(&self, era: u32) -> Option<i64> {
+        let noted = self.notes.iter().find_map(|(note, _)| note.skew_ms(era));
+        noted.or_else(|| self.is_format_1().then_some(0))
+    }
+
+    /// Converts a time of `era` to the store's clock.
+    pub(crate) fn by_store(&self, (era, time): (u32, Time)) -> Time {
+        Time(time.0.saturating_sub(self.skew_ms(era).unwrap_or(0)))
+    }
+
+    /// Returns whether the chain up to `batch` has all writes before its time.
+    pub(crate) fn confirms(&self, batch: &BatchName) -> bool {
+        batch.kind == Kind::Changes && (batch.is_confirmed || self.is_format_1())
     }
 
     /// Returns the parts that can be restored: one, unless files are missing.
@@ -132,8 +157,8 @@ impl Chain {
         let mut parts: Vec<Restorable<'_>> = Vec::new();
         for span in self.spans() {
             let first = span.snapshot.point();
-            let last = span.changes.last().map_or(first, Batch::point);
-            let last = Point { time: last.time.max(first.time), ..last };
+            let BatchName { revision, time, .. } = span.last_batch();
+            let last = Point { revision, time };
             match parts
                 .last_mut()
                 .filter(|part| part.next_sequence() == span.snapshot.name.sequence)
@@ -170,7 +195,7 @@ impl Chain {
         self.finished().filter(move |batch| batch.name.kind == kind && batch.missing().is_none())
     }
 
-    fn finished(&self) -> impl Iterator<Item = Batch<'_>> {
+    pub(crate) fn finished(&self) -> impl Iterator<Item = Batch<'_>> {
         let batches = self.files.chunk_by(|one, other| one.name.batch == other.name.batch);
         let finished = batches.filter(|files| files.last().is_some_and(|file| file.name.is_last));
         finished.map(|files| Batch { name: files[0].name.batch, files })
@@ -194,16 +219,20 @@ impl Chain {
     /// Returns the damage that names alone show.
     pub fn problems(&self) -> Vec<Error> {
         let unknown = |path: &String| {
-            Error::file(
-                path.escape_debug().to_string(),
-                "does not belong to the backup, or was renamed: give it its name back, or move it elsewhere",
-            )
+            let what = if *path == self.name.path(&UNREADABLE) {
+                "cannot be listed: this user needs access to the directory"
+            } else {
+                "does not belong to the backup, or was renamed: give it its name back, or move it elsewhere"
+            };
+            Error::file(path.escape_debug().to_string(), what)
         };
         let mut problems: Vec<Error> = self.unknown.iter().map(unknown).collect();
+        problems.extend(self.missing_notes());
         let Some(first) = self.first_sequence() else {
+            let begun = self.files.first().map(|file| file.modified);
             let is_old =
-                |newest: &Point| newest.time.before(FIRST_SNAPSHOT_MAX) > self.name.started;
-            problems.extend(self.newest().filter(is_old).map(|_| self.lacks_snapshot()));
+                begun.is_some_and(|begun| begun < self.written().before(FIRST_SNAPSHOT_MAX));
+            problems.extend(is_old.then(|| self.lacks_snapshot()));
             return problems;
         };
         let mut next = first;
@@ -224,31 +253,27 @@ impl Chain {
         problems
     }
 
+    pub(crate) fn missing_notes(&self) -> Vec<Error> {
+        let eras: BTreeSet<u32> =
+            self.files.iter().map(|file| file.name.batch.era).filter(|era| *era > 0).collect();
+        let history = (!eras.is_empty() && self.ancestry().is_none()).then(|| "history".to_owned());
+        let clocks = eras
+            .iter()
+            .filter(|era| self.skew_ms(**era).is_none())
+            .map(|era| format!("clock_{era}"));
+        let what = "is missing; a copy of a backup has to include its empty files";
+        history
+            .into_iter()
+            .chain(clocks)
+            .map(|note| Error::file(format!("{}/{NOTES}/{note}_*", self.name), what))
+            .collect()
+    }
+
     pub(crate) fn lacks_snapshot(&self) -> Error {
         Error::file(
             format!("{}/snapshots", self.name),
             "has no complete snapshot: it was deleted, or its upload has not finished",
         )
-    }
-
-    /// Deletes the `chosen` files. The last parts of snapshots go first, so that what an interruption leaves does not look
-    /// damaged.
-    pub(crate) async fn delete(
-        &self,
-        store: &Store,
-        chosen: impl Fn(&FileName) -> bool,
-        progress: &mut dyn FnMut(usize),
-    ) -> Result<(), Error> {
-        for is_first in [true, false] {
-            let files = self.files.iter().map(|file| &file.name).filter(|file| chosen(file));
-            let files = files
-                .filter(|file| is_first == (file.is_last && file.batch.kind == Kind::Snapshot));
-            store.delete(files.map(|file| self.name.path(file)), progress).await?;
-        }
-        if self.files.iter().all(|file| chosen(&file.name)) {
-            store.delete_unfinished(self.name).await?;
-        }
-        Ok(())
     }
 }
 
@@ -264,6 +289,14 @@ impl Batch<'_> {
 }
 
 impl Span<'_> {
+    /// Returns the name of its last batch, with no earlier time and index than the snapshot's.
+    fn last_batch(&self) -> BatchName {
+        let (first, last) =
+            (self.snapshot.name, self.changes.last().unwrap_or(&self.snapshot).name);
+        let (era, time) = first.moment().max(last.moment());
+        BatchName { era, time, index: first.index.max(last.index), ..last }
+    }
+
     fn next_sequence(&self) -> u64 {
         self.snapshot.name.sequence + self.changes.len() as u64
     }
@@ -279,6 +312,23 @@ impl<'a> Restorable<'a> {
         self.spans.last().map_or(0, Span::next_sequence)
     }
 
+    pub(crate) fn last_batch(&self) -> BatchName {
+        self.spans[self.spans.len() - 1].last_batch()
+    }
+
+    pub(crate) fn end(&self) -> Position {
+        self.last_batch().position()
+    }
+
+    /// Returns its oldest and newest point, by the store's clock.
+    pub(crate) fn by_store(&self) -> (Point, Point) {
+        let point = |batch: BatchName| Point {
+            revision: batch.revision,
+            time: self.chain.by_store(batch.moment()),
+        };
+        (point(self.spans[0].snapshot.name), point(self.last_batch()))
+    }
+
     pub(crate) fn changes(&self) -> impl DoubleEndedIterator<Item = &Batch<'a>> {
         self.spans.iter().flat_map(|span| &span.changes)
     }
@@ -292,50 +342,4 @@ impl fmt::Display for Point {
 
 pub(crate) fn total_bytes<'a>(files: impl IntoIterator<Item = &'a File>) -> u64 {
     files.into_iter().fold(0, |sum, file| sum.saturating_add(file.bytes))
-}
-
-/// A catalog that is being read.
-#[derive(Debug, Default)]
-pub(crate) struct Listing {
-    chains: BTreeMap<ChainName, Chain>,
-    misplaced: Option<String>,
-    bytes: usize,
-}
-
-impl Listing {
-    pub(crate) fn add(&mut self, path: &str, bytes: u64, modified: Time) {
-        // Files of others count too, so that every listing ends.
-        self.bytes += size_of::<File>();
-        let Some((chain, rest)) = path.split_once('/') else { return };
-        let Ok(name) = chain.parse() else {
-            if FileName::parse(path).or_else(|| FileName::parse(rest)).is_some() {
-                self.misplaced = Some(path.to_owned());
-            }
-            return;
-        };
-        let chain = self.chains.entry(name).or_insert_with(|| {
-            self.bytes += 4 * (size_of::<Chain>() + size_of::<File>());
-            Chain { name, files: Vec::new(), unknown: Vec::new() }
-        });
-        if let Some(name) = FileName::parse(rest) {
-            chain.files.push(File { name, bytes, modified });
-        } else if !DIRECTORIES.contains(&rest) && !LITTER.iter().any(|litter| path.contains(litter))
-        {
-            self.bytes += path.len();
-            chain.unknown.push(path.to_owned());
-        }
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    pub(crate) fn finish(self) -> Catalog {
-        let mut chains: Vec<Chain> = self.chains.into_values().collect();
-        for chain in &mut chains {
-            chain.files.sort_unstable_by_key(|file| file.name);
-            chain.files.dedup_by_key(|file| file.name);
-        }
-        Catalog { chains, misplaced: self.misplaced }
-    }
 }
