@@ -2,6 +2,7 @@
 
 mod choice;
 mod damage;
+mod histories;
 mod lab;
 mod model;
 mod settings;
