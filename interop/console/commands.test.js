@@ -97,12 +97,12 @@ suite("commands", { concurrency: 3 }, () => {
   test("history offers to undo only the newest deletion that it shows, and knows who has revoked a lease", async () => {
     const cluster = await Cluster.of([OURS], FAST);
     const client = await cluster.client();
-    const undo = async (...words) => (await cluster.json("history", ...words)).undo?.replace("quorate ctl revert --to-revision ", "");
+    const undo = async (...words) => (await cluster.json("history", ...words)).undo?.replace("quorate ctl revert --to-revision ", "").replace(/ --endpoints=\S+/, "");
     await client.call("lease/grant", { ID: 7, TTL: 900 });
     await client.putAll(300, (number) => [`/${number % 2}/${number}`, "", 7]);
     await client.deleteAll("/0/");
     await cluster.ctl("del", "/1/1");
-    assert.deepEqual([await undo(), await undo("/0/2"), await undo("--rev=5")], ["5 -- /1/1", "4 -- /0/2", "4 --prefix -- /0/"]);
+    assert.deepEqual([await undo(), await undo("/0/2"), await undo("--rev=5")], ["5 /1/1", "4 /0/2", "4 --prefix /0/"]);
     await cluster.ctl("lease", "revoke", "7");
     for (let revision = 2; revision <= 7; revision += 1) await cluster.ctl("compact", revision);
     const { calls, notes } = await cluster.json("history", "--since=1h");
@@ -154,7 +154,7 @@ suite("commands", { concurrency: 3 }, () => {
     assert.deepEqual(await rules(cluster), []);
     await (await cluster.client()).call("maintenance/alarm", { action: "ACTIVATE", memberID: 1, alarm: "NOSPACE" });
     assert.deepEqual(await rules(cluster), ["alarm"]);
-    await cluster.ctl("alarm", "disarm");
+    await cluster.paste((await cluster.json("doctor")).findings[0].command);
     cluster.members[1].kill("SIGSTOP");
     cluster.members[2].kill("SIGKILL");
     await eventually(async () => assert.deepEqual(await rules(cluster), ["member-down", "member-down", "no-leader"]));
@@ -184,6 +184,7 @@ suite("commands", { concurrency: 3 }, () => {
     // With v2, the member clears the alarm by itself.
     const found = (await rules(cluster)).filter((rule) => rule !== "alarm");
     assert.deepEqual(found, ["browsers", "certificate", "open-v2", "quota", "slow-watchers"]);
+    for (const { command } of (await cluster.json("doctor")).findings) if (command) await cluster.paste(command);
     const { watchers: [row], prefixes } = await cluster.json("top", "--by-client=127.0.0.9");
     assert.deepEqual([row.client, row.stalled, prefixes[0].name.text, prefixes[0].errors], ["127.0.0.9", 1, "large/", 1]);
   });

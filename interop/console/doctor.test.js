@@ -48,6 +48,7 @@ const finds = (cluster, ...patterns) => eventually(async () => {
   patterns.forEach((pattern) => assert.match(text, pattern));
 });
 const lacks = (cluster, pattern) => eventually(async () => assert.doesNotMatch(await report(cluster), pattern));
+const follow = async (cluster, name) => cluster.paste((await cluster.json("doctor")).findings.find(({ rule }) => rule === name).command);
 
 const idOf = async (cluster, member) => /server_id="(\w+)"/.exec((await request(`${cluster.urls[member]}/metrics`)).text)[1];
 const lead = (cluster, member) => eventually(async () => cluster.ctl("move-leader", await idOf(cluster, member), `--endpoints=${cluster.urls}`));
@@ -148,6 +149,7 @@ suite("doctor", { concurrency: 4 }, () => {
     network.delayMs = 0;
     await eventually(async () => cluster.ctl("member", "remove", await idOf(cluster, 2)));
     await finds(cluster, /even-voters warning/);
+    assert.match(await eventually(() => follow(cluster, "even-voters")), /started, m1/);
   });
 
   test("a member that is short of memory", async (t) => {
@@ -216,9 +218,12 @@ suite("doctor", { concurrency: 4 }, () => {
     const cluster = await used(t, [OURS], ["--value-compression=false", "--max-wals=1"]);
     await puts(t, cluster.urls[0], "--clients=4", "--total=3000", "--value-bytes=100000");
     await finds(cluster, /history warning/);
+    assert.match(await follow(cluster, "history"), /bench/);
     const { header } = await (await cluster.client()).put("last", "");
     await cluster.ctl("compact", "--physical", "--command-timeout=1m", header.revision);
     await finds(cluster, /free-space warning m1/);
+    await follow(cluster, "free-space");
+    await lacks(cluster, /free-space/);
   });
 
   test("a listener on all addresses once authentication is off, and the alarm CORRUPT", async (t) => {
@@ -229,5 +234,6 @@ suite("doctor", { concurrency: 4 }, () => {
     cluster.login = [];
     await request("http://127.0.0.1:2379/v3/maintenance/alarm", '{"action":"ACTIVATE","memberID":1,"alarm":"CORRUPT"}');
     await finds(cluster, /open-access warning m1/, /alarm critical : The alarm CORRUPT/, /Not checked on m1: disk, .*metrics cannot be read/);
+    assert.ok((await follow(cluster, "alarm")).includes(cluster.urls[0]));
   });
 });

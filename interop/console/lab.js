@@ -8,6 +8,7 @@ import { mkdtempSync } from "node:fs";
 import http from "node:http";
 import net from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
 
 export const [ETCD, OURS] = [`${process.argv[2]}/etcd`, process.argv[3]];
 export const base64 = (data) => Buffer.from(data).toString("base64");
@@ -83,6 +84,13 @@ export class Cluster {
     const { code, out, err } = await this.run(...words);
     assert.equal(code, 0, `${words}: ${out}${err}`);
     return out;
+  }
+
+  /** Runs a command that the product has printed, in a shell. The password is the only thing that a user has to add. */
+  async paste(command) {
+    assert.match(command, /^quorate ctl .*--endpoints=/);
+    const env = this.login.length ? { ETCDCTL_PASSWORD: "planted-password" } : {};
+    return (await promisify(execFile)("/bin/sh", ["-c", `quorate() { "$0" "$@"; }; ${command}`, OURS], { env })).stdout;
   }
 
   async json(...words) {

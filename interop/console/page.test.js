@@ -67,7 +67,7 @@ test("one click finds the deletion, and a second the command that undoes it", as
   await click("deleted 500 keys");
   await isAccessible();
   const command = await page.locator(".command code").first().innerText();
-  assert.match(await cluster.ctl(...command.split(" ").slice(2)), /would create 500 keys/);
+  assert.match(await cluster.paste(command), /would create 500 keys.*--apply/s);
 });
 
 test("the keyboard leads to an object of Kubernetes, and its difference is shown", async () => {

@@ -8,7 +8,7 @@ import { figure, table } from "./table.js";
 import { badge, bar, card, command, heading, icon, loaded, notes } from "./widgets.js";
 
 /** Commands whose report is a screen. @type {Params} */
-const SCREENS = { "quorate ctl du": "space", "quorate ctl top": "load" };
+const SCREENS = { du: "space", top: "load" };
 
 export const useCluster = () => use("cluster", {}, { everyMs: LIVE_MS });
 
@@ -37,13 +37,14 @@ function summary(health) {
     "Revision": health.revision ?? "–",
   };
   return h(`div.card.summary.${tone(health)}`, {}, icon(tone(health)),
-    h("div", {}, h("h2", { "aria-live": "polite" }, health.summary), h("p", {}, health.cluster && `Cluster ${health.cluster}`, !health.findings.length && " · no findings")),
+    h("div", {}, h("h2", { "aria-live": "polite" }, health.summary), h("p", {}, health.cluster && `Cluster ${health.cluster}`, !health.findings.length && " · no findings"),
+      h("p", {}, health.backup.summary)),
     h("dl", {}, Object.entries(facts).map(([label, value]) => h("div", {}, h("dt", {}, label), h("dd", {}, h("b", {}, value))))));
 }
 
 /** @param {Finding} found */
 function finding({ severity, members, text, remedy, command: line }) {
-  const screen = SCREENS[line ?? ""];
+  const screen = SCREENS[line?.split(" ")[2] ?? ""];
   return h("li", {}, badge(severity, severity),
     h("div", {}, h("b", {}, members.length > 0 && `${members.join(", ")}: `, text), h("p", {}, remedy), !screen && command(line)),
     screen && h("a.button", { href: link(screen) }, `Show the ${screen}`));

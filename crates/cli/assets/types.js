@@ -11,7 +11,8 @@
  *   fsyncP99Ms: Figure, commitP99Ms: Figure, roundTripMs: Figure, usedBytes: Figure, quotaBytes: Figure, memoryBytes: Figure, keys: Figure,
  *   conditions: string[], periodSeconds: Figure, memoryUsedBytes: Figure, memoryLimitBytes: Figure, leaderPriority: Figure}} Member
  * @typedef {{rule: string, severity: string, members: string[], text: string, remedy: string, command: ?string}} Finding
- * @typedef {{summary: string, cluster: ?string, revision: ?string, members: Member[], findings: Finding[], notes: string[]}} Health
+ * @typedef {{summary: string, cluster: ?string, revision: ?string, members: Member[], backup: {summary: string},
+ *   findings: Finding[], notes: string[]}} Health
  * @typedef {{timesMs: number[]} & Record<"requestsPerSecond" | "fsyncP99Ms" | "commitP99Ms" | "usedBytes", Figure[][]>} Charts
  *
  * @typedef {{name: Name, kind: "prefix" | "key" | "longKey" | "other", keys: number, liveBytes: number, oldRevisions: number, oldBytes: number,

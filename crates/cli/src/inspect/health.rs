@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use serde::Serialize;
 
+use super::backup::Backup;
 use super::cluster::{Cluster, Member, Reading, Survey};
 use super::metrics::{self, Quantile};
 use super::name::{Revision, escaped};
@@ -21,6 +22,7 @@ pub(crate) struct Health {
     pub(crate) cluster: Option<String>,
     pub(crate) revision: Option<Revision>,
     pub(crate) members: Vec<MemberHealth>,
+    pub(crate) backup: Backup,
     pub(crate) findings: Vec<Finding>,
     /// What could not be checked.
     pub(crate) notes: Vec<String>,
@@ -139,6 +141,7 @@ impl<'a> Moment<'a> {
                 .map(|header| format!("{:x}", header.cluster_id)),
             revision: up.map(|reading| Revision(reading.revision())).max(),
             members: self.now.members.iter().map(|member| self.member(member)).collect(),
+            backup: Backup::of(self),
             findings: rules::findings(self),
             notes: rules::notes(self),
         }

@@ -33,6 +33,9 @@ names! { SUMMED:
     DESCRIPTORS_MAX = "process_max_fds",
     LIVE_BYTES = "quorate_store_live_bytes",
     BACKUP = "quorate_backup_confirmed_timestamp_seconds",
+    BACKUP_OLDEST = "quorate_backup_oldest_timestamp_seconds",
+    BACKUP_FAILING = "quorate_backup_uploads_failing",
+    BACKUP_SKEW = "quorate_backup_clock_skew_seconds",
     MEMORY_USED = "quorate_memory_used_bytes",
     MEMORY_LIMIT = "quorate_memory_limit_bytes",
     MEMORY_PRESSURE = "quorate_memory_pressure",
@@ -54,6 +57,7 @@ names! { LABELED:
     HEALTH = "quorate_member_health",
     SHEDDING = "quorate_member_shedding",
     HANDOVER_AGE = "quorate_leader_last_handover_age_seconds",
+    BACKUP_PROBLEMS = "quorate_backup_problems",
     REPAIRS = "quorate_repair_timestamp_seconds",
 }
 

@@ -5,6 +5,7 @@
 
 #![expect(clippy::cast_precision_loss, reason = "figures for people")]
 
+mod backup;
 pub(crate) mod calls;
 pub(crate) mod cluster;
 pub(crate) mod health;

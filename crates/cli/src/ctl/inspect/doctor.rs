@@ -57,7 +57,8 @@ fn text(health: &Health) -> String {
         .reduce(f64::max)
         .map(|seconds| format!("Rates and latencies are those of the last {seconds:.0} s."));
     let table = columns(headings, health.members.iter().map(row)) + &period.unwrap_or_default();
-    let mut parts = vec![format!("{}.", health.summary), table];
+    let mut parts =
+        vec![format!("{}.", health.summary), table, format!("{}.", health.backup.summary)];
     parts.extend(health.findings.iter().map(finding));
     parts.extend(health.findings.is_empty().then(|| "No findings.".to_owned()));
     parts.push(health.notes.join("\n"));

@@ -1,4 +1,4 @@
-//! Rules about the stored data: its size, its integrity and its backup.
+//! Rules about the stored data: its size and its integrity.
 
 use super::{Case, Finding, warning};
 use crate::inspect::health::is_quorate;
@@ -10,7 +10,6 @@ const QUOTA_WARNING: f64 = 0.8;
 const QUOTA_CRITICAL: f64 = 0.95;
 /// Below this size, space is not worth an operator's time.
 const LARGE_BYTES: f64 = 256e6;
-const BACKUP_AGE_SECONDS_MAX: f64 = 300.0;
 const REPAIR_AGE_SECONDS_MAX: f64 = 7.0 * 86_400.0;
 
 pub(super) fn no_space(case: &Case<'_>) -> Option<Finding> {
@@ -82,7 +81,7 @@ pub(super) fn free_space(Case { reading, .. }: &Case<'_>) -> Option<Finding> {
     );
     let command = Name::of(reading.endpoint.as_bytes())
         .argument()
-        .map(|endpoint| format!("quorate ctl defrag --command-timeout 10m --endpoints={endpoint}"));
+        .map(|endpoint| crate::offer::ctl_at("defrag --command-timeout 10m", &endpoint));
     (file > factor * used && file - used > LARGE_BYTES).then_some(Finding { command, ..found })
 }
 
@@ -125,22 +124,4 @@ fn failures(case: &Case<'_>, counter: &'static str) -> Option<String> {
     let all = case.reading.metrics.get(counter).filter(|all| *all > 0.0)?;
     let recent = case.growth(counter).map(|recent| format!(", {recent} {}", case.period()));
     Some(format!("{all} since its start{}", recent.unwrap_or_default()))
-}
-
-/// One member with a current backup is enough.
-pub(super) fn backup(Case { moment, .. }: &Case<'_>) -> Option<Finding> {
-    let ages = moment.now.up().filter_map(|(_, reading)| {
-        let (now, interval) = reading
-            .info
-            .as_ref()
-            .map_or((moment.now.time_ms, 0), |info| (info.time_ms, info.backup_interval_ms));
-        let since =
-            reading.metrics.get(metrics::BACKUP)?.max(reading.metrics.get(metrics::STARTED)?);
-        Some((now as f64 / 1000.0 - since, interval as f64 / 1000.0))
-    });
-    let (age, interval) = ages.min_by(|one, other| one.0.total_cmp(&other.0))?;
-    let remedy = "Look for \"the backup fails\" in a member's log, which has the store's answer. After a start, the first snapshot may still be on its way.";
-    (age > BACKUP_AGE_SECONDS_MAX.max(2.0 * interval)).then(|| {
-        warning("backup", format!("The backup lacks the last {:.0} minutes", age / 60.0), remedy)
-    })
 }

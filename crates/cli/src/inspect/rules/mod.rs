@@ -1,6 +1,7 @@
 //! The rules of `doctor`, one function each. A rule says what is wrong and what to do. One that lacks its data finds nothing,
 //! and [`notes`] names it.
 
+mod backup;
 mod data;
 mod quorum;
 mod resources;
@@ -56,6 +57,8 @@ const MEMBER_RULES: &[Rule] = &[
     data::repaired,
     data::quota,
     data::free_space,
+    backup::failing,
+    backup::clock,
     speed::no_progress,
     speed::fsync,
     speed::commit,
@@ -78,7 +81,8 @@ const CLUSTER_RULES: &[Rule] = &[
     quorum::even_voters,
     data::history,
     quorum::leader_changes,
-    data::backup,
+    backup::stale,
+    backup::window,
 ];
 
 /// Returns the critical findings first. Members with the same finding share it.
@@ -154,7 +158,7 @@ impl Finding {
     }
 
     fn command(self, arguments: &str) -> Self {
-        Self { command: Some(format!("quorate ctl {arguments}")), ..self }
+        Self { command: Some(crate::offer::ctl(arguments, &[])), ..self }
     }
 
     fn detail(self, detail: String) -> Self {
