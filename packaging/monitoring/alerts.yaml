@@ -136,7 +136,8 @@ groups:
 
       - alert: QuorateBackupStale
         # A member reports 0 from its start until its first snapshot is uploaded. The next rule covers that.
-        expr: time() - max by (job) (quorate_backup_confirmed_timestamp_seconds > 0) > 300
+        # A member whose clock is ahead must not hide the others.
+        expr: time() - max by (job) (quorate_backup_confirmed_timestamp_seconds > 0 < time() + 60) > 300
         for: 1m
         labels:
           severity: critical
@@ -153,6 +154,45 @@ groups:
         annotations:
           summary: "No member of {{ $labels.job }} has uploaded a snapshot since its start"
           description: New writes cannot be restored. Check the URL, the credentials and the CAs of the store.
+
+      - alert: QuorateBackupUploadsFail
+        # Also right after a restart with wrong credentials, when no member has a confirmed time.
+        expr: min by (job) (last_over_time(quorate_backup_uploads_failing[2m])) == 1
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No member of {{ $labels.job }} can upload to the backup"
+          description: New writes cannot be restored. The members' logs have the store's answer.
+
+      - alert: QuorateBackupProblem
+        # A member lists again 5 minutes after a new finding.
+        expr: max by (job, kind) (quorate_backup_problems) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backup of {{ $labels.job }} has a problem: {{ $labels.kind }}"
+          description: Run quorate utl backup verify for the details.
+
+      - alert: QuorateBackupNotChecked
+        # A member repeats a listing that has failed every 5 minutes.
+        expr: increase(quorate_backup_failures_total{operation="list"}[15m]) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot list the backup"
+          description: It neither deletes expired files nor notices gaps and lost files.
+
+      - alert: QuorateBackupClockSkew
+        expr: quorate_backup_clock_skew_seconds != 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clocks of {{ $labels.instance }} and of the backup store differ"
+          description: Restores by time refuse this member's chain. Synchronize both clocks.
 
       - alert: QuorateBackupSnapshotOld
         # 48 hours: twice the default of --backup-snapshot-interval.

@@ -262,6 +262,41 @@ tests:
         eval_time: 90m
         exp_samples: []
 
+  - name: uploads fail after a restart; a clock that is ahead hides nothing; a gap; listings fail
+    interval: 1m
+    input_series:
+      - series: quorate_backup_uploads_failing{job="quorate", instance="a"}
+        values: 0 0 stale 1x40
+      - series: quorate_backup_uploads_failing{job="quorate-other", instance="b"}
+        values: 1x40
+      - series: quorate_backup_uploads_failing{job="quorate-other", instance="c"}
+        values: 0x40
+      - series: quorate_backup_confirmed_timestamp_seconds{job="quorate-other", instance="b"}
+        values: 86400x40
+      - series: quorate_backup_confirmed_timestamp_seconds{job="quorate-other", instance="c"}
+        values: 60x40
+      - series: quorate_backup_clock_skew_seconds{job="quorate-other", instance="b"}
+        values: 86400x40
+      - series: quorate_backup_problems{job="quorate", instance="a", kind="gap"}
+        values: 1x40
+      - series: quorate_backup_problems{job="quorate", instance="a", kind="damage"}
+        values: 0x30 1x10
+      - series: quorate_backup_failures_total{job="quorate", instance="a", operation="list"}
+        values: 0+0.2x40
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="QuorateBackupUploadsFail", job="quorate"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="QuorateBackupUploadsFail"}', value: 1}
+          - {labels: '{alertname="QuorateBackupStale"}', value: 1}
+          - {labels: '{alertname="QuorateBackupClockSkew"}', value: 1}
+          - {labels: '{alertname="QuorateBackupProblem"}', value: 1}
+          - {labels: '{alertname="QuorateBackupNotChecked"}', value: 1}
+
   - name: a member stalls and exits
     interval: 1m
     input_series:

@@ -94,11 +94,13 @@ backup:
   restore: ""
   # How long a member may take to start. It serves no probes while it restores.
   startupSeconds: 3600
-  # With `url`, the CronJob RELEASE-verify reads the whole backup, and fails on damage.
+  # With `url`, the CronJob RELEASE-verify reads the whole backup, and fails if it is damaged, stale or incomplete.
   verify:
     enabled: true
     schedule: "17 3 * * *"
     timeoutSeconds: 43200
+    # Such as --max-gap=5m: each crash of a single member leaves a gap.
+    extraArgs: []
     # It also needs about 100 bytes of ephemeral storage per record.
     resources:
       requests:

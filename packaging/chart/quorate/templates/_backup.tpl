@@ -1,7 +1,7 @@
 {{/* The values of `backup`, as YAML. Repeats the defaults: with --reuse-values, a release of an older chart gets none from values.yaml. */}}
 {{- define "quorate.backup" -}}
 {{- $resources := dict "requests" (dict "cpu" "100m" "memory" "256Mi") }}
-{{- $verify := dict "enabled" true "schedule" "17 3 * * *" "timeoutSeconds" 43200 "resources" $resources "podAnnotations" dict }}
+{{- $verify := dict "enabled" true "schedule" "17 3 * * *" "timeoutSeconds" 43200 "resources" $resources "podAnnotations" dict "extraArgs" list }}
 {{- $defaults := dict "startupSeconds" 3600 "podLabels" dict "verify" $verify }}
 {{- range list "url" "interval" "snapshotInterval" "retention" "credentialsSecretName" "serviceAccountName" "keySecretName" "caConfigMapName" "claimName" "restore" }}
   {{- $_ := set $defaults . "" }}

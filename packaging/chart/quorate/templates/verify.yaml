@@ -61,6 +61,9 @@ spec:
                 {{- if $backup.keySecretName }}
                 - --backup-key-file=/etc/quorate/backup-key/keys
                 {{- end }}
+                {{- range $backup.verify.extraArgs }}
+                - {{ quote . }}
+                {{- end }}
               env:
                 - name: TMPDIR
                   value: /tmp
