@@ -5,10 +5,13 @@ import contextlib
 import functools
 import itertools
 import json
+import re
+import shlex
+import subprocess
 import threading
 import time
 
-from lab import PROGRAMS, eventually, http, run
+from lab import OURS, PROGRAMS, eventually, http, run
 
 URL = "https://127.0.0.1:6443"
 CORE = "/api/v1/namespaces/default"
@@ -53,6 +56,11 @@ def start(lab, release, endpoints):
               "--service-account-issuer=https://localhost", "--service-account-key-file=accounts.key",
               "--service-account-signing-key-file=accounts.key")
     eventually("the API server is ready", lambda: api("GET", "/readyz")[0] == 200, 120)
+    start_controllers(lab, release)
+
+
+def start_controllers(lab, release):
+    binaries = PROGRAMS / f"kubernetes-server-{release}/bin"
     lab.start("controllers", binaries / "kube-controller-manager", "--kubeconfig=admin.conf", "--secure-port=0", "--leader-elect=false",
               "--kube-api-qps=200", "--kube-api-burst=400", "--service-account-private-key-file=accounts.key", "--flex-volume-plugin-dir=plugins")
     eventually("the controllers run", lambda: api("GET", f"{CORE}/serviceaccounts/default")[0] == 200, 120)
@@ -110,7 +118,53 @@ def control_plane(lab, release, has_proxy):
     assert names(WIDGETS) == {"first"}
 
 
-TESTS = {
+def undo(lab, release="1.34.3"):
+    """Follows the printed commands from the deletion of a namespace on."""
+    (lab.folder / "backup").mkdir()
+    url, shop = f"--backup-url={lab.folder}/backup", "/api/v1/namespaces/shop"
+    start(lab, release, lab.start_cluster(url, "--backup-interval=500ms"))
+    define_widgets()
+    change("POST", "/api/v1/namespaces", {"metadata": {"name": "shop"}})
+    deployments, widgets, labels = DEPLOYMENTS.replace("default", "shop"), WIDGETS.replace("default", "shop"), {"app": "web"}
+    template = {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "web", "image": "none"}]}}
+    change("POST", deployments, {"metadata": {"name": "web"}, "spec": {"replicas": 100, "selector": {"matchLabels": labels}, "template": template}})
+    change("POST", widgets, {"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "first"}})
+    owner = {"apiVersion": "example.com/v1", "kind": "Widget", "name": "first", "uid": api("GET", f"{widgets}/first")[1]["metadata"]["uid"]}
+    change("POST", f"{shop}/configmaps", {"metadata": {"name": "owned", "ownerReferences": [owner]}})
+    change("POST", f"{shop}/services", {"metadata": {"name": "web"}, "spec": {"selector": labels, "ports": [{"port": 80}]}})
+    change("POST", f"{CORE}/configmaps", {"metadata": {"name": "deleted-on-purpose"}})
+    eventually("the pods exist", lambda: len(names(f"{shop}/pods")) == 100, 90)
+
+    def objects():
+        paths = [deployments, widgets, *(f"{shop}/{kind}" for kind in ["pods", "configmaps", "services", "serviceaccounts"])]
+        return {item["metadata"]["uid"] for path in paths for item in api("GET", path)[1]["items"]}
+
+    before = objects()
+    change("DELETE", shop)
+    change("DELETE", f"{CORE}/configmaps/deleted-on-purpose")
+    eventually("the namespace is gone", lambda: api("GET", shop)[0] == 404, 90)
+    log = [OURS, "utl", "backup", "log", lab.folder / "backup", "/registry/namespaces/shop", "--min-deleted=1", "-w", "json"]
+    revision = json.loads(eventually("the backup has it", lambda: run(*log)))["revision"]
+    command = [OURS, "ctl", f"--endpoints={lab.cluster.clients[0]}", "revert", "/registry/", "--prefix", "--kubernetes-namespace=shop", url, f"--to-revision={revision - 1}"]
+    while "--apply" not in command:
+        assert subprocess.run([*command, "--apply"], capture_output=True).returncode == 1 and api("GET", shop)[0] == 404
+        dry_run = run(*command)
+        command = [OURS, *shlex.split(re.search("quorate (ctl .*)", dry_run)[1])]
+    assert "Stop kube-controller-manager" in dry_run
+    lab.programs["controllers"].kill()
+    lab.programs["controllers"].wait()
+    assert "Start kube-controller-manager" in run(*command)
+    start_controllers(lab, release)
+    # Once the garbage collector has deleted an orphan, it has seen all objects.
+    change("POST", f"{shop}/configmaps", {"metadata": {"name": "orphan", "ownerReferences": [{**owner, "uid": "none"}]}})
+    eventually("the garbage collector runs", lambda: "orphan" not in names(f"{shop}/configmaps"), 120)
+    time.sleep(10)
+    assert objects() == before and api("GET", shop)[1]["status"]["phase"] == "Active"
+    assert "deleted-on-purpose" not in names(f"{CORE}/configmaps")
+    print(f"  {len(before)} objects have come back and stayed")
+
+
+TESTS = {"kubernetes-undo": undo} | {
     f"kubernetes-{release}{'-proxy' if has_proxy else ''}": functools.partial(control_plane, release=release, has_proxy=has_proxy)
     for release in ["1.22.4", "1.34.3"]
     for has_proxy in [False, True]
