@@ -117,6 +117,8 @@ def test_another_member_s_chain_replaces_a_damaged_one():
     expected = content(cluster)
     for member in (0, 1):
         settle(cluster, member)
+    # An entry that only the damaged chain has could be a change of a user, so `latest` would be refused.
+    eventually("both end at one index", lambda: len({max(path.glob("changes/*-last")).name.split("-")[3] for path in (WORK / "store").iterdir()}) == 1)
     cluster.stop("kill")
     chain = backup("list", url)["latest"].partition("@")[0]
     damaged = max((WORK / "store" / chain / "changes").iterdir(), key=lambda path: path.stat().st_size)

@@ -182,7 +182,7 @@ fn group(chains: &[Chain]) -> Groups<'_> {
 }
 
 /// A member that is alone after ordinary removals cannot be told from one that was forced. Its history and the parent are
-/// one, as long as the parent has no later state.
+/// one, as long as the parent has no later state, and has not gone on writing.
 fn join_survivors(groups: &mut Groups<'_>) {
     let ids: Vec<HistoryId> = groups.keys().copied().collect();
     for id in ids {
@@ -193,10 +193,13 @@ fn join_survivors(groups: &mut Groups<'_>) {
             continue;
         };
         let shared = Position { revision, index: child.shared_index() };
-        if groups
-            .get(&history)
-            .is_some_and(|parent| parent.chains.iter().all(|chain| chain.ends_by(shared)))
-        {
+        let has_ended = |chain: &&Chain| {
+            let is_replaced = child.replaces().any(|(random, batches)| {
+                random == chain.name.random && batches >= chain.batch_count()
+            });
+            chain.files.is_empty() || is_replaced && chain.ends_by(shared)
+        };
+        if groups.get(&history).is_some_and(|parent| parent.chains.iter().all(has_ended)) {
             let parent = groups.remove(&history).unwrap_or_default();
             groups.entry(id).or_default().chains.extend(parent.chains);
         }

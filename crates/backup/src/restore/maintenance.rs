@@ -18,7 +18,8 @@ impl Backup {
         let left = self.store.list(LISTING_BYTES_MAX).await?;
         // By a chain, because deletions can renumber the histories of format 1.
         let was_current = |name| self.catalog.chains_of(head.id).any(|chain| chain.name == name);
-        let current = left.chains().find(|chain| was_current(chain.name));
+        let current =
+            left.chains().filter(|chain| was_current(chain.name)).max_by_key(|chain| chain.end());
         match current {
             Some(chain) => self.replace_others(&left, chain.history).await,
             None => Ok(()),
@@ -48,7 +49,7 @@ impl Backup {
         self.check_has(Scope::History(history))?;
         self.replace_others(&self.catalog, history).await?;
         let replaces_it = |note: &&Note| matches!(note, Note::Replaces { chain, .. } if self.catalog.chains_of(history).any(|own| own.name.random == *chain));
-        for chain in &self.catalog.chains {
+        for chain in self.catalog.chains.iter().filter(|chain| chain.history != history) {
             let notes = chain.notes.iter().map(|(note, _)| note).filter(replaces_it);
             self.store.delete(notes.map(|note| chain.name.path(note)), &mut |_| ()).await?;
         }
