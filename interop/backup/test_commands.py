@@ -86,6 +86,15 @@ def test_a_learner_backs_up_real_etcds():
     assert restored.hashes() == cluster.hashes()
 
 
+def test_a_restore_of_many_large_files_has_every_value():
+    url = directory()
+    cluster = backed_up(url)
+    for step in [1, 3]:
+        put_all(cluster, map(str, range(0, 400, step)), 100_000, per_request=10)
+    settle(cluster)
+    assert content(in_etcd(url)) == content(cluster)
+
+
 def test_a_time_restores_users_and_nodes_of_v2():
     url = directory()
     cluster = backed_up(url, "--enable-v2")

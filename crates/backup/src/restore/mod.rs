@@ -293,11 +293,7 @@ impl Rebuilt {
     }
 
     /// Writes an etcd snapshot to the new file `path`, and syncs it. Returns its SHA-256 in hexadecimal.
-    pub fn write_snapshot(
-        &self,
-        path: &Path,
-        progress: &mut Progress<'_>,
-    ) -> Result<String, Error> {
+    pub fn write_snapshot(self, path: &Path, progress: &mut Progress<'_>) -> Result<String, Error> {
         let file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path);
         let file = file.map_err(Error::local(path))?;
         let digest = self.state.write(&file, path, progress)?;

@@ -10,11 +10,13 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Seek as _, Write};
 use std::path::Path;
 
 use machine::Revision;
+use rustix::fs::{FallocateFlags, fallocate};
 use tempfile::SpooledTempFile;
 
 use crate::format::operation::Record;
 
 const PARTITIONS: u8 = 64;
+const FREED_BYTES: u64 = 16 << 20;
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// Takes records in the order of their revisions.
@@ -35,6 +37,8 @@ pub(super) struct Newest {
     headers: File,
     records: File,
     is_kept: Vec<u64>,
+    /// Whether the records are read for the last time, and so are freed behind the reader.
+    pub(super) is_draining: bool,
     count: u64,
 }
 
@@ -91,7 +95,7 @@ impl Spool {
             }
         }
         let (headers, records) = (self.headers.into_inner()?, self.records.into_inner()?);
-        Ok(Newest { headers, records, is_kept, count: self.count })
+        Ok(Newest { headers, records, is_kept, is_draining: false, count: self.count })
     }
 }
 
@@ -117,12 +121,23 @@ impl Newest {
 
     /// Reads the newest records, like [`Self::headers`].
     pub(super) fn records(&self) -> io::Result<impl Iterator<Item = io::Result<Record>> + '_> {
-        let mut records = from_start(&self.records)?;
+        let (mut records, mut position, mut freed) = (from_start(&self.records)?, 0, 0);
         Ok(self.headers()?.map(move |header| {
             let Header { revision, is_tombstone, length, skipped } = header?;
             let mut bytes = vec![0; length];
             records.seek_relative(skipped)?;
             records.read_exact(&mut bytes)?;
+            position += skipped.cast_unsigned() + length as u64;
+            // The kernel then need not write these pages, and reuses them for the output. Not every file system can do it.
+            if self.is_draining && position - freed >= FREED_BYTES {
+                _ = fallocate(
+                    &self.records,
+                    FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
+                    freed,
+                    FREED_BYTES,
+                );
+                freed += FREED_BYTES;
+            }
             Ok(Record { revision, is_tombstone, bytes: bytes.into() })
         }))
     }

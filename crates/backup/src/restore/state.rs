@@ -150,11 +150,12 @@ impl State {
 
     /// Writes a database file with its SHA-256 to `out`, which is at `path`, and returns the SHA-256.
     pub(super) fn write(
-        &self,
+        mut self,
         out: &fs::File,
         path: &Path,
         progress: &mut Progress<'_>,
     ) -> Result<Digest, Error> {
+        self.newest.is_draining = true;
         let mut image = Writer::new(self.plan()?.finish(), |name: &[u8]| self.pairs(name));
         let (mut written, mut digest, mut is_complete) = (0, Context::new(&SHA256), false);
         output::write(out, path, |piece| {

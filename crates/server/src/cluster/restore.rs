@@ -113,10 +113,11 @@ pub(crate) fn restore(
     let path = scratch.join("snapshot.db");
     let mut prepare = || -> Result<_, Error> {
         let rebuilt = block_on(backup.rebuild(target, &|_| true, &scratch, &mut progress))??;
+        let (chain, revision, confirmed) = (rebuilt.chain, rebuilt.revision(), rebuilt.confirmed);
         let sha256 = rebuilt.write_snapshot(&path, &mut progress)?;
         cluster.cluster_token = format!("{}-{sha256}", cluster.cluster_token);
-        let bump = choose_bump((config, connector), stores, &mut cluster, rebuilt.revision())?;
-        Ok((rebuilt.chain, rebuilt.revision(), rebuilt.confirmed, bump))
+        let bump = choose_bump((config, connector), stores, &mut cluster, revision)?;
+        Ok((chain, revision, confirmed, bump))
     };
     // The first error is the one to report.
     let (chain, revision, confirmed, revision_bump) =

@@ -236,7 +236,7 @@ impl World {
         // As in etcd, the bump counts from the last record, and revision 1 has none.
         state.revision += bump - i64::from(state.revision == 1);
         self.check_bump(state.revision);
-        let mut origin = self.origin(Some(image(&rebuilt, bump)), state);
+        let mut origin = self.origin(Some(image(rebuilt, bump)), state);
         if self.below(3) == 0 {
             // etcd's tools restore a cluster with its old ids.
             let old = self.clusters[former].origin.clone();
@@ -334,7 +334,7 @@ impl World {
 }
 
 /// Returns a disk with what `snapshot restore --bump-revision` makes of `rebuilt`.
-fn image(rebuilt: &Rebuilt, bump: i64) -> MemDisk {
+fn image(rebuilt: Rebuilt, bump: i64) -> MemDisk {
     let (directory, disk) = (tempfile::tempdir().unwrap(), MemDisk::new());
     let path = directory.path().join("snapshot");
     rebuilt.write_snapshot(&path, &mut |_, _, _| ()).unwrap();

@@ -58,6 +58,8 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
             histories.len()
         ))?;
     }
+    let (chain, history, confirmed, revision) =
+        (rebuilt.chain, rebuilt.history, rebuilt.confirmed, rebuilt.revision());
     // If it cannot be removed, it cannot be created either, and that is reported.
     let remove_partial = || drop(fs::remove_file(&partial));
     remove_partial();
@@ -65,17 +67,16 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         rebuilt.write_snapshot(&partial, &mut steps()).inspect_err(|_error| remove_partial())?;
     let renamed = fs::rename(&partial, output).and_then(|()| fs::File::open(directory)?.sync_all());
     renamed.map_err(|error| Failure::new(ERROR, system_text("rename", &partial, &error)))?;
-    let (revision, bytes) = (rebuilt.revision(), output.metadata()?.len());
-    let (chain, confirmed) = (rebuilt.chain.to_string(), rebuilt.confirmed.to_string());
+    let bytes = output.metadata()?.len();
     if is_json {
-        let result = json!({ "output": name, "bytes": bytes, "sha256": sha256, "revision": revision, "confirmed": confirmed, "chain": chain, "history": rebuilt.history.to_string(), "bumpRevision": bump });
+        let result = json!({ "output": name, "bytes": bytes, "sha256": sha256, "revision": revision, "confirmed": confirmed.to_string(), "chain": chain.to_string(), "history": history.to_string(), "bumpRevision": bump });
         return print(&format!("{result}\n"));
     }
     let (tool, file) = (
         localized("etcdutl".to_owned()),
         shell_word(&if name.starts_with('-') { format!("./{name}") } else { name.to_owned() }),
     );
-    let complete = if rebuilt.confirmed.0 > 0 {
+    let complete = if confirmed.0 > 0 {
         format!("It has at least all writes before {confirmed}. ")
     } else {
         String::new()
