@@ -1,4 +1,4 @@
-//! One whole member, synchronous: events in, effects out (`docs/architecture.md`).
+//! One whole member, synchronous: events in, effects out (`docs/internals/architecture.md`).
 //!
 //! [`Node::start`] recovers a data directory or creates it. From then on [`Node::handle`] takes events, and
 //! [`Node::advance`] returns what is to be done. Nothing here awaits, reads a clock, draws a random number or does I/O,

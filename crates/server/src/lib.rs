@@ -1,4 +1,4 @@
-//! The server: etcd's flags, ports and protocols around one synchronous member (`docs/architecture.md`).
+//! The server: etcd's flags, ports and protocols around one synchronous member (`docs/internals/architecture.md`).
 //!
 //! Sockets, TLS, gRPC, HTTP, signals and threads are here. What an RPC means is in [`service`].
 

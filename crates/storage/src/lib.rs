@@ -1,5 +1,5 @@
 //! Files, not keys: the disk as a trait, the write-ahead log, raft's snapshot files, the backend engine, and etcd's
-//! database file. See `docs/architecture.md`.
+//! database file. See `docs/internals/architecture.md`.
 
 pub mod backend;
 pub mod bolt;

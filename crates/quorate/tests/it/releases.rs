@@ -1,7 +1,7 @@
 //! Data directories of earlier releases: today's server starts on each and reads from it what its own release did.
 //!
 //! Each is in `testdata/releases/`: the files of a member that was killed (`<commit>`) or stopped (`<commit>-stopped`), compressed, and
-//! `expected`, what that release answered before. `docs/releases.md` says how a release adds its own.
+//! `expected`, what that release answered before. `docs/internals/releases.md` says how a release adds its own.
 
 use std::fmt::Write as _;
 use std::io::{Read as _, Write as _};

@@ -1,4 +1,4 @@
-//! Which crate may depend on which (`docs/architecture.md`), by `cargo metadata` and `cargo tree`.
+//! Which crate may depend on which (`docs/internals/architecture.md`), by `cargo metadata` and `cargo tree`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! `tidy`: rules of the project that the compiler does not check (`docs/style.md`).
+//! `tidy`: rules of the project that the compiler does not check (`docs/internals/style.md`).
 //!
 //! Each rule returns its findings, one line each, with file and line. All of them also run as a test.
 

@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn files_are_found_by_their_path_or_its_end() {
-        let text = "// See `docs/glossary.md`, a/b.rs, and b.rs.";
+        let text = "// See `docs/internals/glossary.md`, a/b.rs, and b.rs.";
         assert_eq!(check_one("crates/a/b.rs", text), [""; 0]);
         assert_eq!(check_one("crates/a/b.rs", "// See docs/no-such-page.md.").len(), 1);
         assert_eq!(check_one("crates/a/b.rs", "// See `c/b.rs`.").len(), 1);

@@ -1,11 +1,11 @@
-//! Words that the project does not use, in comments, identifiers and prose. `docs/glossary.md` has the table.
+//! Words that the project does not use, in comments, identifiers and prose. `docs/internals/glossary.md` has the table.
 //!
 //! Strings are exempt, since they contain texts of etcd, and so are code spans in prose: the code that
 //! they quote is checked where it is.
 
 use super::{Text, lexer};
 
-const GLOSSARY: &str = "docs/glossary.md";
+const GLOSSARY: &str = "docs/internals/glossary.md";
 /// The heading of the table: words to avoid in the first column, what to say in the second.
 const HEADING: &str = "## Words to avoid";
 
