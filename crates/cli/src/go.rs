@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use rpc::go_values::{self, IntegerError};
 use server::config::GoDuration;
-use service::go_values::{self, IntegerError};
 
 /// Formats `bytes` in double quotes with escapes, like Go's `%q`.
 pub(crate) fn quote(bytes: &[u8]) -> String {

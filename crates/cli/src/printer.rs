@@ -13,11 +13,12 @@ use std::io::{self, Write};
 
 use serde_json::Value;
 
+pub use rpc::go_values::si_bytes;
+
 pub use auth::Auth;
 pub use endpoint::Health;
 pub use lease::{Revoked, TimeToLive};
 pub use member::{Downgraded, LeaderMoved, MemberAdded, MemberChanged};
-pub use service::go_values::si_bytes;
 pub(crate) use table::{table_of, table_with};
 
 /// An output format.

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rpc::Remote;
+use rpc::api::method::Method;
 use server::http::json::Shape;
 use server::system::connections::Connections;
-use service::Remote;
-use service::api::method::Method;
 
 use crate::http2::Scripted;
 use crate::input::Input;

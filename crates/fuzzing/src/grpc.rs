@@ -3,11 +3,12 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use service::api::method::{Kind, Method};
-use service::api::payload::Payload;
-use service::api::status::Status;
-use service::api::streams::{Disconnected, RequestStream, ResponseStream};
-use service::{Caller, Services};
+use rpc::Caller;
+use rpc::api::method::{Kind, Method};
+use rpc::api::payload::Payload;
+use rpc::api::status::Status;
+use rpc::api::streams::{Disconnected, RequestStream, ResponseStream};
+use service::Services;
 
 use crate::input::Input;
 use crate::world::World;
@@ -97,11 +98,7 @@ impl ResponseStream for Answers {
         while let Some(piece) = payload.next_piece().await.map_err(|_failed| Disconnected)? {
             len += piece.len();
         }
-        assert_eq!(
-            len,
-            expected + service::api::payload::FRAME_LEN,
-            "the announced length is kept"
-        );
+        assert_eq!(len, expected + rpc::api::payload::FRAME_LEN, "the announced length is kept");
         self.left = self.left.checked_sub(1).ok_or(Disconnected)?;
         Ok(())
     }

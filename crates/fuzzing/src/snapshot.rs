@@ -13,9 +13,9 @@ use http_body::Frame;
 use node::{Event, Identity, IncomingSnapshot, SnapshotFormat, Token};
 use prost::Message as _;
 use proto::raftpb;
+use rpc::budget::Budget;
 use server::peer::handshake::Refused;
 use server::peer::snapshot_receive::{Pieces, Settings};
-use service::budget::Budget;
 
 use crate::input::Input;
 use crate::world::Member;

@@ -4,12 +4,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rpc::Caller;
+use rpc::api::method::Method;
+use rpc::api::status::{Code, Status};
+use rpc::fair_queue::{Bounds, ClientName, Cost, FairQueue, THREAD_UNITS, Units};
+use rpc::pressure::{Level, Pressure};
 use server::system::memory;
-use service::Caller;
-use service::api::method::Method;
-use service::api::status::{Code, Status};
-use service::fair_queue::{Bounds, ClientName, Cost, FairQueue, THREAD_UNITS, Units};
-use service::pressure::{Level, Pressure};
 use tokio::task::{spawn_local, yield_now};
 
 use crate::upstream::Lane;

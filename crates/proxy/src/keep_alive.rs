@@ -7,12 +7,12 @@ use std::hash::{BuildHasher as _, RandomState};
 
 use bytes::{Bytes, BytesMut};
 use proto::etcdserverpb::LeaseKeepAliveRequest;
-use service::Caller;
-use service::api::method::Method;
-use service::api::payload::{Payload, framed};
-use service::api::status::Status;
-use service::api::streams::{RequestStream, ResponseStream};
-use service::api::{decode, errors};
+use rpc::Caller;
+use rpc::api::method::Method;
+use rpc::api::payload::{Payload, framed};
+use rpc::api::status::Status;
+use rpc::api::streams::{RequestStream, ResponseStream};
+use rpc::api::{decode, errors};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 

@@ -12,13 +12,13 @@ use proto::etcdserverpb::{
     LeaseRevokeRequest, Member, MemberListRequest, MemberListResponse, PutRequest, RangeRequest,
     RangeResponse,
 };
+use rpc::api::decode;
+use rpc::api::method::Method;
+use rpc::api::payload::Payload;
+use rpc::api::status::{Code, Status};
 use serde_json::{Value, json};
 use server::logging::List;
 use server::system::drain::Draining;
-use service::api::decode;
-use service::api::method::Method;
-use service::api::payload::Payload;
-use service::api::status::{Code, Status};
 use tokio::time::sleep;
 
 use crate::Config;

@@ -7,10 +7,10 @@
 use bytes::{Bytes, BytesMut};
 use machine::TXN_LEVELS_MAX;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use service::api::method::Method;
-use service::api::payload::{FRAME_LEN, field_len, put_field, put_frame};
-use service::api::status::Status;
-use service::api::{errors, malformed};
+use rpc::api::method::Method;
+use rpc::api::payload::{FRAME_LEN, field_len, put_field, put_frame};
+use rpc::api::status::Status;
+use rpc::api::{errors, malformed};
 
 /// Each level of a transaction is two messages, and the last has a key in a record in a response.
 const DEPTH_MAX: usize = 2 * TXN_LEVELS_MAX + 4;

@@ -7,9 +7,9 @@ use machine::lease;
 use node::{
     AutoCompaction, Bootstrap, FirstStart, Identity, InitialMember, RaftConfig, SnapshotConfig,
 };
+use rpc::budget::Budget;
+use rpc::fair_queue::{Bounds, THREAD_UNITS};
 use rustix::rand::{GetRandomFlags, getrandom};
-use service::budget::Budget;
-use service::fair_queue::{Bounds, THREAD_UNITS};
 use service::queues::{Queues, Sizes};
 use service::{AuthOptions, HistoryBound, Seed, SignedTokens, corruption};
 

@@ -6,7 +6,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use node::repair::{Joining, Repair, Start};
 use node::{Identity, Node, Now, Purpose, StartError, Started};
-use service::budget::Budget;
+use rpc::budget::Budget;
 use service::corruption;
 use storage::datadir::DataDir;
 use storage::{Disk, snap, wal};

@@ -18,8 +18,8 @@ use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider, Span};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
-use service::api::method::Method;
-use service::api::status::Code;
+use rpc::api::method::Method;
+use rpc::api::status::Code;
 
 use crate::config::Tracing;
 

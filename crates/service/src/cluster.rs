@@ -13,11 +13,12 @@ use proto::etcdserverpb::{
 };
 use proto::raftpb::{self, ConfChangeType};
 use proto::url::Url;
+use rpc::api::errors;
+use rpc::api::payload::Payload;
+use rpc::api::status::Status;
 
-use crate::api::errors;
-use crate::api::payload::Payload;
-use crate::api::status::Status;
 use crate::context::Context;
+use crate::into_status::IntoStatus;
 use crate::leader_request::ask_leader;
 use crate::runtime::MemberRequest;
 
@@ -151,8 +152,12 @@ pub(crate) async fn change(
     let id = context.node.request_id();
     let change = raftpb::ConfChange { id, r#type: kind.into(), node_id, context: member };
     let data = change.encode_to_vec().into();
-    let Outcome { result, .. } = context.node.propose_conf_change(id, data, promotes).await?;
-    result.map(|_reply| ()).map_err(Status::from)
+    let Outcome { result, .. } = context
+        .node
+        .propose_conf_change(id, data, promotes)
+        .await
+        .map_err(IntoStatus::into_status)?;
+    result.map(|_reply| ()).map_err(IntoStatus::into_status)
 }
 
 /// Refuses a further member if the quorum would not be up with it.

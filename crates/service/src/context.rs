@@ -11,23 +11,25 @@ use machine::{Fault, ReadError, Reader};
 use node::{Now, RequestIds, SharedStatus};
 use parking_lot::Mutex;
 use proto::etcdserverpb::ResponseHeader;
+use rpc::api::call::Client;
+use rpc::api::errors;
+use rpc::api::status::{Code, Status};
+use rpc::budget::{Budget, Reservation};
+use rpc::future::unless;
+use rpc::pressure::{Level, Pressure};
 use slab::Slab;
 
 use crate::admission::require_leader::StreamEnds;
-use crate::api::call::Client;
-use crate::api::errors;
-use crate::api::status::{Code, Status};
 use crate::auth;
-use crate::budget::{Budget, Reservation};
 use crate::hashes::Hashes;
 use crate::inspect::{self, Inspection};
+use crate::into_status::IntoStatus as _;
 use crate::kv::disk_gets::DiskGets;
 use crate::node_client::NodeClient;
 use crate::peer_activity::PeerActivity;
-use crate::pressure::{Level, Pressure};
 use crate::queues::{Queues, ThreadQueues};
 use crate::recipes::Removals;
-use crate::runtime::{Runtime, unless};
+use crate::runtime::Runtime;
 use crate::stats::{Stats, ThreadStats};
 use crate::watch::Watches;
 use crate::worker_pool::{LongWork, Workers};
@@ -248,7 +250,7 @@ impl Context {
     pub(crate) async fn read_index(&self) -> Result<(), Status> {
         self.node.read_index().await.map_err(|failure| {
             self.thread_stats().read_index_failed(failure);
-            failure.into()
+            failure.into_status()
         })
     }
 
@@ -274,7 +276,7 @@ impl Context {
     /// Turns the error of a read into a status. A fault is the member's, not the client's, and is logged and counted.
     pub(crate) fn check_read<T>(&self, result: Result<T, ReadError>) -> Result<T, Status> {
         result.map_err(|error| match error {
-            ReadError::Refused(refusal) => refusal.into(),
+            ReadError::Refused(refusal) => refusal.into_status(),
             ReadError::Fault(fault) => self.read_fault(&fault),
             ReadError::NoRoom => errors::NO_ANSWER_ROOM,
         })

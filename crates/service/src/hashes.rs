@@ -6,12 +6,12 @@
 use machine::{KeyValueHash, ReadError};
 use node::Now;
 use parking_lot::Mutex;
+use rpc::api::errors;
+use rpc::api::status::Status;
+use rpc::budget::Budget;
+use rpc::histogram::Histogram;
 
-use crate::api::errors;
-use crate::api::status::Status;
-use crate::budget::Budget;
 use crate::context::Context;
-use crate::histogram::Histogram;
 use crate::worker_pool::WorkerPool;
 
 /// Steps that a thread computes before other work has its turn. Each takes about a millisecond.

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use proto::health::health_check_response::ServingStatus;
 use proto::health::{HealthCheckRequest, HealthCheckResponse, HealthListResponse};
+use rpc::api::errors;
+use rpc::api::payload::Payload;
+use rpc::api::status::Status;
+use rpc::api::streams::ResponseStream;
+use rpc::future::unless;
 
-use crate::api::errors;
-use crate::api::payload::Payload;
-use crate::api::status::Status;
-use crate::api::streams::ResponseStream;
 use crate::context::Context;
-use crate::runtime::unless;
 
 /// Time between two looks at a status that may change.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);

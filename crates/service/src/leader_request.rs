@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use node::{Now, Shedding};
 use proto::url::Url;
+use rpc::api::errors;
+use rpc::api::status::Status;
+use rpc::fair_queue::Cost;
+use rpc::future::unless;
 
 use crate::admission::Permit;
-use crate::api::errors;
-use crate::api::status::Status;
 use crate::context::Context;
-use crate::fair_queue::Cost;
-use crate::runtime::{MemberError, MemberRequest, MemberResponse, unless};
+use crate::runtime::{MemberError, MemberRequest, MemberResponse};
 use crate::{cluster, lease, maintenance};
 
 /// Time between two attempts, as etcd has it.

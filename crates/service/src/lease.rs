@@ -7,23 +7,24 @@ use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesResponse,
     LeaseRevokeRequest, LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
+use rpc::api::payload::Payload;
+use rpc::api::status::Status;
+use rpc::api::streams::{Disconnected, RequestStream, ResponseStream};
+use rpc::api::{decode, errors};
+use rpc::fair_queue::Cost;
+use rpc::future::unless;
 
 use crate::admission::Permit;
 use crate::admission::access::ReadRight;
 use crate::admission::identity::author;
 use crate::admission::reserved::{self, RESERVED};
-use crate::api::decode;
-use crate::api::errors;
-use crate::api::payload::Payload;
-use crate::api::status::Status;
-use crate::api::streams::{Disconnected, RequestStream, ResponseStream};
 use crate::context::Context;
-use crate::fair_queue::Cost;
 use crate::inspect::count::{Measured, count};
 use crate::inspect::noted;
+use crate::into_status::IntoStatus;
 use crate::kv::encode;
 use crate::leader_request::ask_leader;
-use crate::runtime::{MemberRequest, MemberResponse, unless};
+use crate::runtime::{MemberRequest, MemberResponse};
 use crate::write::{check_space, log_request, propose};
 
 pub(crate) async fn grant(
@@ -88,7 +89,11 @@ pub(crate) async fn times(
     id: i64,
     keys: bool,
 ) -> Result<LeaseTimeToLiveResponse, Status> {
-    let answer = context.node.lease(LeaseRequestKind::TimeToLive { id, keys }).await?;
+    let answer = context
+        .node
+        .lease(LeaseRequestKind::TimeToLive { id, keys })
+        .await
+        .map_err(IntoStatus::into_status)?;
     let Answer::TimeToLive { ttl, granted_ttl, keys } = answer else {
         unreachable!("a time-to-live is answered by one, not {answer:?}")
     };
@@ -96,7 +101,8 @@ pub(crate) async fn times(
 }
 
 pub(crate) async fn leases(context: &Context, permit: &Permit<'_>) -> Result<Payload, Status> {
-    let answer = context.node.lease(LeaseRequestKind::Leases).await?;
+    let answer =
+        context.node.lease(LeaseRequestKind::Leases).await.map_err(IntoStatus::into_status)?;
     let Answer::Leases(ids) = answer else {
         unreachable!("a list of leases is answered by one, not {answer:?}")
     };
@@ -130,7 +136,8 @@ async fn check_keys(
 
 /// Returns the keys of a lease, as it is applied here.
 pub(crate) async fn keys(context: &Context, id: i64) -> Result<Vec<Bytes>, Status> {
-    let answer = context.node.lease(LeaseRequestKind::Keys { id }).await?;
+    let answer =
+        context.node.lease(LeaseRequestKind::Keys { id }).await.map_err(IntoStatus::into_status)?;
     let Answer::LeaseKeys(keys) = answer else {
         unreachable!("a list of keys is answered by one, not {answer:?}")
     };
@@ -207,7 +214,11 @@ async fn renew_at_leader(
 
 /// Renews a lease, if this member leads. Returns its time to live, 0 if there is no such lease, and the revision before.
 pub(crate) async fn renew(context: &Context, id: i64) -> Result<(i64, i64), Status> {
-    let answer = context.node.lease(LeaseRequestKind::KeepAlive { id }).await?;
+    let answer = context
+        .node
+        .lease(LeaseRequestKind::KeepAlive { id })
+        .await
+        .map_err(IntoStatus::into_status)?;
     let Answer::KeptAlive { ttl, revision } = answer else {
         unreachable!("a keep-alive is answered by one, not {answer:?}")
     };

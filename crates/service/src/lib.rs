@@ -4,10 +4,8 @@
 //! members, all through [`runtime::Runtime`], which the server implements on tokio. Each serving thread has one
 //! [`Services`]; an RPC is a function over its [`context`].
 
-pub mod budget;
 pub mod context;
-pub mod fair_queue;
-pub mod histogram;
+mod into_status;
 pub mod node_client;
 pub mod peer_activity;
 pub mod queues;
@@ -15,11 +13,9 @@ pub mod runtime;
 pub mod services;
 mod signal;
 pub mod stats;
-mod waiting;
 pub mod worker_pool;
 
 mod admission;
-pub mod api;
 mod auth;
 mod cluster;
 pub mod corruption;
@@ -30,7 +26,6 @@ mod kv;
 mod leader_request;
 mod lease;
 mod maintenance;
-pub mod pressure;
 mod recipes;
 mod records;
 mod repair;
@@ -41,17 +36,15 @@ mod write;
 
 #[cfg(feature = "planted-faults")]
 pub mod fault_injection;
-pub mod go_duration;
-pub mod go_values;
 pub mod redact;
 pub mod slow_log;
 
 pub use admission::reserved::RESERVED as V2_PREFIX;
-pub use api::call::{Caller, Client, Remote};
 pub use auth::v2::store::STATE as V2_AUTH_KEY;
 pub use auth::{Options as AuthOptions, Seed, SignedTokens};
 pub use context::{HistoryBound, MemberHandles, Options};
 pub use inspect::Inspection;
+pub use into_status::IntoStatus;
 pub use machine::ETCD_VERSION;
 pub use maintenance::storage_version;
 pub use services::{Services, ThreadRole};

@@ -10,19 +10,18 @@ use proto::etcdserverpb::{
     MoveLeaderResponse, StatusResponse, alarm_request, downgrade_request,
 };
 use proto::membershippb::DowngradeInfoSetRequest;
+use rpc::api::errors;
+use rpc::api::payload::Payload;
+use rpc::api::status::Status;
 
-use crate::ETCD_VERSION;
-use crate::admission::Permit;
 use crate::admission::access::administrator;
-use crate::admission::shedding;
-use crate::api::errors;
-use crate::api::payload::Payload;
-use crate::api::status::Status;
+use crate::admission::{Permit, shedding};
 use crate::context::Context;
+use crate::into_status::IntoStatus;
 use crate::kv::encode;
 use crate::runtime::HashReported;
-use crate::snapshot;
 use crate::write::{log_request, propose};
+use crate::{ETCD_VERSION, snapshot};
 
 /// How often a caller checks that waits for a physical compaction.
 const COMPACTION_POLL: Duration = Duration::from_millis(5);
@@ -83,7 +82,7 @@ pub(crate) async fn defragment(context: &Context) -> Result<Payload, Status> {
     };
     let took = context.since(started);
     context.stats.defragment.observe(took);
-    done?;
+    done.map_err(IntoStatus::into_status)?;
     tracing::info!(?took, "finished defragment");
     // etcd answers without a header.
     Ok(Payload::of(&DefragmentResponse::default()))
@@ -142,7 +141,7 @@ pub(crate) async fn move_leader(
     if !is_voter {
         return Err(errors::BAD_LEADER_TRANSFEREE);
     }
-    context.node.move_leader(request.target_id).await?;
+    context.node.move_leader(request.target_id).await.map_err(IntoStatus::into_status)?;
     Ok(Payload::of(&MoveLeaderResponse::default()))
 }
 

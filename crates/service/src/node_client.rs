@@ -20,9 +20,8 @@ use node::{
     RequestIds, SharedStatus, Token,
 };
 use proto::raftpb;
+use rpc::fair_queue::Units;
 use slab::Slab;
-
-use crate::fair_queue::Units;
 
 /// One serving thread's access to the node; clones share it.
 #[derive(Debug, Clone)]

@@ -1,6 +1,6 @@
 //! The fair queues of a member.
 
-use crate::fair_queue::{Bounds, FairQueue};
+use rpc::fair_queue::{Bounds, FairQueue};
 
 /// All queues of a member.
 #[derive(Debug)]

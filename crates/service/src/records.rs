@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
+use rpc::api::status::{Code, Status};
 
-use crate::api::status::{Code, Status};
 use crate::context::Context;
+use crate::into_status::IntoStatus;
 
 /// Returns the records of a short range. Holds all of them in memory.
 pub(crate) async fn read(
@@ -13,7 +14,7 @@ pub(crate) async fn read(
     request: RangeRequest,
 ) -> Result<Vec<KeyValue>, Status> {
     let (_, reply) = if let Some(found) = context.reader().range_resident(&request) {
-        found?
+        found.map_err(IntoStatus::into_status)?
     } else {
         let reader = context.reader().clone();
         context.read_blocking(move || reader.range(&request)).await?

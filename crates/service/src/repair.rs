@@ -21,10 +21,10 @@ use node::repair::{
 use node::{Health, Identity, Now};
 use proto::etcdserverpb::{AlarmType, MemberAddRequest, MemberRemoveRequest};
 use proto::raftpb::ConfChangeType;
+use rpc::api::errors;
+use rpc::api::payload::Payload;
+use rpc::api::status::{Code, Status};
 
-use crate::api::errors;
-use crate::api::payload::Payload;
-use crate::api::status::{Code, Status};
 use crate::cluster::{self, change};
 use crate::context::Context;
 

@@ -3,21 +3,15 @@
 //! The server implements [`Runtime`] on tokio, a simulator on a seeded executor.
 
 use std::fmt::Debug;
-use std::future::poll_fn;
 use std::io;
-use std::pin::{Pin, pin};
-use std::task::Poll;
 use std::time::Duration;
 
 use machine::KeyValueHash;
 use node::Now;
 use proto::etcdserverpb::LeaseTimeToLiveResponse;
-
-use crate::api::status::Status;
-use crate::budget::Reservation;
-
-/// A future that stays on its thread.
-pub type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
+use rpc::api::status::Status;
+use rpc::budget::Reservation;
+use rpc::future::LocalFuture;
 
 /// What services need of the thread that they run on.
 pub trait Runtime: Debug {
@@ -128,17 +122,4 @@ pub enum MemberError {
     /// It was not reached, or its answer means nothing to us. A further attempt may succeed.
     #[error(transparent)]
     NoAnswer(#[from] io::Error),
-}
-
-/// Waits for `work` unless `end` is ready before. If both are ready, `work` counts.
-pub(crate) async fn unless<T, E>(
-    work: impl Future<Output = T>,
-    end: impl Future<Output = E>,
-) -> Result<T, E> {
-    let (mut work, mut end) = (pin!(work), pin!(end));
-    poll_fn(|task| match work.as_mut().poll(task) {
-        Poll::Ready(done) => Poll::Ready(Ok(done)),
-        Poll::Pending => end.as_mut().poll(task).map(Err),
-    })
-    .await
 }

@@ -1,7 +1,7 @@
 //! All RPCs of one serving thread.
 //!
 //! Transports call [`Services`] with encoded messages and take payloads back, one at a time ([`Services::unary`]) or over the two
-//! ends of a stream ([`crate::api::streams`]). The thread that has the services connects them with the node: it sends what
+//! ends of a stream ([`rpc::api::streams`]). The thread that has the services connects them with the node: it sends what
 //! they have for it ([`Services::send_events`]), and delivers what comes back ([`Services::deliver`]).
 
 use std::rc::Rc;
@@ -14,19 +14,18 @@ use machine::{EventBatch, Reader, TxnBounds, TxnDecodeError};
 use node::repair::{CopyOffer, CopyRequest, Place, PlaceRequest, Refusal};
 use node::{Completion, Event, Failure, Now, SharedStatus};
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
+use rpc::api::call::Caller;
+use rpc::api::method::Method;
+use rpc::api::payload::Payload;
+use rpc::api::status::Status;
+use rpc::api::streams::{RequestStream, ResponseStream};
+use rpc::api::{decode, errors, malformed};
+use rpc::budget::{Budget, Reservation};
 
 use crate::admission::require_leader::{require_leader, watch_leader};
 use crate::admission::shedding::unless_shed;
 use crate::admission::{Permit, Route, admit};
-use crate::api::call::Caller;
-use crate::api::errors;
-use crate::api::method::Method;
-use crate::api::payload::Payload;
-use crate::api::status::Status;
-use crate::api::streams::{RequestStream, ResponseStream};
-use crate::api::{decode, malformed};
 use crate::auth::v2::store::Store;
-use crate::budget::{Budget, Reservation};
 use crate::context::{Context, MemberHandles, Options};
 use crate::inspect::count::{Call, Measuring};
 use crate::inspect::noted;

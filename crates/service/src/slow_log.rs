@@ -11,10 +11,10 @@ use machine::{Reply, TxnReply};
 use prost::Message as _;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{InternalRaftRequest, RangeRequest, ResponseHeader, TxnRequest};
+use rpc::go_duration::GoDuration;
 
 use crate::admission::Permit;
 use crate::context::Context;
-use crate::go_duration::GoDuration;
 use crate::inspect::noted;
 use crate::kv::encode::Encode;
 use crate::redact;

@@ -7,15 +7,15 @@ use bytes::Bytes;
 use futures_util::future::try_join;
 use machine::{Image, ReadError};
 use proto::etcdserverpb::SnapshotResponse;
+use rpc::api::errors;
+use rpc::api::payload::{Payload, framed};
+use rpc::api::status::{Code, Status};
+use rpc::api::streams::{Disconnected, ResponseStream};
+use rpc::future::unless;
 
 use crate::admission::{self, Permit};
-use crate::api::errors;
-use crate::api::payload::{Payload, framed};
-use crate::api::status::{Code, Status};
-use crate::api::streams::{Disconnected, ResponseStream};
 use crate::context::Context;
 use crate::maintenance::storage_version;
-use crate::runtime::unless;
 
 /// Bytes of the image per message; etcd's.
 const BLOB_BYTES: usize = 32 << 10;

@@ -11,10 +11,9 @@ use std::time::Duration;
 use machine::{RequestKind, watch};
 use node::Failure;
 use parking_lot::Mutex;
-
-use crate::api::method::Kind;
-use crate::api::status::{Code, Status};
-use crate::histogram::{Histogram, Shape};
+use rpc::api::method::Kind;
+use rpc::api::status::{Code, Status};
+use rpc::histogram::{Histogram, Shape};
 
 /// Buckets of a request, and of a turn of a watch stream.
 pub const REQUEST: Shape = Shape::seconds(Duration::from_millis(1), 14);

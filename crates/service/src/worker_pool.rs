@@ -10,10 +10,10 @@ use std::rc::Rc;
 use std::sync::OnceLock;
 
 use futures_channel::oneshot;
+use rpc::api::errors;
+use rpc::api::status::Status;
+use rpc::budget::{Budget, Reservation};
 
-use crate::api::errors;
-use crate::api::status::Status;
-use crate::budget::{Budget, Reservation};
 use crate::runtime::{Pool, Runtime};
 
 /// The threads for long work, as shares for each kind of it.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use service::fair_queue::{Bounds, THREAD_UNITS};
+use rpc::fair_queue::{Bounds, THREAD_UNITS};
 use service::queues::Sizes;
 
 use crate::rng::Rng;

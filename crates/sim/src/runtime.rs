@@ -5,20 +5,20 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::future::poll_fn;
-use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
+use std::{fmt, io};
 
 use futures_channel::oneshot;
 use node::Now;
 use parking_lot::Mutex;
-use service::budget::Reservation;
-use service::runtime::{LocalFuture, MemberError, MemberRequest, MemberResponse, Pool, Runtime};
+use rpc::budget::Reservation;
+use rpc::future::LocalFuture;
+use service::runtime::{MemberError, MemberRequest, MemberResponse, Pool, Runtime};
 
 use crate::rng::Rng;
 

@@ -9,9 +9,9 @@ use node::{
     AutoCompaction, BackendConfig, Bootstrap, Config, HealthConfig, Identity, InitialMember,
     Limits, RaftConfig, SnapshotConfig,
 };
-use service::budget::Budget;
+use rpc::budget::Budget;
+use rpc::fair_queue::{Bounds, THREAD_UNITS};
 use service::corruption;
-use service::fair_queue::{Bounds, THREAD_UNITS};
 use service::queues::{Queues, Sizes};
 
 use crate::disk::Loss;

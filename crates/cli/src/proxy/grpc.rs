@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use proxy::{Config, Listen, Members, Registration};
+use rpc::budget::Budget;
 use server::config::{
     SERVING_THREADS_MAX, Tls, TlsInfo, Url, default_serving_threads, tls_versions,
 };
 use server::http::serving::Limits;
 use server::node_options::partial_requests;
 use server::system::memory;
-use service::budget::Budget;
 
 use super::{address, discovery, endpoints, flags, list, path, text};
 use crate::command::{Flag, Values};

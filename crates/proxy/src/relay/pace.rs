@@ -8,7 +8,7 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-use service::api::method::Method;
+use rpc::api::method::Method;
 use tokio::time::timeout;
 
 /// Requests that have arrived are sent in one frame, up to so many bytes.

@@ -9,13 +9,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use service::Caller;
-use service::api::errors;
-use service::api::method::Method;
-use service::api::payload::{FRAME_LEN, NextPiece, PIECE_BYTES, Payload, Pieces};
-use service::api::status::{Code, Status};
-use service::api::streams::ResponseStream;
-use service::budget::{Budget, FREE_BYTES, Reservation};
+use rpc::Caller;
+use rpc::api::errors;
+use rpc::api::method::Method;
+use rpc::api::payload::{FRAME_LEN, NextPiece, PIECE_BYTES, Payload, Pieces};
+use rpc::api::status::{Code, Status};
+use rpc::api::streams::ResponseStream;
+use rpc::budget::{Budget, FREE_BYTES, Reservation};
 use tokio::time::timeout;
 
 use crate::handler::Proxy;

@@ -10,9 +10,9 @@ use h2::{RecvStream, SendStream};
 use http::HeaderMap;
 use percent_encoding::percent_decode;
 use prost::Message;
-use service::api::decode;
-use service::api::payload::{FRAME_LEN, framed};
-use service::api::status::{Code, Status};
+use rpc::api::decode;
+use rpc::api::payload::{FRAME_LEN, framed};
+use rpc::api::status::{Code, Status};
 
 use super::MEMBER_LOST;
 use super::connection::Load;

@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use proto::quoratepb::TimesRequest;
-use service::api::errors;
-use service::api::status::{Code, Status};
+use rpc::api::errors;
+use rpc::api::status::{Code, Status};
 
 use super::Call;
 

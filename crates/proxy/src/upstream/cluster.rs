@@ -7,15 +7,16 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use service::api::errors;
-use service::api::method::Method;
-use service::api::status::{Code, Status};
+use rpc::api::errors;
+use rpc::api::method::Method;
+use rpc::api::status::{Code, Status};
 use tokio::sync::{Notify, SetOnce, watch};
 use tokio::time::{Instant, sleep, timeout};
 

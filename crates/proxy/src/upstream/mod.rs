@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
-use service::api::method::Method;
-use service::api::status::{Code, Status};
+use rpc::api::method::Method;
+use rpc::api::status::{Code, Status};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 

@@ -11,11 +11,11 @@ use proto::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use proto::mvccpb::KeyValue;
+use rpc::api::decode;
+use rpc::api::method::Method;
+use rpc::api::payload::{FRAME_LEN, framed};
+use rpc::api::status::{Code, Status};
 use server::system::memory;
-use service::api::decode;
-use service::api::method::Method;
-use service::api::payload::{FRAME_LEN, framed};
-use service::api::status::{Code, Status};
 
 use super::history::{Change, Chunk};
 use crate::namespace::next_field;

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus::IntGauge;
 use proto::etcdserverpb::ResponseHeader;
+use rpc::api::status::{Code, Status};
 use server::system::memory;
-use service::api::status::{Code, Status};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 

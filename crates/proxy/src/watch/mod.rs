@@ -16,10 +16,10 @@ use std::task::Waker;
 
 use machine::watch::{CatchUp, Hub, Options, StreamId};
 use proto::etcdserverpb::ResponseHeader;
+use rpc::Caller;
+use rpc::api::errors;
+use rpc::pressure::Level;
 use server::system::memory;
-use service::Caller;
-use service::api::errors;
-use service::pressure::Level;
 use tokio::sync::Notify;
 use tokio::task::{spawn_local, yield_now};
 use tokio::time::{sleep, timeout};

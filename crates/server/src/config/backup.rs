@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use backup::format::PAIR_BYTES_MAX;
 use backup::{ChainName, Location};
-use service::go_duration::GoDuration;
+use rpc::go_duration::GoDuration;
 
 use super::values::Values;
 use crate::system::memory;

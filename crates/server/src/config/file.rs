@@ -8,10 +8,10 @@ use std::io::Read;
 use std::path::Path;
 
 use proto::url::Url;
+use rpc::go_duration::GoDuration;
+use rpc::go_values::parse_signed;
 use serde::Deserialize as _;
 use serde_json::{Map, Value as Json};
-use service::go_duration::GoDuration;
-use service::go_values::parse_signed;
 
 use super::document::Node;
 use super::exit::Exit;

@@ -2,8 +2,8 @@
 //! (`0x10`, `1_000`, `T`).
 
 use proto::url::Url;
-use service::go_duration::GoDuration;
-use service::go_values::{IntegerError, parse_bool, parse_signed, parse_unsigned};
+use rpc::go_duration::GoDuration;
+use rpc::go_values::{IntegerError, parse_bool, parse_signed, parse_unsigned};
 
 use super::features::FeatureGates;
 

@@ -1,6 +1,6 @@
 //! Warnings about settings that have no effect, so that none is ignored without a word.
 
-use service::go_values::parse_bool;
+use rpc::go_values::parse_bool;
 
 use super::document::Node;
 use super::flag::{Flag, Kind, variable};

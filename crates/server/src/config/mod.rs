@@ -39,8 +39,8 @@ use std::time::Duration;
 
 pub use logging::Notice;
 pub use proto::url::{Scheme, Url, UrlError, texts};
+pub use rpc::go_duration::GoDuration;
 pub use service::ETCD_VERSION;
-pub use service::go_duration::GoDuration;
 
 pub use self::backup::{Backup, Restore};
 use crate::logging;

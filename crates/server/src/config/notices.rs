@@ -1,6 +1,6 @@
 //! Log lines about a configuration.
 
-use service::go_values::si_bytes;
+use rpc::go_values::si_bytes;
 
 use super::values::Values;
 use super::{AutoCompaction, BUILD, ClusterState, Config, ETCD_VERSION, GoDuration, help, texts};

@@ -3,7 +3,7 @@
 //!
 //! The old names are flags of the table, so all three sources read them like any other. [`apply`] then moves their values.
 
-use service::go_values::parse_bool;
+use rpc::go_values::parse_bool;
 
 use super::features::Feature;
 use super::flag::Value;

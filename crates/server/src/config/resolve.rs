@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use proto::url::Url;
-use service::go_duration::GoDuration;
+use rpc::go_duration::GoDuration;
 
 use super::exit::Exit;
 use super::values::Values;

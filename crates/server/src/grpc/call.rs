@@ -12,12 +12,12 @@ use bytes::Bytes;
 use h2::{RecvStream, SendStream};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use http::{Request, Response, StatusCode};
-use service::Caller;
-use service::api::errors;
-use service::api::method::{Kind, Method};
-use service::api::payload::Payload;
-use service::api::status::{Code, Status};
-use service::api::streams::{Disconnected, ResponseStream};
+use rpc::Caller;
+use rpc::api::errors;
+use rpc::api::method::{Kind, Method};
+use rpc::api::payload::Payload;
+use rpc::api::status::{Code, Status};
+use rpc::api::streams::{Disconnected, ResponseStream};
 
 use super::body::Body;
 use super::encoding::Encoding;

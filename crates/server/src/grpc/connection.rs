@@ -14,15 +14,14 @@ use std::time::{Duration, Instant};
 use futures_util::TryFutureExt as _;
 use h2::server::Builder;
 use h2::{Ping, PingPong, Reason};
-use service::Remote;
+use rpc::Remote;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::body::FIRST_WINDOW_BYTES;
-use super::call;
 use super::flood_guard::{FloodGuard, RESETS_PER_SECOND_MAX};
-use super::http_fallback;
 use super::output::{AcceptedRequest, Output, Piece, RequestAcceptor};
 use super::write_buffer::buffer_writes;
+use super::{call, http_fallback};
 use crate::http::HttpOptions;
 use crate::http::connection::Connection;
 use crate::http::handler::Handler;

@@ -7,7 +7,7 @@ use bytes::buf::Reader;
 use bytes::{Buf as _, Bytes};
 use flate2::bufread::MultiGzDecoder;
 use http::HeaderMap;
-use service::api::status::{Code, Status};
+use rpc::api::status::{Code, Status};
 
 /// How the messages with a set compression flag are encoded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -6,11 +6,11 @@ use std::task::Poll;
 
 use bytes::{Buf, Bytes, BytesMut};
 use h2::{Reason, SendStream};
-use service::api::errors;
-use service::api::payload::{FRAME_LEN, PIECE_BYTES, Payload};
-use service::api::status::{Code, Status};
-use service::api::streams::{Disconnected, RequestStream, ResponseStream};
-use service::budget::Reservation;
+use rpc::api::errors;
+use rpc::api::payload::{FRAME_LEN, PIECE_BYTES, Payload};
+use rpc::api::status::{Code, Status};
+use rpc::api::streams::{Disconnected, RequestStream, ResponseStream};
+use rpc::budget::Reservation;
 
 use super::body::{Body, FIRST_WINDOW_BYTES};
 use super::encoding::{Decompression, Encoding};

@@ -9,8 +9,8 @@ use futures_util::stream::{self, Stream};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use http_body_util::combinators::UnsyncBoxBody;
-use service::api::errors;
-use service::api::status::{Code, Status};
+use rpc::api::errors;
+use rpc::api::status::{Code, Status};
 use tokio::sync::mpsc;
 
 use crate::http::partial_request::PartialRequest;

@@ -3,10 +3,10 @@
 use std::sync::{Arc, OnceLock};
 
 use http::HeaderMap;
-use service::api::errors;
-use service::api::status::Status;
-use service::budget::Budget;
-use service::{Caller, Client, Remote};
+use rpc::api::errors;
+use rpc::api::status::Status;
+use rpc::budget::Budget;
+use rpc::{Caller, Client, Remote};
 use tokio::sync::Semaphore;
 
 use super::partial_request::PartialRequests;

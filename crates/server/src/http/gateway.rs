@@ -9,13 +9,13 @@ use http::header::{
     AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, WWW_AUTHENTICATE,
 };
 use http::{Method as HttpMethod, Response, StatusCode};
-use service::Caller;
-use service::api::errors;
-use service::api::method::{Kind, Method};
-use service::api::payload::{PIECE_BYTES, Payload};
-use service::api::status::{Code, Status};
-use service::api::streams::{Disconnected, RequestStream, ResponseStream};
-use service::budget::{Budget, FREE_BYTES};
+use rpc::Caller;
+use rpc::api::errors;
+use rpc::api::method::{Kind, Method};
+use rpc::api::payload::{PIECE_BYTES, Payload};
+use rpc::api::status::{Code, Status};
+use rpc::api::streams::{Disconnected, RequestStream, ResponseStream};
+use rpc::budget::{Budget, FREE_BYTES};
 use tokio::sync::{mpsc, oneshot};
 
 use super::body::{Aborted, RequestBody, ResponseBody};

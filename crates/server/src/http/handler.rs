@@ -6,11 +6,11 @@ use std::rc::Rc;
 use bytes::Bytes;
 use http::Response;
 use http::request::Parts;
-use service::Caller;
-use service::api::method::Method;
-use service::api::payload::Payload;
-use service::api::status::Status;
-use service::api::streams::{RequestStream, ResponseStream};
+use rpc::Caller;
+use rpc::api::method::Method;
+use rpc::api::payload::Payload;
+use rpc::api::status::Status;
+use rpc::api::streams::{RequestStream, ResponseStream};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::HttpOptions;

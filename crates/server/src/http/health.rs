@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use proto::etcdserverpb::{AlarmType, RangeRequest};
-use service::api::status::Status;
+use rpc::api::status::Status;
 
 use super::body::ResponseBody;
 use super::serving::Serving;

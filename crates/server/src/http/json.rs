@@ -7,8 +7,8 @@ use prost::Message;
 use prost_reflect::{
     DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions,
 };
-use service::api::method::Method;
-use service::api::status::{Code, Status};
+use rpc::api::method::Method;
+use rpc::api::status::{Code, Status};
 
 use super::txn_ops;
 

@@ -7,11 +7,11 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use service::Caller;
-use service::api::errors;
-use service::api::status::Status;
-use service::budget::Reservation;
-use service::fair_queue::{Bounds, ClientName, Cost, FairQueue, Units};
+use rpc::Caller;
+use rpc::api::errors;
+use rpc::api::status::Status;
+use rpc::budget::Reservation;
+use rpc::fair_queue::{Bounds, ClientName, Cost, FairQueue, Units};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::connection::Connection;

@@ -13,7 +13,7 @@ use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use proto::etcdserverpb::ResponseHeader;
 use proto::mvccpb::KeyValue;
-use service::api::payload::FRAME_LEN;
+use rpc::api::payload::FRAME_LEN;
 
 use super::body::Aborted;
 
@@ -223,10 +223,10 @@ fn put_number(number: impl std::fmt::Display, text: &mut String) {
 #[cfg(test)]
 mod tests {
     use proto::etcdserverpb::RangeResponse;
+    use rpc::api::method::Method;
 
     use super::*;
     use crate::http::json::Shape;
-    use service::api::method::Method;
 
     fn framed(message: &[u8]) -> Bytes {
         let mut bytes = vec![0];

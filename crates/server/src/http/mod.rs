@@ -14,7 +14,8 @@ use http_body_util::BodyExt as _;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use service::{Remote, storage_version};
+use rpc::Remote;
+use service::storage_version;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::ETCD_VERSION;

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
-use service::api::errors;
-use service::api::status::Status;
-use service::budget::{Budget, Reservation};
+use rpc::api::errors;
+use rpc::api::status::Status;
+use rpc::budget::{Budget, Reservation};
 
 use super::connection::Connection;
 use super::large_writes::LargeWrites;
@@ -250,8 +250,9 @@ impl PartialRequest {
 
 #[cfg(test)]
 mod tests {
+    use rpc::Remote;
+
     use super::*;
-    use service::Remote;
 
     const MIB: usize = 1 << 20;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ::http::HeaderValue;
-use service::api::status::{Code, Status};
+use rpc::api::status::{Code, Status};
 
 /// Digits of a timeout, as the gRPC specification has it.
 const DIGITS_MAX: usize = 8;

@@ -4,9 +4,9 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use rpc::api::errors;
+use rpc::api::status::Status;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use service::api::errors;
-use service::api::status::Status;
 
 /// Refuses a transaction with more than `ops_max` operations in a list, or more than `ops_max` empty ones in all of its
 /// lists. Other errors are left to the decoder, so that the response reports the first one.

@@ -14,10 +14,10 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use machine::Author;
 use quick_cache::sync::Cache;
+use rpc::api::status::{Code, Status};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Number, Value};
 use service::SignedTokens;
-use service::api::status::{Code, Status};
 
 use self::keys::Keys;
 use crate::config::GoDuration;

@@ -10,7 +10,7 @@ use super::{DETAIL, FATAL, Level, Logger, PANIC, PROGRESS, RAFT};
 
 /// Crates whose events are logged at every level.
 const OURS: &[&str] = &[
-    "backup", "cli", "client", "machine", "node", "proxy", "quorate", "server", "service",
+    "backup", "cli", "client", "machine", "node", "proxy", "quorate", "rpc", "server", "service",
     "storage", FATAL, PANIC, PROGRESS, RAFT, DETAIL,
 ];
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use machine::{Outcome, Reply, RequestKind, lease};
-use service::histogram::{Histogram, Shape};
+use rpc::histogram::{Histogram, Shape};
 use service::stats::REQUEST;
 
 use super::family::{self, Family, families, load};

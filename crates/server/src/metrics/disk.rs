@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use machine::JobKind;
-use service::histogram::{Histogram, Shape};
+use rpc::histogram::{Histogram, Shape};
 
 use super::family::{Family, families, load};
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use prometheus::proto;
-use service::histogram::Snapshot;
+use rpc::histogram::Snapshot;
 
 /// All series of one name.
 pub type Family = proto::MetricFamily;

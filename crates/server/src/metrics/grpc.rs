@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry,
 };
-use service::api::method::Method;
-use service::api::status::{Code, Status};
+use rpc::api::method::Method;
+use rpc::api::status::{Code, Status};
 
 use super::registered;
 

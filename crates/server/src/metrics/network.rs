@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use proto::raftpb::{self, MessageType};
-use service::histogram::{Histogram, Shape, Snapshot};
+use rpc::histogram::{Histogram, Shape, Snapshot};
 
 use super::family::{Family, Labels, families, labels, load};
 use super::latency::Latency;

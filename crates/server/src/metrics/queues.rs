@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use service::fair_queue::{ClientName, FairQueue, REPORTED_CLIENTS_MAX, Report};
+use rpc::fair_queue::{ClientName, FairQueue, REPORTED_CLIENTS_MAX, Report};
 
 use super::family::{Family, families, labels};
 

@@ -5,7 +5,7 @@
 use std::sync::atomic::AtomicU64;
 
 use machine::{RequestKind, watch};
-use service::histogram::{Histogram, Snapshot};
+use rpc::histogram::{Histogram, Snapshot};
 use service::stats::{Stats, ThreadStats, WatchStats};
 
 use super::apply::ApplyStats;

@@ -15,7 +15,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
-use service::budget::{Budget, FREE_BYTES, Reservation};
+use rpc::budget::{Budget, FREE_BYTES, Reservation};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::config::Url;

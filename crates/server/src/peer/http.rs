@@ -28,28 +28,26 @@ use proto::etcdserverpb::{
 };
 use proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use proto::raftpb;
+use rpc::Remote;
+use rpc::api::errors;
+use rpc::budget::{Budget, Reservation};
 use serde::Serialize;
-use service::api::errors;
-use service::budget::{Budget, Reservation};
+use service::Services;
 use service::runtime::{HashReported, MemberRequest, MemberResponse};
-use service::{Remote, Services};
 use storage::backend::COPY_VERSION;
 use tokio::sync::Notify;
 
-use super::bounded_decode;
-use super::connect;
 use super::connection_limit::{ConnectionLimit, Slot};
 use super::handshake::{
     self, CLUSTER_ID, FROM, Refused, SERVER_VERSION, SenderStatus, UNKNOWN_SENDER,
     check_compatible, check_stream, hex,
 };
 use super::member_client::{self, AtRevision, HashResponse, PROMOTE_PATH};
-use super::probe;
 use super::repair::{self, Helper};
 use super::shared_socket::{Io, SharedSocket};
 use super::snapshot_receive::{self, COPY_HEADER, COPY_PATH, Receiver};
-use super::stream_writer;
 use super::transport::Transport;
+use super::{bounded_decode, connect, probe, stream_writer};
 use crate::config::ETCD_VERSION;
 use crate::http::body::ResponseBody;
 use crate::http::{JSON, answer, header_value, json, method_not_allowed, text, version_text};

@@ -19,9 +19,9 @@ use proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
+use rpc::api::errors;
+use rpc::budget::Budget;
 use serde::{Deserialize, Serialize};
-use service::api::errors;
-use service::budget::Budget;
 use service::runtime::{HashReported, MemberError, MemberRequest, MemberResponse};
 use tokio::sync::Semaphore;
 

@@ -17,11 +17,10 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use node::{Identity, IncomingSnapshot, SnapshotFormat};
 use proto::raftpb::{self, MessageType};
+use rpc::budget::{Budget, Reservation};
+use service::IntoStatus as _;
 use service::Services;
-use service::api::status::Status;
-use service::budget::{Budget, Reservation};
-use storage::Disk;
-use storage::backend;
+use storage::{Disk, backend};
 use tokio::sync::{Mutex, MutexGuard, Notify};
 
 use super::bounded_decode;
@@ -172,7 +171,7 @@ impl Receiver {
             .network
             .installing(installed)
             .await
-            .map_err(|failure| Refused::failed(Status::from(failure).message))?;
+            .map_err(|failure| Refused::failed(failure.into_status().message))?;
         let took = started.elapsed();
         tracing::info!(
             from,

@@ -15,12 +15,12 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use prometheus::{Registry, TextEncoder};
-use service::Caller;
-use service::api::errors;
-use service::api::method::Method;
-use service::api::payload::Payload;
-use service::api::status::{Code, Status};
-use service::api::streams::{RequestStream, ResponseStream};
+use rpc::Caller;
+use rpc::api::errors;
+use rpc::api::method::Method;
+use rpc::api::payload::Payload;
+use rpc::api::status::{Code, Status};
+use rpc::api::streams::{RequestStream, ResponseStream};
 use tokio::sync::mpsc;
 
 use super::Shared;

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use node::{Failure, Now};
-use service::budget::Reservation;
-use service::runtime::{LocalFuture, MemberError, MemberRequest, MemberResponse, Pool, Runtime};
+use rpc::budget::Reservation;
+use rpc::future::LocalFuture;
+use service::runtime::{MemberError, MemberRequest, MemberResponse, Pool, Runtime};
 use service::stats::Stats;
 use service::{MemberHandles, Options, Services};
 use tokio::task::{JoinHandle, spawn_local};

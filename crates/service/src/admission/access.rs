@@ -8,14 +8,15 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use machine::{Access, Auth, Author, Reader};
 use proto::etcdserverpb::TxnRequest;
+use rpc::api::errors;
+use rpc::api::method::Needs;
+use rpc::api::status::Status;
 
 use super::identity::{author, user};
 use super::{Permit, reserved};
-use crate::api::errors;
-use crate::api::method::Needs;
-use crate::api::status::Status;
 use crate::auth::v2::store::Version;
 use crate::context::Context;
+use crate::into_status::IntoStatus;
 
 /// Refuses a caller without what the method needs, as far as that does not depend on the request.
 pub(super) fn authorize(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {
@@ -32,7 +33,7 @@ pub(super) fn authorize(context: &Context, permit: &Permit<'_>) -> Result<(), St
 /// Refuses a caller who is no administrator.
 pub(crate) fn administrator(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {
     let author = author(context, Some(permit))?;
-    Ok(context.reader().auth().check_admin(&author)?)
+    context.reader().auth().check_admin(&author).map_err(IntoStatus::into_status)
 }
 
 /// A user who gets data for as long as it may read them, whatever becomes of its token. Without a name if it came while
@@ -62,7 +63,7 @@ impl Subscriber {
             return Err(errors::USER_EMPTY);
         }
         let author = Author { username: self.0.clone(), revision: auth.revision() };
-        Ok(auth.check_range(&author, Access::Read, key, range_end)?)
+        auth.check_range(&author, Access::Read, key, range_end).map_err(IntoStatus::into_status)
     }
 
     /// Waits until the user may not read a range, and returns why.
@@ -96,7 +97,7 @@ impl ReadRight {
         range_end: &[u8],
     ) -> Result<Self, Status> {
         Self::checked(context, permit, |auth, author| {
-            Ok(auth.check_range(author, Access::Read, key, range_end)?)
+            auth.check_range(author, Access::Read, key, range_end).map_err(IntoStatus::into_status)
         })
     }
 
@@ -106,7 +107,9 @@ impl ReadRight {
         permit: &Permit<'_>,
         txn: &TxnRequest,
     ) -> Result<Self, Status> {
-        Self::checked(context, Some(permit), |auth, author| Ok(auth.check_txn(author, txn)?))
+        Self::checked(context, Some(permit), |auth, author| {
+            auth.check_txn(author, txn).map_err(IntoStatus::into_status)
+        })
     }
 
     /// Checks whether a caller has access to all of `keys`.
@@ -117,7 +120,7 @@ impl ReadRight {
         keys: &[Bytes],
     ) -> Result<Self, Status> {
         Self::checked(context, Some(permit), |auth, author| {
-            Ok(auth.check_keys(author, access, keys)?)
+            auth.check_keys(author, access, keys).map_err(IntoStatus::into_status)
         })
     }
 

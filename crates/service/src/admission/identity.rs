@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use machine::{Auth, AuthRefusal, Author, ROOT, is_same_secret};
+use rpc::api::call::Caller;
+use rpc::api::errors;
+use rpc::api::method::Needs;
+use rpc::api::status::Status;
+use rpc::fair_queue::ClientName;
 use sha2::{Digest as _, Sha256};
 
 use super::{Permit, Route};
-use crate::api::call::Caller;
-use crate::api::errors;
-use crate::api::method::Needs;
-use crate::api::status::Status;
 use crate::auth::v2::login::credentials;
 use crate::context::Context;
-use crate::fair_queue::ClientName;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
+use crate::into_status::IntoStatus as _;
 
 /// Tokens that each thread remembers.
 const RECENT_TOKENS: usize = 32;
@@ -69,7 +70,7 @@ pub(super) fn user(context: &Context, auth: &Auth, permit: &Permit<'_>) -> Resul
     }
     found.map_err(|refusal| match refusal {
         TokenRefusal::Ended(AuthRefusal::UserNotFound) => unknown_user(permit),
-        TokenRefusal::Ended(refusal) => refusal.into(),
+        TokenRefusal::Ended(refusal) => refusal.into_status(),
         TokenRefusal::Invalid(reason) => {
             let fingerprint = fingerprint(token);
             tracing::warn!("token-fingerprint" = fingerprint, reason, "invalid auth token");

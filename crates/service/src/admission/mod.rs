@@ -4,19 +4,19 @@ use std::borrow::Cow;
 
 use machine::ROOT;
 use machine::membership::is_self_promoting;
-use node::{Failure, Now};
+use node::Now;
+use rpc::api::call::{Caller, Client};
+use rpc::api::errors;
+use rpc::api::method::{Method, Needs};
+use rpc::api::status::Status;
+use rpc::budget::Budget;
+use rpc::fair_queue::{self, Cost, FairQueue, Units};
+use rpc::pressure::Level;
 
-use crate::api::call::{Caller, Client};
-use crate::api::errors;
-use crate::api::method::{Method, Needs};
-use crate::api::status::Status;
 use crate::auth::v2::store::Store;
-use crate::budget::Budget;
 use crate::context::Context;
-use crate::fair_queue::{Cost, FairQueue, Units};
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
-use crate::pressure::Level;
 use access::authorize;
 use identity::Login;
 use require_leader::{lacks_leader, wait_for_leader};
@@ -85,7 +85,7 @@ impl Permit<'_> {
         context: &Context,
         queue: &FairQueue,
         cost: Cost,
-    ) -> Result<Units, Failure> {
+    ) -> Result<Units, fair_queue::Error> {
         if let Some(units) = queue.try_take(cost.units) {
             return Ok(units);
         }
@@ -98,13 +98,13 @@ impl Permit<'_> {
         context: &Context,
         queue: &FairQueue,
         cost: Cost,
-    ) -> impl Future<Output = Result<Units, Failure>> {
+    ) -> impl Future<Output = Result<Units, fair_queue::Error>> {
         let (name, client) = (identity::client_name(context, self), self.client());
         #[cfg(feature = "planted-faults")]
         let (name, client) = if is_planted(Planted::UnfairQueues) {
             static EVERYBODY: std::sync::LazyLock<Client> =
                 std::sync::LazyLock::new(Client::default);
-            (crate::fair_queue::ClientName::Address(None), &*EVERYBODY)
+            (rpc::fair_queue::ClientName::Address(None), &*EVERYBODY)
         } else {
             (name, client)
         };

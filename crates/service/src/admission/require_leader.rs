@@ -10,12 +10,12 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use node::Now;
+use rpc::api::call::Caller;
+use rpc::api::errors;
+use rpc::api::status::Status;
+use rpc::future::unless;
 
-use crate::api::call::Caller;
-use crate::api::errors;
-use crate::api::status::Status;
 use crate::context::Context;
-use crate::runtime::unless;
 use crate::signal::Signal;
 
 /// Checks without a leader, an election timeout apart, after which streams that require one are ended.

@@ -10,13 +10,13 @@ use machine::Reader;
 use proto::etcdserverpb::{
     DeleteRangeRequest, InternalRaftRequest, PutRequest, TxnRequest, request_op,
 };
+use rpc::api::errors;
+use rpc::api::method::Method;
+use rpc::api::status::Status;
 
 use super::access::administrator;
 use super::identity::author;
 use super::{Permit, Route};
-use crate::api::errors;
-use crate::api::method::Method;
-use crate::api::status::Status;
 use crate::auth::v2::login::is_root;
 use crate::auth::v2::store::Store;
 use crate::context::Context;

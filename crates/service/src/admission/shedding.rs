@@ -4,18 +4,22 @@
 //! while the cluster moves on. What the member can answer by itself is still served.
 
 use node::Failure;
+use rpc::api::call::Caller;
+use rpc::api::errors;
+use rpc::api::method::Method;
+use rpc::api::status::{Code, Status};
+use rpc::future::unless;
 
 use super::require_leader::LEADERLESS_CHECKS_MAX;
-use crate::api::call::Caller;
-use crate::api::errors;
-use crate::api::method::Method;
-use crate::api::status::{Code, Status};
 use crate::context::Context;
-use crate::runtime::unless;
+use crate::into_status::IntoStatus as _;
 
 /// Fails with the reason if the member sheds its clients.
 pub(crate) fn check(context: &Context) -> Result<(), Status> {
-    context.status().shedding().map_or(Ok(()), |reason| Err(Failure::Shedding(reason).into()))
+    context
+        .status()
+        .shedding()
+        .map_or(Ok(()), |reason| Err(Failure::Shedding(reason).into_status()))
 }
 
 /// Like [`check`], for a write of which nothing has been proposed.

@@ -3,9 +3,8 @@
 use proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest, range_request, request_op,
 };
-
-use crate::api::errors;
-use crate::api::status::Status;
+use rpc::api::errors;
+use rpc::api::status::Status;
 
 /// Checks a range.
 pub(crate) fn range(request: &RangeRequest) -> Result<(), Status> {

@@ -15,16 +15,16 @@ use proto::etcdserverpb::{
     AuthUserListResponse, AuthenticateRequest, AuthenticateResponse, InternalAuthenticateRequest,
     InternalRaftRequest,
 };
+use rpc::api::method::Method;
+use rpc::api::payload::Payload;
+use rpc::api::status::Status;
+use rpc::api::{decode, errors};
 
 use crate::admission::Permit;
 use crate::admission::access::administrator;
 use crate::admission::identity::{RecentTokens, author};
-use crate::api::decode;
-use crate::api::errors;
-use crate::api::method::Method;
-use crate::api::payload::Payload;
-use crate::api::status::Status;
 use crate::context::Context;
+use crate::into_status::IntoStatus;
 use crate::kv::encode;
 use crate::signal::Signal;
 use crate::write::{log_request, propose};
@@ -116,11 +116,14 @@ pub(crate) async fn authenticate(
     context.read_index().await?;
     loop {
         let auth = context.reader().auth();
-        let (hash, checked_at) = auth.password_hash(&name).inspect_err(|refusal| {
-            if *refusal != AuthRefusal::NotEnabled {
-                password::log_failure(permit.caller(), &name);
-            }
-        })?;
+        let (hash, checked_at) = auth
+            .password_hash(&name)
+            .inspect_err(|refusal| {
+                if *refusal != AuthRefusal::NotEnabled {
+                    password::log_failure(permit.caller(), &name);
+                }
+            })
+            .map_err(IntoStatus::into_status)?;
         if !password::is_right(context, permit.caller(), password.clone(), hash).await? {
             password::log_failure(permit.caller(), &name);
             return Err(errors::AUTH_FAILED);
@@ -229,12 +232,16 @@ pub(crate) async fn read(
         }
         Method::UserGet => {
             let AuthUserGetRequest { name } = decode(message)?;
-            let roles = auth.roles_of(&author(context, Some(permit))?, &name)?;
+            let roles = auth
+                .roles_of(&author(context, Some(permit))?, &name)
+                .map_err(IntoStatus::into_status)?;
             Payload::of(&AuthUserGetResponse { header, roles })
         }
         Method::RoleGet => {
             let AuthRoleGetRequest { role } = decode(message)?;
-            let perm = auth.permissions_of(&author(context, Some(permit))?, &role)?;
+            let perm = auth
+                .permissions_of(&author(context, Some(permit))?, &role)
+                .map_err(IntoStatus::into_status)?;
             Payload::of(&AuthRoleGetResponse { header, perm })
         }
         other => unreachable!("{} reads no user and no role", other.path()),

@@ -4,10 +4,10 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use rpc::api::call::Caller;
+use rpc::api::errors;
+use rpc::api::status::{Code, Status};
 
-use crate::api::call::Caller;
-use crate::api::errors;
-use crate::api::status::{Code, Status};
 use crate::context::Context;
 
 /// Passwords that each thread remembers.

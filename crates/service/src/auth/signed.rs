@@ -3,8 +3,7 @@
 use std::fmt::Debug;
 
 use machine::Author;
-
-use crate::api::status::Status;
+use rpc::api::status::Status;
 
 /// Signs and verifies tokens.
 pub trait SignedTokens: Debug + Send + Sync {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use machine::KeyValueHash;
+use rpc::api::errors;
 
 use super::{Peer, hex};
-use crate::api::errors;
 use crate::runtime::MemberError;
 
 /// Counts the members that have other data than one that is about to start. Hashes of different compactions are not compared.

@@ -14,12 +14,13 @@ use machine::{ReadError, Reader};
 use node::Now;
 use proto::etcdserverpb::{AlarmType, RangeRequest};
 use proto::url::Url;
+use rpc::api::status::Status;
+use rpc::future::LocalFuture;
+use rpc::go_duration::GoDuration;
 
-use crate::api::status::Status;
 use crate::context::Context;
-use crate::go_duration::GoDuration;
 use crate::maintenance::hash_for_members;
-use crate::runtime::{HashReported, LocalFuture, MemberError, MemberRequest, MemberResponse};
+use crate::runtime::{HashReported, MemberError, MemberRequest, MemberResponse};
 use crate::write::raise_alarm;
 
 mod compare;

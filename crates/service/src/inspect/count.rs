@@ -7,16 +7,16 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use node::Now;
 use prost::encoding::decode_varint;
+use rpc::api::call::Caller;
+use rpc::api::method::Method;
+use rpc::api::payload::Payload;
+use rpc::api::streams::{Disconnected, ResponseStream};
+use rpc::fair_queue::ClientName;
 
 use super::load::Counts;
 use super::{beginning, micros, table};
 use crate::admission::identity::user_name;
-use crate::api::call::Caller;
-use crate::api::method::Method;
-use crate::api::payload::Payload;
-use crate::api::streams::{Disconnected, ResponseStream};
 use crate::context::Context;
-use crate::fair_queue::ClientName;
 
 /// Calls per second that are all counted.
 const EXACT_MAX: u32 = 2000;

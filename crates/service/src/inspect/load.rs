@@ -9,10 +9,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use node::Now;
 use proto::quoratepb::{LoadRequest, LoadResponse, LoadRow};
+use rpc::api::method::Method;
 
 use super::table::Table;
 use super::{count, micros};
-use crate::api::method::Method;
 
 const WINDOW_SECONDS: u64 = 10;
 const WINDOWS_MAX: u64 = 90;

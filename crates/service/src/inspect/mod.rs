@@ -22,13 +22,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::quoratepb::{InfoResponse, LoadRequest};
+use rpc::api::method::Method;
+use rpc::api::payload::Payload;
+use rpc::api::status::Status;
+use rpc::api::{decode, errors};
+use rpc::budget::{Budget, Reservation};
 
 use crate::admission::Permit;
-use crate::api::method::Method;
-use crate::api::payload::Payload;
-use crate::api::status::Status;
-use crate::api::{decode, errors};
-use crate::budget::{Budget, Reservation};
 use crate::context::Context;
 use crate::stats::KnownClients;
 

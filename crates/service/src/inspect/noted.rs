@@ -9,10 +9,10 @@ use machine::Reply;
 use prost::Message as _;
 use proto::etcdserverpb::{self as pb, DeleteRangeRequest};
 use proto::quoratepb::{NotedCall, RequestsResponse};
+use rpc::api::method::Method;
 
 use super::{beginning, count, micros, unix_ms};
 use crate::admission::{Permit, Route};
-use crate::api::method::Method;
 use crate::context::Context;
 use crate::redact;
 

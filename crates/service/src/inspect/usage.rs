@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use prost::Message as _;
 use proto::quoratepb::{UsageRequest, UsageResponse};
+use rpc::api::errors;
+use rpc::api::payload::Payload;
+use rpc::api::status::Status;
+use rpc::api::streams::ResponseStream;
+use rpc::future::unless;
+use rpc::pressure::Level;
 
 use super::space::Tree;
 use crate::admission::{self, Permit};
-use crate::api::errors;
-use crate::api::payload::Payload;
-use crate::api::status::Status;
-use crate::api::streams::ResponseStream;
 use crate::context::Context;
-use crate::pressure::Level;
-use crate::runtime::unless;
 
 /// Also while a call waits for its turn, so that its client can tell a paused member from a busy one.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);

@@ -4,11 +4,11 @@ use std::net::IpAddr;
 
 use futures_channel::oneshot;
 use proto::quoratepb::{WatchersResponse, WatchersRow};
+use rpc::api::status::Status;
+use rpc::fair_queue::ClientName;
 
 use super::table::Table;
-use crate::api::status::Status;
 use crate::context::Context;
-use crate::fair_queue::ClientName;
 
 const ROWS_MAX: usize = 200;
 const STREAMS_PER_TURN: usize = 1000;
@@ -30,7 +30,7 @@ pub(super) async fn census(context: &Context) -> Result<WatchersResponse, Status
     let answers: Vec<_> = context.inspect.member.threads.lock().iter_mut().map(ask).collect();
     let mut sums = Sums::new(ROWS_MAX);
     for answer in answers {
-        sums.merge(&answer.await.or(Err(crate::api::errors::TOO_MANY_REQUESTS))?);
+        sums.merge(&answer.await.or(Err(rpc::api::errors::TOO_MANY_REQUESTS))?);
     }
     sums.cut();
     let row = |client, [streams, watchers, stalled, queued_bytes]: [u64; 4]| WatchersRow {

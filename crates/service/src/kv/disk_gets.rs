@@ -11,12 +11,12 @@ use std::rc::Rc;
 use futures_channel::oneshot;
 use machine::{RangeReply, ReadError, Reader};
 use proto::etcdserverpb::RangeRequest;
+use rpc::api::errors;
+use rpc::api::status::Status;
+use rpc::budget::Reservation;
+use rpc::waiting::WaitingCallers;
 
-use crate::api::errors;
-use crate::api::status::Status;
-use crate::budget::Reservation;
 use crate::runtime::Runtime;
-use crate::waiting::WaitingCallers;
 use crate::worker_pool::WorkerPool;
 
 /// Gets that one thread runs one after the other: at least, if there are so many, and at most.

@@ -5,11 +5,11 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use machine::{RangeReply, Record, Reply, TxnReply};
 use proto::etcdserverpb::ResponseHeader;
-
-use crate::api::payload::{
+use rpc::api::payload::{
     PIECE_BYTES, Payload, field_len, put_field, put_frame, put_varint_field, varint_field_len,
 };
-use crate::budget::Reservation;
+use rpc::budget::Reservation;
+
 use crate::context::Context;
 use crate::kv::large_range::Pages;
 
@@ -261,12 +261,13 @@ impl Encode for Reply {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
     use prost::Message;
     use proto::etcdserverpb as pb;
     use proto::mvccpb::KeyValue;
+    use rpc::api::payload::FRAME_LEN;
 
     use super::*;
-    use crate::api::payload::FRAME_LEN;
 
     fn header() -> ResponseHeader {
         ResponseHeader { cluster_id: 1, member_id: u64::MAX, revision: 7, raft_term: 2 }
@@ -290,7 +291,8 @@ mod tests {
         for keys in [0, 3, 20_000] {
             let (kv, bytes) = record("key");
             let reply = RangeReply { kvs: vec![bytes; keys], more: keys > 0, count: 99 };
-            let message = range(&header(), reply, None).now();
+            let message =
+                range(&header(), reply, None).into_message().now_or_never().unwrap().unwrap();
             let expected = pb::RangeResponse {
                 header: Some(header()),
                 kvs: vec![kv; keys],
@@ -316,8 +318,10 @@ mod tests {
                 (8, Reply::Range(RangeReply::default())),
             ],
         });
-        let decoded =
-            pb::TxnResponse::decode(reply(&header(), &outer).now()).expect("a valid message");
+        let decoded = pb::TxnResponse::decode(
+            reply(&header(), &outer).into_message().now_or_never().unwrap().unwrap(),
+        )
+        .expect("a valid message");
         assert!(decoded.succeeded && decoded.header == Some(header()));
         let ops: Vec<_> = decoded.responses.into_iter().filter_map(|op| op.response).collect();
         let [
@@ -336,18 +340,22 @@ mod tests {
     #[test]
     fn grants_and_alarms_decode() {
         let grant = reply(&header(), &Reply::LeaseGrant { id: -5, ttl: 60 });
-        let grant = pb::LeaseGrantResponse::decode(grant.now()).expect("valid");
+        let grant =
+            pb::LeaseGrantResponse::decode(grant.into_message().now_or_never().unwrap().unwrap())
+                .expect("valid");
         assert_eq!((grant.id, grant.ttl), (-5, 60));
         let alarm = pb::AlarmMember { member_id: 9, alarm: 1 };
         let alarms = reply(&header(), &Reply::Alarm(vec![alarm]));
-        let alarms = pb::AlarmResponse::decode(alarms.now()).expect("valid");
+        let alarms =
+            pb::AlarmResponse::decode(alarms.into_message().now_or_never().unwrap().unwrap())
+                .expect("valid");
         assert_eq!(alarms.alarms, vec![alarm]);
     }
 
     #[test]
     fn frames_announce_the_length() {
         let mut payload = reply(&header(), &Reply::Empty);
-        let bytes = payload.piece_now().expect("one piece");
+        let bytes = payload.next_piece().now_or_never().unwrap().unwrap().expect("one piece");
         assert_eq!(bytes.len(), FRAME_LEN + usize::from(bytes[4]));
     }
 }

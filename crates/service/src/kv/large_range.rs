@@ -10,14 +10,15 @@ use std::rc::Rc;
 use bytes::{Bytes, BytesMut};
 use machine::{Page, RangePager, RangeReply, Reader, Record};
 use proto::etcdserverpb::{RangeRequest, ResponseHeader};
+use rpc::api::errors;
+use rpc::api::payload::{NextPiece, PIECE_BYTES, Payload, Pieces, field_len};
+use rpc::api::status::Status;
+use rpc::budget::{Account, Budget, Reservation};
+use rpc::fair_queue::Cost;
 
 use crate::admission::Permit;
-use crate::api::errors;
-use crate::api::payload::{NextPiece, PIECE_BYTES, Payload, Pieces, field_len};
-use crate::api::status::Status;
-use crate::budget::{Account, Budget, Reservation};
 use crate::context::Context;
-use crate::fair_queue::Cost;
+use crate::into_status::IntoStatus;
 use crate::kv::encode::{RangeEnd, piece, put_range_end, put_record, range_head, range_len};
 use crate::kv::{self, Ranged};
 use crate::worker_pool::{WorkerPool, Workers};
@@ -122,7 +123,7 @@ pub(crate) async fn open_pager(
     let budget = permit.map_or(&context.options.responses, Permit::responses);
     let mut account = budget.account();
     if RangePager::can_page(request) {
-        return Ok((reader.pager(request)?, account));
+        return Ok((reader.pager(request).map_err(IntoStatus::into_status)?, account));
     }
     let (reader, request) = (reader.clone(), request.clone());
     let sort = move || {
@@ -193,7 +194,7 @@ impl PageReader {
             wait_for_page(&self.context, permit).await;
         }
         let mut pager = self.pager.take().ok_or(errors::STOPPED)?;
-        let collected = pager.collect(PAGE_KEYS)?;
+        let collected = pager.collect(PAGE_KEYS).map_err(IntoStatus::into_status)?;
         let (pager, page) = if collected.is_resident() {
             let page = pager.read(collected);
             (pager, page)

@@ -12,18 +12,18 @@ use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, InternalRaftRequest, PutRequest, RangeRequest,
     TxnRequest, request_op,
 };
+use rpc::api::errors;
+use rpc::api::payload::Payload;
+use rpc::api::status::Status;
+use rpc::budget::{Budget, FREE_BYTES, Reservation};
 
-use crate::admission::Permit;
 use crate::admission::access::ReadRight;
-use crate::admission::{reserved, shedding, validate};
-use crate::api::errors;
-use crate::api::payload::Payload;
-use crate::api::status::Status;
-use crate::budget::{Budget, FREE_BYTES, Reservation};
+use crate::admission::{Permit, reserved, shedding, validate};
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection;
 use crate::inspect::noted;
+use crate::into_status::IntoStatus;
 use crate::kv::encode::Encode as _;
 use crate::slow_log::{self, Content, SlowApply};
 use crate::write::txn::{op, request_of};
@@ -147,7 +147,7 @@ async fn read_range(
 ) -> Result<Ranged, Status> {
     let budget = permit.map_or(&context.options.responses, Permit::responses);
     if let Some(found) = context.reader().range_resident(request) {
-        let (revision, reply) = found?;
+        let (revision, reply) = found.map_err(IntoStatus::into_status)?;
         if let Some(ranged) = resident(context, revision, reply, budget) {
             return Ok(ranged);
         }

@@ -8,16 +8,16 @@ use std::rc::Rc;
 use machine::{Page, RangePager, RangeReply, Reader};
 use prost::Message;
 use proto::etcdserverpb::RangeRequest;
+use rpc::api::errors;
+use rpc::api::payload::{Payload, field_len, put_field};
+use rpc::api::status::Status;
+use rpc::api::streams::{Disconnected, ResponseStream};
+use rpc::budget::{Budget, FREE_BYTES, Reservation};
 
-use crate::admission::Permit;
 use crate::admission::access::ReadRight;
-use crate::admission::{reserved, validate};
-use crate::api::errors;
-use crate::api::payload::{Payload, field_len, put_field};
-use crate::api::status::Status;
-use crate::api::streams::{Disconnected, ResponseStream};
-use crate::budget::{Budget, FREE_BYTES, Reservation};
+use crate::admission::{Permit, reserved, validate};
 use crate::context::Context;
+use crate::into_status::IntoStatus;
 use crate::kv::encode;
 use crate::kv::large_range::{PageReader, open_pager, wait_for_page};
 
@@ -102,7 +102,7 @@ async fn read_chunk(
 ) -> Result<(i64, RangeReply, Option<Reservation>), Status> {
     let (request, budget) = (chunks.next_request(), permit.responses());
     if let Some(resident) = reader.range_resident(&request) {
-        let (revision, reply) = resident?;
+        let (revision, reply) = resident.map_err(IntoStatus::into_status)?;
         let bytes = COPIES * reply.kvs.iter().map(|record| record.len()).sum::<usize>();
         return Ok((revision, reply, hold_chunk(context, budget, bytes).await?));
     }

@@ -6,22 +6,23 @@ use bytes::Bytes;
 use proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, range_request, request_op,
 };
-use proto::mvccpb::{KeyValue, event::EventType};
+use proto::mvccpb::KeyValue;
+use proto::mvccpb::event::EventType;
 use proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
+use rpc::api::errors;
+use rpc::api::payload::Payload;
+use rpc::api::status::Status;
+use rpc::api::streams::{Disconnected, ResponseStream};
+use rpc::future::unless;
 
 use crate::admission::Permit;
 use crate::admission::access::Subscriber;
-use crate::api::errors;
-use crate::api::payload::Payload;
-use crate::api::status::Status;
-use crate::api::streams::{Disconnected, ResponseStream};
 use crate::context::Context;
 use crate::recipes::{Session, acquire, first_of, if_created_at, prefix_of};
 use crate::records::prefix_end;
-use crate::runtime::unless;
 use crate::watch;
 
 pub(crate) async fn campaign(

@@ -4,11 +4,11 @@ use std::rc::Rc;
 
 use proto::etcdserverpb::DeleteRangeRequest;
 use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use rpc::api::errors;
+use rpc::api::payload::Payload;
+use rpc::api::status::Status;
 
 use crate::admission::Permit;
-use crate::api::errors;
-use crate::api::payload::Payload;
-use crate::api::status::Status;
 use crate::context::Context;
 use crate::recipes::{Session, acquire, checked_key, propose_for_recipe};
 use crate::write::log_request;

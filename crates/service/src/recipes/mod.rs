@@ -27,16 +27,17 @@ use proto::etcdserverpb::{
     RangeRequest, TxnRequest, compare, range_request, request_op,
 };
 use proto::mvccpb::KeyValue;
+use rpc::api::errors;
+use rpc::api::status::{Code, Status};
+use rpc::future::unless;
 
 use crate::admission::Permit;
 use crate::admission::access::{ReadRight, Subscriber};
-use crate::api::errors;
-use crate::api::status::{Code, Status};
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
+use crate::into_status::IntoStatus as _;
 use crate::records::{prefix_end, record_of};
-use crate::runtime::unless;
 use crate::watch;
 use crate::write::txn::{compare_revision, op, request_of};
 use crate::write::{Entry, log_request, propose};
@@ -179,11 +180,11 @@ async fn enter(
             if granted.is_none() {
                 start_removal(&context, remove_late(Rc::clone(&context), entry.id, key));
             }
-            return Err(as_recipe_error(failure.into()));
+            return Err(as_recipe_error(failure.into_status()));
         }
     };
     let entered_at = outcome.revision;
-    let former = match outcome.result.map_err(|refusal| as_recipe_error(refusal.into()))? {
+    let former = match outcome.result.map_err(|refusal| as_recipe_error(refusal.into_status()))? {
         Reply::Txn(txn) if txn.succeeded => None,
         reply => {
             let read = entry

@@ -3,12 +3,12 @@
 use std::rc::Rc;
 
 use proto::etcdserverpb::Compare;
+use rpc::api::errors;
 
 use super::error::Error;
 use super::path::Path;
 use super::tree::Tree;
 use crate::admission::Permit;
-use crate::api::errors;
 use crate::auth::v2::accounts::GUEST;
 use crate::auth::v2::login::{Identity, identify};
 use crate::auth::v2::store::Store;

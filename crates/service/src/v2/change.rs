@@ -7,6 +7,9 @@ use futures_channel::oneshot;
 use machine::{Reply, quota};
 use proto::etcdserverpb::{TxnRequest, request_op};
 use proto::mvccpb::KeyValue;
+use rpc::api::errors;
+use rpc::api::status::Status;
+use rpc::budget::Account;
 
 use super::access::Access;
 use super::error::{Error, ErrorCode};
@@ -19,9 +22,6 @@ use super::path::Path;
 use super::plan::{self, Plan, Written, compose};
 use super::transact::{Applied, transact};
 use super::tree::Tree;
-use crate::api::errors;
-use crate::api::status::Status;
-use crate::budget::Account;
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};

@@ -1,8 +1,9 @@
 //! Errors of the v2 API: a number, its text, and what it is about.
 
-use crate::api::status::Status;
+use rpc::api::status::Status;
+use rpc::budget::{Budget, FREE_BYTES, Reservation};
+
 use crate::auth::v2::Refusal;
-use crate::budget::{Budget, FREE_BYTES, Reservation};
 
 /// What one byte can take in JSON.
 const ESCAPED_BYTES_MAX: usize = 6;

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proto::mvccpb::event::EventType;
+use rpc::api::status::Status;
+use rpc::future::unless;
 
 use super::change;
 use super::error::Error;
 use super::leases::revoke_overdue;
 use super::path::{Area, Path};
 use super::tree::Tree;
-use crate::api::status::Status;
 use crate::context::Context;
-use crate::runtime::unless;
 use crate::watch::subscribe;
 
 /// How long members other than the leader give it to delete directories, and the time between two attempts.

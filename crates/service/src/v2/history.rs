@@ -5,13 +5,14 @@
 //! is used, the leader compacts. When three quarters are, writers wait for that. The rest is for writes in flight at other
 //! members: one that exceeds the quota when it is applied takes effect, and is answered with an error.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use proto::etcdserverpb::{AlarmType, CompactionRequest};
+use rpc::api::errors;
+use rpc::api::status::Status;
 
-use crate::api::errors;
-use crate::api::status::Status;
 use crate::context::{Context, HistoryBound};
 use crate::write::{clear_alarm, log_request, propose};
 

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
+use rpc::api::errors;
+use rpc::api::status::Status;
 
 use super::node::Node;
 use super::path::{Area, Path};
 use super::tree::Tree;
 use crate::admission::{Permit, reserved};
-use crate::api::errors;
-use crate::api::status::Status;
 use crate::context::Context;
 use crate::lease;
 use crate::records::record_of;

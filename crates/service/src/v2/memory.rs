@@ -1,9 +1,10 @@
 //! Counts what requests of the v2 API hold in the budgets of their connections.
 
+use rpc::api::errors;
+use rpc::api::status::Status;
+use rpc::budget::{FREE_BYTES, Reservation};
+
 use crate::admission::Permit;
-use crate::api::errors;
-use crate::api::status::Status;
-use crate::budget::{FREE_BYTES, Reservation};
 use crate::context::Context;
 
 /// Something for a response, with memory for it and for its text.

@@ -38,9 +38,10 @@ pub(crate) use progress::Progress;
 pub use tree::List;
 pub use watcher::Watcher;
 
+use rpc::api::errors;
+
 use crate::admission::Permit;
 pub use crate::admission::reserved::lease_id;
-use crate::api::errors;
 pub use crate::auth::v2::Refusal;
 pub use crate::auth::v2::login::basic_token;
 use crate::context::Context;

@@ -5,11 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use proto::mvccpb::KeyValue;
+use rpc::api::errors::not_of_v2;
+use rpc::api::status::{Code, Status};
 
 use super::memory::size_with_json;
 use super::path::{Area, Path};
-use crate::api::errors::not_of_v2;
-use crate::api::status::{Code, Status};
 
 /// What a node takes beside its path and value: its fields, and those in JSON.
 const NODE_BYTES: usize = 256;

@@ -4,14 +4,14 @@ use bytes::Bytes;
 use prost::Message as _;
 use proto::etcdserverpb::{Compare, RequestOp, compare};
 use proto::mvccpb::KeyValue;
+use rpc::api::errors::not_of_v2;
+use rpc::api::status::Status;
 
 use super::error::{Error, ErrorCode};
 use super::node::{Action, Node, Stored, missing_directory};
 use super::operation::{Change, Content, Expected, Operation};
 use super::path::{Area, DELETION, LAST_NAME, Path};
 use super::tree::{Tree, below};
-use crate::api::errors::not_of_v2;
-use crate::api::status::Status;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
 use crate::write::txn::{compare_revision, delete, put};

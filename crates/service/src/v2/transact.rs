@@ -2,12 +2,13 @@
 
 use machine::{Outcome, Reply, quota};
 use proto::etcdserverpb::TxnRequest;
+use rpc::api::errors;
+use rpc::api::status::Status;
 
 use crate::admission::Permit;
-use crate::api::errors;
-use crate::api::status::Status;
 use crate::auth::v2::store::Store;
 use crate::context::Context;
+use crate::into_status::IntoStatus;
 use crate::write::txn::request_of;
 use crate::write::{Entry, check_space};
 
@@ -35,8 +36,9 @@ pub(super) async fn transact(
         return Err(errors::PERMISSION_DENIED);
     }
     let entry = Entry::new(context, permit, request_of(txn))?;
-    let Outcome { revision, result } = entry.outcome(context, permit).await?;
-    match result.map_err(Status::from) {
+    let Outcome { revision, result } =
+        entry.outcome(context, permit).await.map_err(IntoStatus::into_status)?;
+    match result.map_err(IntoStatus::into_status) {
         Ok(Reply::Txn(txn)) if !txn.succeeded => Ok(None),
         Ok(reply) => Ok(Some(Applied { entry, revision, reply })),
         // The users of v3 have changed since the member named its `root` in the entry.

@@ -5,14 +5,15 @@ use std::rc::Rc;
 use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
+use rpc::api::status::Status;
 
 use super::error::{Error, ErrorCode};
 use super::memory::{Counted, counted};
 use super::node::{Node, missing_directory};
 use super::path::{Area, Path};
 use crate::admission::Permit;
-use crate::api::status::Status;
 use crate::context::Context;
+use crate::into_status::IntoStatus;
 use crate::kv::large_range::PageReader;
 use crate::records::{self, record_of};
 
@@ -102,7 +103,11 @@ impl Tree {
     ) -> Result<PageReader, Status> {
         let revision = self.revision;
         let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
-        Ok(PageReader::new(self.context.reader().pager(&request)?, &self.context, permit))
+        Ok(PageReader::new(
+            self.context.reader().pager(&request).map_err(IntoStatus::into_status)?,
+            &self.context,
+            permit,
+        ))
     }
 
     /// Returns up to `limit` records of a range.

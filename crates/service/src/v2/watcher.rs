@@ -9,6 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
+use rpc::api::errors;
+use rpc::api::status::Status;
+use rpc::future::unless;
 
 use super::access::Access;
 use super::error::{Error, ErrorCode};
@@ -17,12 +20,9 @@ use super::node::{Action, Event, Node, Stored};
 use super::path::{Area, DELETION, Path};
 use super::tree::Tree;
 use crate::admission::shedding::{self, shed};
-use crate::api::errors;
-use crate::api::status::Status;
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
-use crate::runtime::unless;
 use crate::watch::{Subscription, subscribe};
 
 /// The changes of a node, or of all nodes in a directory.

@@ -5,8 +5,7 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use machine::watch::{Delivered, Part};
-
-use crate::api::payload::{NextPiece, PIECE_BYTES, Payload, Pieces, put_frame};
+use rpc::api::payload::{NextPiece, PIECE_BYTES, Payload, Pieces, put_frame};
 
 /// A record of this size is sent without a copy. Smaller ones are copied into pieces of this size: one frame of HTTP/2.
 const SHARED_BYTES_MIN: usize = 16 << 10;
@@ -56,6 +55,7 @@ impl Pieces for EventPieces {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
     use machine::watch::{Answer, Body, Events, Header};
 
     use super::*;
@@ -74,6 +74,9 @@ mod tests {
         let header = Header { cluster_id: 3, member_id: 4, raft_term: 5 };
         let mut whole = Vec::new();
         answer.whole(&header).encode(&mut whole);
-        assert_eq!(payload(&answer.whole(&header)).now(), whole);
+        assert_eq!(
+            payload(&answer.whole(&header)).into_message().now_or_never().unwrap().unwrap(),
+            whole
+        );
     }
 }

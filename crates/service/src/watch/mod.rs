@@ -15,26 +15,25 @@ use std::time::Duration;
 use bytes::Bytes;
 use machine::watch::{self, Answer, Body, CatchUp, Header, Hub, Refused, StreamId, StreamStats};
 use machine::{EventBatch, Reader};
-use node::{Failure, Now};
+use node::Now;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request};
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
+use rpc::api::call::Client;
+use rpc::api::status::Status;
+use rpc::api::streams::{Disconnected, RequestStream, ResponseStream};
+use rpc::api::{decode, errors};
+use rpc::fair_queue::{self, Cost};
+use rpc::future::LocalFuture;
+use rpc::pressure::Level;
 
 use crate::admission::Permit;
 use crate::admission::require_leader::leader_lost;
 use crate::admission::shedding::shed;
-use crate::api::call::Client;
-use crate::api::decode;
-use crate::api::errors;
-use crate::api::status::Status;
-use crate::api::streams::{Disconnected, RequestStream, ResponseStream};
 use crate::context::{Context, Options};
-use crate::fair_queue::Cost;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
 use crate::inspect::count::{Measured, count};
-use crate::pressure::Level;
-use crate::runtime::LocalFuture;
 
 pub(crate) mod encode;
 mod rights;
@@ -309,7 +308,7 @@ impl OpenStream {
         &self,
         permit: &Permit<'_>,
         message: Bytes,
-        refused: Option<Failure>,
+        refused: Option<fair_queue::Error>,
         progress: &mut ProgressTimer<'_>,
     ) -> Result<(), Status> {
         let request_bytes = message.len();

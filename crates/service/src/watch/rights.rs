@@ -7,12 +7,12 @@ use bytes::Bytes;
 use machine::AuthStatus;
 use machine::watch::{Answer, Delivered, Refused, StreamId};
 use proto::etcdserverpb::WatchCreateRequest;
+use rpc::api::errors;
+use rpc::api::status::Status;
 
 use super::{Watches, pump};
 use crate::admission::access::Subscriber;
 use crate::admission::{Permit, reserved};
-use crate::api::errors;
-use crate::api::status::Status;
 use crate::auth::v2::store::Version;
 use crate::context::Context;
 

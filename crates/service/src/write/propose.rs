@@ -5,15 +5,16 @@ use machine::{Author, Outcome, ReadError, Reply, RequestKind};
 use node::{Failure, Now};
 use prost::Message;
 use proto::etcdserverpb::{InternalRaftRequest, RequestHeader, TxnRequest, request_op};
+use rpc::api::errors;
+use rpc::api::status::Status;
+use rpc::budget::{Account, Reservation};
+use rpc::fair_queue::{self, Cost};
 
 use crate::admission::access::ReadRight;
 use crate::admission::identity::author;
 use crate::admission::{Permit, Route, reserved};
-use crate::api::errors;
-use crate::api::status::Status;
-use crate::budget::{Account, Reservation};
 use crate::context::Context;
-use crate::fair_queue::Cost;
+use crate::into_status::IntoStatus;
 
 /// Bytes of an entry that cost as much as a small put.
 const BYTES_PER_UNIT: usize = 4 << 10;
@@ -115,8 +116,9 @@ impl Entry {
         context: &Context,
         permit: Option<&Permit<'_>>,
     ) -> Result<(i64, Reply, Option<Reservation>), Status> {
-        let Outcome { revision, result } = self.outcome(context, permit).await?;
-        let reply = result?;
+        let Outcome { revision, result } =
+            self.outcome(context, permit).await.map_err(IntoStatus::into_status)?;
+        let reply = result.map_err(IntoStatus::into_status)?;
         if reply.is_complete() {
             return Ok((revision, reply, None));
         }
@@ -143,7 +145,8 @@ impl Entry {
         };
         let proposed = match units {
             Ok(units) => context.node.propose(self.id, self.data.clone(), units).await,
-            Err(failure) => Err(failure),
+            Err(fair_queue::Error::TooManyRequests) => Err(Failure::TooManyRequests),
+            Err(fair_queue::Error::TimedOut) => Err(Failure::TimedOut),
         };
         in_flight.end(proposed.as_ref().err().copied());
         proposed

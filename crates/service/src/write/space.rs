@@ -2,14 +2,14 @@
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
+use rpc::api::errors;
+use rpc::api::status::Status;
+use rpc::pressure::Level;
 
 use super::{log_request, propose};
 use crate::admission::Permit;
 use crate::admission::identity::author;
-use crate::api::errors;
-use crate::api::status::Status;
 use crate::context::Context;
-use crate::pressure::Level;
 
 /// Refuses a request that would exceed the quota, and raises the alarm that says so to the whole cluster.
 pub(crate) async fn check_space(

@@ -5,11 +5,12 @@ use machine::Author;
 use prost::Message;
 use proto::authpb::{Permission, permission};
 use proto::etcdserverpb as pb;
-use service::api::method::Method;
-use service::api::status::Status;
-use service::budget::Budget;
+use rpc::api::method::Method;
+use rpc::api::status::Status;
+use rpc::budget::Budget;
+use rpc::{Caller, Client, Remote};
 use service::v2::{self, Change, Content, Operation, Path, Scope};
-use service::{Caller, Client, Remote, Services, SignedTokens};
+use service::{Services, SignedTokens};
 
 /// The name of a user, a role or a key. Each role is for the key of its name, except for `root`.
 pub(super) type Name = &'static str;
@@ -146,7 +147,7 @@ pub(super) async fn serve(services: &Services, caller: &Caller, op: Op) -> Answe
             Answer::Other("no keys".to_owned())
         }
         (_, Ok(_)) => Answer::Served(String::new()),
-        (_, Err(status)) if status.code == service::api::status::Code::PermissionDenied => {
+        (_, Err(status)) if status.code == rpc::api::status::Code::PermissionDenied => {
             Answer::Denied
         }
         (_, Err(status)) => Answer::Other(status.message.into()),

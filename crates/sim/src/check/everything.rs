@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proto::etcdserverpb::{HashKvRequest, RangeRequest};
-use service::Caller;
+use rpc::Caller;
 use service::v2::Path;
 
 use super::log::Checker;
 use super::{Violation, answers};
-use crate::client::Request;
 use crate::client::connection::Connection;
-use crate::client::v2;
 use crate::client::watch::WatchClient;
+use crate::client::{Request, v2};
 use crate::rng::Rng;
 use crate::serving_thread::ServingThread;
 use crate::workload::everything;

@@ -6,8 +6,9 @@
 use bytes::Bytes;
 use node::{Failure, Shedding};
 use proto::etcdserverpb as pb;
-use service::api::errors;
-use service::api::status::{Code, Status};
+use rpc::api::errors;
+use rpc::api::status::{Code, Status};
+use service::IntoStatus as _;
 
 use super::log::Checker;
 use super::{Violation, answers, check, check_equal};
@@ -103,7 +104,7 @@ impl Checker {
     fn refused(&self, call: &Call, status: &Status) -> Result<Verdict, Violation> {
         let Call { request, expected, .. } = call;
         // Locks and elections report all errors with the same code.
-        let is_it = |failure: &Failure| Status::from(*failure).message == status.message;
+        let is_it = |failure: &Failure| failure.into_status().message == status.message;
         if FAILURES.iter().any(is_it) {
             return Ok(Verdict::Failure);
         }
@@ -114,7 +115,7 @@ impl Checker {
             _ if request.is_recipe() || request.changes_members() => true,
             Some(expected) => {
                 let refusal = expected.result.as_ref().err();
-                refusal.is_some_and(|refusal| Status::from(*refusal) == *status)
+                refusal.is_some_and(|refusal| refusal.into_status() == *status)
             }
             None => self.may_refuse(call, status),
         };

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
-use service::api::payload::Payload;
-use service::api::status::Status;
-use service::api::streams::{Disconnected, RequestStream, ResponseStream};
+use rpc::api::payload::Payload;
+use rpc::api::status::Status;
+use rpc::api::streams::{Disconnected, RequestStream, ResponseStream};
 
 /// A streaming call; clones are the same call. The client reads as slowly as it likes, and the member waits for it.
 #[derive(Debug, Clone, Default)]

@@ -6,7 +6,7 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
 use proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
 use proto::v3lockpb::{LockRequest, UnlockRequest};
-use service::api::method::Method;
+use rpc::api::method::Method;
 
 /// A request of a client.
 #[derive(Debug, Clone, PartialEq)]

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use node::Now;
+use rpc::Caller;
+use service::Services;
 use service::runtime::Runtime;
 use service::v2::{Change, Content, Error, Event, Expected, Found, Node, Operation, Path, Scope};
-use service::{Caller, Services};
 
 use crate::check::Wait;
 use crate::model::v2::Tree;

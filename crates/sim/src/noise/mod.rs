@@ -14,11 +14,11 @@ use std::time::Duration;
 use node::{Completion, Event, Token};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
-use service::api::errors;
-use service::budget::Budget;
-use service::fair_queue::Bounds;
+use rpc::api::errors;
+use rpc::budget::Budget;
+use rpc::fair_queue::Bounds;
+use rpc::{Caller, Client, Remote};
 use service::queues::Sizes;
-use service::{Caller, Client, Remote};
 
 use crate::check::{Violation, check};
 use crate::client::Request;

@@ -146,7 +146,7 @@ impl World {
             Verdict::Failure => {
                 self.history.counts.failed += 1;
                 // That result is due to another client's compaction, and to no fault.
-                if answer.as_ref().err() != Some(&service::api::errors::APPLIED_THEN_COMPACTED) {
+                if answer.as_ref().err() != Some(&rpc::api::errors::APPLIED_THEN_COMPACTED) {
                     self.check_failed_call(number)?;
                 }
             }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use service::api::errors;
-use service::api::status::Status;
+use rpc::api::errors;
+use rpc::api::status::Status;
+use service::IntoStatus as _;
 use service::v2::{Error, ErrorCode};
 
 use super::{Due, Phase, World};
@@ -193,7 +194,7 @@ impl World {
         let has_fault = process.is_some_and(|process| process.serving.read_faults() > 0);
         let is_it = |status: &Status| status.message == *error.cause;
         let has_ttl = matches!(&call.request, Request::Change(change) if change.ttl.is_some());
-        let is_known = FAILURES.iter().any(|failure| is_it(&Status::from(*failure)))
+        let is_known = FAILURES.iter().any(|failure| is_it(&failure.into_status()))
             || [errors::NO_SPACE, errors::TIMEOUT, errors::APPLIED_THEN_COMPACTED].iter().any(is_it)
             // The TTL may end before the node is written, and the history before a list is.
             || (has_ttl && is_it(&errors::LEASE_NOT_FOUND))

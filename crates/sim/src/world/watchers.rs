@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use service::Caller;
-use service::api::errors;
+use rpc::Caller;
+use rpc::api::errors;
 
 use super::{Due, Phase, Step, World};
 use crate::check::Violation;
@@ -25,7 +25,7 @@ impl World {
         };
         let connection = Connection::new(self.rng.pick(&[1, 3, 1000]));
         let requires_leader = self.rng.chance(30);
-        let caller = Caller::new(service::Client::default(), requires_leader, None);
+        let caller = Caller::new(rpc::Client::default(), requires_leader, None);
         let Some(process) = self.members[member].process.as_ref() else { return };
         process.serving.watch(&connection, caller);
         self.watches.clients[place].resume(connection, &mut self.rng);

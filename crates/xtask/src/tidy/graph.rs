@@ -7,103 +7,59 @@ use serde_json::Value;
 
 use crate::workspace;
 
-/// Our crates, and which of them each may use.
-const EDGES: [(&str, &[&str]); 14] = [
-    ("quorate-proto", &[]),
-    ("quorate-storage", &["quorate-proto"]),
-    ("quorate-machine", &["quorate-proto", "quorate-storage"]),
-    ("quorate-node", &["quorate-proto", "quorate-storage", "quorate-machine"]),
-    ("quorate-service", &["quorate-proto", "quorate-storage", "quorate-machine", "quorate-node"]),
+/// Our crates, without `quorate-`, and which of them each may use.
+const EDGES: [(&str, &[&str]); 15] = [
+    ("proto", &[]),
+    ("storage", &["proto"]),
+    ("machine", &["proto", "storage"]),
+    ("node", &["proto", "storage", "machine"]),
+    ("rpc", &[]),
+    ("service", &["proto", "storage", "machine", "node", "rpc"]),
     (
-        "quorate-server",
+        "server",
         // The client for discovery: a new member asks another cluster for the addresses of its own.
-        &[
-            "quorate-proto",
-            "quorate-storage",
-            "quorate-machine",
-            "quorate-node",
-            "quorate-service",
-            "quorate-client",
-            "quorate-backup",
-        ],
+        &["proto", "storage", "machine", "node", "rpc", "service", "client", "backup"],
     ),
-    ("quorate-client", &["quorate-proto"]),
+    ("client", &["proto"]),
     // The client for its connections: names, proxies and certificates.
-    ("quorate-backup", &["quorate-storage", "quorate-machine", "quorate-client"]),
+    ("backup", &["storage", "machine", "client"]),
     // The machine for its watch hub, the server for its client port.
-    (
-        "quorate-proxy",
-        &[
-            "quorate-proto",
-            "quorate-machine",
-            "quorate-service",
-            "quorate-server",
-            "quorate-client",
-        ],
-    ),
+    ("proxy", &["proto", "machine", "rpc", "service", "server", "client"]),
     // `utl` forms a new cluster of a snapshot, with the checks of a member's first start, and writes nodes of the v2 API.
     (
-        "quorate-cli",
+        "cli",
         &[
-            "quorate-proto",
-            "quorate-client",
-            "quorate-storage",
-            "quorate-machine",
-            "quorate-node",
-            "quorate-service",
-            "quorate-server",
-            "quorate-proxy",
-            "quorate-backup",
+            "proto", "client", "storage", "machine", "node", "rpc", "service", "server", "proxy",
+            "backup",
         ],
     ),
+    ("sim", &["proto", "storage", "machine", "node", "rpc", "service"]),
     (
-        "quorate-sim",
-        &["quorate-proto", "quorate-storage", "quorate-machine", "quorate-node", "quorate-service"],
+        "fuzzing",
+        &["proto", "storage", "machine", "node", "client", "rpc", "service", "server", "backup"],
     ),
-    (
-        "quorate-fuzzing",
-        &[
-            "quorate-proto",
-            "quorate-storage",
-            "quorate-machine",
-            "quorate-node",
-            "quorate-client",
-            "quorate-service",
-            "quorate-server",
-            "quorate-backup",
-        ],
-    ),
-    ("quorate", &["quorate-server", "quorate-cli"]),
-    ("xtask", &["quorate-proto", "quorate-storage", "quorate-client"]),
+    ("quorate", &["server", "cli"]),
+    ("xtask", &["proto", "storage", "client"]),
 ];
 
 /// External crates that only some of ours may use directly.
 const OWNERS: [(&str, &[&str]); 10] = [
-    ("raft", &["quorate-node"]),
-    ("redb", &["quorate-storage"]),
-    ("object_store", &["quorate-backup"]),
+    ("raft", &["node"]),
+    ("redb", &["storage"]),
+    ("object_store", &["backup"]),
     ("tokio", SHELL),
-    ("tonic", &["quorate-proto", "quorate-server", "quorate-client", "quorate-cli", "xtask"]),
+    ("tonic", &["proto", "server", "client", "cli", "xtask"]),
     ("h2", SHELL),
     ("hyper", SHELL),
     ("rustls", SHELL),
     ("tokio-rustls", SHELL),
-    ("anyhow", &["quorate-cli", "quorate", "quorate-sim", "xtask"]),
+    ("anyhow", &["cli", "quorate", "sim", "xtask"]),
 ];
-const SHELL: &[&str] = &[
-    "quorate-backup",
-    "quorate-server",
-    "quorate-proxy",
-    "quorate-client",
-    "quorate-cli",
-    "quorate",
-    "quorate-fuzzing",
-    "xtask",
-];
+const SHELL: &[&str] =
+    &["backup", "server", "proxy", "client", "cli", "quorate", "fuzzing", "xtask"];
 
 /// Crates without a runtime for asynchronous code, including all their dependencies.
-const SYNCHRONOUS: [&str; 5] =
-    ["quorate-storage", "quorate-machine", "quorate-node", "quorate-service", "quorate-sim"];
+const SYNCHRONOUS: [&str; 6] = ["storage", "machine", "node", "rpc", "service", "sim"];
 /// Crates that such a crate may not use, not even indirectly.
 const ASYNCHRONOUS: [&str; 8] =
     ["tokio", "async-std", "smol", "futures-executor", "tonic", "h2", "hyper", "rustls"];
@@ -113,7 +69,7 @@ pub(super) fn check() -> Result<Vec<String>> {
     let packages = workspace::packages()?;
     let mut findings: Vec<String> = packages.iter().flat_map(check_package).collect();
     for name in SYNCHRONOUS {
-        let used = tree(name)?;
+        let used = tree(&format!("quorate-{name}"))?;
         for other in ASYNCHRONOUS.iter().filter(|other| used.contains(**other)) {
             findings.push(format!("{name}: uses {other}, perhaps through others"));
         }
@@ -122,7 +78,7 @@ pub(super) fn check() -> Result<Vec<String>> {
 }
 
 fn check_package(package: &Value) -> Vec<String> {
-    let name = package["name"].as_str().unwrap_or_default();
+    let name = short_name(package);
     let mut findings = Vec::new();
     let allowed = EDGES.iter().find(|(ours, _)| *ours == name).map(|(_, allowed)| *allowed);
     for dependency in workspace::list(&package["dependencies"]) {
@@ -130,7 +86,7 @@ fn check_package(package: &Value) -> Vec<String> {
         if dependency["kind"] == "dev" {
             continue;
         }
-        let other = dependency["name"].as_str().unwrap_or_default();
+        let other = short_name(dependency);
         let is_ours = EDGES.iter().any(|(ours, _)| *ours == other);
         if is_ours && !allowed.is_some_and(|allowed| allowed.contains(&other)) {
             findings.push(format!("{name}: may not use {other}"));
@@ -141,6 +97,10 @@ fn check_package(package: &Value) -> Vec<String> {
         }
     }
     findings
+}
+
+fn short_name(package: &Value) -> &str {
+    package["name"].as_str().unwrap_or_default().trim_start_matches("quorate-")
 }
 
 /// Returns the names of all crates that `package` is built with, when it is built alone: another

@@ -9,7 +9,7 @@ struct Crate {
     layers: &'static [&'static [&'static str]],
 }
 
-const LAYERS: [Crate; 4] = [
+const LAYERS: [Crate; 5] = [
     Crate {
         name: "machine",
         layers: &[
@@ -63,23 +63,19 @@ const LAYERS: [Crate; 4] = [
         ],
     },
     Crate {
-        name: "service",
+        name: "rpc",
         layers: &[
-            &[
-                "fault_injection",
-                "go_duration",
-                "go_values",
-                "histogram",
-                "peer_activity",
-                "pressure",
-                "redact",
-                "signal",
-                "waiting",
-            ],
+            &["future", "go_duration", "go_values", "histogram", "pressure", "waiting"],
             &["budget"],
             &["api"],
-            &["runtime", "stats"],
             &["fair_queue"],
+        ],
+    },
+    Crate {
+        name: "service",
+        layers: &[
+            &["fault_injection", "into_status", "peer_activity", "redact", "signal"],
+            &["runtime", "stats"],
             &["node_client", "queues", "worker_pool"],
             // The context holds what single RPCs keep between calls.
             &[

@@ -8,7 +8,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage};
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{LeaseGrantRequest, PutRequest, WatchResponse};
 use rcgen::ExtendedKeyUsagePurpose;
-use service::api::method::Method;
+use rpc::api::method::Method;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;

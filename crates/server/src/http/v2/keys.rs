@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{Method, Response, StatusCode};
-use service::api::errors;
+use rpc::api::errors;
 use service::v2::{Api, Counted, Error, ErrorCode, Found, List, Path, Scope, Watcher};
 
 use super::form::{Form, is_form, unescape};

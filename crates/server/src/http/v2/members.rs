@@ -8,10 +8,10 @@ use prost::Message;
 use proto::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, MemberRemoveRequest, MemberUpdateRequest,
 };
+use rpc::api::errors;
+use rpc::api::method::Method;
+use rpc::api::status::Status;
 use serde::{Deserialize, Serialize};
-use service::api::errors;
-use service::api::method::Method;
-use service::api::status::Status;
 use service::v2::Auth;
 
 use super::{Refusal, answer, collect};

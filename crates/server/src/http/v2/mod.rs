@@ -14,8 +14,8 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
 use http::{Response, StatusCode};
 use machine::schema::go_json;
-use service::Caller;
-use service::budget::{FREE_BYTES, Reservation};
+use rpc::Caller;
+use rpc::budget::{FREE_BYTES, Reservation};
 
 use super::body::{RequestBody, ResponseBody, too_long};
 use super::connection::Connection;

@@ -3,11 +3,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use rpc::api::call::Caller;
+use rpc::api::status::Status;
 
 use super::accounts::{ROOT, User};
 use super::store::Store;
-use crate::api::call::Caller;
-use crate::api::status::Status;
 use crate::auth::password;
 use crate::context::Context;
 

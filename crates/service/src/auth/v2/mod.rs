@@ -5,8 +5,8 @@ pub(crate) mod accounts;
 pub(crate) mod login;
 pub(crate) mod store;
 
-use crate::api::errors;
-use crate::api::status::Status;
+use rpc::api::errors;
+use rpc::api::status::Status;
 
 /// Why a request about users or members fails.
 #[derive(Debug, Clone, PartialEq, Eq)]

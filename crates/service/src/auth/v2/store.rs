@@ -9,12 +9,12 @@ use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::{Compare, RangeRequest, RequestOp, compare};
 use proto::mvccpb::KeyValue;
+use rpc::api::errors;
+use rpc::api::status::Status;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::accounts::{ROOT, Role, User};
-use crate::api::errors;
-use crate::api::status::Status;
 use crate::context::Context;
 use crate::records::{self, prefix_end, record_of};
 use crate::write::txn::{compare_revision, delete, put};

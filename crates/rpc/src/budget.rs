@@ -316,7 +316,7 @@ pub struct Account {
 
 impl Account {
     /// Opens the account of a read whose caller counts the result.
-    pub(crate) fn unbounded() -> Self {
+    pub fn unbounded() -> Self {
         Self { reservation: None, free_left: usize::MAX }
     }
 

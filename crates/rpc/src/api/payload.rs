@@ -90,7 +90,7 @@ impl Payload {
     }
 
     /// Keeps the reservation under which a whole message was built until it is sent, as far as the message needs it.
-    pub(crate) fn holding(mut self, held: Option<Reservation>) -> Self {
+    pub fn holding(mut self, held: Option<Reservation>) -> Self {
         if let Some(mut held) = held {
             held.shrink_to(self.message_len);
             self.tie(held);
@@ -99,7 +99,7 @@ impl Payload {
     }
 
     /// Keeps the reservation for a whole message until it is sent.
-    pub(crate) fn tie(&mut self, held: Reservation) {
+    pub fn tie(&mut self, held: Reservation) {
         if let Source::Whole(bytes) = &mut self.source {
             *bytes = bytes.take().map(|bytes| held.tie(bytes));
         }
@@ -175,30 +175,6 @@ pub fn put_varint_field(tag: u32, value: u64, buffer: &mut BytesMut) {
     if value != 0 {
         encode_key(tag, WireType::Varint, buffer);
         encode_varint(value, buffer);
-    }
-}
-
-#[cfg(test)]
-impl Payload {
-    /// Returns the whole message of a payload that waits for nothing.
-    pub(crate) fn now(self) -> Bytes {
-        ready(self.into_message())
-    }
-
-    /// Returns the next piece of a payload that waits for nothing.
-    pub(crate) fn piece_now(&mut self) -> Option<Bytes> {
-        ready(self.next_piece())
-    }
-}
-
-#[cfg(test)]
-fn ready<T>(future: impl Future<Output = Result<T, Status>>) -> T {
-    use std::task::{Context, Poll, Waker};
-    let mut future = std::pin::pin!(future);
-    match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(Ok(value)) => value,
-        Poll::Ready(Err(status)) => panic!("unexpected {status}"),
-        Poll::Pending => panic!("it waits"),
     }
 }
 

@@ -10,7 +10,7 @@ const CHECKED_LEN_MIN: usize = 256;
 /// Requests of type `R` with callers that wait for a `T`. Those whose callers have gone away are removed from time to time, so
 /// that they are no more than the others, or [`CHECKED_LEN_MIN`].
 #[derive(Debug)]
-pub(crate) struct WaitingCallers<R, T> {
+pub struct WaitingCallers<R, T> {
     waiting: VecDeque<(R, Sender<T>)>,
     /// How many callers still waited at the last check.
     open: usize,
@@ -24,7 +24,7 @@ impl<R, T> Default for WaitingCallers<R, T> {
 
 impl<R, T> WaitingCallers<R, T> {
     /// Adds a request behind all others.
-    pub(crate) fn push(&mut self, request: R, caller: Sender<T>) {
+    pub fn push(&mut self, request: R, caller: Sender<T>) {
         if self.waiting.len() >= CHECKED_LEN_MIN.max(2 * self.open) {
             self.waiting.retain(|(_, caller)| !caller.is_canceled());
             self.open = self.waiting.len();
@@ -33,12 +33,12 @@ impl<R, T> WaitingCallers<R, T> {
     }
 
     /// Puts requests that were taken back to the front.
-    pub(crate) fn put_back(&mut self, requests: Vec<(R, Sender<T>)>) {
+    pub fn put_back(&mut self, requests: Vec<(R, Sender<T>)>) {
         requests.into_iter().rev().for_each(|request| self.waiting.push_front(request));
     }
 
     /// Takes the first request whose caller still waits.
-    pub(crate) fn pop(&mut self) -> Option<(R, Sender<T>)> {
+    pub fn pop(&mut self) -> Option<(R, Sender<T>)> {
         loop {
             let (request, caller) = self.waiting.pop_front()?;
             if !caller.is_canceled() {
@@ -47,11 +47,13 @@ impl<R, T> WaitingCallers<R, T> {
         }
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// Returns the number of requests, with those whose callers have gone.
+    pub fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Returns whether there is no request.
+    pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 }

@@ -30,7 +30,7 @@ impl Remote {
     }
 
     /// Returns the client's IP address, the same on all listeners.
-    pub(crate) fn ip(&self) -> Option<IpAddr> {
+    pub fn ip(&self) -> Option<IpAddr> {
         self.address.map(|address| address.ip().to_canonical())
     }
 
@@ -83,7 +83,7 @@ impl Client {
     }
 
     /// Distinguishes it from all other connections that exist now.
-    pub(crate) fn id(&self) -> usize {
+    pub fn id(&self) -> usize {
         Arc::as_ptr(&self.0).addr()
     }
 
@@ -103,22 +103,22 @@ impl Client {
     }
 
     /// Reserved by the request whose password is being hashed.
-    pub(crate) fn passwords(&self) -> &Budget {
+    pub fn passwords(&self) -> &Budget {
         self.0.passwords.get_or_init(|| Budget::new(1))
     }
 
     /// Reserved by each request that waits for [`Self::passwords`].
-    pub(crate) fn password_queue(&self) -> &Budget {
+    pub fn password_queue(&self) -> &Budget {
         self.0.password_queue.get_or_init(|| Budget::new(PASSWORDS_WAITING_MAX))
     }
 
     /// Its share of the blocking threads of its serving thread.
-    pub(crate) fn short_reads(&self) -> &OnceLock<Budget> {
+    pub fn short_reads(&self) -> &OnceLock<Budget> {
         &self.0.short_reads
     }
 
     /// Its share of the threads for long work.
-    pub(crate) fn lists(&self) -> &OnceLock<Budget> {
+    pub fn lists(&self) -> &OnceLock<Budget> {
         &self.0.lists
     }
 }

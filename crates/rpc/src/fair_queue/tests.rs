@@ -8,9 +8,9 @@ use std::task::{Context, Wake};
 use std::thread::{self, Thread};
 
 use super::*;
-use crate::runtime::LocalFuture;
+use crate::future::LocalFuture;
 
-type Waiter = LocalFuture<Result<Units, Failure>>;
+type Waiter = LocalFuture<Result<Units, Error>>;
 
 fn poll<F: Future + ?Sized>(future: Pin<&mut F>) -> Poll<F::Output> {
     future.poll(&mut Context::from_waker(Waker::noop()))
@@ -41,7 +41,7 @@ impl Busy {
                 queue.take(name, &client, Cost { units, bytes }, pending()).await
             });
             match poll(call.as_mut()) {
-                Poll::Ready(answer) => assert_eq!(answer.err(), Some(Failure::TooManyRequests)),
+                Poll::Ready(answer) => assert_eq!(answer.err(), Some(Error::TooManyRequests)),
                 Poll::Pending => self.calls.push((letter, call)),
             }
         }
@@ -49,7 +49,7 @@ impl Busy {
     }
 
     /// Removes the first call that has an answer; returns its position, too.
-    fn answered(&mut self) -> Option<(usize, char, Result<Units, Failure>)> {
+    fn answered(&mut self) -> Option<(usize, char, Result<Units, Error>)> {
         for place in 0..self.calls.len() {
             if let Poll::Ready(answer) = poll(self.calls[place].1.as_mut()) {
                 return Some((place, self.calls.remove(place).0, answer));
@@ -149,7 +149,7 @@ fn a_full_queue_refuses_the_newest_call_of_the_largest_connection_of_the_largest
             assert_eq!(busy.send('a', count + 1, 1, bytes), 1);
             assert_eq!(busy.send(quiet, 1, 1, bytes), 0);
             let (place, _, answer) = busy.answered().unwrap();
-            assert_eq!((place, answer.err()), (count - 1, Some(Failure::TooManyRequests)));
+            assert_eq!((place, answer.err()), (count - 1, Some(Error::TooManyRequests)));
             assert_eq!((busy.queue.report().waiting, busy.queue.report().refused), (count, 2));
         }
     }
@@ -164,7 +164,7 @@ fn a_single_call_may_be_larger_than_the_queue() {
 fn a_call_that_times_out_leaves_the_queue() {
     let (busy, client) = (Busy::new(), Client::default());
     let call = pin!(busy.queue.take(ClientName::Address(None), &client, Cost::call(0), ready(())));
-    assert!(matches!(poll(call), Poll::Ready(Err(Failure::TimedOut))));
+    assert!(matches!(poll(call), Poll::Ready(Err(Error::TimedOut))));
     assert_eq!(busy.queue.report(), Report { waits: 1, timed_out: 1, ..Report::default() });
 }
 

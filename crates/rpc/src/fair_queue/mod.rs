@@ -15,11 +15,12 @@ use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use futures_channel::oneshot;
-use node::Failure;
 use parking_lot::Mutex;
 
 use crate::api::call::{Caller, Client};
-use crate::runtime::unless;
+use crate::api::errors;
+use crate::api::status::Status;
+use crate::future::unless;
 use turns::Turns;
 
 #[cfg(test)]
@@ -32,6 +33,24 @@ pub const THREAD_UNITS: usize = 512;
 const CONNECTION_TURN_UNITS: usize = 32;
 /// Clients in a [`Report`].
 pub const REPORTED_CLIENTS_MAX: usize = 5;
+
+/// Why a call has not got its turn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Error {
+    /// The queue is full.
+    TooManyRequests,
+    /// The call has waited for too long.
+    TimedOut,
+}
+
+impl From<Error> for Status {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::TooManyRequests => errors::TOO_MANY_REQUESTS,
+            Error::TimedOut => errors::TIMEOUT,
+        }
+    }
+}
 
 /// A queue for one resource, usable from any thread. Clones are the same queue.
 #[derive(Debug, Clone)]
@@ -173,15 +192,15 @@ impl FairQueue {
 
     /// Waits for the turn of a call on the connection `client`. Dropping the future leaves the queue.
     ///
-    /// Fails with [`Failure::TimedOut`] once `timeout` is ready. If the queue is full, the newest call of the largest
-    /// connection of the largest client fails with [`Failure::TooManyRequests`]. Both convert to a status.
+    /// Fails with [`Error::TimedOut`] once `timeout` is ready. If the queue is full, the newest call of the largest
+    /// connection of the largest client fails with [`Error::TooManyRequests`]. Both convert to a status.
     pub async fn take(
         &self,
         name: ClientName,
         client: &Client,
         cost: Cost,
         timeout: impl Future<Output = ()>,
-    ) -> Result<Units, Failure> {
+    ) -> Result<Units, Error> {
         let Bounds { calls_max, bytes_max, .. } = self.0.bounds;
         let cost = Cost { bytes: cost.bytes.max(bytes_max / calls_max).max(1), ..cost };
         let (caller, granted) = oneshot::channel();
@@ -198,11 +217,11 @@ impl FairQueue {
         };
         let Ok(answer) = unless(granted, timeout).await else {
             self.0.state.lock().counts.timed_out += 1;
-            return Err(Failure::TimedOut);
+            return Err(Error::TimedOut);
         };
         #[expect(clippy::mem_forget, reason = "the call has left already, and this saves a lock")]
         std::mem::forget(leave);
-        answer.map_err(|_refused| Failure::TooManyRequests)
+        answer.map_err(|_refused| Error::TooManyRequests)
     }
 
     /// Returns what the metrics show.

@@ -24,7 +24,7 @@ impl Kind {
 
 /// What a method needs while authentication is enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Needs {
+pub enum Needs {
     /// Nothing. A token is not looked at.
     Nothing,
     /// A user, with whatever rights.
@@ -108,7 +108,7 @@ macro_rules! methods {
 
             /// What it needs while authentication is enabled. Like etcd 3.7, so a method that only administrators may call has no
             /// check of its own while it is applied, except for changes of users and roles, which are checked only then.
-            pub(crate) const fn needs(self) -> Needs {
+            pub const fn needs(self) -> Needs {
                 match self { $($(Self::$name => Needs::$needs,)+)+ }
             }
         }
@@ -204,7 +204,7 @@ methods! {
 
 impl Method {
     /// Returns whether it reads or changes users and roles, or turns authentication on or off.
-    pub(crate) fn is_about_users(self) -> bool {
+    pub fn is_about_users(self) -> bool {
         self.service() == Self::Authenticate.service()
             && !matches!(self, Self::Authenticate | Self::AuthStatus)
     }
@@ -223,12 +223,12 @@ impl Method {
     }
 
     /// Returns whether its duration is up to clients, and no sign of work.
-    pub(crate) const fn waits_for_clients(self) -> bool {
+    pub const fn waits_for_clients(self) -> bool {
         matches!(self, Self::Lock | Self::Campaign | Self::Observe | Self::HealthWatch)
     }
 
     /// Returns whether it may change members, users, alarms, the history or the cluster's version.
-    pub(crate) const fn changes_cluster(self) -> bool {
+    pub const fn changes_cluster(self) -> bool {
         matches!(
             self,
             Self::Compact

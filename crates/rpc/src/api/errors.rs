@@ -1,7 +1,4 @@
-//! etcd's error table: maps refusals and failures to gRPC codes and texts (`docs/reference/errors.md`).
-
-use machine::{AuthRefusal, Refusal};
-use node::{Failure, Shedding};
+//! etcd's error table: gRPC codes and texts (`docs/reference/errors.md`).
 
 use super::status::{Code, Status};
 
@@ -214,76 +211,6 @@ pub fn message_too_large(len: usize, max: usize) -> Status {
 pub fn not_of_v2(key: &[u8]) -> Status {
     let key = key.escape_ascii();
     Status::new(Code::DataLoss, format!("the key {key} was not written by the v2 API"))
-}
-
-impl From<Refusal> for Status {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::Compacted => COMPACTED,
-            Refusal::FutureRevision => FUTURE_REVISION,
-            Refusal::KeyNotFound => KEY_NOT_FOUND,
-            Refusal::LeaseNotFound => LEASE_NOT_FOUND,
-            Refusal::LeaseExists => LEASE_EXISTS,
-            Refusal::LeaseTtlTooLarge => LEASE_TTL_TOO_LARGE,
-            Refusal::NoSpace => NO_SPACE,
-            Refusal::Corrupt => CORRUPT,
-            Refusal::MemberIdRemoved | Refusal::MemberIdNotFound => MEMBER_NOT_FOUND,
-            Refusal::MemberIdExists => MEMBER_EXISTS,
-            Refusal::PeerUrlExists => PEER_URL_EXISTS,
-            Refusal::MemberNotLearner => MEMBER_NOT_LEARNER,
-            Refusal::TooManyLearners => TOO_MANY_LEARNERS,
-            Refusal::LastVoter => MEMBER_NOT_ENOUGH_STARTED,
-            Refusal::Auth(refusal) => refusal.into(),
-        }
-    }
-}
-
-impl From<AuthRefusal> for Status {
-    fn from(refusal: AuthRefusal) -> Self {
-        match refusal {
-            AuthRefusal::RootUserNotFound => ROOT_USER_NOT_EXIST,
-            AuthRefusal::RootRoleNotGranted => ROOT_ROLE_NOT_EXIST,
-            AuthRefusal::UserExists => USER_EXISTS,
-            AuthRefusal::UserEmpty => USER_EMPTY,
-            AuthRefusal::UserNotFound => USER_NOT_FOUND,
-            AuthRefusal::RoleExists => ROLE_EXISTS,
-            AuthRefusal::RoleEmpty => ROLE_EMPTY,
-            AuthRefusal::RoleNotFound => ROLE_NOT_FOUND,
-            AuthRefusal::PermissionNotGiven => PERMISSION_NOT_GIVEN,
-            AuthRefusal::PermissionDenied => PERMISSION_DENIED,
-            AuthRefusal::RoleNotGranted => ROLE_NOT_GRANTED,
-            AuthRefusal::PermissionNotGranted => PERMISSION_NOT_GRANTED,
-            AuthRefusal::RevisionOld => AUTH_REVISION_OLD,
-            AuthRefusal::NotEnabled => AUTH_NOT_ENABLED,
-            AuthRefusal::AuthenticationFailed => AUTH_FAILED,
-            AuthRefusal::InvalidManagement => INVALID_AUTH_MANAGEMENT,
-            AuthRefusal::PasswordNotDecodable => PASSWORD_NOT_DECODABLE,
-        }
-    }
-}
-
-impl From<Failure> for Status {
-    fn from(failure: Failure) -> Self {
-        match failure {
-            Failure::TooManyRequests => TOO_MANY_REQUESTS,
-            Failure::TimedOut => TIMEOUT,
-            Failure::TimedOutLeaderFail => TIMEOUT_LEADER_FAIL,
-            Failure::TimedOutConnectionLost => TIMEOUT_CONNECTION_LOST,
-            Failure::LeaderChanged => LEADER_CHANGED,
-            Failure::NoLeader => NO_LEADER,
-            Failure::Shedding(Shedding::Stalled) => DISK_STALLED,
-            Failure::Shedding(Shedding::CutOff) => CUT_OFF,
-            Failure::NotLeader => NOT_LEADER,
-            Failure::NoTransferee => BAD_LEADER_TRANSFEREE,
-            Failure::TransferTimedOut => TIMEOUT_LEADER_TRANSFER,
-            Failure::LearnerNotReady => LEARNER_NOT_READY,
-            Failure::MemberNotFound => MEMBER_NOT_FOUND,
-            Failure::NotPrimary => NOT_PRIMARY_LESSOR,
-            Failure::DefragmentAbandoned => DEFRAGMENT_GIVEN_UP,
-            // The second never reaches a client.
-            Failure::Stopped | Failure::SnapshotRejected => STOPPED,
-        }
-    }
 }
 
 #[cfg(test)]
