@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use port::system::connections::Connections;
 use rpc::Remote;
 use rpc::api::method::Method;
 use server::http::json::Shape;
-use server::system::connections::Connections;
 
 use crate::http2::Scripted;
 use crate::input::Input;

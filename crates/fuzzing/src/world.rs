@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 
 use machine::{BackendJob, EventBatch};
 use node::{Completion, Config, Effects, Event, InitialMember, Node, Now, Started, WalJob};
+use port::system::drain::{self, Drain, Draining};
+use port::tls::ClientTls;
 use proto::raftpb;
 use server::config::Environment;
 use server::http::HttpOptions;
@@ -28,8 +30,6 @@ use server::runtime::inbox::Inbox;
 use server::runtime::long_threads::LongThreads;
 use server::runtime::mailbox::Mailbox;
 use server::runtime::services::{AskMember, MemberAccess};
-use server::system::drain::{self, Drain, Draining};
-use server::tls::ClientTls;
 use service::MemberHandles;
 use service::runtime::MemberError;
 use service::worker_pool::LongWork;
@@ -354,8 +354,8 @@ impl World {
             metrics_only: false,
             gateway: true,
             tls: false,
-            origins: server::config::AllowList::Any,
-            hosts: server::config::AllowList::Any,
+            origins: port::config::AllowList::Any,
+            hosts: port::config::AllowList::Any,
         })
     }
 }

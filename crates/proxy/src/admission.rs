@@ -4,12 +4,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use port::system::memory;
 use rpc::Caller;
 use rpc::api::method::Method;
 use rpc::api::status::{Code, Status};
 use rpc::fair_queue::{Bounds, ClientName, Cost, FairQueue, THREAD_UNITS, Units};
 use rpc::pressure::{Level, Pressure};
-use server::system::memory;
 use tokio::task::{spawn_local, yield_now};
 
 use crate::upstream::Lane;

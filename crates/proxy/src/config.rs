@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use server::config::{Tls, Url};
+use port::config::Tls;
+use server::config::Url;
 use server::http::serving::Limits;
 
 use crate::Discovery;

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use port::logging::{Level, List};
+use port::system::{descriptors, memory};
 use server::config::Url;
-use server::logging::{Level, List};
-use server::system::{descriptors, memory};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_local;

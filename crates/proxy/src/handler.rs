@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::Response;
 use http::request::Parts;
+use port::system::connections::Connections;
 use proto::etcdserverpb::{CompactionRequest, Member};
 use rpc::Caller;
 use rpc::api::decode;
@@ -21,7 +22,6 @@ use server::http::body::{RequestBody, ResponseBody};
 use server::http::handler::Handler;
 use server::http::serving::Limits;
 use server::metrics::GrpcMetrics;
-use server::system::connections::Connections;
 use tokio::sync::Notify;
 
 use crate::admission::{Admission, Turns};

@@ -7,6 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::{Dialer, Tls};
 use http::uri::Scheme;
+use port::logging::List;
+use port::system::drain::Draining;
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseRevokeRequest, Member, MemberListRequest, MemberListResponse, PutRequest, RangeRequest,
@@ -17,8 +19,6 @@ use rpc::api::method::Method;
 use rpc::api::payload::Payload;
 use rpc::api::status::{Code, Status};
 use serde_json::{Value, json};
-use server::logging::List;
-use server::system::drain::Draining;
 use tokio::time::sleep;
 
 use crate::Config;

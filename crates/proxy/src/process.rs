@@ -1,9 +1,9 @@
 //! What the gateway and the proxy have in common as processes: log, signals and listening.
 
+use port::logging::{Format, Level, Logger, Options, Output, io_text};
+use port::system::descriptors;
+use port::system::shutdown::{self, Signal, StopSignals};
 use server::config::Url;
-use server::logging::{Format, Level, Logger, Options, Output, io_text};
-use server::system::descriptors;
-use server::system::shutdown::{self, Signal, StopSignals};
 use tokio::net::TcpListener;
 use tokio::task::LocalSet;
 
@@ -19,7 +19,7 @@ pub(crate) async fn run(
         outputs: vec![Output::Stderr],
     };
     let logger = Logger::start(&options).map_err(|error| error.to_string())?;
-    logger.install();
+    logger.install(|| false);
     descriptors::raise_limit();
     let signals =
         StopSignals::install().map_err(|error| format!("cannot handle signals: {error}"))?;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::Dialer;
-use server::config::AllowList;
+use port::config::AllowList;
+use port::logging::Level;
+use port::system::drain;
+use port::system::shutdown::{Signal, StopSignals};
+use port::tls::{self, ServerTls};
 use server::http::HttpOptions;
 use server::listen::accept::{Listener, Protocols};
 use server::listen::serving_thread;
-use server::logging::Level;
-use server::system::drain;
-use server::system::shutdown::{Signal, StopSignals};
-use server::tls::{self, ServerTls};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use client::tls::read_certificates;
 use client::x509::Certificate;
+use port::config::AllowList;
 use proto::quoratepb::{CertificateFile, InfoResponse};
 use service::Inspection;
 
-use crate::config::{AllowList, Config};
+use crate::config::Config;
 
 pub(crate) fn new(config: &Config) -> Inspection {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);

@@ -9,7 +9,6 @@ pub mod http;
 mod inspection;
 pub mod jwt;
 pub mod listen;
-pub mod logging;
 pub mod metrics;
 pub mod node_options;
 mod node_start;
@@ -18,7 +17,5 @@ mod repair;
 pub mod runtime;
 pub mod server;
 pub mod spans;
-pub mod system;
-pub mod tls;
 
 pub use config::ETCD_VERSION;

@@ -7,6 +7,7 @@ use machine::lease;
 use node::{
     AutoCompaction, Bootstrap, FirstStart, Identity, InitialMember, RaftConfig, SnapshotConfig,
 };
+use port::system::{descriptors, memory};
 use rpc::budget::Budget;
 use rpc::fair_queue::{Bounds, THREAD_UNITS};
 use rustix::rand::{GetRandomFlags, getrandom};
@@ -19,7 +20,6 @@ use crate::http::serving::Limits;
 use crate::jwt::{self, WebTokens};
 use crate::listen::serving_thread::BLOCKING_THREADS_MAX;
 use crate::runtime::parallel_recovery;
-use crate::system::{descriptors, memory};
 
 /// A message may be this much longer than `--max-request-bytes`.
 const MESSAGE_MARGIN_BYTES: usize = 512 << 10;

@@ -6,6 +6,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use node::repair::{Joining, Repair, Start};
 use node::{Identity, Node, Now, Purpose, StartError, Started};
+use port::system::{descriptors, memory};
 use rpc::budget::Budget;
 use service::corruption;
 use storage::datadir::DataDir;
@@ -24,7 +25,6 @@ use crate::peer::transport::KnownMember;
 use crate::repair::Process;
 use crate::runtime::apply_observer::ApplyObserver;
 use crate::runtime::services::AskMember;
-use crate::system::{descriptors, memory};
 
 /// Starts the node and adds the observer that measures what it applies.
 pub(crate) fn start_observed(

@@ -16,6 +16,13 @@ use std::time::{Duration, Instant};
 use backup::ship::{Feed, Settings};
 use machine::BackendJob;
 use node::{DiskThread, Event, LogRead, Node, SharedStatus, Started, Stop, WalJob};
+use port::config::TlsInfo;
+use port::logging::{DETAIL, Format, Logger};
+use port::system::connections::Connections;
+use port::system::drain::{self, Drain, Draining};
+use port::system::shutdown::{self, Signal, StopSignals};
+use port::system::{descriptors, memory};
+use port::tls::{self, ClientTls, Endpoint};
 use service::MemberHandles;
 use service::worker_pool::LongWork;
 use storage::Disk;
@@ -25,21 +32,19 @@ use storage::wal::Wal;
 use tokio::sync::oneshot;
 
 use crate::cluster::restore;
-use crate::config::{self, Config, Environment, Exit, Feature, Memory, TlsInfo, texts};
+use crate::config::{self, Config, Environment, Exit, Feature, Memory, texts};
 use crate::http::serving::Limits;
 use crate::listen::accept::{AcceptedSocket, Acceptor};
 use crate::listen::listeners::{Bound, Listeners};
 use crate::listen::serving_thread::{self, Shared};
-use crate::logging::{DETAIL, Format, Logger};
 use crate::metrics::Metrics;
 use crate::node_start::{
     MemberClients, is_initialized, member_clients, repair_config, start_failed, start_observed,
 };
-use crate::peer::PeerThread;
 use crate::peer::connect::Connector;
 use crate::peer::handshake::Own;
-use crate::peer::snapshot_receive;
 use crate::peer::streams::Streams;
+use crate::peer::{PeerThread, snapshot_receive};
 use crate::repair::Process;
 use crate::runtime::backend_thread::BackendThread;
 use crate::runtime::backup_thread;
@@ -52,11 +57,6 @@ use crate::runtime::progress::Progress;
 use crate::runtime::services::MemberAccess;
 use crate::runtime::wal_thread::WalThread;
 use crate::spans::Spans;
-use crate::system::connections::Connections;
-use crate::system::drain::{self, Drain, Draining};
-use crate::system::shutdown::{self, Signal, StopSignals};
-use crate::system::{descriptors, memory};
-use crate::tls::{self, ClientTls, Endpoint};
 use crate::{inspection, node_options};
 
 /// Time between two checks whether the member is ready.
@@ -94,7 +94,7 @@ pub fn run(arguments: &[String], environment: &Environment) -> ExitCode {
         Ok(logger) => logger,
         Err(error) => return Exit::invalid(error.to_string()).report(for_people),
     };
-    logger.install();
+    logger.install(backup::is_in_library);
     logger.notices(&loaded.notices);
     descriptors::raise_limit();
     let ended = start_and_serve(&loaded.config, environment, &logger);

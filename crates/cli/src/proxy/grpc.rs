@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
+use port::config::{Tls, TlsInfo};
+use port::system::memory;
 use proxy::{Config, Listen, Members, Registration};
 use rpc::budget::Budget;
-use server::config::{
-    SERVING_THREADS_MAX, Tls, TlsInfo, Url, default_serving_threads, tls_versions,
-};
+use server::config::{SERVING_THREADS_MAX, Url, default_serving_threads, tls_versions};
 use server::http::serving::Limits;
 use server::node_options::partial_requests;
-use server::system::memory;
 
 use super::{address, discovery, endpoints, flags, list, path, text};
 use crate::command::{Flag, Values};

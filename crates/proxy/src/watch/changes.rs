@@ -4,6 +4,7 @@
 //! into fragments here: etcd's time for that is quadratic in the events, half a minute for 25,000.
 
 use bytes::{Bytes, BytesMut};
+use port::system::memory;
 use prost::Message as _;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -15,7 +16,6 @@ use rpc::api::decode;
 use rpc::api::method::Method;
 use rpc::api::payload::{FRAME_LEN, framed};
 use rpc::api::status::{Code, Status};
-use server::system::memory;
 
 use super::history::{Change, Chunk};
 use crate::namespace::next_field;

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use port::system::memory;
 use prometheus::IntGauge;
 use proto::etcdserverpb::ResponseHeader;
 use rpc::api::status::{Code, Status};
-use server::system::memory;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 

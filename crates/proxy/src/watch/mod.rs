@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use machine::watch::{CatchUp, Hub, Options, StreamId};
+use port::system::memory;
 use proto::etcdserverpb::ResponseHeader;
 use rpc::Caller;
 use rpc::api::errors;
 use rpc::pressure::Level;
-use server::system::memory;
 use tokio::sync::Notify;
 use tokio::task::{spawn_local, yield_now};
 use tokio::time::{sleep, timeout};

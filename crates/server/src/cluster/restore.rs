@@ -10,13 +10,13 @@ use std::sync::Arc;
 use backup::{BUMP_STEP, Backup, Keys, Scope, Store, Target, Time};
 use machine::Database;
 use node::{Bootstrap, Purpose, Restore};
+use port::logging::PROGRESS;
 use storage::bolt::Bolt;
 use storage::datadir::DataDir;
 use storage::{Disk, OrFault as _};
 
 use super::{block_on, join};
 use crate::config::{self, Config, Environment};
-use crate::logging::PROGRESS;
 use crate::peer::connect::Connector;
 
 type Error = Box<dyn std::error::Error>;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use backup::format::PAIR_BYTES_MAX;
 use backup::{ChainName, Location};
+use port::system::memory;
 use rpc::go_duration::GoDuration;
 
 use super::values::Values;
-use crate::system::memory;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const BUFFER_BYTES_MIN: usize = 1 << 20;

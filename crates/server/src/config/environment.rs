@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use port::logging::{Level, Notice};
+
 use super::exit::Exit;
 use super::flag::variable;
 use super::load::Environment;
 use super::values::Values;
 use super::{backup, ignored, table};
-use crate::logging::{Level, Notice};
 
 const PREFIX: &str = "ETCD_";
 

@@ -7,6 +7,7 @@
 use std::io::Read;
 use std::path::Path;
 
+use port::logging::{Level, Notice, json_type};
 use proto::url::Url;
 use rpc::go_duration::GoDuration;
 use rpc::go_values::parse_signed;
@@ -18,7 +19,6 @@ use super::exit::Exit;
 use super::flag::{Flag, Kind, Place, Value};
 use super::values::Values;
 use super::{ignored, restrictions, table};
-use crate::logging::{Level, Notice, json_type};
 
 /// Larger files are refused. A device or a log file, given by mistake, might be endless.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -26,7 +26,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Reads `path` into settings.
 pub(super) fn read(path: &Path, notices: &mut Vec<Notice>) -> Result<Values, Exit> {
     let text = read_text(path).map_err(|(operation, error)| {
-        let reason = crate::logging::io_text(&error);
+        let reason = port::logging::io_text(&error);
         Exit::invalid(format!("{operation} {}: {reason}", path.display()))
     })?;
     parse(&text, notices)

@@ -1,5 +1,6 @@
 //! Warnings about settings that have no effect, so that none is ignored without a word.
 
+use port::logging::{Level, Notice};
 use rpc::go_values::parse_bool;
 
 use super::document::Node;
@@ -7,7 +8,6 @@ use super::flag::{Flag, Kind, variable};
 use super::load::Environment;
 use super::values::Values;
 use super::{file, suggest, table};
-use crate::logging::{Level, Notice};
 
 /// Variables of Go's runtime, and what replaces them.
 const GO_VARIABLES: [(&str, &str); 4] = [

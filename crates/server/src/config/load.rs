@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 
+use port::logging::{Level, Notice};
+
 use super::exit::Exit;
 use super::{
     Config, command_line, environment, file, help, ignored, notices, old_names, resolve,
     restrictions, validate,
 };
-use crate::logging::{Level, Notice};
 
 /// Environment variables by name.
 pub type Environment = BTreeMap<String, String>;
@@ -19,7 +20,7 @@ pub type Environment = BTreeMap<String, String>;
 pub struct Loaded {
     /// The configuration.
     pub config: Config,
-    /// Lines for the log, in order; log them with [`crate::logging::Logger::notices`].
+    /// Lines for the log, in order; log them with [`port::logging::Logger::notices`].
     pub notices: Vec<Notice>,
 }
 

@@ -1,10 +1,10 @@
 //! Log lines about a configuration.
 
+use port::logging::{Level, Notice};
 use rpc::go_values::si_bytes;
 
 use super::values::Values;
 use super::{AutoCompaction, BUILD, ClusterState, Config, ETCD_VERSION, GoDuration, help, texts};
-use crate::logging::{Level, Notice};
 
 const REQUEST_BYTES_RECOMMENDED: u64 = 10 << 20;
 const QUOTA_BYTES_RECOMMENDED: u64 = 8 << 30;

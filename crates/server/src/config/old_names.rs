@@ -3,13 +3,13 @@
 //!
 //! The old names are flags of the table, so all three sources read them like any other. [`apply`] then moves their values.
 
+use port::logging::{Level, Notice};
 use rpc::go_values::parse_bool;
 
 use super::features::Feature;
 use super::flag::Value;
 use super::table;
 use super::values::Values;
-use crate::logging::{Level, Notice};
 
 const GATES: [(&str, Feature); 7] = [
     ("experimental-compact-hash-check-enabled", Feature::CompactHashCheck),

@@ -5,18 +5,18 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use port::config::{AllowList, Tls, TlsInfo, TlsVersion, Tracing};
+use port::logging::{self, Level, Notice};
+use port::system::{descriptors, memory};
 use proto::url::Url;
 use rpc::go_duration::GoDuration;
 
 use super::exit::Exit;
 use super::values::Values;
 use super::{
-    AllowList, Auth, AutoCompaction, Cluster, ClusterState, Config, Discovery, DiscoverySrv, Http,
-    Limits, Memory, Monitoring, Raft, SERVING_THREADS_MAX, Store, Tls, TlsInfo, TlsVersion,
-    TokenKind, Tracing, Urls,
+    Auth, AutoCompaction, Cluster, ClusterState, Config, Discovery, DiscoverySrv, Http, Limits,
+    Memory, Monitoring, Raft, SERVING_THREADS_MAX, Store, TokenKind, Urls,
 };
-use crate::logging::{self, Level, Notice};
-use crate::system::{descriptors, memory};
 
 const DEFAULT_NAME: &str = "default";
 const DEFAULT_INITIAL_CLUSTER: &str = "default=http://localhost:2380";

@@ -2,14 +2,15 @@
 //!
 //! etcd ignores them in many cases, often without a word. The member then runs, and admits everybody.
 
+use port::config::TlsInfo;
+use port::logging::{Level, Notice};
 use serde_json::Value as Json;
 
 use super::document::Node;
 use super::flag::variable;
 use super::load::Environment;
 use super::values::Values;
-use super::{Config, TlsInfo, Url, suggest, table};
-use crate::logging::{Level, Notice};
+use super::{Config, Url, suggest, table};
 
 /// The flags about the certificates of clients and of peers, and the other names that people give them in files.
 const CERTIFICATES: [([&str; 2], &[&str]); 5] = [

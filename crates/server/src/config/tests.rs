@@ -1,6 +1,7 @@
 //! Results of the sources, one row per case. Refusals with their exit codes and texts were recorded from etcd 3.7.1
 //! with the same input. Rows that begin with "ours" are Quorate's own decisions.
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
 
 use super::*;

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use port::config::TlsVersion;
+use port::logging::{Level, Notice, OptionsError};
+use port::tls;
 use proto::url::Url;
 
 use super::exit::Exit;
 use super::features::Feature;
 use super::values::Values;
-use super::{Config, SERVING_THREADS_MAX, TlsVersion, resolve, table};
-use crate::logging::{Level, Notice, OptionsError};
-use crate::tls;
+use super::{Config, SERVING_THREADS_MAX, resolve, table};
 
 /// The only error that is logged twice.
 pub(super) const ADVERTISE_CLIENT_URLS_UNSET: &str =

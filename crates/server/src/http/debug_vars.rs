@@ -1,9 +1,9 @@
 //! `/debug/vars`: the command line, limits and raft's status as JSON.
 
+use port::system::process;
 use serde_json::json;
 
 use super::serving::Serving;
-use crate::system::process;
 
 /// Flags whose values give access to this cluster or to others.
 const SECRET_FLAGS: [&str; 5] = [

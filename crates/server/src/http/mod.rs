@@ -14,14 +14,14 @@ use http_body_util::BodyExt as _;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use port::config::AllowList;
+use port::system::connections::Activity;
+use port::system::drain::Draining;
 use rpc::Remote;
 use service::storage_version;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::ETCD_VERSION;
-use crate::config::AllowList;
-use crate::system::connections::Activity;
-use crate::system::drain::Draining;
 use body::{RequestBody, ResponseBody};
 use handler::Handler;
 use serving::Serving;

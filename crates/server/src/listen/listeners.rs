@@ -5,14 +5,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use port::config::TlsInfo;
+use port::logging::{self, io_text};
+use port::tls::{self, Endpoint, ServerTls};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, UnixListener};
 
 use super::accept::{Listener, Protocols};
-use crate::config::{Config, Exit, TlsInfo, Url};
+use crate::config::{Config, Exit, Url};
 use crate::http::HttpOptions;
-use crate::logging::{self, io_text};
-use crate::tls::{self, Endpoint, ServerTls};
 
 /// Connections that the kernel holds until they are accepted.
 const BACKLOG: i32 = 4096;

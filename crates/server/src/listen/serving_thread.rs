@@ -5,6 +5,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use port::system::connections::Connections;
+use port::system::drain::Draining;
+use port::system::scheduling;
 use service::ThreadRole;
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, LocalSet};
@@ -16,9 +19,6 @@ use crate::http::serving::{Limits, Serving};
 use crate::metrics::Metrics;
 use crate::runtime::services::MemberAccess;
 use crate::spans::Spans;
-use crate::system::connections::Connections;
-use crate::system::drain::Draining;
-use crate::system::scheduling;
 
 /// Threads in one serving thread's pool for work that may touch the disk.
 pub const BLOCKING_THREADS_MAX: usize = 8;

@@ -9,13 +9,13 @@
 use std::collections::BTreeMap;
 
 use machine::membership::Version;
+use port::system::process;
 use service::Services;
 
 use super::Metrics;
 use super::family::{Family, families, labels};
 use crate::ETCD_VERSION;
 use crate::config::{Config, Feature};
-use crate::system::process;
 
 /// Reads all metrics.
 pub(super) fn families(services: &Services, metrics: &Metrics) -> Vec<Family> {

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use port::system::connections::Connections;
+use port::system::memory;
 use storage::Disk as _;
 use storage::os::OsDisk;
 
 use super::family::{Family, families, labels};
 use crate::config::{Config, Memory};
-use crate::system::connections::Connections;
-use crate::system::memory;
 
 const SPACE_INTERVAL: Duration = Duration::from_secs(2);
 /// An older measurement is shown as NaN, so that a hung file system does not look as if it had room.

@@ -22,6 +22,9 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use jiff::Timestamp;
 use node::SnapshotFormat;
+use port::logging::rate_limit::RateLimit;
+use port::system::descriptors;
+use port::tls::ServerTls;
 use prost::Message as _;
 use proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveResponse, ResponseHeader,
@@ -51,10 +54,7 @@ use super::{bounded_decode, connect, probe, stream_writer};
 use crate::config::ETCD_VERSION;
 use crate::http::body::ResponseBody;
 use crate::http::{JSON, answer, header_value, json, method_not_allowed, text, version_text};
-use crate::logging::rate_limit::RateLimit;
 use crate::metrics::NetworkStats;
-use crate::system::descriptors;
-use crate::tls::ServerTls;
 
 /// Time a member has to send the head of a request, and each further piece of it, as in etcd.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(5);

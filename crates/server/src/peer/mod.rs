@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 
 use backup::ship::Feed;
 use node::{COMMIT_DELAY_MAX, Event};
+use port::system::scheduling;
+use port::tls::ServerTls;
 use service::{ThreadRole, corruption};
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
@@ -24,8 +26,6 @@ use crate::listen::serving_thread::Shared;
 use crate::runtime::backup_thread;
 use crate::runtime::message_bytes::QueuedBytes;
 use crate::runtime::outbox::Outbox;
-use crate::system::scheduling;
-use crate::tls::ServerTls;
 use connect::Connector;
 use handshake::Own;
 use inbox::NodeInbox;

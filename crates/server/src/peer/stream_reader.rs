@@ -13,6 +13,8 @@ use http::{Method, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use node::Event;
+use port::system::stall_timer::StallTimer;
+use port::tls::CHECK_INTERVAL;
 
 use super::codec::{Decoder, Kind, Malformed};
 use super::connect;
@@ -23,8 +25,6 @@ use super::urls::Urls;
 use crate::config::Url;
 use crate::http::header_value;
 use crate::metrics::PeerStats;
-use crate::system::stall_timer::StallTimer;
-use crate::tls::CHECK_INTERVAL;
 
 /// Time between two attempts.
 const REDIAL_INTERVAL: Duration = Duration::from_millis(100);

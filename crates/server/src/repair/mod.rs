@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use node::repair::{Repair, Start};
 use parking_lot::Mutex;
+use port::system::shutdown;
 use tokio::runtime::Runtime;
 use tokio::task::LocalSet;
 
@@ -19,7 +20,6 @@ use crate::listen::listeners::Listeners;
 use crate::node_options;
 use crate::node_start::start_failed;
 use crate::peer::connect::Connector;
-use crate::system::shutdown;
 
 /// How often systemd is asked for more time, and for how much.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);

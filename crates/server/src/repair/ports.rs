@@ -14,6 +14,8 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use port::system::connections::Connections;
+use port::system::drain::{self, Drain, Draining};
 use prometheus::{Registry, TextEncoder};
 use rpc::Caller;
 use rpc::api::errors;
@@ -38,8 +40,6 @@ use crate::node_options;
 use crate::peer::handshake;
 use crate::peer::repair::{CONFIRM_PATH, FIRST_START, SECRET};
 use crate::peer::shared_socket::Io;
-use crate::system::connections::Connections;
-use crate::system::drain::{self, Drain, Draining};
 
 /// Connections of each kind. The repair itself needs descriptors, too.
 const CONNECTIONS_MAX: usize = 256;

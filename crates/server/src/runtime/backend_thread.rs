@@ -11,10 +11,10 @@ use std::time::Instant;
 use backup::ship::Feed;
 use machine::{BackendJob, JobKind};
 use node::Event;
+use port::system::scheduling;
 
 use super::inbox::Inbox;
 use crate::metrics::DiskStats;
-use crate::system::scheduling;
 
 /// The configuration of the thread.
 #[derive(Debug)]

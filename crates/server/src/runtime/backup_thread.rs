@@ -8,10 +8,9 @@ use std::time::Duration;
 use backup::Time;
 use backup::ship::{Confirmation, Feed, Settings, Shipper, Source, Stats, WallClock};
 use node::Node;
+use port::system::scheduling;
 use service::Services;
 use tokio::time::{Instant, MissedTickBehavior};
-
-use crate::system::scheduling;
 
 /// Time between two checks whether the member has joined its cluster.
 const READY_POLL: Duration = Duration::from_millis(20);

@@ -6,10 +6,10 @@ use std::sync::mpsc::Receiver;
 use std::thread::{self, JoinHandle};
 
 use node::{Event, LogRead};
+use port::system::scheduling;
 use storage::{Disk, wal};
 
 use super::inbox::Inbox;
-use crate::system::scheduling;
 
 /// The configuration of the thread. It waits for the disk, which must delay neither the node nor the WAL thread.
 #[derive(Debug)]

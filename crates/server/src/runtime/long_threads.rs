@@ -9,13 +9,11 @@
 //! Where there are enough processors there is no pause.
 
 use std::cell::Cell;
-use std::io;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
+use port::system::scheduling::{self, ProcessorTime};
 use tokio::runtime::{Builder, Handle, Runtime};
-
-use crate::system::scheduling::{self, ProcessorTime};
 
 /// The longest pause after a step: work continues whatever else there is.
 const PAUSE_MAX: Duration = Duration::from_millis(20);

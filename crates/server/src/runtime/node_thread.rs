@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use machine::BackendJob;
 use node::{Completion, Effects, Event, LogRead, Node, Now, Stop, WalJob};
+use port::system::scheduling;
 use service::node_client::thread_of;
 
 use super::inbox::Inbox;
@@ -15,7 +16,6 @@ use super::message_bytes::QueuedBytes;
 use super::outbox::Outbox;
 use super::progress::Progress;
 use crate::metrics::ApplyStats;
-use crate::system::scheduling;
 
 /// Requests and entries in one event above which only the node thread handles it.
 const REQUESTS_MAX: usize = 8;

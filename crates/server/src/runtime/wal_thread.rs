@@ -14,6 +14,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use node::{Event, WalJob};
+use port::system::scheduling;
 use proto::raftpb;
 use storage::wal::Wal;
 use storage::{Disk, Fault, File, OrFault as _, remedy, snap};
@@ -21,7 +22,6 @@ use storage::{Disk, Fault, File, OrFault as _, remedy, snap};
 use super::inbox::Inbox;
 use crate::config::GoDuration;
 use crate::metrics::DiskStats;
-use crate::system::scheduling;
 
 /// A sync of the log that takes longer is logged, as in etcd.
 const FSYNC_TIME_EXPECTED: Duration = Duration::from_secs(1);

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::workspace;
 
 /// Our crates, without `quorate-`, and which of them each may use.
-const EDGES: [(&str, &[&str]); 15] = [
+const EDGES: [(&str, &[&str]); 16] = [
     ("proto", &[]),
     ("storage", &["proto"]),
     ("machine", &["proto", "storage"]),
@@ -18,25 +18,30 @@ const EDGES: [(&str, &[&str]); 15] = [
     (
         "server",
         // The client for discovery: a new member asks another cluster for the addresses of its own.
-        &["proto", "storage", "machine", "node", "rpc", "service", "client", "backup"],
+        &["proto", "storage", "machine", "node", "rpc", "service", "client", "port", "backup"],
     ),
     ("client", &["proto"]),
+    // The client for names and certificates.
+    ("port", &["proto", "rpc", "client"]),
     // The client for its connections: names, proxies and certificates.
     ("backup", &["storage", "machine", "client"]),
     // The machine for its watch hub, the server for its client port.
-    ("proxy", &["proto", "machine", "rpc", "service", "server", "client"]),
+    ("proxy", &["proto", "machine", "rpc", "service", "port", "server", "client"]),
     // `utl` forms a new cluster of a snapshot, with the checks of a member's first start, and writes nodes of the v2 API.
     (
         "cli",
         &[
-            "proto", "client", "storage", "machine", "node", "rpc", "service", "server", "proxy",
-            "backup",
+            "proto", "client", "storage", "machine", "node", "rpc", "service", "port", "server",
+            "proxy", "backup",
         ],
     ),
     ("sim", &["proto", "storage", "machine", "node", "rpc", "service"]),
     (
         "fuzzing",
-        &["proto", "storage", "machine", "node", "client", "rpc", "service", "server", "backup"],
+        &[
+            "proto", "storage", "machine", "node", "client", "rpc", "service", "port", "server",
+            "backup",
+        ],
     ),
     ("quorate", &["server", "cli"]),
     ("xtask", &["proto", "storage", "client"]),
@@ -48,7 +53,7 @@ const OWNERS: [(&str, &[&str]); 10] = [
     ("redb", &["storage"]),
     ("object_store", &["backup"]),
     ("tokio", SHELL),
-    ("tonic", &["proto", "server", "client", "cli", "xtask"]),
+    ("tonic", &["proto", "port", "server", "client", "cli", "xtask"]),
     ("h2", SHELL),
     ("hyper", SHELL),
     ("rustls", SHELL),
@@ -56,7 +61,7 @@ const OWNERS: [(&str, &[&str]); 10] = [
     ("anyhow", &["cli", "quorate", "sim", "xtask"]),
 ];
 const SHELL: &[&str] =
-    &["backup", "server", "proxy", "client", "cli", "quorate", "fuzzing", "xtask"];
+    &["backup", "port", "server", "proxy", "client", "cli", "quorate", "fuzzing", "xtask"];
 
 /// Crates without a runtime for asynchronous code, including all their dependencies.
 const SYNCHRONOUS: [&str; 6] = ["storage", "machine", "node", "rpc", "service", "sim"];

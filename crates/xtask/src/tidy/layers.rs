@@ -9,7 +9,7 @@ struct Crate {
     layers: &'static [&'static [&'static str]],
 }
 
-const LAYERS: [Crate; 5] = [
+const LAYERS: [Crate; 6] = [
     Crate {
         name: "machine",
         layers: &[
@@ -102,11 +102,11 @@ const LAYERS: [Crate; 5] = [
             &["services"],
         ],
     },
+    Crate { name: "port", layers: &[&["config", "logging", "system"], &["tls"]] },
     Crate {
         name: "server",
         layers: &[
-            &["logging", "system"],
-            &["config", "jwt", "tls"],
+            &["config", "jwt"],
             &["metrics", "spans"],
             &["runtime"],
             &["http"],

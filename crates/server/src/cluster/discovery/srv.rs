@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use client::dns::{self, LookupError, Resolver};
+use port::logging::List;
 
 use crate::config::{Config, DiscoverySrv, NAMES_PAUSE, NAMES_TIMEOUT, Url, members_in, texts};
-use crate::logging::List;
 
 /// The services and the URL schemes they stand for.
 const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etcd-server")];

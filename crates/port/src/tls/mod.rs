@@ -22,14 +22,15 @@ use std::path::{Path, PathBuf};
 use rustls::SupportedProtocolVersion;
 use tracing::warn;
 
-use crate::config::{Tls, TlsInfo, TlsVersion, Url};
+use crate::config::{Tls, TlsInfo, TlsVersion};
 use crate::logging::io_text;
+use proto::url::Url;
 
 pub use client::ClientTls;
 pub use files::CHECK_INTERVAL;
 pub use generate::self_signed;
 pub use server::ServerTls;
-pub(crate) use suites::check as check_cipher_suites;
+pub use suites::check as check_cipher_suites;
 
 /// Errors of the TLS configuration, with etcd's texts where there are some.
 #[derive(Debug, thiserror::Error)]

@@ -157,17 +157,18 @@ impl Logger {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// Installs this logger for the events and panics of all threads. A panic ends the process with exit code 2.
+    /// Installs this logger for the events and panics of all threads. A panic ends the process with exit code 2, unless
+    /// `is_contained` returns true on its thread: then only that thread stops.
     ///
     /// Fails if another logger is installed already.
-    pub fn install(&self) {
+    pub fn install(&self, is_contained: fn() -> bool) {
         if tracing::subscriber::set_global_default(self.subscriber()).is_err() {
             return;
         }
         let logger = self.clone();
         let print = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            if backup::is_in_library() {
+            if is_contained() {
                 park_after_panic(panic);
             }
             print(panic);

@@ -43,7 +43,7 @@ fn configurable(name: &str) -> Option<CipherSuite> {
 }
 
 /// Refuses unknown names, and lists without a supported suite.
-pub(crate) fn check(names: &[String]) -> Result<(), String> {
+pub fn check(names: &[String]) -> Result<(), String> {
     let known = |name: &str| {
         configurable(name).is_some() || ALWAYS.contains(&name) || NEVER.contains(&name)
     };

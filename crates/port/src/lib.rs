@@ -1,0 +1,8 @@
+//! What a process needs to serve etcd's clients: sockets, TLS, gRPC, HTTP, logs and signals.
+//!
+//! This crate knows neither what an RPC means nor who answers it, a member or a proxy.
+
+pub mod config;
+pub mod logging;
+pub mod system;
+pub mod tls;
