@@ -78,6 +78,6 @@ fn http(bytes: Vec<u8>) {
         let slot = Connections::unbounded().admit().await.expect("there is room");
         let (pages, activity) = (World::http_options(), Arc::clone(slot.activity()));
         // A connection that breaks the protocol ends with an error.
-        drop(server::http::serve(io, Remote::default(), serving, pages, draining, activity).await);
+        drop(port::http::serve(io, Remote::default(), serving, pages, draining, activity).await);
     });
 }

@@ -5,9 +5,9 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
+use port::grpc::connection::{self, Options};
 use port::system::connections::Connections;
 use rpc::Remote;
-use server::grpc::connection::{self, Options};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::input::Input;

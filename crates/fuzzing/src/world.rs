@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 
 use machine::{BackendJob, EventBatch};
 use node::{Completion, Config, Effects, Event, InitialMember, Node, Now, Started, WalJob};
+use port::http::HttpOptions;
 use port::system::drain::{self, Drain, Draining};
 use port::tls::ClientTls;
 use proto::raftpb;
 use server::config::Environment;
-use server::http::HttpOptions;
 use server::http::serving::Serving;
 use server::metrics::Metrics;
 use server::node_options;

@@ -3,6 +3,11 @@
 //! This crate knows neither what an RPC means nor who answers it, a member or a proxy.
 
 pub mod config;
+pub mod grpc;
+pub mod http;
+pub mod listen;
 pub mod logging;
+pub mod metrics;
+pub mod spans;
 pub mod system;
 pub mod tls;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use port::config::Tls;
+use port::http::limits::Limits;
 use server::config::Url;
-use server::http::serving::Limits;
 
 use crate::Discovery;
 

@@ -1,8 +1,8 @@
 //! `/proxy/metrics`.
 
+use port::metrics::family::{gauges, labels};
+use port::metrics::{GrpcMetrics, process_families, queue_families};
 use prometheus::{IntCounter, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
-use server::metrics::family::{gauges, labels};
-use server::metrics::{GrpcMetrics, process_families, queue_families};
 
 use crate::handler::Shared;
 

@@ -8,9 +8,9 @@ use client::HttpClient;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
+use port::http::body::ResponseBody;
+use port::http::{health, method_not_allowed, metrics, text};
 use rpc::pressure::Level;
-use server::http::body::ResponseBody;
-use server::http::{health, method_not_allowed, metrics, text};
 use tokio::time::timeout;
 
 use crate::handler::Proxy;

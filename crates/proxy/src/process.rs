@@ -36,6 +36,6 @@ pub(crate) async fn until_stopped(signals: StopSignals) -> Option<Signal> {
 }
 
 pub(crate) fn bind(url: &Url) -> Result<TcpListener, String> {
-    server::listen::listeners::bind_tcp(url, false)
+    port::listen::bind::bind_tcp(url, false)
         .map_err(|error| format!("listen tcp {}: bind: {}", url.address(), io_text(&error)))
 }

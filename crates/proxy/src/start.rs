@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use client::Dialer;
 use port::config::AllowList;
+use port::http::HttpOptions;
+use port::listen::accept::{Listener, Protocols};
+use port::listen::serving_thread;
 use port::logging::Level;
 use port::system::drain;
 use port::system::shutdown::{Signal, StopSignals};
 use port::tls::{self, ServerTls};
-use server::http::HttpOptions;
-use server::listen::accept::{Listener, Protocols};
-use server::listen::serving_thread;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
@@ -61,7 +61,7 @@ async fn serve(mut config: Config, signals: StopSignals) -> Result<Option<Signal
     drain.begin();
     // What is late ends with the process, or with its lease.
     let _late = tokio::join!(
-        server::server::joined(threads, STOP_TIMEOUT),
+        serving_thread::joined(threads, STOP_TIMEOUT),
         timeout(STOP_TIMEOUT, registered)
     );
     tracing::info!(address, "stop listening gRPC proxy client requests");

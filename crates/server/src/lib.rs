@@ -1,14 +1,14 @@
 //! The server: etcd's flags, ports and protocols around one synchronous member (`docs/internals/architecture.md`).
 //!
-//! Sockets, TLS, gRPC, HTTP, signals and threads are here. What an RPC means is in [`service`].
+//! Flags, threads, the peer protocol and the routes of HTTP are here. The client port is in [`port`], and what an RPC means in
+//! [`service`].
 
 pub mod cluster;
 pub mod config;
-pub mod grpc;
 pub mod http;
 mod inspection;
 pub mod jwt;
-pub mod listen;
+mod listeners;
 pub mod metrics;
 pub mod node_options;
 mod node_start;
@@ -16,6 +16,6 @@ pub mod peer;
 mod repair;
 pub mod runtime;
 pub mod server;
-pub mod spans;
+mod shared;
 
 pub use config::ETCD_VERSION;

@@ -7,6 +7,9 @@ use machine::lease;
 use node::{
     AutoCompaction, Bootstrap, FirstStart, Identity, InitialMember, RaftConfig, SnapshotConfig,
 };
+use port::http::limits::Limits;
+use port::http::partial_request::{PARTIAL_REQUEST_BYTES_MAX, PartialRequests};
+use port::listen::serving_thread::BLOCKING_THREADS_MAX;
 use port::system::{descriptors, memory};
 use rpc::budget::Budget;
 use rpc::fair_queue::{Bounds, THREAD_UNITS};
@@ -15,10 +18,7 @@ use service::queues::{Queues, Sizes};
 use service::{AuthOptions, HistoryBound, Seed, SignedTokens, corruption};
 
 use crate::config::{self, BootstrapError, Config, Feature, TokenKind, texts};
-use crate::http::partial_request::{PARTIAL_REQUEST_BYTES_MAX, PartialRequests};
-use crate::http::serving::Limits;
 use crate::jwt::{self, WebTokens};
-use crate::listen::serving_thread::BLOCKING_THREADS_MAX;
 use crate::runtime::parallel_recovery;
 
 /// A message may be this much longer than `--max-request-bytes`.

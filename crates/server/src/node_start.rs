@@ -6,6 +6,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use node::repair::{Joining, Repair, Start};
 use node::{Identity, Node, Now, Purpose, StartError, Started};
+use port::http::partial_request::PARTIAL_REQUEST_BYTES_MAX;
 use port::system::{descriptors, memory};
 use rpc::budget::Budget;
 use service::corruption;
@@ -15,7 +16,6 @@ use storage::{Disk, snap, wal};
 use crate::cluster::join::{self, Found};
 use crate::cluster::{block_on, discovery, restore};
 use crate::config::{ClusterState, Config, Exit, Feature};
-use crate::http::partial_request::PARTIAL_REQUEST_BYTES_MAX;
 use crate::metrics::Metrics;
 use crate::node_options;
 use crate::peer::connect::Connector;

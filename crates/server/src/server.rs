@@ -8,7 +8,6 @@ use std::io::IsTerminal as _;
 use std::net::IpAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -17,7 +16,11 @@ use backup::ship::{Feed, Settings};
 use machine::BackendJob;
 use node::{DiskThread, Event, LogRead, Node, SharedStatus, Started, Stop, WalJob};
 use port::config::TlsInfo;
+use port::http::limits::Limits;
+use port::listen::accept::{AcceptedSocket, Acceptor};
+use port::listen::serving_thread::{self, joined};
 use port::logging::{DETAIL, Format, Logger};
+use port::spans::Spans;
 use port::system::connections::Connections;
 use port::system::drain::{self, Drain, Draining};
 use port::system::shutdown::{self, Signal, StopSignals};
@@ -33,10 +36,7 @@ use tokio::sync::oneshot;
 
 use crate::cluster::restore;
 use crate::config::{self, Config, Environment, Exit, Feature, Memory, texts};
-use crate::http::serving::Limits;
-use crate::listen::accept::{AcceptedSocket, Acceptor};
-use crate::listen::listeners::{Bound, Listeners};
-use crate::listen::serving_thread::{self, Shared};
+use crate::listeners::{Bound, Listeners};
 use crate::metrics::Metrics;
 use crate::node_start::{
     MemberClients, is_initialized, member_clients, repair_config, start_failed, start_observed,
@@ -56,7 +56,7 @@ use crate::runtime::node_thread::NodeThread;
 use crate::runtime::progress::Progress;
 use crate::runtime::services::MemberAccess;
 use crate::runtime::wal_thread::WalThread;
-use crate::spans::Spans;
+use crate::shared::Shared;
 use crate::{inspection, node_options};
 
 /// Time between two checks whether the member is ready.
@@ -605,24 +605,4 @@ async fn ready(gate: &SharedStatus) {
     while gate.leader() == 0 || !gate.is_announced() {
         tokio::time::sleep(READY_POLL).await;
     }
-}
-
-/// Joins `threads`. Returns false if that takes longer than `timeout`.
-pub async fn joined(threads: Vec<JoinHandle<()>>, timeout: Duration) -> bool {
-    let done = Arc::new(AtomicBool::new(false));
-    let (sender, receiver) = oneshot::channel();
-    let flag = Arc::clone(&done);
-    let joiner = std::thread::Builder::new().name("join".to_owned()).spawn(move || {
-        for thread in threads {
-            // Fails if the thread has panicked, which has ended the process already.
-            drop(thread.join());
-        }
-        flag.store(true, Ordering::Release);
-        // Fails after the timeout.
-        let _late = sender.send(());
-    });
-    if joiner.is_err() {
-        return false;
-    }
-    tokio::time::timeout(timeout, receiver).await.is_ok() || done.load(Ordering::Acquire)
 }

@@ -248,11 +248,6 @@ pub fn start_writeback(file: &fs::File) {
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
-/// Removes the file of a Unix socket that has no listener any more.
-pub fn remove_socket(path: &Path) -> io::Result<()> {
-    fs::remove_file(path)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use port::config::{Tls, TlsInfo};
+use port::http::limits::Limits;
 use port::system::memory;
 use proxy::{Config, Listen, Members, Registration};
 use rpc::budget::Budget;
 use server::config::{SERVING_THREADS_MAX, Url, default_serving_threads, tls_versions};
-use server::http::serving::Limits;
 use server::node_options::partial_requests;
 
 use super::{address, discovery, endpoints, flags, list, path, text};

@@ -175,7 +175,7 @@ impl Responses {
         let Some(body) = &mut self.body else {
             let (head, body) = ready!(Pin::new(&mut self.head).poll(task))?.into_parts();
             self.body = Some(body);
-            let other = || (!server::grpc::call::is_grpc(&head.headers)).then_some(Err(NOT_GRPC));
+            let other = || (!port::grpc::call::is_grpc(&head.headers)).then_some(Err(NOT_GRPC));
             return Poll::Ready(Ok(status(&head.headers).or_else(other)));
         };
         let Some(data) = ready!(body.poll_data(task)).transpose()? else {

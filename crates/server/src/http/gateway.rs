@@ -9,6 +9,12 @@ use http::header::{
     AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, WWW_AUTHENTICATE,
 };
 use http::{Method as HttpMethod, Response, StatusCode};
+use port::http::body::{Aborted, RequestBody, ResponseBody};
+use port::http::connection::{self, Connection};
+use port::http::handler::Handler as _;
+use port::http::partial_request::PartialRequest;
+use port::http::{JSON, access, answer};
+use port::spans::CallSpan;
 use rpc::Caller;
 use rpc::api::errors;
 use rpc::api::method::{Kind, Method};
@@ -18,16 +24,10 @@ use rpc::api::streams::{Disconnected, RequestStream, ResponseStream};
 use rpc::budget::{Budget, FREE_BYTES};
 use tokio::sync::{mpsc, oneshot};
 
-use super::body::{Aborted, RequestBody, ResponseBody};
 use super::boundary::Boundary;
-use super::connection::{self, Connection};
-use super::handler::Handler as _;
 use super::json::Shape;
 use super::list::List;
 use super::serving::Serving;
-use super::{JSON, access, answer};
-use crate::http::partial_request::PartialRequest;
-use crate::spans::CallSpan;
 
 const GRPC_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 /// Lines of a streamed response that may wait for the client.
@@ -179,7 +179,7 @@ async fn unary(
     };
     let answer = match head.headers.get("grpc-timeout") {
         None => call.await?,
-        Some(timeout) => tokio::time::timeout(super::timeout::parse(timeout)?, call)
+        Some(timeout) => tokio::time::timeout(port::http::timeout::parse(timeout)?, call)
             .await
             .unwrap_or(Err(errors::DEADLINE_EXCEEDED))?,
     };

@@ -4,12 +4,13 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use http::{Response, StatusCode};
+use port::http::body::ResponseBody;
+use port::http::health::report;
+use port::http::text;
 use proto::etcdserverpb::{AlarmType, RangeRequest};
 use rpc::api::status::Status;
 
-use super::body::ResponseBody;
 use super::serving::Serving;
-use super::{answer, text};
 
 /// One health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,18 +93,6 @@ pub(super) async fn health(serving: &Serving, query: &str) -> Response<ResponseB
     let bad = is_unhealthy(serving, query).await;
     serving.metrics.health_checked(bad.is_none());
     report(bad)
-}
-
-/// Creates the response of `/health`, from the reason why the process is not healthy.
-pub fn report(bad: Option<String>) -> Response<ResponseBody> {
-    let Some(reason) = bad else {
-        let body = r#"{"health":"true","reason":""}"#;
-        return answer(StatusCode::OK, "text/plain; charset=utf-8", body);
-    };
-    tracing::warn!(reason, "serving /health false");
-    let reason = serde_json::Value::from(reason);
-    let body = format!("{{\"health\":\"false\",\"reason\":{reason}}}\n");
-    text(StatusCode::SERVICE_UNAVAILABLE, body)
 }
 
 async fn is_unhealthy(serving: &Serving, query: &str) -> Option<String> {

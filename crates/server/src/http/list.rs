@@ -9,13 +9,12 @@ use std::fmt::Write as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, Bytes, BytesMut};
+use port::http::body::Aborted;
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use proto::etcdserverpb::ResponseHeader;
 use proto::mvccpb::KeyValue;
 use rpc::api::payload::FRAME_LEN;
-
-use super::body::Aborted;
 
 /// Converts an encoded `RangeResponse`, including its gRPC prefix.
 #[derive(Debug)]

@@ -1,141 +1,30 @@
 //! HTTP for clients: JSON gateway, health, version, metrics (`docs/reference/http-api.md`).
 
-use std::cell::Cell;
-use std::convert::Infallible;
-use std::io;
-use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 
-use ::http::header::{ALLOW, CONTENT_TYPE, HeaderValue, LOCATION, X_CONTENT_TYPE_OPTIONS};
-use ::http::{Method, Request, Response, StatusCode};
+use ::http::header::LOCATION;
+use ::http::{Method, Response, StatusCode};
 use bytes::Bytes;
-use http_body_util::BodyExt as _;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use port::config::AllowList;
-use port::system::connections::Activity;
-use port::system::drain::Draining;
-use rpc::Remote;
+use port::http::body::{RequestBody, ResponseBody};
+use port::http::{
+    HttpOptions, JSON, access, answer, asks_for_websocket, header_value, method_not_allowed,
+    metrics, text,
+};
 use service::storage_version;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::ETCD_VERSION;
-use body::{RequestBody, ResponseBody};
-use handler::Handler;
 use serving::Serving;
-use transport::{Owed, Transport};
 
-pub mod access;
-pub mod body;
 mod boundary;
-pub mod connection;
 mod debug_vars;
 mod gateway;
-pub mod handler;
 pub mod health;
 pub mod json;
-pub mod large_writes;
 mod list;
-pub mod metrics;
-pub mod partial_request;
 pub mod serving;
-pub mod timeout;
-mod transport;
 mod txn_ops;
 mod v2;
 mod websocket;
-
-/// The content type of JSON documents.
-pub const JSON: &str = "application/json";
-/// Time for the client to send the head of a request.
-const HEAD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
-/// Bytes of a request's head, and of data that is read ahead.
-const HEAD_BYTES_MAX: usize = 64 << 10;
-/// Time in which a client has to read some of a response. After it the response is reset, or the connection closed.
-pub const UNREAD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
-
-/// What a listener serves by HTTP, and for which hosts and origins.
-#[derive(Debug, Clone)]
-pub struct HttpOptions {
-    /// Only `/metrics` and health, for all hosts and origins (`--listen-metrics-urls`).
-    pub metrics_only: bool,
-    /// Whether the JSON gateway is served (`--enable-grpc-gateway`).
-    pub gateway: bool,
-    /// Whether the listener has TLS. The host whitelist applies only without.
-    pub tls: bool,
-    /// `--cors`.
-    pub origins: AllowList,
-    /// `--host-whitelist`.
-    pub hosts: AllowList,
-}
-
-/// Serves HTTP/1.1 on `io` until the client closes it or the member drains.
-pub async fn serve<T>(
-    io: T,
-    remote: Remote,
-    handler: Rc<impl Handler>,
-    options: Arc<HttpOptions>,
-    draining: Draining,
-    activity: Arc<Activity>,
-) -> io::Result<()>
-where
-    T: AsyncRead + AsyncWrite + Unpin + 'static,
-{
-    let client = handler.limits().connection(remote);
-    let owed = Owed::default();
-    let own_activity = Arc::clone(&activity);
-    let owing = Rc::downgrade(&owed);
-    let upgrade = Rc::new(Cell::new(None));
-    let upgraded = Rc::clone(&upgrade);
-    let service = service_fn(move |request: Request<hyper::body::Incoming>| {
-        let upgrade = Rc::clone(&upgrade);
-        let client = client.clone();
-        let handler = Rc::clone(&handler);
-        let options = Arc::clone(&options);
-        let open_request =
-            (activity.open_request(), owing.upgrade().filter(|_| !may_wait(request.uri())));
-        async move {
-            let (mut head, body) = request.into_parts();
-            head.extensions.insert(client);
-            let handshake = websocket::is_asked_for(&head)
-                .then(|| Box::new((head.clone(), Rc::clone(&handler))));
-            let is_shedding = handler.is_shedding();
-            let mut response = handler.respond(&options, head, RequestBody::new(body)).await;
-            if is_shedding && response.status().is_server_error() {
-                // A load balancer may give the next connection to another member.
-                response.headers_mut().insert(::http::header::CONNECTION, header_value("close"));
-            }
-            upgrade.set(handshake.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS));
-            // The body holds the request, which counts as open until the response is complete.
-            let hold = move |aborted| {
-                let _open = &open_request;
-                aborted
-            };
-            Ok::<_, Infallible>(response.map(|body| body.map_err(hold)))
-        }
-    });
-    let mut connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
-        .max_buf_size(HEAD_BYTES_MAX)
-        // Go's spelling, which scripts search for.
-        .title_case_headers(true)
-        .serve_connection(TokioIo::new(Transport::new(io, owed)), service);
-    let served = tokio::select! {
-        served = &mut connection => Some(served),
-        () = draining.wait() => None,
-    };
-    let Some(served) = served else {
-        Pin::new(&mut connection).graceful_shutdown();
-        return connection.await.map_err(io::Error::other);
-    };
-    served.map_err(io::Error::other)?;
-    let Some((head, handler)) = upgraded.take().map(|handshake| *handshake) else { return Ok(()) };
-    let (parts, _open) = (connection.into_parts(), own_activity.open_request());
-    Box::pin(handler.websocket(parts.io.into_inner(), parts.read_buf, head)).await
-}
 
 /// Returns whether a request may wait for other clients without end.
 fn may_wait(uri: &::http::Uri) -> bool {
@@ -198,9 +87,7 @@ async fn routed(
         };
     }
     match gateway::below(path) {
-        Some(below)
-            if options.gateway && below.starts_with('/') && websocket::is_asked_for(head) =>
-        {
+        Some(below) if options.gateway && below.starts_with('/') && asks_for_websocket(head) => {
             websocket::accept(head)
         }
         Some(below) if options.gateway && below.starts_with('/') => {
@@ -249,18 +136,6 @@ async fn page(
     }
 }
 
-/// Converts text to a header value. Text that is not allowed in a header becomes an empty value.
-pub fn header_value(text: &str) -> HeaderValue {
-    HeaderValue::from_str(text).unwrap_or_else(|_invalid| HeaderValue::from_static(""))
-}
-
-/// Refuses a method; `allowed` is a list.
-pub fn method_not_allowed(allowed: &'static str) -> Response<ResponseBody> {
-    let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
-    response.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
-    response
-}
-
 /// Returns the versions that `/version` reports on client and peer ports.
 pub fn version_text(cluster: &machine::membership::Membership) -> String {
     let text = |version: Option<machine::membership::Version>, missing: &str| {
@@ -276,23 +151,4 @@ pub fn version_text(cluster: &machine::membership::Membership) -> String {
 /// Creates a response with a JSON document.
 pub fn json(document: String) -> Response<ResponseBody> {
     answer(StatusCode::OK, JSON, document)
-}
-
-/// Creates a plain text response that browsers do not interpret as another type.
-pub fn text(status: StatusCode, body: impl Into<Bytes>) -> Response<ResponseBody> {
-    let mut response = answer(status, "text/plain; charset=utf-8", body);
-    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    response
-}
-
-/// Creates a response of any type.
-pub fn answer(
-    status: StatusCode,
-    content_type: &'static str,
-    body: impl Into<Bytes>,
-) -> Response<ResponseBody> {
-    let mut response = Response::new(ResponseBody::from(body.into()));
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response
 }

@@ -3,27 +3,25 @@
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use http::Response;
 use http::request::Parts;
+use http::{Response, Uri};
+use port::http::HttpOptions;
+use port::http::body::{RequestBody, ResponseBody};
+use port::http::handler::Handler;
+use port::http::limits::Limits;
+use port::metrics::GrpcMetrics;
+use port::spans::Spans;
+use rpc::Caller;
 use rpc::api::method::Method;
 use rpc::api::payload::Payload;
 use rpc::api::status::Status;
 use rpc::api::streams::{RequestStream, ResponseStream};
-use rpc::budget::Budget;
-use rpc::{Caller, Remote};
 use service::Services;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::HttpOptions;
-use super::body::{RequestBody, ResponseBody};
-use super::connection::Connection;
-use super::handler::Handler;
-use super::partial_request::PartialRequests;
-use crate::metrics::{GrpcMetrics, Metrics};
-use crate::spans::Spans;
+use crate::metrics::Metrics;
 
 /// What a serving thread of a member has for its connections.
 #[derive(Debug)]
@@ -84,6 +82,10 @@ impl Handler for Serving {
         self.services.bidi_stream(method, caller, requests, out)
     }
 
+    fn may_wait(&self, uri: &Uri) -> bool {
+        super::may_wait(uri)
+    }
+
     fn respond(
         self: Rc<Self>,
         options: &HttpOptions,
@@ -103,28 +105,12 @@ impl Handler for Serving {
     }
 }
 
-/// Bounds on what a connection may do; nearly all are flags.
-#[derive(Debug, Clone)]
-pub struct Limits {
-    /// Largest message that is accepted: `--max-request-bytes` and 512 KiB.
-    pub message_bytes_max: usize,
-    /// Streams per connection (`--max-concurrent-streams`).
-    pub concurrent_streams_max: u32,
-    /// Shortest time between a client's pings, zero for any (`--grpc-keepalive-min-time`).
-    pub ping_interval_min: Duration,
-    /// Idle time after which the server pings, zero for never (`--grpc-keepalive-interval`).
-    pub keepalive_interval: Duration,
-    /// Time a client has to answer that ping (`--grpc-keepalive-timeout`).
-    pub keepalive_timeout: Duration,
-    /// Requests of which only a part has arrived, of all connections together.
-    pub partial_requests: PartialRequests,
-    /// Bytes of responses that are held until clients take them, of all connections together (`--answer-memory-bytes`).
-    pub responses: Budget,
-}
-
-impl Limits {
-    /// Creates a client's connection with its shares.
-    pub fn connection(&self, remote: Remote) -> Connection {
-        Connection::new(remote, self.partial_requests.share(), self.responses.share())
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn open_calls_take_little_room() {
+        // Watches and keep-alives stream both ways: thousands are open at the same time.
+        let [unary, many, both] = port::grpc::call::future_sizes::<super::Serving>();
+        assert!(unary <= 4300 && many <= 3800 && both <= 2048, "{unary}, {many}, {both}");
     }
 }

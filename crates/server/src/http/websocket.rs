@@ -16,16 +16,17 @@ use http::header::{
     SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, UPGRADE,
 };
 use http::request::Parts;
-use http::{Method, Response, StatusCode, Version};
+use http::{Method, Response, StatusCode};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, StreamBody};
+use port::http::body::{RequestBody, ResponseBody};
+use port::http::{access, header_value, text};
 use sha1::{Digest as _, Sha1};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::sync::{Mutex, mpsc};
 
-use super::body::{RequestBody, ResponseBody};
+use super::gateway;
 use super::serving::Serving;
-use super::{access, gateway, header_value, text};
 
 const ACCEPT_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const FINAL: u8 = 0x80;
@@ -44,11 +45,6 @@ const PIECE_BYTES: u64 = 16 << 10;
 
 fn header<'a>(head: &'a Parts, name: &HeaderName) -> &'a str {
     head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
-}
-
-/// Returns whether a request asks for a WebSocket.
-pub(super) fn is_asked_for(head: &Parts) -> bool {
-    head.version == Version::HTTP_11 && header(head, &UPGRADE).eq_ignore_ascii_case("websocket")
 }
 
 /// Answers the handshake.

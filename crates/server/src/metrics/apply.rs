@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use machine::{Outcome, Reply, RequestKind, lease};
+use port::metrics::family::{self, Family, families, load};
 use rpc::histogram::{Histogram, Shape};
 use service::stats::REQUEST;
 
-use super::family::{self, Family, families, load};
 use super::requests::SUCCESS;
 
 /// Counters that only the node thread changes.

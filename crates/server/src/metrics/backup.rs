@@ -4,8 +4,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use backup::ship::Stats;
-
-use super::family::{Family, Labels, families, labels, load};
+use port::metrics::family::{Family, Labels, families, labels, load};
 
 #[expect(clippy::cast_precision_loss, reason = "Prometheus knows only floats")]
 pub(super) fn families(stats: &Stats) -> Vec<Family> {

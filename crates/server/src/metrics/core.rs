@@ -9,11 +9,10 @@
 use std::collections::BTreeMap;
 
 use machine::membership::Version;
-use port::system::process;
+use port::metrics::family::{Family, families, labels};
 use service::Services;
 
 use super::Metrics;
-use super::family::{Family, families, labels};
 use crate::ETCD_VERSION;
 use crate::config::{Config, Feature};
 
@@ -22,7 +21,7 @@ pub(super) fn families(services: &Services, metrics: &Metrics) -> Vec<Family> {
     let mut families = node(services);
     families.extend(super::health::families(services));
     families.extend(store(services));
-    families.extend(process());
+    families.extend(port::metrics::process_families());
     families.extend(membership(services, metrics));
     families
 }
@@ -92,32 +91,6 @@ fn store(services: &Services) -> Vec<Family> {
             "Bytes of live records, which the quota counts.";
         gauge "etcd_mvcc_db_open_read_transactions" = stats.open_views as f64,
             "The number of currently open read transactions";
-    }
-}
-
-/// Returns the metric families of the process: CPU time, memory and descriptors.
-pub fn process() -> Vec<Family> {
-    let process = process::stats();
-    families! {
-        gauge "os_fd_used" = process.open_fds as f64, "The number of used file descriptors.";
-        gauge "os_fd_limit" = process.max_fds as f64, "The file descriptor limit.";
-        counter "process_cpu_seconds_total" = process.cpu_seconds,
-            "Total user and system CPU time spent in seconds.";
-        gauge "process_open_fds" = process.open_fds as f64, "Number of open file descriptors.";
-        gauge "process_max_fds" = process.max_fds as f64,
-            "Maximum number of open file descriptors.";
-        gauge "process_resident_memory_bytes" = process.resident_bytes as f64,
-            "Resident memory size in bytes.";
-        gauge "process_virtual_memory_bytes" = process.virtual_bytes as f64,
-            "Virtual memory size in bytes.";
-        gauge "process_start_time_seconds" = process.start_seconds,
-            "Start time of the process since unix epoch in seconds.";
-        gauge "process_virtual_memory_max_bytes" = process.max_virtual_bytes as f64,
-            "Maximum amount of virtual memory available in bytes.";
-        counter "process_network_receive_bytes_total" = process.received_bytes as f64,
-            "Number of bytes received by the process over the network.";
-        counter "process_network_transmit_bytes_total" = process.sent_bytes as f64,
-            "Number of bytes sent by the process over the network.";
     }
 }
 

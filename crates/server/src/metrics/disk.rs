@@ -4,9 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use machine::JobKind;
+use port::metrics::family::{Family, families, load};
 use rpc::histogram::{Histogram, Shape};
-
-use super::family::{Family, families, load};
 
 /// Buckets of a single write or sync.
 const WRITE: Shape = Shape::seconds(Duration::from_millis(1), 14);

@@ -1,9 +1,8 @@
 //! Metrics of the member's health and hand-overs.
 
 use node::{HandOverReason, Health, Shedding};
+use port::metrics::family::{Family, counters, gauge, gauges, labels};
 use service::Services;
-
-use super::family::{Family, counters, gauge, gauges, labels};
 
 /// Reads the metrics.
 #[expect(clippy::cast_precision_loss, reason = "Prometheus knows only floats")]

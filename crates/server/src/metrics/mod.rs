@@ -8,34 +8,28 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use prometheus::core::Collector;
+use port::metrics::family::{Family, families, labels, load};
+use port::metrics::{GrpcMetrics, queue_families, registered};
 use prometheus::{GaugeVec, IntCounter, IntCounterVec, Opts, Registry, TextEncoder};
 use service::Services;
 use service::stats::Stats;
 
 use crate::config::Config;
-use family::{Family, families, labels, load};
 
 mod apply;
 mod backup;
 mod core;
 mod disk;
-pub mod family;
-mod grpc;
 mod health;
 mod latency;
 mod network;
-mod queues;
 mod repair;
 mod requests;
 mod resources;
 
 pub use apply::ApplyStats;
-pub use core::process as process_families;
 pub use disk::DiskStats;
-pub use grpc::GrpcMetrics;
 pub use network::{NetworkStats, PeerStats};
-pub use queues::queue_families;
 pub use repair::repair_families;
 pub use resources::Resources;
 
@@ -169,14 +163,4 @@ impl HealthMetrics {
             runs: registered(registry, IntCounterVec::new(runs, &["type", "name", "status"]))?,
         })
     }
-}
-
-/// Registers a collector, which shares its values with the returned one.
-fn registered<C: Collector + Clone + 'static>(
-    registry: &Registry,
-    collector: Result<C, prometheus::Error>,
-) -> Result<C, prometheus::Error> {
-    let collector = collector?;
-    registry.register(Box::new(collector.clone()))?;
-    Ok(collector)
 }

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use port::metrics::family::{Family, Labels, families, labels, load};
 use proto::raftpb::{self, MessageType};
 use rpc::histogram::{Histogram, Shape, Snapshot};
 
-use super::family::{Family, Labels, families, labels, load};
 use super::latency::Latency;
 
 /// Buckets of snapshot durations.

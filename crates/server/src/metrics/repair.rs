@@ -1,8 +1,7 @@
 //! Metrics of the member's repairs.
 
 use node::repair::Record;
-
-use super::family::{Family, gauge, gauges, labels};
+use port::metrics::family::{Family, gauge, gauges, labels};
 
 /// Returns the metrics of a member that has finished `repairs`, and may be in a further one.
 #[expect(clippy::cast_precision_loss, reason = "Prometheus knows only floats")]

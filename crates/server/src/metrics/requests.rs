@@ -5,11 +5,11 @@
 use std::sync::atomic::AtomicU64;
 
 use machine::{RequestKind, watch};
+use port::metrics::family::{Family, Labels, families, labels, load};
 use rpc::histogram::{Histogram, Snapshot};
 use service::stats::{Stats, ThreadStats, WatchStats};
 
 use super::apply::ApplyStats;
-use super::family::{Family, Labels, families, labels, load};
 
 /// Values of a `success` label, by [`usize::from`] of the fact.
 pub(super) const SUCCESS: [&str; 2] = ["false", "true"];

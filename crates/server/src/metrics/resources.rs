@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use port::metrics::family::{Family, families, labels};
 use port::system::connections::Connections;
 use port::system::memory;
 use storage::Disk as _;
 use storage::os::OsDisk;
 
-use super::family::{Family, families, labels};
 use crate::config::{Config, Memory};
 
 const SPACE_INTERVAL: Duration = Duration::from_secs(2);

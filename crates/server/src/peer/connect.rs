@@ -15,13 +15,13 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
+use port::http::body::ResponseBody;
+use port::http::header_value;
 use port::tls::ClientTls;
 use rpc::budget::{Budget, FREE_BYTES, Reservation};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::config::Url;
-use crate::http::body::ResponseBody;
-use crate::http::header_value;
 
 /// A connection to a member.
 #[derive(Debug)]

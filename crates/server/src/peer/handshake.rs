@@ -10,10 +10,10 @@ use http::header::HeaderName;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use machine::Reader;
 use machine::membership::Version;
+use port::http::header_value;
 
 use super::codec::Kind;
 use crate::config::{ETCD_VERSION, Url};
-use crate::http::header_value;
 
 /// The sender's id.
 pub const FROM: HeaderName = HeaderName::from_static("x-server-from");

@@ -22,6 +22,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use jiff::Timestamp;
 use node::SnapshotFormat;
+use port::http::body::ResponseBody;
+use port::http::{JSON, answer, header_value, method_not_allowed, text};
 use port::logging::rate_limit::RateLimit;
 use port::system::descriptors;
 use port::tls::ServerTls;
@@ -52,8 +54,7 @@ use super::snapshot_receive::{self, COPY_HEADER, COPY_PATH, Receiver};
 use super::transport::Transport;
 use super::{bounded_decode, connect, probe, stream_writer};
 use crate::config::ETCD_VERSION;
-use crate::http::body::ResponseBody;
-use crate::http::{JSON, answer, header_value, json, method_not_allowed, text, version_text};
+use crate::http::{json, version_text};
 use crate::metrics::NetworkStats;
 
 /// Time a member has to send the head of a request, and each further piece of it, as in etcd.

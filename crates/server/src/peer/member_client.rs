@@ -14,6 +14,7 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use machine::{KeyValueHash, Reader};
+use port::http::header_value;
 use prost::Message as _;
 use proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
@@ -29,7 +30,6 @@ use super::connect::{self, Connection, Connector};
 use super::handshake::{CLUSTER_ID, Own, hex};
 use super::urls::Urls;
 use crate::config::Url;
-use crate::http::header_value;
 use crate::runtime::services::AskMember;
 
 /// Where members renew leases at the leader.

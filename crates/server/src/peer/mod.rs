@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 
 use backup::ship::Feed;
 use node::{COMMIT_DELAY_MAX, Event};
+use port::listen::accept::AcceptedSocket;
+use port::listen::negotiate::Socket;
 use port::system::scheduling;
 use port::tls::ServerTls;
 use service::{ThreadRole, corruption};
@@ -20,12 +22,10 @@ use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
 use self::http::PeerHttp;
-use crate::listen::accept::AcceptedSocket;
-use crate::listen::negotiate::Socket;
-use crate::listen::serving_thread::Shared;
 use crate::runtime::backup_thread;
 use crate::runtime::message_bytes::QueuedBytes;
 use crate::runtime::outbox::Outbox;
+use crate::shared::Shared;
 use connect::Connector;
 use handshake::Own;
 use inbox::NodeInbox;

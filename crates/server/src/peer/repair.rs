@@ -9,6 +9,8 @@ use bytes::Bytes;
 use http::header::HeaderName;
 use http::{HeaderMap, Method, Response, StatusCode};
 use node::repair::{CopyOffer, CopyRequest, PlaceRequest, Refusal};
+use port::http::body::ResponseBody;
+use port::http::{JSON, answer, header_value};
 use serde::Serialize;
 use service::Services;
 
@@ -16,8 +18,6 @@ use super::connect;
 use super::snapshot_send::copy_body;
 use super::transport::Transport;
 use super::urls::Urls;
-use crate::http::body::ResponseBody;
-use crate::http::{JSON, answer, header_value};
 
 /// The path of a [`CopyRequest`].
 pub const COPY_PATH: &str = "/members/copy";

@@ -15,21 +15,20 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, StatusCode};
 use machine::{Image, Reader};
 use node::{Event, SnapshotFormat};
+use port::http::body::{Aborted, ResponseBody};
 use prost::Message as _;
 use proto::raftpb;
 use service::worker_pool::WorkerPool;
 use storage::backend::{COPY_VERSION, CopyReader};
 use tokio::sync::mpsc;
 
-use super::connect;
 use super::handshake::Recipient;
 use super::inbox::NodeInbox;
 use super::pipeline::Settings;
-use super::probe;
 use super::snapshot_receive::{COPY_HEADER, COPY_PATH};
 use super::urls::Urls;
+use super::{connect, probe};
 use crate::config::Url;
-use crate::http::body::{Aborted, ResponseBody};
 use crate::metrics::PeerStats;
 
 /// Time in which the entries of a snapshot have to become durable.

@@ -13,6 +13,7 @@ use http::{Method, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use node::Event;
+use port::http::header_value;
 use port::system::stall_timer::StallTimer;
 use port::tls::CHECK_INTERVAL;
 
@@ -23,7 +24,6 @@ use super::inbox::NodeInbox;
 use super::pipeline::Settings;
 use super::urls::Urls;
 use crate::config::Url;
-use crate::http::header_value;
 use crate::metrics::PeerStats;
 
 /// Time between two attempts.

@@ -14,13 +14,13 @@ use machine::membership::Membership;
 use node::repair::{
     CopyOffer, CopyRequest, Error, Next, PlaceRequest, Progress, Refusal, Repair, Start, Surveyed,
 };
+use port::http::header_value;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::{Shared, random};
 use crate::cluster::join::parse_members;
 use crate::config::Url;
-use crate::http::header_value;
 use crate::peer::connect::{self, Connector};
 use crate::peer::repair::{COPY_PATH, FIRST_START, OFFER, REFUSED, REPLACE_PATH, SECRET, json};
 

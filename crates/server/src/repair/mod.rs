@@ -16,7 +16,7 @@ use tokio::task::LocalSet;
 use self::ask::Asker;
 use crate::cluster::block_on;
 use crate::config::{Config, Exit};
-use crate::listen::listeners::Listeners;
+use crate::listeners::Listeners;
 use crate::node_options;
 use crate::node_start::start_failed;
 use crate::peer::connect::Connector;

@@ -14,6 +14,14 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use port::http::body::{RequestBody, ResponseBody};
+use port::http::handler::Handler;
+use port::http::limits::Limits;
+use port::http::{HttpOptions, text};
+use port::listen::accept::{AcceptedSocket, Acceptor};
+use port::listen::negotiate::Socket;
+use port::listen::serving_thread;
+use port::metrics::GrpcMetrics;
 use port::system::connections::Connections;
 use port::system::drain::{self, Drain, Draining};
 use prometheus::{Registry, TextEncoder};
@@ -27,15 +35,8 @@ use tokio::sync::mpsc;
 
 use super::Shared;
 use crate::config::{Config, texts};
-use crate::http::body::{RequestBody, ResponseBody};
-use crate::http::handler::Handler;
-use crate::http::serving::Limits;
-use crate::http::{HttpOptions, text};
-use crate::listen::accept::{AcceptedSocket, Acceptor};
-use crate::listen::listeners::{Bound, Listeners};
-use crate::listen::negotiate::Socket;
-use crate::listen::serving_thread;
-use crate::metrics::{GrpcMetrics, repair_families};
+use crate::listeners::{Bound, Listeners};
+use crate::metrics::repair_families;
 use crate::node_options;
 use crate::peer::handshake;
 use crate::peer::repair::{CONFIRM_PATH, FIRST_START, SECRET};
@@ -232,7 +233,7 @@ impl Handler for Unavailable {
             "/livez" => text(StatusCode::OK, "ok\n"),
             "/metrics" => {
                 let families = repair_families(&[], !self.shared.state.lock().is_first_start);
-                crate::http::metrics::metrics(
+                port::http::metrics::metrics(
                     TextEncoder::new().encode_to_string(&families),
                     &head.headers,
                 )

@@ -102,16 +102,24 @@ const LAYERS: [Crate; 6] = [
             &["services"],
         ],
     },
-    Crate { name: "port", layers: &[&["config", "logging", "system"], &["tls"]] },
+    Crate {
+        name: "port",
+        layers: &[
+            &["config", "logging", "system"],
+            &["metrics", "spans", "tls"],
+            &["http"],
+            &["grpc"],
+            &["listen"],
+        ],
+    },
     Crate {
         name: "server",
         layers: &[
             &["config", "jwt"],
-            &["metrics", "spans"],
+            &["metrics"],
             &["runtime"],
             &["http"],
-            &["grpc"],
-            &["listen"],
+            &["listeners", "shared"],
             &["peer"],
             &["cluster"],
             &["inspection", "node_options", "node_start", "repair", "server"],
@@ -208,12 +216,12 @@ mod tests {
 
     #[test]
     fn imports_go_down() {
-        assert_eq!(check_one("crates/server/src/grpc/call.rs", "use crate::http::X;"), [""; 0]);
-        assert_eq!(check_one("crates/server/src/http/mod.rs", "use crate::grpc::X;").len(), 1);
-        assert_eq!(check_one("crates/server/src/http/mod.rs", "    super::grpc::f();").len(), 1);
-        assert_eq!(check_one("crates/server/src/http/json.rs", "use super::grpc::X;"), [""; 0]);
+        assert_eq!(check_one("crates/port/src/grpc/call.rs", "use crate::http::X;"), [""; 0]);
+        assert_eq!(check_one("crates/port/src/http/mod.rs", "use crate::grpc::X;").len(), 1);
+        assert_eq!(check_one("crates/port/src/http/mod.rs", "    super::grpc::f();").len(), 1);
+        assert_eq!(check_one("crates/port/src/http/json.rs", "use super::grpc::X;"), [""; 0]);
         let test = "#[cfg(test)]\nmod tests {\n    use crate::grpc::X;\n}\n";
-        assert_eq!(check_one("crates/server/src/http/mod.rs", test), [""; 0]);
+        assert_eq!(check_one("crates/port/src/http/mod.rs", test), [""; 0]);
     }
 
     #[test]

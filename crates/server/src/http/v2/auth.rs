@@ -1,12 +1,12 @@
 //! `/v2/auth`: users, roles, and whether they matter.
 
 use http::{Method, Response, StatusCode};
+use port::http::body::{RequestBody, ResponseBody};
+use port::http::method_not_allowed;
 use service::v2::{Auth, Counted};
 
 use super::form::unescape;
 use super::{Refusal, answer, answer_holding, collect};
-use crate::http::body::{RequestBody, ResponseBody};
-use crate::http::method_not_allowed;
 use crate::http::serving::Serving;
 
 /// What a path below `/v2/auth` stands for.

@@ -6,6 +6,9 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{Method, Response, StatusCode};
+use port::http::body::{Aborted, RequestBody, ResponseBody, too_long};
+use port::http::partial_request::PartialRequest;
+use port::http::{JSON, method_not_allowed};
 use rpc::api::errors;
 use service::v2::{Api, Counted, Error, ErrorCode, Found, List, Path, Scope, Watcher};
 
@@ -13,10 +16,7 @@ use super::form::{Form, is_form, unescape};
 use super::json::{self, NestedNodes};
 use super::request::{Request, flag};
 use super::{cluster_id, connection, counted};
-use crate::http::body::{Aborted, RequestBody, ResponseBody, too_long};
-use crate::http::partial_request::PartialRequest;
 use crate::http::serving::Serving;
-use crate::http::{JSON, method_not_allowed};
 
 const METHODS: &str = "HEAD,GET,PUT,POST,DELETE";
 const INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
@@ -184,7 +184,7 @@ pub(super) fn refuse(
     let held = error.hold(connection(head).client().responses());
     let status = StatusCode::from_u16(error.code.http_status());
     let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut response = crate::http::answer(status, JSON, counted(json::error(&error), held));
+    let mut response = port::http::answer(status, JSON, counted(json::error(&error), held));
     response.headers_mut().insert(INDEX, HeaderValue::from(error.index));
     cluster_id(serving, &mut response);
     response

@@ -4,6 +4,8 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method as HttpMethod, Response, StatusCode};
 use machine::membership::Membership;
 use machine::schema::go_json;
+use port::http::body::{RequestBody, ResponseBody};
+use port::http::{method_not_allowed, text};
 use prost::Message;
 use proto::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, MemberRemoveRequest, MemberUpdateRequest,
@@ -15,9 +17,7 @@ use serde::{Deserialize, Serialize};
 use service::v2::Auth;
 
 use super::{Refusal, answer, collect};
-use crate::http::body::{RequestBody, ResponseBody};
 use crate::http::serving::Serving;
-use crate::http::{method_not_allowed, text};
 
 /// A member in requests and responses.
 #[derive(Serialize)]

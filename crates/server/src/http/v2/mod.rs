@@ -14,14 +14,14 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
 use http::{Response, StatusCode};
 use machine::schema::go_json;
+use port::http::body::{RequestBody, ResponseBody, too_long};
+use port::http::connection::Connection;
+use port::http::partial_request::PartialRequest;
+use port::http::{JSON, access, header_value};
 use rpc::Caller;
 use rpc::budget::{FREE_BYTES, Reservation};
 
-use super::body::{RequestBody, ResponseBody, too_long};
-use super::connection::Connection;
-use super::partial_request::PartialRequest;
 use super::serving::Serving;
-use super::{JSON, access, header_value};
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
@@ -128,7 +128,7 @@ fn answer_holding(
         (status, format!("{{\"message\":{}}}", go_json(&message)))
     });
     let body = if text.is_empty() { text } else { text + "\n" };
-    let mut response = super::answer(status, JSON, counted(body, held));
+    let mut response = port::http::answer(status, JSON, counted(body, held));
     if status == StatusCode::NO_CONTENT {
         response.headers_mut().remove(CONTENT_TYPE);
     }

@@ -6,12 +6,12 @@ use std::time::Duration;
 use http::{Method, Response, StatusCode};
 use jiff::Timestamp;
 use machine::schema::go_json;
+use port::http::body::ResponseBody;
+use port::http::method_not_allowed;
 use service::v2::Action;
 
 use super::{Refusal, answer};
 use crate::config::GoDuration;
-use crate::http::body::ResponseBody;
-use crate::http::method_not_allowed;
 use crate::http::serving::Serving;
 
 /// The names of the counters for each action, without `Fail` and `Success`.

@@ -388,26 +388,19 @@ fn trailers(failure: Option<&Status>) -> HeaderMap {
     trailers
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::http::serving::Serving;
-
-    /// The size of the future of a kind of call.
-    fn room<F: Future>(
-        _call: impl FnOnce(Call<Serving>, Option<Instant>, Caller, MessageReader) -> F,
+/// Returns the bytes that an open call of `H` takes: a unary one, a server stream, and a stream both ways.
+pub fn future_sizes<H: Handler>() -> [usize; 3] {
+    fn size<H: Handler, F>(
+        _call: impl FnOnce(Call<H>, Option<Instant>, Caller, MessageReader) -> F,
     ) -> usize {
         size_of::<F>()
     }
+    [size(Call::<H>::unary), size(Call::<H>::server_stream), size(Call::<H>::bidi_stream)]
+}
 
-    #[test]
-    fn open_calls_take_little_room() {
-        let unary = room(Call::unary);
-        let many = room(Call::server_stream);
-        // Watches and keep-alives: thousands are open at the same time.
-        let both = room(Call::bidi_stream);
-        assert!(unary <= 4300 && many <= 3800 && both <= 2048, "{unary}, {many}, {both}");
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
     #[test]
     fn only_grpc_posts_pass() {

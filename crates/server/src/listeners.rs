@@ -1,26 +1,20 @@
 //! Listening sockets. They are bound before anything else starts, so that a port in use is reported immediately.
 
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::PathBuf;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use port::config::TlsInfo;
+use port::http::HttpOptions;
+use port::listen::accept::{Listener, Protocols};
+use port::listen::bind::{bind_tcp, bind_unix};
 use port::logging::{self, io_text};
 use port::tls::{self, Endpoint, ServerTls};
-use socket2::{Domain, Protocol, Socket, Type};
-use tokio::net::{TcpListener, UnixListener};
 
-use super::accept::{Listener, Protocols};
 use crate::config::{Config, Exit, Url};
-use crate::http::HttpOptions;
-
-/// Connections that the kernel holds until they are accepted.
-const BACKLOG: i32 = 4096;
 
 /// A bound listener.
 #[derive(Debug)]
-pub struct Bound {
+pub(crate) struct Bound {
     /// The socket.
     pub listener: Listener,
     /// The protocols it speaks.
@@ -31,7 +25,7 @@ pub struct Bound {
 
 /// All listeners of the member.
 #[derive(Debug)]
-pub struct Listeners {
+pub(crate) struct Listeners {
     /// For clients; served once the member is ready.
     pub clients: Vec<Bound>,
     /// For metrics and health; served from the start.
@@ -43,7 +37,7 @@ pub struct Listeners {
 impl Listeners {
     /// Binds all configured listeners. `peer_tls` is used for HTTPS on the peer port. Must be called within the runtime that
     /// will accept connections.
-    pub fn bind(config: &Config, peer_tls: &TlsInfo) -> Result<Self, Exit> {
+    pub(crate) fn bind(config: &Config, peer_tls: &TlsInfo) -> Result<Self, Exit> {
         let urls = &config.urls;
         let all: Vec<&Url> = [&urls.listen_client, &urls.listen_client_http, &urls.listen_metrics]
             .into_iter()
@@ -181,70 +175,18 @@ fn bind(url: &Url, protocols: Protocols, reuses_port: bool) -> Result<Bound, Exi
     Ok(Bound { listener, protocols, url: url.as_str().to_owned() })
 }
 
-/// Binds as Go does: a name on its IPv4 address if it has one, and a wildcard address of either family on both.
-pub fn bind_tcp(url: &Url, reuses_port: bool) -> io::Result<TcpListener> {
-    let mut addresses = client::net::local_addresses(url.host(), url.port())?;
-    addresses.sort_by_key(SocketAddr::is_ipv6);
-    if addresses.first().is_some_and(|address| address.ip().is_unspecified()) {
-        let any = [IpAddr::from(Ipv6Addr::UNSPECIFIED), Ipv4Addr::UNSPECIFIED.into()];
-        addresses = any.map(|ip| SocketAddr::new(ip, url.port())).into();
-    }
-    let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
-    for address in addresses {
-        match listen(address, reuses_port) {
-            // On another address, clients would reach the process that has this one.
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
-            // The machine may lack the family.
-            Err(error) => last = error,
-            listening => return listening,
-        }
-    }
-    Err(last)
-}
-
-fn listen(address: SocketAddr, reuses_port: bool) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    // As Go does for every listener: allows a restart while old connections are in TIME_WAIT.
-    socket.set_reuse_address(true)?;
-    if reuses_port {
-        socket.set_reuse_port(true)?;
-    }
-    if address.is_ipv6() && address.ip().is_unspecified() {
-        socket.set_only_v6(false)?;
-    }
-    socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
-    TcpListener::from_std(socket.into())
-}
-
-/// Binds a Unix socket. Replaces a socket file that no process listens on.
-fn bind_unix(address: &str) -> io::Result<UnixListener> {
-    let path = PathBuf::from(address);
-    match UnixListener::bind(&path) {
-        Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            if std::os::unix::net::UnixStream::connect(&path).is_ok() {
-                return Err(error);
-            }
-            storage::os::remove_socket(&path)?;
-            UnixListener::bind(&path)
-        }
-        bound => bound,
-    }
-}
-
 impl Bound {
     fn address(&self) -> &str {
         self.url.split_once("://").map_or(&self.url, |(_, address)| address)
     }
 
     /// Logs that the listener serves other members now.
-    pub fn announce_peers(&self) {
+    pub(crate) fn announce_peers(&self) {
         tracing::info!(address = self.address(), "serving peer traffic");
     }
 
     /// Logs that the listener serves clients now.
-    pub fn announce(&self) {
+    pub(crate) fn announce(&self) {
         let (protocols, address) = (&self.protocols, self.address());
         let traffic = match (protocols.grpc, protocols.http.is_some()) {
             (true, true) => "grpc+http",

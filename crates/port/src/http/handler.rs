@@ -4,8 +4,8 @@ use std::io;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use http::Response;
 use http::request::Parts;
+use http::{Response, Uri};
 use rpc::Caller;
 use rpc::api::method::Method;
 use rpc::api::payload::Payload;
@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::HttpOptions;
 use super::body::{RequestBody, ResponseBody};
-use super::serving::Limits;
+use super::limits::Limits;
 use crate::metrics::GrpcMetrics;
 use crate::spans::Spans;
 
@@ -62,6 +62,11 @@ pub trait Handler: 'static {
         requests: impl RequestStream,
         out: &mut impl ResponseStream,
     ) -> impl Future<Output = Result<(), Status>>;
+
+    /// Returns whether a request that is not gRPC may wait for other clients without end.
+    fn may_wait(&self, _uri: &Uri) -> bool {
+        false
+    }
 
     /// Answers a request that is not gRPC.
     fn respond(

@@ -14,8 +14,6 @@ use std::time::{Duration, Instant};
 use futures_util::TryFutureExt as _;
 use h2::server::Builder;
 use h2::{Ping, PingPong, Reason};
-use port::system::connections::{Activity, Slot};
-use port::system::drain::Draining;
 use rpc::Remote;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -27,6 +25,8 @@ use super::{call, http_fallback};
 use crate::http::HttpOptions;
 use crate::http::connection::Connection;
 use crate::http::handler::Handler;
+use crate::system::connections::{Activity, Slot};
+use crate::system::drain::Draining;
 
 /// Bytes that a client may send on a connection before calls consume them. Bounds memory per connection.
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;

@@ -8,13 +8,13 @@ use h2::{Reason, RecvStream, SendStream};
 use http::{Method, Request};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use port::system::stall_timer::StallTimer;
 
 use super::body::Body;
 use super::output::{Output, Piece, Respond};
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::http::handler::Handler;
 use crate::http::{HttpOptions, UNREAD_TIMEOUT};
+use crate::system::stall_timer::StallTimer;
 
 /// Answers one request on its stream. It is canceled when the client resets the stream or closes the connection.
 pub async fn serve(

@@ -6,10 +6,10 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-use port::system::stall_timer::StallTimer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::UNREAD_TIMEOUT;
+use crate::system::stall_timer::StallTimer;
 
 /// A transport whose writes fail when the client accepts no data in time.
 #[derive(Debug)]

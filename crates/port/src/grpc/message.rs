@@ -6,7 +6,6 @@ use std::task::Poll;
 
 use bytes::{Buf, Bytes, BytesMut};
 use h2::{Reason, SendStream};
-use port::system::stall_timer::StallTimer;
 use rpc::api::errors;
 use rpc::api::payload::{FRAME_LEN, PIECE_BYTES, Payload};
 use rpc::api::status::{Code, Status};
@@ -20,6 +19,7 @@ use crate::http::UNREAD_TIMEOUT;
 use crate::http::connection::Connection;
 use crate::http::large_writes::LargeWrite;
 use crate::http::partial_request::PartialRequest;
+use crate::system::stall_timer::StallTimer;
 
 /// Reads messages from a request body.
 #[derive(Debug)]

@@ -3,51 +3,22 @@
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
-use port::system::connections::Connections;
-use port::system::drain::Draining;
-use port::system::scheduling;
-use service::ThreadRole;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, LocalSet};
 
 use super::accept::{AcceptedSocket, Acceptor};
 use super::negotiate;
 use crate::http::handler::Handler;
-use crate::http::serving::{Limits, Serving};
-use crate::metrics::Metrics;
-use crate::runtime::services::MemberAccess;
-use crate::spans::Spans;
+use crate::system::connections::Connections;
+use crate::system::drain::Draining;
+use crate::system::scheduling;
 
 /// Threads in one serving thread's pool for work that may touch the disk.
 pub const BLOCKING_THREADS_MAX: usize = 8;
-
-/// What the serving threads of a member share.
-#[derive(Debug, Clone)]
-pub struct Shared {
-    /// Handles to the node and its state.
-    pub member: MemberAccess,
-    /// Limits on connections and their requests.
-    pub limits: Arc<Limits>,
-    /// Metrics.
-    pub metrics: Arc<Metrics>,
-    /// Distributed tracing, if it is enabled.
-    pub spans: Option<Spans>,
-    /// Begins when the member stops.
-    pub draining: Draining,
-}
-
-impl Shared {
-    /// Creates the services of thread number `number`, and connects them with the node.
-    pub fn serving(self, number: u8) -> Serving {
-        let services = self.member.services(number);
-        self.member.connect(number, &services);
-        services.start_tasks(ThreadRole::Clients);
-        let Self { limits, metrics, spans, .. } = self;
-        Serving { services, metrics, limits, spans }
-    }
-}
 
 /// Starts `count` serving threads, which together serve at most what `connections` admits. Each calls `handler` with its number,
 /// within its runtime.
@@ -90,4 +61,24 @@ async fn run(
         connections.spawn_local(negotiate::serve(accepted, handler, draining.clone()));
     }
     while connections.join_next().await.is_some() {}
+}
+
+/// Joins `threads`. Returns false if that takes longer than `timeout`.
+pub async fn joined(threads: Vec<JoinHandle<()>>, timeout: Duration) -> bool {
+    let done = Arc::new(AtomicBool::new(false));
+    let (sender, receiver) = oneshot::channel();
+    let flag = Arc::clone(&done);
+    let joiner = thread::Builder::new().name("join".to_owned()).spawn(move || {
+        for thread in threads {
+            // Fails if the thread has panicked, which has ended the process already.
+            drop(thread.join());
+        }
+        flag.store(true, Ordering::Release);
+        // Fails after the timeout.
+        let _late = sender.send(());
+    });
+    if joiner.is_err() {
+        return false;
+    }
+    tokio::time::timeout(timeout, receiver).await.is_ok() || done.load(Ordering::Acquire)
 }

@@ -4,7 +4,8 @@ use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
     HeaderMap, HeaderValue, ORIGIN,
 };
-use port::config::AllowList;
+
+use crate::config::AllowList;
 
 /// Checks the `Host` of a plain-text request against `allowed`, and returns the text of the refusal. Protects browsers
 /// from DNS rebinding.

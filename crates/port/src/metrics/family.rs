@@ -12,12 +12,13 @@ pub type Family = proto::MetricFamily;
 pub type Labels = Vec<proto::LabelPair>;
 
 /// Lists families, each with the function of this module that builds it: `function "name" = value, "help";`.
+#[macro_export]
 macro_rules! families {
     ($($build:ident $name:literal = $value:expr, $help:literal;)+) => {
         vec![$($crate::metrics::family::$build($name, $help, $value)),+]
     };
 }
-pub(super) use families;
+pub use families;
 
 /// One counter without labels.
 pub fn counter(name: &str, help: &str, value: f64) -> Family {

@@ -16,11 +16,12 @@ use opentelemetry_otlp::{SpanExporter, WithTonicConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider, Span};
-use port::config::Tracing;
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use rpc::api::method::Method;
 use rpc::api::status::Code;
+
+use crate::config::Tracing;
 
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for the last spans when the member stops.

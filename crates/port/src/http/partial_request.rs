@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
-use port::system::stall_timer::StallTimer;
 use rpc::api::errors;
 use rpc::api::status::Status;
 use rpc::budget::{Budget, Reservation};
 
 use super::connection::Connection;
 use super::large_writes::LargeWrites;
+use crate::system::stall_timer::StallTimer;
 
 /// Bytes of partial requests that a port holds at most.
 pub const PARTIAL_REQUEST_BYTES_MAX: usize = 256 << 20;

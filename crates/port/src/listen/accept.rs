@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use port::system::connections::{Connections, Slot};
-use port::system::drain::Draining;
-use port::tls::ServerTls;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::mpsc;
 
 use super::negotiate::Socket;
 use crate::http::HttpOptions;
+use crate::system::connections::{Connections, Slot};
+use crate::system::drain::Draining;
+use crate::tls::ServerTls;
 
 /// Accepted sockets that may wait for one thread. When it is full the acceptor waits, and the kernel's backlog holds the rest.
 const SOCKETS_WAITING_MAX: usize = 1024;
@@ -53,7 +53,7 @@ impl Drop for Listener {
     fn drop(&mut self) {
         if let Self::Unix(_, path) = self {
             // The next start replaces a file that stays.
-            drop(storage::os::remove_socket(path));
+            drop(std::fs::remove_file(path));
         }
     }
 }

@@ -10,13 +10,13 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use port::system::connections::Slot;
-use port::system::drain::Draining;
 use rpc::Remote;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use super::accept::{AcceptedSocket, Protocols};
 use crate::http::handler::Handler;
+use crate::system::connections::Slot;
+use crate::system::drain::Draining;
 use crate::{grpc, http};
 
 /// Time for the client's first bytes, after the TLS handshake if there is one. Generous, because clients open

@@ -133,7 +133,7 @@ impl GrpcMetrics {
     }
 
     /// Counts the start and the end of `call`. If the future is dropped, the call counts as canceled.
-    pub(crate) async fn count<T>(
+    pub async fn count<T>(
         &self,
         method: Method,
         call: impl AsyncFnOnce() -> Result<T, Status>,

@@ -12,10 +12,10 @@ use bytes::{Buf, Bytes};
 use h2::RecvStream;
 use h2::server::{Connection, SendResponse};
 use http::Request;
-use port::system::stall_timer::StallTimer;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::http::UNREAD_TIMEOUT;
+use crate::system::stall_timer::StallTimer;
 
 /// Unsent bytes above which no further requests are accepted.
 const UNSENT_BYTES_MAX: usize = 8 << 20;

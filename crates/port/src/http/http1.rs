@@ -1,0 +1,104 @@
+//! A connection of HTTP/1.1.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use http::header::UPGRADE;
+use http::request::Parts;
+use http::{Request, StatusCode, Version};
+use http_body_util::BodyExt as _;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use rpc::Remote;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::body::RequestBody;
+use super::handler::Handler;
+use super::transport::{Owed, Transport};
+use super::{HttpOptions, header_value};
+use crate::system::connections::Activity;
+use crate::system::drain::Draining;
+
+/// Time for the client to send the head of a request.
+const HEAD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+
+/// Bytes of a request's head, and of data that is read ahead.
+const HEAD_BYTES_MAX: usize = 64 << 10;
+
+/// Serves HTTP/1.1 on `io` until the client closes it or the member drains.
+pub async fn serve<T>(
+    io: T,
+    remote: Remote,
+    handler: Rc<impl Handler>,
+    options: Arc<HttpOptions>,
+    draining: Draining,
+    activity: Arc<Activity>,
+) -> io::Result<()>
+where
+    T: AsyncRead + AsyncWrite + Unpin + 'static,
+{
+    let client = handler.limits().connection(remote);
+    let owed = Owed::default();
+    let own_activity = Arc::clone(&activity);
+    let owing = Rc::downgrade(&owed);
+    let upgrade = Rc::new(Cell::new(None));
+    let upgraded = Rc::clone(&upgrade);
+    let service = service_fn(move |request: Request<hyper::body::Incoming>| {
+        let upgrade = Rc::clone(&upgrade);
+        let client = client.clone();
+        let handler = Rc::clone(&handler);
+        let options = Arc::clone(&options);
+        let open_request =
+            (activity.open_request(), owing.upgrade().filter(|_| !handler.may_wait(request.uri())));
+        async move {
+            let (mut head, body) = request.into_parts();
+            head.extensions.insert(client);
+            let handshake =
+                asks_for_websocket(&head).then(|| Box::new((head.clone(), Rc::clone(&handler))));
+            let is_shedding = handler.is_shedding();
+            let mut response = handler.respond(&options, head, RequestBody::new(body)).await;
+            if is_shedding && response.status().is_server_error() {
+                // A load balancer may give the next connection to another member.
+                response.headers_mut().insert(http::header::CONNECTION, header_value("close"));
+            }
+            upgrade.set(handshake.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS));
+            // The body holds the request, which counts as open until the response is complete.
+            let hold = move |aborted| {
+                let _open = &open_request;
+                aborted
+            };
+            Ok::<_, Infallible>(response.map(|body| body.map_err(hold)))
+        }
+    });
+    let mut connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
+        .max_buf_size(HEAD_BYTES_MAX)
+        // Go's spelling, which scripts search for.
+        .title_case_headers(true)
+        .serve_connection(TokioIo::new(Transport::new(io, owed)), service);
+    let served = tokio::select! {
+        served = &mut connection => Some(served),
+        () = draining.wait() => None,
+    };
+    let Some(served) = served else {
+        Pin::new(&mut connection).graceful_shutdown();
+        return connection.await.map_err(io::Error::other);
+    };
+    served.map_err(io::Error::other)?;
+    let Some((head, handler)) = upgraded.take().map(|handshake| *handshake) else { return Ok(()) };
+    let (parts, _open) = (connection.into_parts(), own_activity.open_request());
+    Box::pin(handler.websocket(parts.io.into_inner(), parts.read_buf, head)).await
+}
+
+/// Returns whether a request asks for a WebSocket.
+pub fn asks_for_websocket(head: &Parts) -> bool {
+    let upgrade = head.headers.get(UPGRADE);
+    head.version == Version::HTTP_11
+        && upgrade.is_some_and(|upgrade| upgrade.as_bytes().eq_ignore_ascii_case(b"websocket"))
+}

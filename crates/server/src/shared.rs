@@ -1,0 +1,38 @@
+//! What the threads of a member that run services share.
+
+use std::sync::Arc;
+
+use port::http::limits::Limits;
+use port::spans::Spans;
+use port::system::drain::Draining;
+use service::ThreadRole;
+
+use crate::http::serving::Serving;
+use crate::metrics::Metrics;
+use crate::runtime::services::MemberAccess;
+
+/// What the serving threads of a member share.
+#[derive(Debug, Clone)]
+pub struct Shared {
+    /// Handles to the node and its state.
+    pub member: MemberAccess,
+    /// Limits on connections and their requests.
+    pub limits: Arc<Limits>,
+    /// Metrics.
+    pub metrics: Arc<Metrics>,
+    /// Distributed tracing, if it is enabled.
+    pub spans: Option<Spans>,
+    /// Begins when the member stops.
+    pub draining: Draining,
+}
+
+impl Shared {
+    /// Creates the services of thread number `number`, and connects them with the node.
+    pub fn serving(self, number: u8) -> Serving {
+        let services = self.member.services(number);
+        self.member.connect(number, &services);
+        services.start_tasks(ThreadRole::Clients);
+        let Self { limits, metrics, spans, .. } = self;
+        Serving { services, metrics, limits, spans }
+    }
+}
