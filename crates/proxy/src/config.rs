@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use port::config::Tls;
 use port::http::limits::Limits;
-use server::config::Url;
+use proto::url::Url;
 
 use crate::Discovery;
 

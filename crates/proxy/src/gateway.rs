@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use port::logging::{Level, List};
 use port::system::{descriptors, memory};
-use server::config::Url;
+use proto::url::Url;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_local;

@@ -3,7 +3,7 @@
 use port::logging::{Format, Level, Logger, Options, Output, io_text};
 use port::system::descriptors;
 use port::system::shutdown::{self, Signal, StopSignals};
-use server::config::Url;
+use proto::url::Url;
 use tokio::net::TcpListener;
 use tokio::task::LocalSet;
 

@@ -7,7 +7,7 @@ pub mod cluster;
 pub mod config;
 pub mod http;
 mod inspection;
-pub mod jwt;
+mod jwt;
 mod listeners;
 pub mod metrics;
 pub mod node_options;

@@ -39,13 +39,11 @@ pub mod fault_injection;
 pub mod redact;
 pub mod slow_log;
 
-pub use admission::reserved::RESERVED as V2_PREFIX;
-pub use auth::v2::store::STATE as V2_AUTH_KEY;
+pub use machine::ETCD_VERSION;
+
 pub use auth::{Options as AuthOptions, Seed, SignedTokens};
 pub use context::{HistoryBound, MemberHandles, Options};
 pub use inspect::Inspection;
 pub use into_status::IntoStatus;
-pub use machine::ETCD_VERSION;
 pub use maintenance::storage_version;
 pub use services::{Services, ThreadRole};
-pub use watch::encode::payload as watch_payload;

@@ -16,6 +16,7 @@ mod history;
 mod hub;
 mod index;
 mod interval;
+mod pieces;
 mod reader;
 mod span;
 mod watcher;

@@ -49,7 +49,7 @@ pub(super) struct Chunk {
 impl Chunk {
     pub(super) fn new(first: i64, last: i64, changes: Vec<Change>) -> Self {
         let bytes = CHUNK_BYTES + changes.iter().map(Change::bytes).sum::<usize>();
-        let has_v2_keys = changes.iter().any(|change| change.key.starts_with(service::V2_PREFIX));
+        let has_v2_keys = changes.iter().any(|change| change.key.starts_with(rpc::api::V2_PREFIX));
         let (mut batch, mut records) = (EventBatch::new(first), Vec::with_capacity(changes.len()));
         for (position, Change { revision, kind, key, record, previous }) in (0..).zip(changes) {
             let revision = Revision::new(revision, position);
@@ -73,7 +73,7 @@ impl Chunk {
             |record: &Record| KeyValue::decode(record.clone()).map(|record| record.value).ok();
         // Each change of a user writes that key again, with the same value.
         let switches = |(event, previous): (&Event, &Option<Record>)| {
-            event.key == service::V2_AUTH_KEY
+            event.key == rpc::api::V2_AUTH_KEY
                 && previous.as_ref().is_some_and(|previous| value(previous) != value(&event.record))
         };
         self.has_v2_keys && self.batch.events().iter().zip(&self.previous).any(switches)

@@ -93,7 +93,11 @@ impl Stream<'_> {
             {
                 events += answer.events().len();
                 for part in answer.parts(&header, shared.config.listen.limits.message_bytes_max) {
-                    let payload = service::watch_payload(&part);
+                    let payload = Payload::whole_or_pieces(
+                        part.encoded_len(),
+                        |buffer| part.encode(buffer),
+                        |frame| part.pieces(frame),
+                    );
                     bytes += payload.message_len();
                     payloads.push(payload);
                 }

@@ -238,7 +238,7 @@ fn only_a_new_value_of_its_key_switches_authentication_of_v2() {
         let change = history::Change {
             revision: 2,
             kind: proto::mvccpb::event::EventType::Put,
-            key: service::V2_AUTH_KEY,
+            key: rpc::api::V2_AUTH_KEY,
             record: record("off"),
             previous: previous.map(record),
         };

@@ -12,6 +12,11 @@ pub mod payload;
 pub mod status;
 pub mod streams;
 
+/// All keys of the v2 API begin with this.
+pub const V2_PREFIX: &[u8] = b"\0v2";
+/// The key that says whether authentication of the v2 API is enabled.
+pub const V2_AUTH_KEY: Bytes = Bytes::from_static(b"\0v2a");
+
 /// Decodes a request; the text of an error is grpc-go's up to the decoder's own words.
 pub fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message).map_err(|error| malformed(&error))

@@ -4,6 +4,7 @@
 //! are sent as one buffer; the JSON gateway skips them. Large ones are produced piece by piece, only as fast as the client
 //! reads them.
 
+use std::fmt::Debug;
 use std::pin::Pin;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -37,9 +38,19 @@ enum Source {
 }
 
 /// Produces a framed message piece by piece.
-pub trait Pieces: std::fmt::Debug {
+pub trait Pieces: Debug {
     /// Returns the next bytes, about [`PIECE_BYTES`] of them, or `None` at the end. After a failure the message is incomplete.
     fn next(&mut self) -> NextPiece<'_>;
+}
+
+/// Pieces that wait for nothing.
+#[derive(Debug)]
+struct ReadyPieces<P>(P);
+
+impl<P: Iterator<Item = Bytes> + Debug> Pieces for ReadyPieces<P> {
+    fn next(&mut self) -> NextPiece<'_> {
+        Box::pin(std::future::ready(Ok(self.0.next())))
+    }
 }
 
 /// The future of [`Pieces::next`].
@@ -69,6 +80,20 @@ impl Payload {
         encode(&mut buffer);
         debug_assert_eq!(buffer.len(), FRAME_LEN + len, "the announced length is kept");
         Self { source: Source::Whole(Some(buffer.freeze())), message_len: len }
+    }
+
+    /// Encodes a message of `len` bytes `whole` if it is small, and otherwise as the client reads it. `pieces` gets the frame.
+    pub fn whole_or_pieces<P: Iterator<Item = Bytes> + Debug + 'static>(
+        len: usize,
+        whole: impl FnOnce(&mut BytesMut),
+        pieces: impl FnOnce(BytesMut) -> P,
+    ) -> Self {
+        if len <= PIECE_BYTES {
+            return Self::build(len, whole);
+        }
+        let mut frame = BytesMut::new();
+        put_frame(&mut frame, len);
+        Self::pieces(len, Box::new(ReadyPieces(pieces(frame))))
     }
 
     /// Takes a framed message of `message_len` bytes that is produced in pieces.

@@ -306,7 +306,7 @@ pub struct Auth {
 pub enum TokenKind {
     /// Random, and known only to the member that created it.
     Simple,
-    /// Signed. Contains the options after `jwt,`, which [`crate::jwt`] reads.
+    /// Signed. Contains the options after `jwt,`, which `jwt` reads.
     Jwt(String),
 }
 

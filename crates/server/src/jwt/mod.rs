@@ -51,7 +51,7 @@ pub enum Error {
 
 /// See the module's documentation.
 #[derive(Debug)]
-pub struct WebTokens {
+pub(crate) struct WebTokens {
     algorithm: &'static str,
     keys: Keys,
     ttl: Duration,
@@ -82,7 +82,7 @@ fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Number>, D:
 
 impl WebTokens {
     /// Parses the options after `jwt,`, and reads the keys.
-    pub fn new(options: &str) -> Result<Self, Error> {
+    pub(crate) fn new(options: &str) -> Result<Self, Error> {
         let (mut method, mut ttl) = ("", TTL_DEFAULT);
         let (mut public, mut private) = (None, None);
         let read = |name: &str, path: &str| {

@@ -24,7 +24,7 @@ use crate::context::Context;
 use crate::fault_injection::{Planted, is_planted};
 
 /// All keys of the v2 API begin with this.
-pub const RESERVED: &[u8] = b"\0v2";
+pub(crate) const RESERVED: &[u8] = rpc::api::V2_PREFIX;
 /// The first key after them.
 const AFTER: &[u8] = b"\0v3";
 static KEYS: Range<&[u8]> = RESERVED..AFTER;

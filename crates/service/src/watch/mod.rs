@@ -20,6 +20,7 @@ use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request};
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 use rpc::api::call::Client;
+use rpc::api::payload::Payload;
 use rpc::api::status::Status;
 use rpc::api::streams::{Disconnected, RequestStream, ResponseStream};
 use rpc::api::{decode, errors};
@@ -35,7 +36,6 @@ use crate::context::{Context, Options};
 use crate::fault_injection::{Planted, is_planted};
 use crate::inspect::count::{Measured, count};
 
-pub(crate) mod encode;
 mod rights;
 
 pub(crate) use rights::recheck;
@@ -379,7 +379,11 @@ impl OpenStream {
                 let Some(answer) = answer else { continue };
                 events += answer.events().len();
                 for part in answer.parts(&header, bytes_max) {
-                    let payload = encode::payload(&part);
+                    let payload = Payload::whole_or_pieces(
+                        part.encoded_len(),
+                        |buffer| part.encode(buffer),
+                        |frame| part.pieces(frame),
+                    );
                     bytes += payload.message_len();
                     turn.push(payload);
                 }

@@ -25,8 +25,8 @@ const EDGES: [(&str, &[&str]); 16] = [
     ("port", &["proto", "rpc", "client"]),
     // The client for its connections: names, proxies and certificates.
     ("backup", &["storage", "machine", "client"]),
-    // The machine for its watch hub, the server for its client port.
-    ("proxy", &["proto", "machine", "rpc", "service", "port", "server", "client"]),
+    // The machine for its watch hub.
+    ("proxy", &["proto", "machine", "rpc", "port", "client"]),
     // `utl` forms a new cluster of a snapshot, with the checks of a member's first start, and writes nodes of the v2 API.
     (
         "cli",

@@ -71,7 +71,7 @@ impl<'a> Writer<'a> {
             return Ok(());
         }
         // A node of v2 is several keys, and only that API keeps them consistent.
-        if old.key.starts_with(service::V2_PREFIX) {
+        if old.key.starts_with(rpc::api::V2_PREFIX) {
             self.report.add(Outcome::V2, &old.key);
             return Ok(());
         }

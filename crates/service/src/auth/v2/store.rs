@@ -20,7 +20,7 @@ use crate::records::{self, prefix_end, record_of};
 use crate::write::txn::{compare_revision, delete, put};
 
 /// Whether authentication is enabled.
-pub const STATE: Bytes = Bytes::from_static(b"\0v2a");
+pub(crate) const STATE: Bytes = rpc::api::V2_AUTH_KEY;
 const ENABLED: &[u8] = b"true";
 
 /// Users or roles.

@@ -1,25 +1,22 @@
-//! Encodes watch responses. A large one is sent from the records that all watchers share, because a copy for each of a thousand
+//! Encodes a large watch response in pieces. It is sent from the records that all watchers share, because a copy for each of a thousand
 //! streams would take a gigabyte.
 
 use std::collections::VecDeque;
+use std::fmt::Debug;
 
 use bytes::{Bytes, BytesMut};
-use machine::watch::{Delivered, Part};
-use rpc::api::payload::{NextPiece, PIECE_BYTES, Payload, Pieces, put_frame};
+
+use super::{Delivered, Part};
 
 /// A record of this size is sent without a copy. Smaller ones are copied into pieces of this size: one frame of HTTP/2.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 
-/// Encodes `part`, whole or as the client reads it.
-pub fn payload(part: &Part<'_>) -> Payload {
-    let len = part.encoded_len();
-    if len <= PIECE_BYTES {
-        return Payload::build(len, |buffer| part.encode(buffer));
+impl Part<'_> {
+    /// Returns the encoded response in pieces, the first of which begins with `buffer`.
+    pub fn pieces(&self, mut buffer: BytesMut) -> impl Iterator<Item = Bytes> + Debug + use<> {
+        let events = self.encode_head(&mut buffer).iter().cloned().collect();
+        EventPieces { ready: VecDeque::new(), buffer, events }
     }
-    let mut buffer = BytesMut::new();
-    put_frame(&mut buffer, len);
-    let events = part.encode_head(&mut buffer).iter().cloned().collect();
-    Payload::pieces(len, Box::new(EventPieces { ready: VecDeque::new(), buffer, events }))
 }
 
 /// The rest of a response, in the order of the fields.
@@ -30,8 +27,10 @@ struct EventPieces {
     events: VecDeque<Delivered>,
 }
 
-impl Pieces for EventPieces {
-    fn next(&mut self) -> NextPiece<'_> {
+impl Iterator for EventPieces {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
         let Self { ready, buffer, events } = self;
         if ready.is_empty() && !events.is_empty() {
             buffer.reserve(SHARED_BYTES_MIN + SHARED_BYTES_MIN / 2);
@@ -49,16 +48,14 @@ impl Pieces for EventPieces {
             });
         }
         let piece = ready.pop_front().unwrap_or_else(|| buffer.split().freeze());
-        Box::pin(std::future::ready(Ok((!piece.is_empty()).then_some(piece))))
+        (!piece.is_empty()).then_some(piece)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt as _;
-    use machine::watch::{Answer, Body, Events, Header};
-
     use super::*;
+    use crate::watch::{Answer, Body, Events, Header};
 
     #[test]
     fn pieces_are_the_whole_response() {
@@ -74,9 +71,7 @@ mod tests {
         let header = Header { cluster_id: 3, member_id: 4, raft_term: 5 };
         let mut whole = Vec::new();
         answer.whole(&header).encode(&mut whole);
-        assert_eq!(
-            payload(&answer.whole(&header)).into_message().now_or_never().unwrap().unwrap(),
-            whole
-        );
+        let pieces: Vec<Bytes> = answer.whole(&header).pieces(BytesMut::new()).collect();
+        assert_eq!(pieces.concat(), whole);
     }
 }
