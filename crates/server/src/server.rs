@@ -44,7 +44,7 @@ use crate::node_start::{
 use crate::peer::connect::Connector;
 use crate::peer::handshake::Own;
 use crate::peer::streams::Streams;
-use crate::peer::{PeerThread, snapshot_receive};
+use crate::peer::{PeerThread, Task, snapshot_receive};
 use crate::repair::Process;
 use crate::runtime::backend_thread::BackendThread;
 use crate::runtime::backup_thread;
@@ -308,7 +308,7 @@ impl Member {
         let snapshots = snapshot_settings(config, &disk, &data_dir);
         let peer_thread = PeerThread {
             known_members,
-            backup: feed.clone().zip(config.backup.as_ref().map(|backup| backup.interval)),
+            tasks: tasks(config, feed.clone()),
             ..peer_thread((config, connector), &shared, snapshots, sockets)
         };
         let queues =
@@ -561,7 +561,7 @@ fn peer_thread(
         snapshots,
         downgrade_interval: config.cluster.downgrade_check_interval,
         corruption: node_options::corruption(config),
-        backup: None,
+        tasks: Vec::new(),
         queued_bytes: Arc::default(),
         outbox: Arc::new(streams.outbox()),
         streams,
@@ -605,4 +605,16 @@ async fn ready(gate: &SharedStatus) {
     while gate.leader() == 0 || !gate.is_announced() {
         tokio::time::sleep(READY_POLL).await;
     }
+}
+
+/// Returns the tasks that the member runs for itself.
+fn tasks(config: &Config, feed: Option<Feed>) -> Vec<Task> {
+    let mut tasks: Vec<Task> = Vec::new();
+    if let (Some(feed), Some(backup)) = (feed, &config.backup) {
+        let interval = backup.interval;
+        tasks.push(Box::new(move |services| {
+            Box::pin(backup_thread::confirm(services, feed, interval))
+        }));
+    }
+    tasks
 }

@@ -13,7 +13,7 @@ use crate::runtime::services::MemberAccess;
 
 /// What the serving threads of a member share.
 #[derive(Debug, Clone)]
-pub struct Shared {
+pub(crate) struct Shared {
     /// Handles to the node and its state.
     pub member: MemberAccess,
     /// Limits on connections and their requests.
@@ -28,7 +28,7 @@ pub struct Shared {
 
 impl Shared {
     /// Creates the services of thread number `number`, and connects them with the node.
-    pub fn serving(self, number: u8) -> Serving {
+    pub(crate) fn serving(self, number: u8) -> Serving {
         let services = self.member.services(number);
         self.member.connect(number, &services);
         services.start_tasks(ThreadRole::Clients);

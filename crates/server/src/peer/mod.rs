@@ -11,18 +11,18 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use backup::ship::Feed;
 use node::{COMMIT_DELAY_MAX, Event};
 use port::listen::accept::AcceptedSocket;
 use port::listen::negotiate::Socket;
 use port::system::scheduling;
 use port::tls::ServerTls;
+use rpc::future::LocalFuture;
+use service::Services;
 use service::{ThreadRole, corruption};
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
 use self::http::PeerHttp;
-use crate::runtime::backup_thread;
 use crate::runtime::message_bytes::QueuedBytes;
 use crate::runtime::outbox::Outbox;
 use crate::shared::Shared;
@@ -57,9 +57,11 @@ pub mod version_monitor;
 /// Time for the last messages to be sent after the node has ended.
 const LAST_MESSAGES_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// Creates a task from the services of the thread that runs it.
+pub(crate) type Task = Box<dyn FnOnce(Services) -> LocalFuture<()> + Send>;
+
 /// The configuration of the peer thread.
-#[derive(Debug)]
-pub struct PeerThread {
+pub(crate) struct PeerThread {
     /// The ids of this member and its cluster.
     pub own: Own,
     /// The advertised peer URLs, separated by commas.
@@ -76,8 +78,8 @@ pub struct PeerThread {
     pub downgrade_interval: Duration,
     /// When data is compared with other members.
     pub corruption: corruption::Settings,
-    /// Gets a confirmation at this interval.
-    pub backup: Option<(Feed, Duration)>,
+    /// Further tasks of the member, which no client can delay on this thread.
+    pub tasks: Vec<Task>,
     /// Bytes of received messages that the node has not handled yet.
     pub queued_bytes: Arc<QueuedBytes>,
     /// Messages of the node.
@@ -92,7 +94,7 @@ pub struct PeerThread {
 
 impl PeerThread {
     /// Starts the thread.
-    pub fn spawn(self) -> std::io::Result<JoinHandle<()>> {
+    pub(crate) fn spawn(self) -> std::io::Result<JoinHandle<()>> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         thread::Builder::new().name("peers".into()).spawn(move || {
             scheduling::prefer_latency();
@@ -133,8 +135,8 @@ impl PeerThread {
             self.downgrade_interval,
         );
         services.start_tasks(ThreadRole::Peers(self.corruption));
-        if let Some((feed, interval)) = self.backup {
-            tokio::task::spawn_local(backup_thread::confirm(services.clone(), feed, interval));
+        for task in self.tasks {
+            tokio::task::spawn_local(task(services.clone()));
         }
         let status = Arc::clone(&member.handles.status);
         let server = PeerHttp::new(Rc::clone(&transport), services, self.snapshots, network);
