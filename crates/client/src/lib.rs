@@ -16,6 +16,8 @@ pub mod dns;
 mod election;
 mod endpoint;
 mod error;
+#[doc(hidden)]
+pub mod frames;
 mod http1;
 mod inspect;
 mod keep_alive;

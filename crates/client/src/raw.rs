@@ -1,21 +1,22 @@
 //! Calls straight on one HTTP/2 connection, for load generators: without retries, deadlines or a choice of members.
 
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use h2::client::{ResponseFuture, SendRequest};
-use h2::{RecvStream, SendStream};
+use std::future::poll_fn;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use h2::SendStream;
+use h2::client::SendRequest;
 use http::header::{CONTENT_TYPE, TE};
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderValue, Method, Request, Uri};
+use http::{HeaderValue, Method, Request, Uri};
 use prost::Message;
-use tonic::{Code, Status};
+use tonic::Code;
 
+use crate::frames::{Failure, PREFIX_LEN, Reader};
 use crate::{Client, Dialer, Error};
 
 /// Large enough that the windows limit no list on a fast network.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
-/// The flag and the length that precede a message.
-const PREFIX_LEN: usize = 5;
 
 /// One connection, which clones share. It is not opened again when it breaks.
 #[derive(Debug, Clone)]
@@ -29,9 +30,7 @@ pub struct RawConnection {
 #[derive(Debug)]
 pub struct RawStream {
     requests: SendStream<Bytes>,
-    head: ResponseFuture,
-    body: Option<RecvStream>,
-    buffer: BytesMut,
+    responses: Reader,
 }
 
 impl Client {
@@ -69,7 +68,7 @@ impl RawConnection {
         }
         let mut sender = self.sender.clone().ready().await.map_err(unavailable)?;
         let (head, requests) = sender.send_request(request, false).map_err(unavailable)?;
-        Ok(RawStream { requests, head, body: None, buffer: BytesMut::new() })
+        Ok(RawStream { requests, responses: Reader::new(head) })
     }
 
     /// Makes a unary call.
@@ -100,27 +99,20 @@ impl RawStream {
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, Error> {
-        let body = if let Some(body) = &mut self.body {
-            body
-        } else {
-            let (head, body) = (&mut self.head).await.map_err(unavailable)?.into_parts();
-            check(&head.headers)?;
-            self.body.insert(body)
+        let Some(len) = poll_fn(|task| self.responses.poll_len(task)).await.map_err(failed)? else {
+            return Ok(None);
         };
-        loop {
-            if let Some(&[_flag, a, b, c, d]) = self.buffer.first_chunk() {
-                let len = u32::from_be_bytes([a, b, c, d]) as usize;
-                if self.buffer.len() >= PREFIX_LEN + len {
-                    self.buffer.advance(PREFIX_LEN);
-                    return Ok(Some(self.buffer.split_to(len).freeze()));
-                }
-            }
-            let Some(data) = body.data().await.transpose().map_err(unavailable)? else {
-                check(&body.trailers().await.map_err(unavailable)?.unwrap_or_default())?;
-                return Ok(None);
-            };
-            body.flow_control().release_capacity(data.len()).map_err(unavailable)?;
-            self.buffer.extend_from_slice(&data);
+        let framed = poll_fn(|task| self.responses.poll_take(task, len)).await.map_err(failed)?;
+        Ok(Some(framed.slice(PREFIX_LEN..)))
+    }
+}
+
+fn failed(failure: Failure) -> Error {
+    match failure {
+        Failure::Status(status) => status.into(),
+        Failure::Lost(reason) => Error::refused(Code::Unavailable, &reason),
+        Failure::NotGrpc => {
+            Error::refused(Code::Unavailable, "the endpoint does not answer in gRPC")
         }
     }
 }
@@ -132,14 +124,6 @@ fn framed(message: &impl Message) -> Bytes {
     bytes.put_u32(u32::try_from(len).unwrap_or(u32::MAX));
     message.encode_raw(&mut bytes);
     bytes.freeze()
-}
-
-/// Returns the error in headers or trailers, if they have one.
-fn check(headers: &HeaderMap) -> Result<(), Error> {
-    if headers.get("grpc-status").is_none_or(|code| code == "0") {
-        return Ok(());
-    }
-    Status::from_header_map(headers).map_or(Ok(()), |status| Err(status.into()))
 }
 
 fn unavailable(error: impl std::error::Error) -> Error {

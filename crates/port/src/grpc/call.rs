@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+pub(super) use client::frames::is_grpc;
 use h2::{RecvStream, SendStream};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use http::{Request, Response, StatusCode};
@@ -331,14 +332,6 @@ impl Open {
         let timeout = headers.get("grpc-timeout").map(timeout::parse).transpose()?;
         Ok(Self { encoding, timeout, caller: connection::caller(headers, connection.client())? })
     }
-}
-
-/// Returns whether a content type is that of gRPC.
-pub fn is_grpc(headers: &HeaderMap) -> bool {
-    headers.get_all(CONTENT_TYPE).iter().any(|content_type| {
-        let subtype = content_type.as_bytes().strip_prefix(b"application/grpc");
-        matches!(subtype, Some([] | [b'+' | b';', ..]))
-    })
 }
 
 /// Checks that a request is gRPC. Returns the HTTP status and the reason if it is not.

@@ -1,14 +1,12 @@
 //! One call to a member, as bytes. Nothing is ever sent twice. Dropping both halves cancels the call.
 
 use std::future::poll_fn;
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use client::frames::{Failure, Reader};
+use h2::SendStream;
 use h2::client::ResponseFuture;
-use h2::{RecvStream, SendStream};
-use http::HeaderMap;
-use percent_encoding::percent_decode;
 use prost::Message;
 use rpc::api::decode;
 use rpc::api::payload::{FRAME_LEN, framed};
@@ -35,11 +33,7 @@ pub(crate) struct Requests(SendStream<Bytes>);
 /// The receiving half. The member sends only as fast as it is read. All its futures are cancel-safe.
 #[derive(Debug)]
 pub(crate) struct Responses {
-    head: ResponseFuture,
-    body: Option<RecvStream>,
-    buffer: BytesMut,
-    /// The status, once the call has ended.
-    end: Option<Result<(), Status>>,
+    reader: Reader,
     /// If not, even a call that the member has ended is reset.
     has_sent_all: bool,
     load: Load,
@@ -49,14 +43,7 @@ impl Call {
     pub(super) fn new(requests: SendStream<Bytes>, head: ResponseFuture, load: Load) -> Self {
         Self {
             requests: Requests(requests),
-            responses: Responses {
-                head,
-                body: None,
-                buffer: BytesMut::new(),
-                end: None,
-                has_sent_all: false,
-                load,
-            },
+            responses: Responses { reader: Reader::new(head), has_sent_all: false, load },
         }
     }
 
@@ -116,12 +103,7 @@ impl Responses {
         &mut self,
         task: &mut Context<'_>,
     ) -> Poll<Result<Option<usize>, Status>> {
-        ready!(self.poll_fill(task, FRAME_LEN))?;
-        Poll::Ready(match self.buffer[..] {
-            [] => Ok(None),
-            [0, a, b, c, d, ..] => Ok(Some(FRAME_LEN + u32::from_be_bytes([a, b, c, d]) as usize)),
-            _ => Err(NOT_GRPC),
-        })
+        self.reader.poll_len(task).map(|read| self.settle(read))
     }
 
     /// Reads the next `len` bytes.
@@ -134,14 +116,7 @@ impl Responses {
         task: &mut Context<'_>,
         len: usize,
     ) -> Poll<Result<Bytes, Status>> {
-        self.buffer.reserve(len.saturating_sub(self.buffer.len()));
-        ready!(self.poll_fill(task, len))?;
-        Poll::Ready(match self.buffer.len().checked_sub(len) {
-            None => Err(MEMBER_LOST),
-            // An idle stream keeps no memory.
-            Some(0) => Ok(std::mem::take(&mut self.buffer).freeze()),
-            Some(_) => Ok(self.buffer.split_to(len).freeze()),
-        })
+        self.reader.poll_take(task, len).map(|read| self.settle(read))
     }
 
     /// Waits for the status after the last message.
@@ -154,46 +129,15 @@ impl Responses {
         self.load.set(weight);
     }
 
-    /// Ready when the buffer has `len` bytes, or the call has ended.
-    fn poll_fill(&mut self, task: &mut Context<'_>, len: usize) -> Poll<Result<(), Status>> {
-        while self.buffer.len() < len {
-            if let Some(end) = &self.end {
-                return Poll::Ready(end.clone());
+    /// Notes whether the call has ended, and converts a failure.
+    fn settle<T>(&mut self, read: Result<T, Failure>) -> Result<T, Status> {
+        self.load.has_ended = self.reader.has_ended() && self.has_sent_all;
+        read.map_err(|failure| match failure {
+            Failure::Status(status) => {
+                Status::new(Code::ALL[status.code() as usize], status.message().to_owned())
             }
-            let received = ready!(self.poll_frame(task));
-            self.end = received.unwrap_or(Some(Err(MEMBER_LOST)));
-            self.load.has_ended = self.end.is_some() && self.has_sent_all;
-        }
-        Poll::Ready(Ok(()))
+            Failure::Lost(_) => MEMBER_LOST,
+            Failure::NotGrpc => NOT_GRPC,
+        })
     }
-
-    /// Receives headers, data or trailers. Returns the status if they end the call.
-    fn poll_frame(
-        &mut self,
-        task: &mut Context<'_>,
-    ) -> Poll<Result<Option<Result<(), Status>>, h2::Error>> {
-        let Some(body) = &mut self.body else {
-            let (head, body) = ready!(Pin::new(&mut self.head).poll(task))?.into_parts();
-            self.body = Some(body);
-            let other = || (!port::grpc::call::is_grpc(&head.headers)).then_some(Err(NOT_GRPC));
-            return Poll::Ready(Ok(status(&head.headers).or_else(other)));
-        };
-        let Some(data) = ready!(body.poll_data(task)).transpose()? else {
-            let trailers = ready!(body.poll_trailers(task))?;
-            return Poll::Ready(Ok(trailers.as_ref().and_then(status).or(Some(Err(MEMBER_LOST)))));
-        };
-        body.flow_control().release_capacity(data.len())?;
-        self.buffer.extend_from_slice(&data);
-        Poll::Ready(Ok(None))
-    }
-}
-
-fn status(headers: &HeaderMap) -> Option<Result<(), Status>> {
-    let digits = headers.get("grpc-status")?;
-    let code = Code::ALL.into_iter().find(|code| digits == code.digits()).unwrap_or(Code::Unknown);
-    if code == Code::Ok {
-        return Some(Ok(()));
-    }
-    let text = headers.get("grpc-message").map_or(&[][..], |text| text.as_bytes());
-    Some(Err(Status::new(code, percent_decode(text).decode_utf8_lossy().into_owned())))
 }
