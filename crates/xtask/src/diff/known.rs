@@ -1,4 +1,4 @@
-//! The differences that are known and intended, each with its reason; `docs/compatibility.md` mirrors them.
+//! The differences that are known and intended, each with its reason; `docs/internals/differences.md` mirrors them.
 //!
 //! They are looked at only after a strict comparison failed, and counted, so that a run shows how often each occurred.
 
@@ -12,7 +12,7 @@ pub(crate) const WRONG_WIRE_TYPE: &str = "invalid wire type";
 
 /// One intended difference.
 pub(crate) struct Known {
-    /// As in `docs/compatibility.md`.
+    /// As in `docs/internals/differences.md`.
     pub(crate) name: &'static str,
     pub(crate) reason: &'static str,
     applies: fn(&Exchange<'_>) -> bool,
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn every_known_difference_is_in_the_document() {
-        let document = include_str!("../../../../docs/compatibility.md");
+        let document = include_str!("../../../../docs/internals/differences.md");
         for known in &KNOWN {
             assert!(document.contains(known.name), "{}", known.name);
         }
