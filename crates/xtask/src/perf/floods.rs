@@ -54,6 +54,17 @@ pub(super) async fn measure(pair: &Pair) -> Result<Table> {
     Ok(table)
 }
 
+/// Returns the part that the manual shows: a flood of small puts, and the rows where etcd is ahead.
+pub(super) fn excerpt(table: &Table) -> Table {
+    let rows = [
+        "16,384 puts, from another address",
+        "512 puts of 200 KB, from another address",
+        "512 puts of 200 KB, from the same address",
+        "16,384 creations of watchers, from another address",
+    ];
+    table.excerpt(&["in flight", "p99 of a put, ms", "noisy calls per second"], &rows)
+}
+
 fn floods() -> [(&'static str, Flood); 6] {
     let create = pb::WatchCreateRequest { key: "idle".into(), watch_id: 1, ..Default::default() };
     let cancel = pb::WatchCancelRequest { watch_id: 1 };

@@ -1,4 +1,4 @@
-//! Writes the results into `docs/performance.md`, between its markers, and the chart beside it.
+//! Writes the results into `docs/performance.md` and `docs/internals/measurements.md`, between their markers, and the chart.
 
 use std::fs;
 use std::process::Command;
@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
-use super::chart;
 use super::table::Table;
+use super::{chart, floods};
 use crate::harness::cluster::Software;
 use crate::workspace;
 
 const PAGE: &str = "docs/performance.md";
+const FURTHER_PAGE: &str = "docs/internals/measurements.md";
+const FURTHER_GROUPS: [&str; 5] = ["objects", "connections", "proxy", "deletions", "v2"];
 const CHART: &str = "docs/performance.svg";
 const END: &str = "<!-- end -->";
 
@@ -24,22 +26,33 @@ pub(super) fn write(tables: &[(&str, Table)], subject: &Software, took: Duration
     let kernel = kernel.split(['-', '\n']).next().unwrap_or_default();
     let run =
         format!("Measured in {minutes} minutes on {hardware}, Linux {kernel}, with `{version}`.");
-    let mut page = replaced(&fs::read_to_string(root.join(PAGE))?, "run", &run)?;
+    update("run", &run)?;
     for (group, table) in tables {
-        page = replaced(&page, group, &table.markdown())?;
+        let excerpt = (*group == "floods").then(|| floods::excerpt(table));
+        update(group, &excerpt.as_ref().unwrap_or(table).markdown())?;
     }
-    fs::write(root.join(PAGE), page)?;
     let caption = format!("Servers and load generator share {hardware}");
     fs::write(root.join(CHART), chart::svg(tables, &caption)?)?;
-    workspace::say(&format!("wrote {PAGE} and {CHART}"));
+    workspace::say(&format!("wrote {PAGE}, {FURTHER_PAGE} and {CHART}"));
     Ok(())
+}
+
+fn page_of(name: &str) -> &'static str {
+    if FURTHER_GROUPS.contains(&name) { FURTHER_PAGE } else { PAGE }
+}
+
+fn update(name: &str, text: &str) -> Result<()> {
+    let path = workspace::root().join(page_of(name));
+    let page = replaced(&fs::read_to_string(&path)?, name, text)?;
+    Ok(fs::write(path, page)?)
 }
 
 fn replaced(page: &str, name: &str, text: &str) -> Result<String> {
     let begin = format!("<!-- perf {name} -->");
     let parts =
         page.split_once(&begin).and_then(|(before, rest)| Some((before, rest.split_once(END)?.1)));
-    let (before, after) = parts.with_context(|| format!("{PAGE} lacks {begin} or {END}"))?;
+    let path = page_of(name);
+    let (before, after) = parts.with_context(|| format!("{path} lacks {begin} or {END}"))?;
     Ok(format!("{before}{begin}\n\n{text}\n\n{END}{after}"))
 }
 
@@ -63,8 +76,8 @@ mod tests {
 
     #[test]
     fn the_page_has_a_place_for_each_group() {
-        let page = fs::read_to_string(workspace::root().join(PAGE)).unwrap();
         for name in crate::perf::GROUPS.into_iter().chain(["run"]) {
+            let page = fs::read_to_string(workspace::root().join(page_of(name))).unwrap();
             let emptied = replaced(&page, name, "").unwrap();
             assert_eq!(emptied.matches("<!--").count(), page.matches("<!--").count(), "{name}");
             assert!(emptied.len() < page.len(), "{name} has no figures");

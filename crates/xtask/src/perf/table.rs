@@ -58,6 +58,17 @@ impl Table {
         self.rows.iter().find(|(name, _)| name.starts_with(start))?.1.first().copied()
     }
 
+    /// Returns a table of only the named columns and rows. `headings` must be in this table's order.
+    pub(super) fn excerpt(&self, headings: &'static [&'static str], names: &[&str]) -> Self {
+        let mut rows = self.rows.clone();
+        rows.retain(|(name, _)| names.contains(&name.as_str()));
+        for (_, figures) in &mut rows {
+            let mut columns = self.headings[1..].iter();
+            figures.retain(|_| columns.next().is_some_and(|column| headings.contains(column)));
+        }
+        Self { headings, servers: self.servers.clone(), is_alone: self.is_alone, rows }
+    }
+
     pub(super) fn markdown(&self) -> String {
         let line = |cells: Vec<String>| format!("| {} |", cells.join(" | "));
         if self.is_alone {
@@ -116,6 +127,16 @@ pub(super) fn percentile_ms(latencies: &mut [Duration], permille: usize) -> f64 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_excerpt_has_the_named_rows_and_columns() {
+        let row = |name: &str| (name.to_owned(), vec![[1.0, 1.0], [2.0, 2.0]]);
+        let rows = vec![row("put"), row("get")];
+        let servers = [String::new(), String::new()];
+        let table = Table { headings: &["load", "time", "rate"], is_alone: true, servers, rows };
+        let excerpt = table.excerpt(&["load", "rate"], &["get"]);
+        assert_eq!(excerpt.markdown(), "| load | rate |\n|---|--:|\n| get | 2.00 |");
+    }
 
     #[test]
     fn the_first_figure_has_a_ratio() {
