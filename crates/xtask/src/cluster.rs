@@ -10,26 +10,17 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use clap::builder::RangedU64ValueParser;
 
 use crate::workspace;
 
-const USAGE: &str = "\
-usage: cargo xtask cluster [--members N] [--binary PATH] [--dir DIR] [-- FLAG...]
-
-  --members N     how many members, 3 by default, 9 at most
-  --binary PATH   what to start; target/release/quorate by default, which is built first
-  --dir DIR       where their data is; target/cluster by default
-  -- FLAG...      further flags for each member
-";
-
-const MEMBERS_MAX: usize = 9;
+const MEMBERS_MAX: u64 = 9;
 
 /// How often is looked whether a member has ended.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Starts the members and waits for them.
-pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let plan = Plan::parse(arguments)?;
+pub(crate) fn run(plan: &Plan) -> Result<()> {
     let binary = match &plan.binary {
         Some(binary) => binary.clone(),
         None => build()?,
@@ -70,51 +61,23 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
 }
 
 /// What is to be started.
-#[derive(Debug, PartialEq, Eq)]
-struct Plan {
+#[derive(clap::Parser)]
+pub(crate) struct Plan {
+    #[arg(long, default_value_t = 3)]
+    #[arg(value_parser = RangedU64ValueParser::<usize>::from(1..=MEMBERS_MAX))]
     members: usize,
+    /// What to start; target/release/quorate by default, which is built first.
+    #[arg(long)]
     binary: Option<PathBuf>,
+    /// Where the members' data is.
+    #[arg(long, default_value = "target/cluster")]
     dir: PathBuf,
+    /// Further flags for each member.
+    #[arg(last = true)]
     flags: Vec<String>,
 }
 
 impl Plan {
-    fn parse(arguments: &[&str]) -> Result<Self> {
-        let mut plan = Self {
-            members: 3,
-            binary: None,
-            dir: PathBuf::from("target/cluster"),
-            flags: Vec::new(),
-        };
-        let mut rest = arguments;
-        loop {
-            match rest {
-                [] => return Ok(plan),
-                ["--", flags @ ..] => {
-                    plan.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-                    return Ok(plan);
-                }
-                ["--members", number, after @ ..] => {
-                    let number: usize = number.parse().context("--members wants a number")?;
-                    if !(1..=MEMBERS_MAX).contains(&number) {
-                        bail!("--members wants a number from 1 to {MEMBERS_MAX}");
-                    }
-                    plan.members = number;
-                    rest = after;
-                }
-                ["--binary", path, after @ ..] => {
-                    plan.binary = Some(PathBuf::from(path));
-                    rest = after;
-                }
-                ["--dir", path, after @ ..] => {
-                    plan.dir = PathBuf::from(path);
-                    rest = after;
-                }
-                _ => bail!("{USAGE}"),
-            }
-        }
-    }
-
     fn command(&self, binary: &Path, number: usize) -> Command {
         let members: Vec<_> = (1..=self.members)
             .map(|number| format!("{}={}", name(number), peer_url(number)))
@@ -171,11 +134,14 @@ fn pass_on(name: &str, output: impl Read) {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
 
     #[test]
     fn members_have_the_ports_of_the_procfile() {
-        let plan = Plan::parse(&["--members", "3", "--", "--snapshot-count=10"]).expect("a plan");
+        let parse = |words: &[&str]| Plan::try_parse_from([&["cluster"], words].concat());
+        let plan = parse(&["--members", "3", "--", "--snapshot-count=10"]).expect("a plan");
         let line = line(&plan.command(Path::new("quorate"), 2));
         assert!(
             line.starts_with("quorate --name=infra2 --data-dir=target/cluster/infra2"),
@@ -189,7 +155,7 @@ mod tests {
         assert!(line.ends_with("--snapshot-count=10"), "{line}");
         assert_eq!(client_url(1), "http://127.0.0.1:2379");
         for bad in [&["--members", "0"][..], &["--members", "x"], &["--dir"], &["more"]] {
-            assert!(Plan::parse(bad).is_err(), "{bad:?}");
+            assert!(parse(bad).is_err(), "{bad:?}");
         }
     }
 }

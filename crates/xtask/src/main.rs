@@ -20,52 +20,95 @@ mod workspace;
 
 use std::process::ExitCode;
 
-const USAGE: &str = "\
-usage: cargo xtask <subcommand>
+use clap::Parser;
 
-  abuse ...           measure ordinary clients while another one misbehaves
-  ci [--skip-tests]   everything a change has to pass
-  cluster ...         start a cluster of several members on this machine
-  codegen [--check]   generate crates/proto/src/generated from its definitions; only compare with --check
-  diff ...            compare our binary with the real etcd, request by request
-  faults ...          check a cluster whose disks, network and processes fail
-  migrate ...         turn a cluster of etcds into ours and back while clients write
-  mixed ...           check a cluster of ours and real etcds under load and faults
-  package ...         build everything that users install
-  perf [GROUP...]     measure Quorate beside etcd, and update docs/performance.md
-  snapshot ...        write a snapshot of any size
-  tidy                check the rules of the project that the compiler does not know
-  watchers ...        watch with 100,000 connections through proxies, while the leader and a proxy are killed
-";
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask")]
+enum Task {
+    /// Measure ordinary clients while another one misbehaves.
+    Abuse(abuse::Options),
+    #[command(name = abuse::ATTACKER, hide = true)]
+    Attacker { arguments: Vec<String> },
+    /// Check everything that a change has to pass.
+    Ci {
+        #[arg(long)]
+        skip_tests: bool,
+    },
+    /// Start a cluster of several members on this machine.
+    Cluster(cluster::Plan),
+    /// Generate crates/proto/src/generated from its definitions.
+    Codegen {
+        /// Only compare.
+        #[arg(long)]
+        check: bool,
+    },
+    /// Compare our binary with the real etcd, request by request.
+    Diff(diff::Options),
+    /// Check a cluster whose disks, network and processes fail.
+    Faults(faults::Options),
+    /// Turn a cluster of etcds into ours and back while clients write.
+    Migrate(migrate::Options),
+    /// Check a cluster of ours and real etcds under load and faults.
+    Mixed(mixed::Plan),
+    /// Build everything that users install.
+    Package(package::Options),
+    /// Measure Quorate beside etcd; without arguments, or with only --subject, update docs/performance.md.
+    Perf(perf::Options),
+    /// Write a snapshot of any size.
+    Snapshot(snapshot::Options),
+    /// Check the rules of the project that the compiler does not know.
+    Tidy,
+    /// Watch with 100,000 connections through proxies, while the leader and a proxy are killed.
+    Watchers(watchers::Options),
+    #[command(name = watchers::CLIENTS, hide = true)]
+    Clients { arguments: Vec<String> },
+}
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let result = match arguments.as_slice() {
-        ["abuse", arguments @ ..] => abuse::run(arguments),
-        [abuse::ATTACKER, arguments @ ..] => abuse::attack(arguments),
-        ["ci"] => ci::run(false),
-        ["ci", "--skip-tests"] => ci::run(true),
-        ["cluster", arguments @ ..] => cluster::run(arguments),
-        ["codegen"] => codegen::write(),
-        ["codegen", "--check"] => codegen::check(),
-        ["diff", arguments @ ..] => diff::run(arguments),
-        ["faults", arguments @ ..] => faults::run(arguments),
-        ["migrate", arguments @ ..] => migrate::run(arguments),
-        ["mixed", arguments @ ..] => mixed::run(arguments),
-        ["package", arguments @ ..] => package::run(arguments),
-        ["perf", arguments @ ..] => perf::run(arguments),
-        ["snapshot", arguments @ ..] => snapshot::run(arguments),
-        ["tidy"] => tidy::run(),
-        ["watchers", arguments @ ..] => watchers::run(arguments),
-        [watchers::CLIENTS, arguments @ ..] => watchers::run_clients(arguments),
-        _ => Err(anyhow::anyhow!("{USAGE}")),
+    let result = match Task::parse() {
+        Task::Abuse(options) => abuse::run(&options),
+        Task::Attacker { arguments } => abuse::attack(&arguments),
+        Task::Ci { skip_tests } => ci::run(skip_tests),
+        Task::Cluster(plan) => cluster::run(&plan),
+        Task::Codegen { check: false } => codegen::write(),
+        Task::Codegen { check: true } => codegen::check(),
+        Task::Diff(options) => diff::run(&options),
+        Task::Faults(options) => faults::run(&options),
+        Task::Migrate(options) => migrate::run(&options),
+        Task::Mixed(plan) => mixed::run(&plan),
+        Task::Package(options) => package::run(&options),
+        Task::Perf(options) => perf::run(&options),
+        Task::Snapshot(options) => snapshot::run(&options),
+        Task::Tidy => tidy::run(),
+        Task::Watchers(options) => watchers::run(&options),
+        Task::Clients { arguments } => watchers::run_clients(&arguments),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             workspace::warn(&format!("{error:#}"));
             ExitCode::FAILURE
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_are_known_typed_and_given_once() {
+        <Task as clap::CommandFactory>::command().debug_assert();
+        let parse = |line| Task::try_parse_from(format!("xtask faults {line}").split(' '));
+        assert!(parse("--server q --duration 10m --seed 7 --users yes").is_ok());
+        for bad in [
+            "--seed 7",
+            "--server",
+            "--server q --seed 10m",
+            "--server q --c 1",
+            "--server q --server r",
+        ] {
+            assert!(parse(bad).is_err(), "{bad}");
         }
     }
 }

@@ -8,12 +8,13 @@
 //! `utl convert` has been there. Releases before 3.7 do not go on where 3.7 was, so with them the way back is left out.
 
 use std::cell::{Cell, RefCell};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use clap::builder::BoolishValueParser;
 use proto::etcdserverpb::{MemberListRequest, MemberRemoveRequest};
 use rustix::process::Signal;
 use tokio::task::{JoinSet, LocalSet};
@@ -24,15 +25,21 @@ use crate::harness::cluster::{Cluster, Directory, Member, Software, own_id};
 use crate::harness::hashes::{self, Named};
 use crate::harness::logs;
 use crate::harness::network::Network;
-use crate::harness::options::Options;
 use crate::workspace;
 
-const USAGE: &str =
-    "usage: cargo xtask migrate --ours BINARY --etcd BINARY [--entries N] [--in-place yes]
-
-  --entries N      entries of the log that members keep; etcd's own default without it
-  --in-place yes   members keep their data directories
-";
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    #[arg(long, value_name = "BINARY")]
+    ours: PathBuf,
+    #[arg(long, value_name = "BINARY")]
+    etcd: PathBuf,
+    /// Entries of the log that members keep; etcd's own default without it.
+    #[arg(long)]
+    entries: Option<u64>,
+    /// Members keep their data directories.
+    #[arg(long, num_args = 0..=1, value_name = "yes", value_parser = BoolishValueParser::new())]
+    in_place: bool,
+}
 
 const MEMBERS: usize = 3;
 const WRITERS: usize = 6;
@@ -52,17 +59,13 @@ const CALM: Duration = Duration::from_secs(2);
 const STOPPED: &str = "raft: stopped";
 const SHOWN_MAX: usize = 20;
 
-pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let options =
-        Options::parse(USAGE, &["--ours", "--etcd", "--entries", "--in-place"], arguments)?;
-    let entries = options.number("--entries", 0)?;
-    let (ours, etcd) = (options.path("--ours")?, options.path("--etcd")?);
+pub(crate) fn run(options: &Options) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let plan = Plan {
-        ours: Software::of(&ours)?,
-        etcd: Software::of(&etcd)?,
-        entries: (entries > 0).then_some(entries),
-        is_in_place: options.text("--in-place").is_some(),
+        ours: Software::of(&options.ours)?,
+        etcd: Software::of(&options.etcd)?,
+        entries: options.entries.filter(|entries| *entries > 0),
+        is_in_place: options.in_place,
     };
     LocalSet::new().block_on(&runtime, check(&plan))
 }

@@ -1,6 +1,6 @@
 //! `cargo xtask snapshot`: a snapshot of any size, for measurements of what is done with large ones.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -9,16 +9,21 @@ use proto::mvccpb::KeyValue;
 use storage::bolt::{Planner, Writer, writer::PAGE_BYTES};
 use storage::{Fault, OsDisk};
 
-use crate::harness::options::Options;
 use crate::workspace;
 
-const USAGE: &str = "usage: cargo xtask snapshot --file NEW [--keys N] [--value-bytes N]
-";
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// A file that does not exist yet.
+    #[arg(long)]
+    file: PathBuf,
+    #[arg(long, default_value_t = 1000)]
+    keys: u64,
+    #[arg(long, default_value_t = 100)]
+    value_bytes: usize,
+}
 
-pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let options = Options::parse(USAGE, &["--file", "--keys", "--value-bytes"], arguments)?;
-    let keys = options.number("--keys", 1000)?;
-    let value = Bytes::from(vec![b'v'; usize::try_from(options.number("--value-bytes", 100)?)?]);
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let (keys, value) = (options.keys, Bytes::from(vec![b'v'; options.value_bytes]));
     let pairs = |bucket: &[u8]| {
         let (count, value) = (if bucket == b"key" { keys } else { 0 }, value.clone());
         (0..count).map(move |number| Ok::<_, Fault>(record(number, &value)))
@@ -32,7 +37,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         }
     }
     let mut writer = Writer::new(planner.finish(), pairs);
-    writer.write_to(&OsDisk, Path::new(&options.path("--file")?), &mut |_written, _total| {})?;
+    writer.write_to(&OsDisk, &options.file, &mut |_written, _total| {})?;
     workspace::say(&format!("{keys} keys, {} bytes", writer.image_len()));
     Ok(())
 }

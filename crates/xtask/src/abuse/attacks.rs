@@ -136,8 +136,8 @@ pub(super) async fn prepare(attack: &Attack, port: u16) -> Result<()> {
 
 /// Carries out the attack that the arguments name for as long as they say. Being refused is not an error: the
 /// server should refuse attackers.
-pub(super) async fn carry_out(arguments: &[&str]) -> Result<()> {
-    let [name, client, peer, seconds] = *arguments else {
+pub(super) async fn carry_out(arguments: &[String]) -> Result<()> {
+    let [name, client, peer, seconds] = arguments else {
         bail!("an attack, two addresses, a time")
     };
     let attack = ATTACKS.iter().find(|attack| attack.name == name).context("an unknown attack")?;

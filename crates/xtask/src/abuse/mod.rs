@@ -24,15 +24,21 @@ use self::attacks::{ATTACKS, Attack};
 use self::clients::{Clients, Stats};
 use crate::harness::cluster::{Cluster, Directory, Software};
 use crate::harness::network::Network;
-use crate::harness::options::Options;
 use crate::workspace;
 
-const USAGE: &str = "\
-usage: cargo xtask abuse --ours BINARY [--etcd BINARY] [--duration 5s] [--only TEXT]
-
-  --duration TIME  how long each attack goes on, twice
-  --only TEXT      only attacks with TEXT in their name
-";
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    #[arg(long, value_name = "BINARY")]
+    ours: PathBuf,
+    #[arg(long, value_name = "BINARY")]
+    etcd: Option<PathBuf>,
+    /// How long each attack goes on, twice.
+    #[arg(long, default_value = "5s", value_parser = workspace::duration)]
+    duration: Duration,
+    /// Only attacks with this text in their name.
+    #[arg(long, default_value = "")]
+    only: String,
+}
 
 /// The p99 of ordinary requests during an attack, over that while another server is attacked.
 const RATIO_MAX: f64 = 5.0;
@@ -43,19 +49,15 @@ const LEAD: Duration = Duration::from_secs(3);
 /// The argument with which this program runs itself as the attacker.
 pub(crate) const ATTACKER: &str = "abuse-attacker";
 
-pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let known = ["--ours", "--etcd", "--duration", "--only"];
-    let options = Options::parse(USAGE, &known, arguments)?;
-    let mut binaries = vec![options.path("--ours")?];
-    binaries.extend(options.text("--etcd").map(PathBuf::from));
-    let duration = options.duration("--duration", Duration::from_secs(5))?;
-    let only = options.text("--only").unwrap_or_default();
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let mut binaries = vec![options.ours.clone()];
+    binaries.extend(options.etcd.clone());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    LocalSet::new().block_on(&runtime, compare(&binaries, duration, only))
+    LocalSet::new().block_on(&runtime, compare(&binaries, options.duration, &options.only))
 }
 
 /// Carries out one attack; what [`run`] starts as a process of its own.
-pub(crate) fn attack(arguments: &[&str]) -> Result<()> {
+pub(crate) fn attack(arguments: &[String]) -> Result<()> {
     workspace::least_priority()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     LocalSet::new().block_on(&runtime, attacks::carry_out(arguments))
@@ -85,7 +87,7 @@ async fn compare(binaries: &[PathBuf], duration: Duration, only: &str) -> Result
             rows.push(row);
         }
     }
-    ensure!(!rows.is_empty(), "no attack is called {only:?}\n{USAGE}");
+    ensure!(!rows.is_empty(), "no attack is called {only:?}");
     let lines: Vec<String> = rows.iter().map(Row::line).collect();
     workspace::say(&format!("\n{HEAD}\n{}\n", lines.join("\n")));
     for row in &rows {

@@ -25,41 +25,45 @@ use std::sync::mpsc;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use clap::builder::BoolishValueParser;
 
 use crate::harness::proxy::Through;
 use crate::workspace;
 use seed::{Plan, Tally};
 
-const USAGE: &str = "\
-usage: cargo xtask diff --reference PATH --subject PATH [--seeds A..B] [--steps N] [--gateway-every K] [--jobs J] [--users yes | --v2 yes]
-                        [--through relayed|shared [--namespace PREFIX]]
-
---through puts the subject's proxy in front of it. With users, it has to be `relayed` without a namespace.
-With v2, the proxy has no namespace, and is compared with its own member while authentication is switched on and off: omit --reference.";
+#[derive(clap::Parser)]
+pub(crate) struct Options {
+    /// Omitted for --v2 with --through, which compares the proxy with its own member while authentication is switched on and off.
+    #[arg(long, value_parser = binary, required_unless_present_all = ["v2", "is_shared"])]
+    reference: Option<PathBuf>,
+    #[arg(long, value_parser = binary)]
+    subject: PathBuf,
+    #[arg(long, default_value = "0..10", value_parser = seeds)]
+    seeds: Range<u64>,
+    #[arg(long, default_value_t = 10_000)]
+    steps: usize,
+    #[arg(long, default_value_t = 10)]
+    gateway_every: usize,
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    jobs: u32,
+    /// With authentication enabled, as several users.
+    #[arg(long, num_args = 0..=1, value_name = "yes", value_parser = BoolishValueParser::new())]
+    users: bool,
+    /// The v2 API. The reference is an etcd 2.0 or 3.5.
+    #[arg(long, num_args = 0..=1, value_name = "yes", value_parser = BoolishValueParser::new())]
+    v2: bool,
+    #[command(flatten)]
+    through: Option<Through>,
+}
 
 /// What a seed has counted and whether it found a difference, unless it could not be run.
 type Outcome = Result<(Tally, Result<()>)>;
 
-/// What the command line asks for.
-struct Options {
-    seeds: Range<u64>,
-    steps: usize,
-    reference: PathBuf,
-    subject: PathBuf,
-    gateway_every: usize,
-    jobs: usize,
-    /// With authentication enabled, as several users.
-    users: bool,
-    /// The v2 API. The reference is an etcd 2.0 or 3.5, or for a proxy its member.
-    v2: bool,
-    through: Option<Through>,
-}
-
 /// Compares, says what it found, and fails when anything differed.
-pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let options = Options::parse(arguments)?;
+pub(crate) fn run(options: &Options) -> Result<()> {
+    options.check()?;
     let started = Instant::now();
-    let (total, differences) = run_seeds(&options)?;
+    let (total, differences) = run_seeds(options)?;
     summarize(&total);
     let seconds = started.elapsed().as_secs_f64();
     let seeds = options.seeds.end - options.seeds.start;
@@ -113,10 +117,10 @@ fn work(options: &Options, next: &AtomicU64, outcomes: &mpsc::Sender<Outcome>) {
 fn run_seed(options: &Options, seed: u64) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let plan = Plan {
-        reference: &options.reference,
+        reference: options.reference.as_ref().unwrap_or(&options.subject),
         subject: &options.subject,
         steps: options.steps,
-        gateway_every: options.gateway_every,
+        gateway_every: if options.through.is_some() { 0 } else { options.gateway_every },
         through: options.through.as_ref(),
     };
     let mut tally = Tally::default();
@@ -143,48 +147,27 @@ fn summarize(total: &Tally) {
 }
 
 impl Options {
-    fn parse(arguments: &[&str]) -> Result<Self> {
-        let (mut reference, mut subject) = (None, None);
-        let (mut seeds, mut steps, mut gateway_every, mut jobs) = (0..10, 10_000, 10, 3);
-        let (mut users, mut v2) = (false, false);
-        let (mut mode, mut namespace) = (None, None);
-        for pair in arguments.chunks(2) {
-            let [name, value] = pair else { bail!("{USAGE}") };
-            match *name {
-                "--reference" => reference = Some(binary(value)?),
-                "--subject" => subject = Some(binary(value)?),
-                "--seeds" => {
-                    let (first, end) = value.split_once("..").context(USAGE)?;
-                    seeds = first.parse()?..end.parse()?;
-                }
-                "--steps" => steps = value.parse()?,
-                "--gateway-every" => gateway_every = value.parse()?,
-                "--jobs" => jobs = value.parse()?,
-                "--users" => users = *value == "yes",
-                "--v2" => v2 = *value == "yes",
-                "--through" => mode = Some(*value),
-                "--namespace" => namespace = Some(*value),
-                _ => bail!("{USAGE}"),
-            }
+    fn check(&self) -> Result<()> {
+        let Some(Through { is_shared, namespace }) = &self.through else { return Ok(()) };
+        if self.v2 {
+            let is_plain = self.reference.is_none() && namespace.is_empty() && !self.users;
+            ensure!(is_plain, "--v2 with --through takes no --reference, --namespace or --users");
+        } else {
+            ensure!(self.reference.is_some(), "--reference is required");
         }
-        if v2 && mode.is_some() {
-            ensure!(reference.is_none() && namespace.is_none() && !users, "{USAGE}");
-            reference.clone_from(&subject);
+        // Users share no watches, and their permissions name keys with the prefix.
+        if self.users && (*is_shared || !namespace.is_empty()) {
+            bail!("with --users, the proxy has to be `relayed` without a namespace");
         }
-        let (Some(reference), Some(subject)) = (reference, subject) else { bail!("{USAGE}") };
-        if seeds.is_empty() || jobs == 0 {
-            bail!("{USAGE}");
-        }
-        let through = Through::parse(mode, namespace)?;
-        if let Some(through) = &through {
-            // Users share no watches, and their permissions name keys with the prefix.
-            if users && (through.is_shared || namespace.is_some()) {
-                bail!("{USAGE}");
-            }
-            gateway_every = 0;
-        }
-        Ok(Self { seeds, steps, reference, subject, gateway_every, jobs, users, v2, through })
+        Ok(())
     }
+}
+
+fn seeds(text: &str) -> Result<Range<u64>> {
+    let (first, end) = text.split_once("..").context("expected a range like 0..10")?;
+    let seeds: Range<u64> = first.parse()?..end.parse()?;
+    ensure!(!seeds.is_empty(), "the range is empty");
+    Ok(seeds)
 }
 
 fn binary(path: &str) -> Result<PathBuf> {
@@ -193,15 +176,17 @@ fn binary(path: &str) -> Result<PathBuf> {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
 
     #[test]
     fn the_command_line_needs_both_binaries_and_at_least_one_seed() {
-        let both = ["--reference", "/bin/sh", "--subject", "/bin/sh"];
-        let parse = |more: &[&str]| Options::parse(&[&both[..], more].concat());
+        let both = ["diff", "--reference", "/bin/sh", "--subject", "/bin/sh"];
+        let parse = |more: &[&str]| Options::try_parse_from([&both[..], more].concat());
         let options = parse(&["--seeds", "3..7", "--steps", "5"]).unwrap();
         assert_eq!((options.seeds, options.steps, options.gateway_every), (3..7, 5, 10));
-        assert!(Options::parse(&both[..2]).is_err());
+        assert!(Options::try_parse_from(&both[..3]).is_err());
         assert!(parse(&["--seeds", "7..7"]).is_err());
         assert!(parse(&["--jobs", "0"]).is_err());
         assert!(parse(&["--steps"]).is_err());

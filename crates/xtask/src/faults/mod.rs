@@ -24,6 +24,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use clap::builder::BoolishValueParser;
 use tokio::task::LocalSet;
 
 use self::brief::Fault;
@@ -38,57 +39,70 @@ use self::watchers::Watchers;
 use crate::harness::cluster::{Cluster, Directory, Software};
 use crate::harness::hashes::{self, Named};
 use crate::harness::network::Network;
-use crate::harness::options::Options;
 use crate::harness::proxy::{Proxy, Through};
 use crate::harness::registers::Operation;
 use crate::harness::{logs, registers};
 use crate::random::Random;
 use crate::workspace;
 
-const USAGE: &str =
-    "usage: cargo xtask faults --server BINARY [--duration 5m] [--seed N] [--users yes]
-                          [--through relayed|shared [--namespace PREFIX] [--proxy BINARY]]
-                          [--only brief|lasting]
-                          [--only damage]        instead: members repair damaged files and empty disks
-                          [--go-client yes]      etcd's Go client has to leave a hung member
-                          [--beside BINARY]      two members are etcd, or an earlier release; with damage, one
-                          [--reference BINARY]   measures a cluster of this one, too
-       cargo xtask faults --check yes    succeeds if this machine and this user can run it
-";
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    #[arg(long, value_name = "BINARY", required_unless_present = "check")]
+    server: Option<PathBuf>,
+    #[arg(long, default_value = "5m", value_parser = workspace::duration)]
+    duration: Duration,
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// With authentication enabled.
+    #[arg(long, num_args = 0..=1, value_name = "yes", value_parser = BoolishValueParser::new())]
+    users: bool,
+    #[command(flatten)]
+    through: Option<Through>,
+    /// The binary of the proxies, if it is not that of the members.
+    #[arg(long)]
+    proxy: Option<PathBuf>,
+    /// One kind of faults, instead of the brief and the lasting ones.
+    #[arg(long)]
+    only: Option<Kind>,
+    /// etcd's Go client has to leave a hung member.
+    #[arg(long, num_args = 0..=1, value_name = "yes", value_parser = BoolishValueParser::new())]
+    go_client: bool,
+    /// Two members are this etcd, or this earlier release; with damage, one.
+    #[arg(long)]
+    beside: Option<PathBuf>,
+    /// Measure a cluster of this binary, too.
+    #[arg(long)]
+    reference: Option<PathBuf>,
+    /// Only check that this machine and this user can run it.
+    #[arg(long, num_args = 0..=1, value_name = "yes", value_parser = BoolishValueParser::new())]
+    check: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Kind {
+    Brief,
+    Lasting,
+    /// Members repair damaged files and empty disks.
+    Damage,
+}
 
 const MEMBERS: usize = 3;
 /// What passes before a fault, and after its consequences.
 const CALM: Duration = Duration::from_secs(1);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let known = [
-        "--server",
-        "--duration",
-        "--seed",
-        "--check",
-        "--users",
-        "--through",
-        "--namespace",
-        "--proxy",
-        "--only",
-        "--go-client",
-        "--beside",
-        "--reference",
-    ];
-    let options = Options::parse(USAGE, &known, arguments)?;
-    if options.text("--check").is_some() {
+pub(crate) fn run(options: &Options) -> Result<()> {
+    if options.check {
         return crate::harness::network::check();
     }
     let mut columns = Vec::new();
-    if let Ok(reference) = options.path("--reference") {
-        let reference = other_software(&reference)?;
-        columns.push((reference.name(), measure(&options, &reference, &reference)?));
+    if let Some(reference) = &options.reference {
+        let reference = other_software(reference)?;
+        columns.push((reference.name(), measure(options, &reference, &reference)?));
     }
-    let server = Software::of(&options.path("--server")?)?;
-    let beside =
-        options.text("--beside").map(|path| other_software(Path::new(path))).transpose()?;
-    columns.push((server.name(), measure(&options, &server, beside.as_ref().unwrap_or(&server))?));
+    let server = Software::of(options.server.as_ref().context("--server is required")?)?;
+    let beside = options.beside.as_deref().map(other_software).transpose()?;
+    columns.push((server.name(), measure(options, &server, beside.as_ref().unwrap_or(&server))?));
     workspace::say(&table::markdown(&columns));
     Ok(())
 }
@@ -98,7 +112,7 @@ fn other_software(binary: &Path) -> Result<Rc<Software>> {
 }
 
 /// Runs a cluster of one member of `software` and two of `beside`.
-fn measure(options: &Options<'_>, software: &Rc<Software>, beside: &Rc<Software>) -> Result<Table> {
+fn measure(options: &Options, software: &Rc<Software>, beside: &Rc<Software>) -> Result<Table> {
     let directory = Directory::new("faults")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result =
@@ -110,23 +124,19 @@ fn measure(options: &Options<'_>, software: &Rc<Software>, beside: &Rc<Software>
 }
 
 async fn check(
-    options: &Options<'_>,
+    options: &Options,
     software: &Rc<Software>,
     beside: &Rc<Software>,
     directory: &Path,
 ) -> Result<Table> {
-    let proxy = options.text("--proxy").map_or_else(|| software.binary(), Path::new);
-    let duration = options.duration("--duration", Duration::from_mins(5))?;
-    let seed = options.number("--seed", 1)?;
-    let through = Through::parse(options.text("--through"), options.text("--namespace"))?;
-    let has_users = options.text("--users") == Some("yes");
-    let rounds = Round::all(options, !Rc::ptr_eq(software, beside))?;
-    let go_client =
-        (options.text("--go-client") == Some("yes")).then(GoClient::build).transpose()?;
+    let &Options { duration, seed, users: has_users, ref through, .. } = options;
+    let proxy = options.proxy.as_deref().unwrap_or_else(|| software.binary());
+    let rounds = Round::all(options, !Rc::ptr_eq(software, beside));
+    let go_client = options.go_client.then(GoClient::build).transpose()?;
     ensure!(go_client.is_none() || !has_users, "the Go client has no user");
     let mut cluster = Cluster::new(Network::switched(MEMBERS)?, directory, None);
     // A repair needs a peer of this release.
-    let has_damage = options.text("--only") == Some("damage");
+    let has_damage = options.only == Some(Kind::Damage);
     for software in
         if has_damage { [beside, software, software] } else { [software, beside, beside] }
     {
@@ -138,7 +148,7 @@ async fn check(
     cluster.flags.extend(has_users.then(|| users::flag(directory)).transpose()?);
     cluster.start().await?;
     let mut proxies = Vec::new();
-    if let Some(through) = &through {
+    if let Some(through) = through {
         proxies = through.start(proxy, &cluster.addresses(), directory).await?;
     }
     if has_users {
@@ -151,7 +161,7 @@ async fn check(
     let mut run = Run {
         proxies,
         is_shared: !has_users && through.as_ref().is_some_and(|through| through.is_shared),
-        namespace: through.map(|through| through.namespace).unwrap_or_default(),
+        namespace: through.clone().map(|through| through.namespace).unwrap_or_default(),
         cluster,
         directory: directory.to_path_buf(),
         random: Random::new(seed),
@@ -186,9 +196,9 @@ enum Round {
 }
 
 impl Round {
-    fn all(options: &Options<'_>, is_mixed: bool) -> Result<Vec<Self>> {
+    fn all(options: &Options, is_mixed: bool) -> Vec<Self> {
         let mut brief = Fault::OF_MEMBERS.map(Self::Brief).to_vec();
-        if options.text("--through").is_some() {
+        if options.through.is_some() {
             brief.extend(Fault::OF_PROXIES.map(Self::Brief));
         }
         let mut lasting = Lasting::ALL.map(|fault| Self::Lasting(fault, 0)).to_vec();
@@ -196,15 +206,14 @@ impl Round {
             let of_one = Lasting::ALL.into_iter().filter(|fault| fault.role().is_some());
             lasting.extend(of_one.map(|fault| Self::Lasting(fault, MEMBERS - 1)));
         }
-        match options.text("--only") {
-            None => Ok([brief, lasting].concat()),
-            Some("brief") => Ok(brief),
-            Some("lasting") => Ok(lasting),
-            Some("damage") => Ok(Damage::rounds(is_mixed)
+        match options.only {
+            None => [brief, lasting].concat(),
+            Some(Kind::Brief) => brief,
+            Some(Kind::Lasting) => lasting,
+            Some(Kind::Damage) => Damage::rounds(is_mixed)
                 .into_iter()
                 .map(|(damage, role, victim)| Self::Damage(damage, role, victim))
-                .collect()),
-            Some(_) => bail!("{USAGE}"),
+                .collect(),
         }
     }
 }

@@ -12,7 +12,6 @@ pub(crate) mod hashes;
 pub(crate) mod load;
 pub(crate) mod logs;
 pub(crate) mod network;
-pub(crate) mod options;
 pub(crate) mod process;
 pub(crate) mod proxy;
 pub(crate) mod registers;

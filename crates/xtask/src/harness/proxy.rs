@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 
 use super::api::Api;
 use super::network;
@@ -20,25 +21,18 @@ const SHARE_NONE: &str = "--shared-watch-streams-min=1000000";
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The options `--through` and `--namespace`.
-#[derive(Clone)]
+#[derive(Clone, clap::Args)]
 pub(crate) struct Through {
+    /// Clients go through proxies, which relay or share their watches.
+    #[arg(long = "through", value_name = "MODE", required = false, action = clap::ArgAction::Set)]
+    #[arg(value_parser = PossibleValuesParser::new(["relayed", "shared"]).map(|it| it == "shared"))]
     pub(crate) is_shared: bool,
-    /// Empty for none.
+    /// The key prefix of the proxies; empty for none.
+    #[arg(long, default_value = "", requires = "is_shared")]
     pub(crate) namespace: String,
 }
 
 impl Through {
-    /// Returns `None` for a test without proxies.
-    pub(crate) fn parse(mode: Option<&str>, namespace: Option<&str>) -> Result<Option<Self>> {
-        let is_shared = match (mode, namespace) {
-            (None, None) => return Ok(None),
-            (Some("relayed"), _) => false,
-            (Some("shared"), _) => true,
-            _ => bail!("proxies need `--through relayed` or `--through shared`"),
-        };
-        Ok(Some(Self { is_shared, namespace: namespace.unwrap_or_default().to_owned() }))
-    }
-
     /// Starts as many proxies as there are members, each in front of all of them, and waits until they are healthy.
     pub(crate) async fn start(
         &self,

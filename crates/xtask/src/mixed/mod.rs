@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
+use clap::builder::{BoolishValueParser, RangedU64ValueParser};
 use tokio::task::LocalSet;
 
 use self::auth::requests::{Client, Counts};
@@ -22,24 +23,9 @@ use crate::harness::hashes::{self, Named};
 use crate::harness::load::Load;
 use crate::harness::logs;
 use crate::harness::network::Network;
-use crate::harness::options::Options;
 use crate::harness::proxy::{Proxy, Through};
 use crate::random::Random;
 use crate::workspace;
-
-const USAGE: &str = "\
-usage: cargo xtask mixed --ours BINARY (--etcd BINARY | --former BINARY) [--ours-count 0..3] [--duration 10m] [--seed N] [--network N] [--tls yes]
-       cargo xtask mixed --ours BINARY --etcd BINARY --auth REQUESTS [--ours-count 0..3] [--seed N] [--tls yes]
-
-  --former BINARY  an earlier release of ours in the place of etcd
-  --auth REQUESTS  instead of the load and the faults: as many random requests of the Auth service
-  --ours-count N   members of the three that are ours, 1 by default
-  --duration TIME  how long faults go on; each kind comes at least once
-  --seed N         what the order of faults, their victims and the load depend on
-  --through relayed  the load, which has no watches to share, goes through our proxies; --namespace PREFIX gives them one
-  --tls yes        TLS between members
-  --network NAME   namespaces (can be cut; needs root) or loopback; namespaces where possible by default
-";
 
 const MEMBERS: usize = 3;
 /// Entries of the log that members keep: few enough to force snapshots, enough for a short absence without one.
@@ -56,68 +42,59 @@ const LAST_COMPARISONS: usize = 10;
 /// Problems shown.
 const SHOWN_MAX: usize = 20;
 
-pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let plan = Plan::parse(arguments)?;
+pub(crate) fn run(plan: &Plan) -> Result<()> {
+    let is_shared = plan.through.as_ref().is_some_and(|through| through.is_shared);
+    ensure!(!is_shared, "the load has no watches to share: use `--through relayed`");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    LocalSet::new().block_on(&runtime, check(&plan))
+    LocalSet::new().block_on(&runtime, check(plan))
 }
 
-struct Plan {
+#[derive(clap::Args)]
+pub(crate) struct Plan {
+    #[arg(long, value_name = "BINARY")]
     ours: PathBuf,
-    /// What runs beside it, and whether that is an earlier release of ours.
-    other: (PathBuf, bool),
+    #[arg(long, value_name = "BINARY", required_unless_present = "former")]
+    etcd: Option<PathBuf>,
+    /// An earlier release of ours in the place of etcd.
+    #[arg(long, value_name = "BINARY", conflicts_with = "etcd")]
+    former: Option<PathBuf>,
+    /// Members of the three that are ours.
+    #[arg(long, default_value_t = 1)]
+    #[arg(value_parser = RangedU64ValueParser::<usize>::from(0..=MEMBERS as u64))]
     ours_count: usize,
+    /// How long faults go on; each kind comes at least once.
+    #[arg(long, default_value = "10m", value_parser = workspace::duration)]
     duration: Duration,
+    /// What the order of faults, their victims and the load depend on.
+    #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// Namespaces can be cut and need root. They are the default where possible.
+    #[arg(long, value_parser = ["namespaces", "loopback"])]
     network: Option<String>,
+    /// TLS between members.
+    #[arg(long = "tls", num_args = 0..=1, value_name = "yes")]
+    #[arg(value_parser = BoolishValueParser::new())]
     has_tls: bool,
+    #[command(flatten)]
     through: Option<Through>,
-    /// Not 0 for a run of these instead.
+    /// Instead of the load and the faults: as many random requests of the Auth service.
+    #[arg(long = "auth", default_value_t = 0, conflicts_with = "is_shared")]
     auth_requests: u64,
 }
 
 impl Plan {
-    fn parse(arguments: &[&str]) -> Result<Self> {
-        let known = [
-            "--ours",
-            "--etcd",
-            "--former",
-            "--ours-count",
-            "--duration",
-            "--seed",
-            "--network",
-            "--auth",
-            "--tls",
-            "--through",
-            "--namespace",
-        ];
-        let options = Options::parse(USAGE, &known, arguments)?;
-        let ours_count = usize::try_from(options.number("--ours-count", 1)?)?;
-        let is_former = options.text("--former").is_some();
-        let is_one = is_former != options.text("--etcd").is_some();
-        ensure!(ours_count <= MEMBERS && is_one, "{USAGE}");
-        let through = Through::parse(options.text("--through"), options.text("--namespace"))?;
-        if let Some(through) = &through {
-            ensure!(!through.is_shared && options.text("--auth").is_none(), "{USAGE}");
+    /// Returns what runs beside ours.
+    fn other(&self) -> Result<Rc<Software>> {
+        match &self.former {
+            Some(binary) => Software::former(binary),
+            None => Software::of(self.etcd.as_ref().context("--etcd is required")?),
         }
-        Ok(Self {
-            ours: options.path("--ours")?,
-            other: (options.path(if is_former { "--former" } else { "--etcd" })?, is_former),
-            ours_count,
-            duration: options.duration("--duration", Duration::from_mins(10))?,
-            seed: options.number("--seed", 1)?,
-            network: options.text("--network").map(str::to_owned),
-            has_tls: options.text("--tls") == Some("yes"),
-            through,
-            auth_requests: options.number("--auth", 0)?,
-        })
     }
 
     fn network(&self) -> Result<Network> {
         match self.network.as_deref() {
             Some("namespaces") => Network::switched(MEMBERS),
-            Some("loopback") => Ok(Network::loopback(MEMBERS)),
-            Some(_) => bail!("{USAGE}"),
+            Some(_loopback) => Ok(Network::loopback(MEMBERS)),
             None => Ok(Network::switched(MEMBERS).unwrap_or_else(|error| {
                 workspace::say(&format!("no partitions here: {error:#}"));
                 Network::loopback(MEMBERS)
@@ -140,10 +117,7 @@ async fn check(plan: &Plan) -> Result<()> {
 
 async fn check_in(plan: &Plan, directory: &Path) -> Result<()> {
     let ours = Software::of(&plan.ours)?;
-    let other = match &plan.other {
-        (binary, true) => Software::former(binary)?,
-        (binary, false) => Software::of(binary)?,
-    };
+    let other = plan.other()?;
     let mut cluster = Cluster::new(plan.network()?, directory, Some(ENTRIES_KEPT));
     if plan.has_tls {
         cluster.use_peer_tls(MEMBERS)?;

@@ -18,16 +18,20 @@ use anyhow::{Context as _, Result, bail, ensure};
 use sha2::{Digest as _, Sha256};
 
 use self::binary::Platform;
-use crate::harness::options::Options;
 use crate::workspace;
 
-const USAGE: &str = "\
-usage: cargo xtask package [--target TARGET] [--binary FILE] [--profile FILE|none]
-
-  --target TARGET   only for x86_64-unknown-linux-musl or aarch64-unknown-linux-musl, not for both
-  --binary FILE     a static binary for TARGET that exists already
-  --profile FILE    optimize by the profile of an earlier run on this architecture, or by none, instead of recording one
-";
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Only for x86_64-unknown-linux-musl or aarch64-unknown-linux-musl, not for both.
+    #[arg(long, value_parser = |target: &str| Platform::of(target).ok_or("unknown target"))]
+    target: Option<&'static Platform>,
+    /// A static binary for the target that exists already.
+    #[arg(long, requires = "target", conflicts_with = "profile")]
+    binary: Option<PathBuf>,
+    /// Optimize by the profile of an earlier run on this architecture, or by none, instead of recording one.
+    #[arg(long, value_name = "FILE|none")]
+    profile: Option<String>,
+}
 
 /// The names by which the binary is etcd's programs.
 const ETCD_NAMES: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
@@ -46,28 +50,25 @@ struct Release {
 }
 
 /// Builds the packages.
-pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let options = Options::parse(USAGE, &["--target", "--binary", "--profile"], arguments)?;
-    let platforms = match options.text("--target") {
-        Some(target) => vec![Platform::of(target).context(USAGE)?],
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let platforms = match options.target {
+        Some(platform) => vec![platform],
         None => binary::PLATFORMS.iter().collect(),
     };
     let metadata = workspace::metadata()?;
     let target_dir =
         PathBuf::from(metadata["target_directory"].as_str().context("no target_directory")?);
     let mut profile = None;
-    let binaries = match (options.text("--binary"), platforms.as_slice()) {
-        (Some(binary), [_]) if options.text("--profile").is_none() => vec![PathBuf::from(binary)],
-        (Some(_), _) => bail!("{USAGE}"),
+    let binaries = if let Some(binary) = &options.binary {
+        vec![binary.clone()]
+    } else {
         // All are asked for before the first one is built, which takes minutes.
-        (None, _) => {
-            platforms.iter().try_for_each(|platform| platform.check())?;
-            profile = self::profile(&options, &platforms, &target_dir)?;
-            platforms
-                .iter()
-                .map(|platform| platform.build(&target_dir, profile.as_deref()))
-                .collect::<Result<_>>()?
-        }
+        platforms.iter().try_for_each(|platform| platform.check())?;
+        profile = self::profile(options, &platforms, &target_dir)?;
+        platforms
+            .iter()
+            .map(|platform| platform.build(&target_dir, profile.as_deref()))
+            .collect::<Result<_>>()?
     };
     let release = Release::new(&target_dir)?;
     for (platform, binary) in platforms.iter().zip(&binaries) {
@@ -87,12 +88,12 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
 
 /// Returns the profile for the platform of this machine.
 fn profile(
-    options: &Options<'_>,
+    options: &Options,
     platforms: &[&Platform],
     target_dir: &Path,
 ) -> Result<Option<PathBuf>> {
     let path = target_dir.join("quorate.profdata");
-    match (options.text("--profile"), platforms.iter().find(|platform| platform.is_native())) {
+    match (options.profile.as_deref(), platforms.iter().find(|platform| platform.is_native())) {
         (Some("none"), _) | (None, None) => return Ok(None),
         (Some(_), None) => bail!("--profile needs the target of this machine's architecture"),
         // A copy, because the file may be among the packages that are replaced.

@@ -27,16 +27,25 @@ use tokio::task::LocalSet;
 
 use self::table::Table;
 use crate::harness::cluster::Software;
-use crate::harness::options::Options;
 use crate::harness::process;
 use crate::workspace;
 
-const USAGE: &str = "\
-usage: cargo xtask perf [GROUP...] [--reference PATH|none] [--subject PATH] [--keys NUMBER]
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// All but leases by default.
+    #[arg(value_parser = [&GROUPS[..], &[LEASES]].concat())]
+    groups: Vec<String>,
+    /// etcd or another build of Quorate.
+    #[arg(long, value_name = "PATH|none")]
+    reference: Option<PathBuf>,
+    /// Built with the profile `dist` by default.
+    #[arg(long)]
+    subject: Option<PathBuf>,
+    /// For large, objects and leases.
+    #[arg(long)]
+    keys: Option<u64>,
+}
 
-Groups: one, three, memory, large, objects, connections, proxy, floods, beside, deletions, v2, leases. The reference is etcd
-or another build of Quorate; the subject is built with the profile `dist`. --keys is for large, objects and leases.
-Without arguments, or with only --subject, all groups but leases are measured and the documents are updated.";
 const GROUPS: [&str; 11] = [
     "one",
     "three",
@@ -57,24 +66,21 @@ const LEASES: &str = "leases";
 type Pair = [Rc<Software>; 2];
 
 /// Measures the groups and prints their tables.
-pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let named =
-        arguments.iter().take_while(|word| GROUPS.contains(word) || **word == LEASES).count();
-    let (groups, flags) = arguments.split_at(named);
-    let groups = if groups.is_empty() { &GROUPS } else { groups };
-    let options = Options::parse(USAGE, &["--reference", "--subject", "--keys"], flags)?;
-    let subject = options.path("--subject").or_else(|_absent| build_subject())?;
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let named: Vec<&str> = options.groups.iter().map(String::as_str).collect();
+    let groups = if named.is_empty() { &GROUPS } else { &named[..] };
+    let subject = options.subject.clone().map_or_else(build_subject, Ok)?;
     let subject = Software::of(&subject)?;
     let mut pairs = Vec::new();
     for group in groups {
-        if options.text("--reference") == Some("none") {
+        if options.reference.as_deref() == Some(Path::new("none")) {
             pairs.push([Rc::clone(&subject), Rc::clone(&subject)]);
             continue;
         }
-        let reference = match (options.path("--reference"), *group) {
-            (Ok(given), _) => given,
-            (Err(_), "v2") => etcd("etcd-2.0", "reference-2.0")?,
-            (Err(_), _) => etcd("etcd", "reference")?,
+        let reference = match (options.reference.clone(), *group) {
+            (Some(given), _) => given,
+            (None, "v2") => etcd("etcd-2.0", "reference-2.0")?,
+            (None, _) => etcd("etcd", "reference")?,
         };
         pairs.push([Software::of(&reference)?, Rc::clone(&subject)]);
     }
@@ -84,33 +90,33 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let (started, mut tables) = (Instant::now(), Vec::new());
     for (group, pair) in groups.iter().zip(&pairs) {
         workspace::warn(&format!("{group} (after {} s)", started.elapsed().as_secs()));
-        let table = LocalSet::new().block_on(&runtime, measure(group, pair, &options));
+        let table = LocalSet::new().block_on(&runtime, measure(group, pair, options));
         let table = table.with_context(|| format!("group {group}"))?;
         workspace::say(&format!("\n{}\n", table.markdown()));
         tables.push((*group, table));
     }
-    if matches!(arguments, [] | ["--subject", _]) {
+    if named.is_empty() && options.reference.is_none() && options.keys.is_none() {
         page::write(&tables, &subject, started.elapsed())?;
     }
     Ok(())
 }
 
-async fn measure(group: &str, pair: &Pair, options: &Options<'_>) -> Result<Table> {
+async fn measure(group: &str, pair: &Pair, options: &Options) -> Result<Table> {
     match group {
         "one" => requests::measure(pair, 1, requests::ONE_MEMBER).await,
         "three" => requests::measure(pair, 3, requests::THREE_MEMBERS).await,
         "memory" => memory::measure(pair).await,
         "large" | "objects" => {
-            large::measure(pair, options.number("--keys", large::KEYS)?, group == "objects").await
+            large::measure(pair, options.keys.unwrap_or(large::KEYS), group == "objects").await
         }
-        LEASES => leases::measure(pair, options.number("--keys", leases::LEASES)?).await,
+        LEASES => leases::measure(pair, options.keys.unwrap_or(leases::LEASES)).await,
         "connections" => connections::measure(pair).await,
         "proxy" => requests::measure(pair, 1, requests::PROXY).await,
         "beside" => beside::measure(pair).await,
         "deletions" => deletions::measure(pair).await,
         "floods" => floods::measure(pair).await,
         "v2" => waits::measure(pair).await,
-        _ => bail!("{USAGE}"),
+        _ => bail!("no group is called {group}"),
     }
 }
 

@@ -44,7 +44,7 @@ const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
 /// Runs clients until one fails. The arguments are first, step and end of their numbers, and the addresses of the proxies.
-pub(crate) fn run(arguments: &[&str]) -> Result<()> {
+pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let [first, step, end, proxies @ ..] = arguments else { bail!("too few arguments") };
     let numbers = (first.parse::<u32>()?..end.parse()?).step_by(step.parse()?);
     let shared = Rc::new(Shared {

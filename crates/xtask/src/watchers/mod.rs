@@ -6,7 +6,7 @@
 mod clients;
 
 use std::io::{BufRead as _, BufReader};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -17,12 +17,18 @@ use tokio::task::LocalSet;
 pub(crate) use self::clients::run as run_clients;
 use crate::harness::cluster::{Cluster, Directory, Software};
 use crate::harness::network::Network;
-use crate::harness::options::Options;
 use crate::harness::process::{self, Process};
 use crate::harness::proxy::Proxy;
 use crate::workspace::say;
 
-const USAGE: &str = "usage: cargo xtask watchers --server BINARY [--connections 100000]";
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    #[arg(long, value_name = "BINARY")]
+    server: PathBuf,
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
+    connections: u32,
+}
+
 /// The subcommand of the child processes.
 pub(crate) const CLIENTS: &str = "watchers-clients";
 
@@ -38,14 +44,11 @@ const CHANGE_PAUSE: Duration = Duration::from_millis(300);
 const SETTLES: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_mins(3);
 
-pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let options = Options::parse(USAGE, &["--server", "--connections"], arguments)?;
-    let server = options.path("--server")?;
-    let connections = u32::try_from(options.number("--connections", 100_000)?)?;
-    ensure!(connections > 0, "{USAGE}");
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let Options { server, connections } = options;
     let directory = Directory::new("watchers")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let result = LocalSet::new().block_on(&runtime, check(&server, connections, directory.path()));
+    let result = LocalSet::new().block_on(&runtime, check(server, *connections, directory.path()));
     if result.is_err() {
         directory.keep();
     }

@@ -39,7 +39,7 @@ const REVOKE_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) async fn check_in(plan: &Plan, requests: u64, directory: &Path) -> Result<()> {
-    let (ours, etcd) = (Software::of(&plan.ours)?, Software::of(&plan.other.0)?);
+    let (ours, etcd) = (Software::of(&plan.ours)?, plan.other()?);
     let network = Network::loopback(MEMBERS + JOINING);
     let mut cluster = Cluster::new(network, directory, Some(super::ENTRIES_KEPT));
     if plan.has_tls {
