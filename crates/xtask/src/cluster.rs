@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::builder::RangedU64ValueParser;
 
+use crate::harness::cluster::member_flags;
 use crate::workspace;
 
 const MEMBERS_MAX: u64 = 9;
@@ -83,17 +84,10 @@ impl Plan {
             .map(|number| format!("{}={}", name(number), peer_url(number)))
             .collect();
         let (client, peer) = (client_url(number), peer_url(number));
+        let (data, list) = (self.dir.join(name(number)), members.join(","));
         let mut command = Command::new(binary);
-        command
-            .arg(format!("--name={}", name(number)))
-            .arg(format!("--data-dir={}", self.dir.join(name(number)).display()))
-            .arg(format!("--listen-client-urls={client}"))
-            .arg(format!("--advertise-client-urls={client}"))
-            .arg(format!("--listen-peer-urls={peer}"))
-            .arg(format!("--initial-advertise-peer-urls={peer}"))
-            .arg(format!("--initial-cluster={}", members.join(",")))
-            .arg("--initial-cluster-state=new")
-            .args(&self.flags);
+        command.args(member_flags(&name(number), &data, &client, &peer, &list, "new"));
+        command.args(&self.flags);
         command
     }
 }

@@ -1,22 +1,29 @@
 //! One server under comparison: a fresh single member, alone with its data directory.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use http::Method;
 use tempfile::TempDir;
 
 use super::gateway::Gateway;
 use crate::grpc::Connection;
+use crate::harness::cluster::{Cluster, Software};
+use crate::harness::network::{Network, Place};
 use crate::harness::proxy::{Proxy, Through};
 use crate::workspace;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The storage version once the leader has decided; etcd begins with an older one.
 const SETTLED: &str = "3.7.0";
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Overrides the real URLs, so that cluster and member have the same ids everywhere.
+const IDENTITY: [&str; 4] = [
+    "--initial-cluster-token=diff",
+    "--initial-cluster=m1=http://127.0.0.1:2380",
+    "--initial-advertise-peer-urls=http://127.0.0.1:2380",
+    "--advertise-client-urls=http://127.0.0.1:2379",
+];
 
 /// What a server is asked to find out whether it serves.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,11 +34,10 @@ enum Api {
 
 /// A running server. Dropping it kills the process and removes the directory.
 pub(crate) struct Member {
-    child: Child,
+    cluster: Cluster,
     pub(crate) port: u16,
     /// If there is one, gRPC goes through it.
     pub(crate) proxy: Option<Proxy>,
-    /// Also holds the log, `log`.
     dir: TempDir,
 }
 
@@ -51,8 +57,8 @@ impl Member {
         let mut member = Self::spawn(binary, &[&usual, flags].concat())?;
         member.wait_until_serving(Api::V3).await?;
         if let Some(through) = through {
-            let address = ([127, 0, 0, 1], member.port).into();
-            member.proxy = through.start(binary, &[address], member.dir.path()).await?.pop();
+            let addresses = member.cluster.addresses();
+            member.proxy = through.start(binary, &addresses, member.dir.path()).await?.pop();
         }
         Ok(member)
     }
@@ -64,44 +70,31 @@ impl Member {
         Ok(member)
     }
 
-    /// Name, token and advertised URLs are the same for all, whatever the real ports are: so cluster and
-    /// member have the same ids everywhere.
     fn spawn(binary: &Path, flags: &[&str]) -> Result<Self> {
         let memory = Path::new("/dev/shm");
         let parent = if memory.is_dir() { memory.to_path_buf() } else { std::env::temp_dir() };
         let dir = tempfile::Builder::new().prefix("quorate-diff-").tempdir_in(parent)?;
         let ports = workspace::free_ports(2)?;
-        let (port, peer_port) = (ports[0], ports[1]);
-        let log = std::fs::File::create(dir.path().join("log"))?;
-        let child = Command::new(binary)
-            .args(["--name=member", "--initial-cluster-token=diff"])
-            .args(flags)
-            .arg("--initial-cluster=member=http://127.0.0.1:2380")
-            .arg("--initial-advertise-peer-urls=http://127.0.0.1:2380")
-            .arg("--advertise-client-urls=http://127.0.0.1:2379")
-            .arg(format!("--listen-peer-urls=http://127.0.0.1:{peer_port}"))
-            .arg(format!("--listen-client-urls=http://127.0.0.1:{port}"))
-            .arg(format!("--data-dir={}", dir.path().join("data").display()))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
-            .with_context(|| format!("starting {}", binary.display()))?;
-        Ok(Self { child, port, proxy: None, dir })
+        let [client, peer] = [ports[0], ports[1]].map(|port| ([127, 0, 0, 1], port).into());
+        let network = Network::Loopback(vec![Place { client, peer }]);
+        let mut cluster = Cluster::new(network, dir.path(), None);
+        cluster.flags.extend(IDENTITY.iter().chain(flags).map(|flag| (*flag).to_owned()));
+        let number = cluster.add(&Software::of(binary)?)?;
+        cluster.run(number, &[number], "new")?;
+        Ok(Self { cluster, port: ports[0], proxy: None, dir })
     }
 
     /// A linearizable read has to succeed, and the versions have to be decided.
     async fn wait_until_serving(&mut self, api: Api) -> Result<()> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
-            if let Some(status) = self.child.try_wait()? {
-                bail!("the server ended with {status}: {}", self.log());
-            }
+            self.cluster.check_processes()?;
             if matches!(self.serves(api).await, Ok(true)) {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                bail!("the server does not serve after {START_TIMEOUT:?}: {}", self.log());
+                let log = workspace::end_of_log(&self.cluster.members[0].log);
+                bail!("the server does not serve after {START_TIMEOUT:?}: {log}");
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -123,28 +116,11 @@ impl Member {
         Connection::open(self.proxy.as_ref().map_or(self.port, |proxy| proxy.address.port())).await
     }
 
-    /// Returns the end of what the server wrote.
-    pub(crate) fn log(&self) -> String {
-        workspace::end_of_log(&self.dir.path().join("log"))
-    }
-
     /// Returns how the process ended, if it did.
     pub(crate) fn ended(&mut self) -> Option<String> {
         if let Some(Err(error)) = self.proxy.as_mut().map(Proxy::check_process) {
             return Some(error.to_string());
         }
-        let status = self.child.try_wait().ok()??;
-        Some(format!("{status}: {}", self.log()))
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _already_ended = self.child.kill();
-        let deadline = Instant::now() + STOP_TIMEOUT;
-        while matches!(self.child.try_wait(), Ok(None)) && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        self.cluster.check_processes().err().map(|error| error.to_string())
     }
 }

@@ -69,9 +69,8 @@ pub(crate) async fn run(plan: Plan<'_>, seed: u64, tally: &mut Tally) -> Result<
     let at = format!("seed {seed}, step {}", tally.steps);
     let ends = [("reference", reference.ended()), ("subject", subject.ended())];
     result.with_context(|| {
-        let died = ends
-            .iter()
-            .filter_map(|(name, end)| Some(format!("\n{name} ended with {}", end.as_deref()?)));
+        let died =
+            ends.iter().filter_map(|(name, end)| Some(format!("\n{name}: {}", end.as_deref()?)));
         format!("{at}{}", died.collect::<String>())
     })?;
     if let Some((proxy, through)) = subject.proxy.as_mut().zip(plan.through) {

@@ -188,14 +188,7 @@ impl Cluster {
         let log = OpenOptions::new().create(true).append(true).open(&member.log)?;
         let mut command = self.network.command(number, &member.software.binary);
         command
-            .arg(format!("--name={}", member.name))
-            .arg(format!("--data-dir={}", member.data.display()))
-            .arg(format!("--listen-client-urls={client}"))
-            .arg(format!("--advertise-client-urls={client}"))
-            .arg(format!("--listen-peer-urls={peer}"))
-            .arg(format!("--initial-advertise-peer-urls={peer}"))
-            .arg(format!("--initial-cluster={list}"))
-            .arg(format!("--initial-cluster-state={state}"))
+            .args(member_flags(&member.name, &member.data, &client, &peer, &list, state))
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);
@@ -303,7 +296,7 @@ impl Cluster {
                 bail!(
                     "{} has ended by itself: {status}; its log ends:\n{}",
                     member.title(),
-                    tail(&member.log)
+                    workspace::end_of_log(&member.log)
                 );
             }
         }
@@ -371,7 +364,7 @@ impl Cluster {
                     started.elapsed() < HEAL_TIMEOUT,
                     "{} does not serve {HEAL_TIMEOUT:?} after the last fault: {status}; its log ends:\n{}",
                     member.title(),
-                    tail(&member.log)
+                    workspace::end_of_log(&member.log)
                 );
                 tokio::time::sleep(PAUSE).await;
             }
@@ -394,18 +387,30 @@ impl Drop for Cluster {
     }
 }
 
+/// Returns the flags that every member needs: its client and peer URLs, and the `list` and `state` of its initial cluster.
+pub(crate) fn member_flags(
+    name: &str,
+    data: &Path,
+    client: &str,
+    peer: &str,
+    list: &str,
+    state: &str,
+) -> [String; 8] {
+    [
+        format!("--name={name}"),
+        format!("--data-dir={}", data.display()),
+        format!("--listen-client-urls={client}"),
+        format!("--advertise-client-urls={client}"),
+        format!("--listen-peer-urls={peer}"),
+        format!("--initial-advertise-peer-urls={peer}"),
+        format!("--initial-cluster={list}"),
+        format!("--initial-cluster-state={state}"),
+    ]
+}
+
 /// A member's own id.
 pub(crate) fn own_id(status: &StatusResponse) -> u64 {
     status.header.map_or(0, |header| header.member_id)
-}
-
-/// The last lines of a log.
-fn tail(log: &Path) -> String {
-    const LINES: usize = 12;
-    let text = std::fs::read(log).unwrap_or_default();
-    let text = String::from_utf8_lossy(&text);
-    let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(LINES)..].join("\n")
 }
 
 /// The directory for data and logs. It is removed after a successful run.
