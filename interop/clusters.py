@@ -1,5 +1,7 @@
-"""Clusters of etcd and of ours, for suites that restore and take over: $1 is the directory of the reference's binaries, $2 our
-binary, $WORK a directory of the suite's own."""
+"""Clusters of etcd and of ours: $1 is the directory of the reference's binaries, $2 our binary, $WORK a directory of the suite's own.
+
+As a program, it starts one member that logs to $3, and runs the command from $4 on with its $ENDPOINT and two free $PORTS.
+"""
 
 import atexit
 import json
@@ -11,6 +13,7 @@ import socket
 import subprocess
 import sys
 import time
+import urllib.request
 
 REFERENCE, OURS = pathlib.Path(sys.argv[1]).absolute(), pathlib.Path(sys.argv[2]).absolute()
 WORK = pathlib.Path(os.environ["WORK"]).absolute()
@@ -29,8 +32,8 @@ def ports(count):
     return [each.getsockname()[1] for each in held]
 
 
-def run(*command):
-    done = subprocess.run(list(map(str, command)), capture_output=True, text=True)
+def run(*command, stdin=None):
+    done = subprocess.run(list(map(str, command)), input=stdin, capture_output=True, text=True)
     assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
     return done.stdout
 
@@ -47,17 +50,23 @@ def eventually(what, condition, timeout=TIMEOUT):
 class Cluster:
     """Members of one cluster. Their data is removed with the last use of it: see `remove`."""
 
-    def __init__(self, name, size):
+    def __init__(self, name, size, member_names=None):
         numbers = ports(2 * size)
         self.size = size
         self.clients = [f"127.0.0.1:{port}" for port in numbers[:size]]
         self.peers = [f"http://127.0.0.1:{port}" for port in numbers[size:]]
         self.dirs = [WORK / f"{name}-{member}" for member in range(size)]
-        self.initial = ",".join(f"m{member}={url}" for member, url in enumerate(self.peers))
+        self.member_names = member_names or {}
+        self.initial = ",".join(f"{self.member_name(member)}={url}" for member, url in enumerate(self.peers))
         self.processes = {}
 
+    def member_name(self, member: int) -> str:
+        return str(self.member_names.get(member, f"m{member}"))
+
     def formed(self, member):
-        return [f"--name=m{member}", f"--data-dir={self.dirs[member]}", f"--initial-cluster={self.initial}",
+        """Leaves out an empty `initial`, which discovery does not allow."""
+        initial = [f"--initial-cluster={self.initial}"] if self.initial else []
+        return [f"--name={self.member_name(member)}", f"--data-dir={self.dirs[member]}", *initial,
                 f"--initial-advertise-peer-urls={self.peers[member]}"]
 
     def restore(self, tool, snapshot, options):
@@ -83,10 +92,27 @@ class Cluster:
             self.launch(server, *options, member=member)
         eventually(f"{self.dirs[0]} serves: see its log", self.serves)
 
-    def serves(self):
+    def check_processes(self) -> None:
         for member, process in self.processes.items():
-            assert process.poll() is None, f"it has ended: {self.log(member).read_text()[-2000:]}"
+            assert process.poll() is None, f"it has ended with status {process.returncode}: {self.log(member).read_text()[-2000:]}"
+
+    def serves(self):
+        self.check_processes()
         return self.succeeds("endpoint", "health")
+
+    def wait_for_http(self, path: str) -> None:
+        """Waits until a GET of `path` succeeds on all members that run. Needs no etcdctl."""
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+        def responds() -> bool:
+            self.check_processes()
+            try:
+                for member in self.processes:
+                    opener.open(f"http://{self.clients[member]}{path}", timeout=1).close()
+            except OSError:
+                return False
+            return True
+        eventually(f"{self.dirs[0]} serves {path}: see its log", responds)
 
     def stop(self, how="terminate", members=None):
         """Ends members, all that run by default."""
@@ -137,3 +163,23 @@ def fill(cluster):
     lease = cluster.ctl("lease", "grant", "9000").split()[1]
     cluster.ctl("put", "leased", "value", f"--lease={lease}")
     return lease
+
+
+def with_member(log: str, *command: str) -> int:
+    """Returns the exit status of `command`. Fails if the member exits before it."""
+    cluster = Cluster("interop", 1, {0: "interop"})
+    pathlib.Path(log).write_bytes(b"")
+    cluster.log(0).symlink_to(pathlib.Path(log).absolute())
+    (WORK / "interop-backup").mkdir()
+    cluster.launch([OURS], f"--backup-url={WORK}/interop-backup", "--log-level=warn")
+    cluster.wait_for_http("/health")
+    variables = {"ENDPOINT": cluster.clients[0], "PORTS": " ".join(map(str, ports(2)))}
+    # On SIGTERM, `subprocess.call` would kill the command before it has cleaned up.
+    status = subprocess.Popen(command, env=os.environ | variables).wait()
+    cluster.check_processes()
+    cluster.stop("kill")
+    return status
+
+
+if __name__ == "__main__":
+    sys.exit(with_member(*sys.argv[3:]))

@@ -44,10 +44,6 @@ class Members(Cluster):
         for name, host in zip(self.names, self.hosts):
             server.publish(name + suffix, *first, *host.addresses)
 
-    def formed(self, member: int) -> list[str]:
-        """Leaves out an empty `initial`, which discovery does not allow."""
-        return [flag for flag in super().formed(member) if flag != "--initial-cluster="]
-
     def launch_all(self, *options: str) -> None:
         listen = ["--listen-client-urls=http://0.0.0.0:2379", f"--listen-peer-urls={self.scheme}://0.0.0.0:2380"]
         for member, host in enumerate(self.hosts):

@@ -83,13 +83,11 @@ class Run:
             raise error
 
     def execute(self, suite: Step) -> None:
-        with (
-            tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as work,
-            processes.server(self.variables["SERVER"], pathlib.Path(work), LOGS / f"{suite.name}.server.log") as endpoint,
-        ):
-            ports = " ".join(str(port) for port in processes.free_ports(2))
-            variables = self.variables | {"ENDPOINT": endpoint, "WORK": work, "TMPDIR": work, "PORTS": ports}
-            processes.shell("the suite", suite.run, suite.limit, variables, LOGS / f"{suite.name}.log")
+        server_log = LOGS / f"{suite.name}.server.log"
+        with_member = [sys.executable, str(INTEROP / "clusters.py"), self.variables["BIN"], self.variables["SERVER"], str(server_log)]
+        with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as work:
+            variables = self.variables | {"WORK": work, "TMPDIR": work}
+            processes.shell("the suite", suite.run, suite.limit, variables, LOGS / f"{suite.name}.log", with_member)
 
 
 def command_line() -> argparse.ArgumentParser:

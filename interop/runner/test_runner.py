@@ -40,6 +40,7 @@ class Command(unittest.TestCase):
         # Inside the checkout, because --within reads the commit.
         self.folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(dir=CACHE)))
         shutil.copytree(INTEROP / "runner", self.folder / "runner")
+        shutil.copy(INTEROP / "clusters.py", self.folder)
         (self.folder / "suites.toml").write_text(table)
         command = [sys.executable, self.folder / "runner/main.py", *arguments, os.environ["SERVER"]]
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
@@ -70,12 +71,17 @@ class Command(unittest.TestCase):
         self.assertEqual((status, output.splitlines()[-1]), (1, "0 passed, 0 failed, 1 skipped"))
 
     def test_a_suite_that_exceeds_its_limit_leaves_no_process(self):
-        status, output = self.run_table("""always.a = { run = '(trap "" TERM; while sleep 0.1; do touch alive; done) & wait', limit = 2 }""")
+        status, output = self.run_table("""always.a = { run = '(trap "" TERM; while sleep 0.1; do touch alive; done) & wait', limit = 5 }""")
         self.assertEqual(status, 1)
-        self.assertIn("did not finish within 2 s", output)
+        self.assertIn("did not finish within 5 s", output)
         (self.folder / "alive").unlink()
         time.sleep(0.5)
         self.assertFalse((self.folder / "alive").exists())
+
+    def test_a_suite_fails_if_its_server_exits(self):
+        status, output = self.run_table("""always.a = { run = 'kill -9 $(pgrep --oldest --parent $PPID); sleep 2' }""")
+        self.assertEqual(status, 1)
+        self.assertIn("it has ended with status -9", output)
 
     def test_mistakes_are_refused_before_any_suite_runs(self):
         for table, arguments, expected in [
