@@ -7,7 +7,7 @@
 
 The test binaries and their complete output are in interop/.cache/kubernetes. To repeat one test (THROUGH=MODE adds the proxy):
 
-    SERVER=$PWD/target/release/quorate interop/.cache/kubernetes/etcd3.test -test.v -test.run '^TestList$'
+    SERVER=$PWD/target/quick/quorate interop/.cache/kubernetes/etcd3.test -test.v -test.run '^TestList$'
 """
 
 import argparse

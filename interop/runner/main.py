@@ -92,7 +92,7 @@ class Run:
 
 def command_line() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser("interop/run", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("server", nargs="?", type=pathlib.Path, default=TARGET / "release/quorate", help="target/release/quorate by default")
+    parser.add_argument("server", nargs="?", type=pathlib.Path, default=TARGET / "quick/quorate", help="target/quick/quorate by default")
     choice = parser.add_mutually_exclusive_group()
     choice.add_argument("--all", action="store_true", help="run every suite")
     choice.add_argument("--only", metavar="NAME,...", help="run these suites; a name may contain *")
@@ -116,7 +116,7 @@ def main() -> int:
         return 0
     server = arguments.server.resolve()
     if not (server.is_file() and os.access(server, os.X_OK)):
-        parser.error(f"no server binary at {server}; `cargo build --release` builds one, and --only selects suites")
+        parser.error(f"no server binary at {server}; `cargo build --profile quick` builds one, and --only selects suites")
 
     # An exception, so that the processes of the current suite are stopped.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):

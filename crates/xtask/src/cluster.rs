@@ -67,7 +67,7 @@ pub(crate) struct Plan {
     #[arg(long, default_value_t = 3)]
     #[arg(value_parser = RangedU64ValueParser::<usize>::from(1..=MEMBERS_MAX))]
     members: usize,
-    /// What to start; target/release/quorate by default, which is built first.
+    /// What to start; target/quick/quorate by default, which is built first.
     #[arg(long)]
     binary: Option<PathBuf>,
     /// Where the members' data is.
@@ -106,11 +106,11 @@ fn peer_url(number: usize) -> String {
 }
 
 fn build() -> Result<PathBuf> {
-    let built = workspace::cargo().args(["build", "--release", "--locked"]).status();
+    let built = workspace::cargo().args(["build", "--profile=quick", "--locked"]).status();
     if !built.context("cannot run cargo")?.success() {
         bail!("the build failed");
     }
-    Ok(workspace::root().join("target/release/quorate"))
+    Ok(workspace::root().join("target/quick/quorate"))
 }
 
 /// The command as one would type it.
