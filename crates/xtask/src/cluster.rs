@@ -15,7 +15,8 @@ use clap::builder::RangedU64ValueParser;
 use crate::harness::cluster::member_flags;
 use crate::workspace;
 
-const MEMBERS_MAX: u64 = 9;
+/// The ports of a seventh member would be above 65535.
+const MEMBERS_MAX: u64 = 6;
 
 /// How often is looked whether a member has ended.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
