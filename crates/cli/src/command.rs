@@ -93,6 +93,10 @@ impl Command {
         Self { long: Some(long), ..self }
     }
 
+    pub(crate) const fn example(self, example: &'static str) -> Self {
+        Self { example: Some(example), ..self }
+    }
+
     pub(crate) const fn flags(self, flags: &'static [Flag]) -> Self {
         Self { flags, ..self }
     }

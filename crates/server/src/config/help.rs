@@ -32,7 +32,7 @@ const OVERVIEW: &str = "\
 Quorate: a distributed key-value store that takes the place of etcd 3.7
 
   quorate [flags]         start a server on localhost:2379, data in default.etcd
-  quorate ctl <command>   use a cluster, like etcdctl: put, get, watch, member
+  quorate ctl <command>   use a cluster, like etcdctl: put, get, doctor, console
   quorate utl <command>   work on files, like etcdutl: snapshot restore, defrag
   quorate bench <load>    measure Quorate or etcd: put, get, watch, kubernetes
   quorate grpc-proxy      serve many clients in front of a cluster; or: gateway
@@ -47,6 +47,7 @@ Flags of the server are those of etcd; --log-level is also ETCD_LOG_LEVEL:
   logging      --log-level --log-format --log-outputs ...
   features     --corrupt-check-time --max-learners ...
   memory       --value-cache-bytes --serving-threads ...
+  backup       --backup-url --backup-retention --restore-from-backup ...
   unsafe       --force-new-cluster --unsafe-no-fsync
 
 Examples:

@@ -19,12 +19,9 @@ const ALLOW_WRITES: Flag =
 const PORT: Flag = Flag::int("port", "The port on 127.0.0.1 (default: a free one)");
 
 pub(crate) const CONSOLE: Command =
-    command("console", "Shows the cluster in a browser on this machine", run!(run)).flags(&[
-        ALLOW_WRITES,
-        HIDE,
-        PORT,
-        SHOW_SECRETS,
-    ]);
+    command("console", "Shows the cluster in a browser on this machine", run!(run))
+        .example("  etcdctl console\n  etcdctl console --allow-writes --hide /app/passwords/")
+        .flags(&[ALLOW_WRITES, HIDE, PORT, SHOW_SECRETS]);
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {
     let ([], values) = (invocation.texts("console takes no arguments")?, &invocation.values);

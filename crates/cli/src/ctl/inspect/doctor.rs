@@ -17,8 +17,14 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// For this long, further readings may tell an outlier from a slow member.
 const UNDECIDED_MAX: Duration = Duration::from_secs(7);
 
-pub(crate) const DOCTOR: Command =
-    command("doctor", "Checks all members, and says what to do about each finding", run!(run));
+pub(crate) const DOCTOR: Command = command(
+    "doctor",
+    "Checks all members, and says what to do about each finding",
+    run!(run),
+)
+.example(
+    "  etcdctl doctor\n  etcdctl doctor --endpoints https://10.0.0.1:2379 --cacert ca.crt -w json",
+);
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {
     let [] = invocation.texts("doctor takes no arguments")?;

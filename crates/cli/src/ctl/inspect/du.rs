@@ -26,6 +26,7 @@ pub(crate) const DU: Command = command(
     "Shows which prefixes and keys take the space, with their history",
     run!(run),
 )
+.example("  etcdctl du\n  etcdctl du /registry/ --depth 2")
 .flags(&[DEPTH, KEYS]);
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {

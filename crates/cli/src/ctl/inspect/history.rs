@@ -30,7 +30,7 @@ pub(crate) const HISTORY: Command = command(
     "history [key]",
     "Shows the last changes with their times, and who has made large deletions",
     run!(run),
-)
+).example("  etcdctl history /app/config --diff\n  etcdctl history /app/ --prefix --deletions --since 30m")
 .flags(&[DELETIONS, DIFF, HIDE, LIMIT, PREFIX, REV, SHOW_SECRETS, SINCE]);
 
 #[derive(Serialize)]

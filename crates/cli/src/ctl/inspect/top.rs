@@ -29,6 +29,7 @@ pub(crate) const TOP: Command = command(
     "Shows which clients, users, methods and prefixes cause the load",
     run!(run),
 )
+.example("  etcdctl top\n  etcdctl top /registry/pods/ --since 5m")
 .flags(&[BY_CLIENT, BY_METHOD, BY_USER, LIMIT, SINCE, SORT]);
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {
