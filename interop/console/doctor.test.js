@@ -72,7 +72,7 @@ suite("doctor", { concurrency: 4 }, () => {
     const { code, out } = await cluster.run("doctor");
     assert.match(`${code} ${out}`, /^1 .*\nm3 +\w+, stalled, sheds clients/s);
     end();
-    await finds(cluster, /^3 of 3 voters are up; one may fail\n/, /handover warning m3: Its disk was stalled: gave the leadership/);
+    await finds(cluster, /^3 of 3 voters are up; the cluster tolerates one failure\n/, /handover warning m3: Its disk was stalled: gave the leadership/);
   });
 
   test("a leader whose disk is slower than the others'", async (t) => {

@@ -172,8 +172,8 @@ impl<'a> Moment<'a> {
             Some(spare) => match spare.checked_sub(stalled) {
                 None => "writes wait for a disk".to_owned(),
                 Some(0) => "one more failure stops the cluster".to_owned(),
-                Some(1) => "one may fail".to_owned(),
-                Some(spare) => format!("{spare} may fail"),
+                Some(1) => "the cluster tolerates one failure".to_owned(),
+                Some(spare) => format!("the cluster tolerates {spare} failures"),
             },
         };
         format!("{up} of {voters} voters {} up; {outlook}", if up == 1 { "is" } else { "are" })

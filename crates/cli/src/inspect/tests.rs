@@ -131,7 +131,7 @@ fn no_rule_fires_on_a_healthy_cluster_or_on_missing_metrics() {
     let blind = health(3, |all| all[0].page.clear());
     assert_eq!((blind.findings.len(), blind.members[0].figures.fsync_p99_ms), (0, None));
     assert!(blind.notes[0].starts_with("Not checked on m1: disk, network"), "{:?}", blind.notes);
-    assert_eq!(blind.summary, "3 of 3 voters are up; one may fail");
+    assert_eq!(blind.summary, "3 of 3 voters are up; the cluster tolerates one failure");
 }
 
 #[test]
