@@ -184,7 +184,7 @@ suite("commands", { concurrency: 3 }, () => {
     // With v2, the member clears the alarm by itself.
     const found = (await rules(cluster)).filter((rule) => rule !== "alarm");
     assert.deepEqual(found, ["browsers", "certificate", "open-v2", "quota", "slow-watchers"]);
-    for (const { command } of (await cluster.json("doctor")).findings) if (command) await cluster.paste(command);
+    for (const { rule, command } of (await cluster.json("doctor")).findings) if (command && rule !== "alarm") await cluster.paste(command);
     const { watchers: [row], prefixes } = await cluster.json("top", "--by-client=127.0.0.9");
     assert.deepEqual([row.client, row.stalled, prefixes[0].name.text, prefixes[0].errors], ["127.0.0.9", 1, "large/", 1]);
   });
@@ -216,6 +216,23 @@ suite("commands", { concurrency: 3 }, () => {
     }
     const readOnly = await cluster.console();
     assert.deepEqual(await readOnly.call("write", { key: base64("/new"), action: { put: "" }, confirmed: "0" }), { error: "there is no such call" });
+  });
+
+  test("the commands that doctor offers for NOSPACE make both servers writable again", async () => {
+    await Promise.all([[OURS, ["compact", "alarm"]], [ETCD, ["compact", "defrag", "alarm"]]].map(async ([program, steps]) => {
+      const cluster = await Cluster.of([program], FAST, "--quota-backend-bytes=4000000");
+      const client = await cluster.client();
+      const put = () => client.put("rewritten", randomBytes(50_000));
+      await assert.rejects(async () => {
+        for (;;) await put();
+      }, /space exceeded/);
+      for (const step of steps) {
+        const { command } = (await cluster.json("doctor")).findings.find((finding) => finding.rule === "alarm");
+        assert.equal(command.split(" ")[2], step);
+        await cluster.paste(command);
+      }
+      await put();
+    }));
   });
 
   test("the tree counts large folders, has pages, and shows a user only its own keys", async () => {

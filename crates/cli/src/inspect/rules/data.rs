@@ -1,6 +1,6 @@
 //! Rules about the stored data: its size and its integrity.
 
-use super::{Case, Finding, warning};
+use super::{Case, Finding, cases, warning};
 use crate::inspect::health::is_quorate;
 use crate::inspect::metrics;
 use crate::inspect::name::{Name, escaped};
@@ -12,12 +12,37 @@ const QUOTA_CRITICAL: f64 = 0.95;
 const LARGE_BYTES: f64 = 256e6;
 const REPAIR_AGE_SECONDS_MAX: f64 = 7.0 * 86_400.0;
 
+/// Offers the next step only: the alarm returns if it is cleared too early, and a needless compaction loses the history.
 pub(super) fn no_space(case: &Case<'_>) -> Option<Finding> {
-    let remedy = "Delete keys and compact, or raise --quota-backend-bytes. An etcd member also needs a defragmentation. Then clear the alarm.";
-    has_alarm(case, "NOSPACE").then(|| {
-        warning("alarm", "The alarm NOSPACE is raised, so writes fail", remedy)
-            .critical_if(true)
-            .command("alarm disarm")
+    if !has_alarm(case, "NOSPACE") {
+        return None;
+    }
+    let found = |remedy| {
+        warning("alarm", "The alarm NOSPACE is raised, so writes fail", remedy).critical_if(true)
+    };
+    let full = cases(case.moment).find_map(|(_, Case { reading, figures, .. })| {
+        let bytes_max = QUOTA_WARNING * figures.quota_bytes.unwrap_or_default();
+        (figures.used_bytes? > bytes_max).then_some((reading, bytes_max))
+    });
+    let Some((reading, bytes_max)) = full else {
+        return Some(
+            found("The members that answer have room again. Clear the alarm.")
+                .command("alarm disarm"),
+        );
+    };
+    let is_compacted = reading.metrics.get(metrics::COMPACTED) >= Some(reading.revision() as f64);
+    let is_fragmented = (reading.status.db_size_in_use as f64) < bytes_max;
+    Some(if !is_quorate(reading) && (is_compacted || is_fragmented) {
+        let remedy = "etcd counts its whole file, so defragment it, which pauses each etcd member in turn. If that frees too \
+                      little, delete keys and compact, or raise --quota-backend-bytes. Then clear the alarm with `alarm disarm`.";
+        found(remedy).command("defrag --cluster --command-timeout 10m")
+    } else if is_compacted {
+        found("The current keys fill most of the quota. Delete some and compact, or raise --quota-backend-bytes. Then clear the alarm with `alarm disarm`.").command("du")
+    } else {
+        let remedy = "First compact, which discards all history, or raise --quota-backend-bytes. An etcd member also needs a \
+                      defragmentation. Then clear the alarm with `alarm disarm`. After each step, `doctor` offers the next.";
+        found(remedy)
+            .command(&format!("compact --physical {} --command-timeout 10m", reading.revision()))
     })
 }
 
