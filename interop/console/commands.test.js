@@ -235,6 +235,37 @@ suite("commands", { concurrency: 3 }, () => {
     }));
   });
 
+  test("a search is bounded, continues, and finds binary keys and a user's own keys on both servers", async () => {
+    for (const program of [OURS, ETCD]) {
+      const cluster = await Cluster.of([program], FAST);
+      const client = await cluster.client();
+      await client.putAll(51_000, (number) => [`/a/${number}`, ""]);
+      for (const key of ["\0pay", "/b/Pay/Ä", "/c/pay", Buffer.from("\xff\xfepay", "latin1")]) await client.put(key, "");
+      // More ranges than one call reads.
+      const grants = ["read /b/ --prefix", "read /b/P /b/Q", "write /c/pay", ...Array.from({ length: 12 }, (_, number) => `read /a/${number}`)];
+      for (const line of ["user add reader:pw", "role add r", "user grant-role reader r", ...grants.map((grant) => `role grant-permission r ${grant}`)]) {
+        await cluster.ctl(...line.split(" "));
+      }
+      await cluster.enableAuth();
+      const [root, reader] = await Promise.all([cluster.console(), cluster.console("--user=reader:pw")]);
+      const search = async ({ call }, part, prefix = "") => {
+        const all = { keys: [], searched: 0 };
+        for (let page = { next: { base64: "" } }; page.next; all.searched += page.searched) {
+          page = await call("search", { key: base64(prefix), part, from: page.next.base64 });
+          assert.ok(page.searched <= 50_000 && page.keys.length <= 200, page.error);
+          all.keys.push(...page.keys.map((key) => key.text));
+        }
+        return all;
+      };
+      assert.deepEqual(await search(root, "pAy"), { keys: ["\\x00pay", "/b/Pay/Ä", "/c/pay", "\\xff\\xfepay"], searched: 51_004 });
+      assert.deepEqual(await search(root, "\\xfep", [0xff]), { keys: ["\\xff\\xfepay"], searched: 1 });
+      assert.deepEqual(await search(reader, "pay/ä"), { keys: ["/b/Pay/Ä"], searched: 13 });
+      assert.match((await reader.call("search", { part: "pay" })).notes[0], /Only the keys that this user may read/);
+      const { keys } = await search(root, "a", "/a/11");
+      assert.deepEqual([keys.length, new Set(keys).size], [1111, 1111]);
+    }
+  });
+
   test("the tree counts large folders, has pages, and shows a user only its own keys", async () => {
     const cluster = await Cluster.of([OURS], FAST);
     const client = await cluster.client();

@@ -18,12 +18,13 @@ struct Arguments {
     from: Name,
     revision: Revision,
     skipped: usize,
+    part: String,
 }
 
 impl Console {
     pub(super) async fn call(&self, name: &str, body: &[u8]) -> Result<Value, Refusal> {
         let Self { cluster, secrets, .. } = self;
-        let Arguments { key, from, revision, skipped } = parse(body)?;
+        let Arguments { key, from, revision, skipped, part } = parse(body)?;
         Ok(match name {
             "session" => json!({
                 "user": cluster.user().map(|user| escaped(user.as_bytes())),
@@ -41,6 +42,7 @@ impl Console {
             "history" => json!(cluster.history(&parse(body)?).await?),
             "difference" => json!(cluster.difference(secrets, &key, revision).await?),
             "folder" => json!(cluster.folder(&key, &from).await?),
+            "search" => json!(cluster.search(&key, &from, &part).await?),
             "key" => json!({ "key": cluster.key(secrets, key).await? }),
             "leases" => json!(cluster.leases(skipped).await?),
             "write" if self.allows_writes => json!(self.write(parse(body)?).await?),

@@ -21,8 +21,11 @@ const LEASES_MAX: usize = 50;
 const LEASE_KEYS_MAX: usize = 3;
 /// The end of a range that has none.
 const NO_END: &[u8] = b"\0";
+pub(super) const NO_LEADER: &str =
+    "There is no leader. This is what one member has, and may be old.";
+pub(super) const ONLY_READABLE: &str = "Only the keys that this user may read are shown.";
 
-type Range = (Bytes, Bytes);
+pub(super) type Range = (Bytes, Bytes);
 
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Folder {
@@ -86,17 +89,13 @@ impl Cluster {
     pub(crate) async fn folder(&self, prefix: &Name, from: &Name) -> Result<Folder, Problem> {
         let (client, serializable) = self.data().await?;
         let client = client.with_timeout(4 * self.context.command_timeout);
-        let (start, end) = range(prefix.0.clone(), None, true, false);
-        let wanted = (start.max(from.0.clone()), end);
+        let wanted = remaining(prefix, from);
         let mut folder = Folder::default();
-        folder.notes.extend(
-            serializable
-                .then_some("There is no leader. This is what one member has, and may be old."),
-        );
+        folder.notes.extend(serializable.then_some(NO_LEADER));
         let read = Reader { client: &client, serializable, prefix: &prefix.0 };
         match (read.range(&mut folder, wanted.clone()).await, self.user()) {
             (Err(error), Some(user)) if error.is_permission_denied() => {
-                folder.notes.push("Only the keys that this user may read are shown.");
+                folder.notes.push(ONLY_READABLE);
                 for allowed in readable(&client, user, wanted).await? {
                     read.range(&mut folder, allowed).await?;
                 }
@@ -256,7 +255,13 @@ impl Folder {
     }
 }
 
-fn is_before(key: &[u8], end: &[u8]) -> bool {
+/// Returns the range of the keys with `prefix`, from the key `from` on.
+pub(super) fn remaining(prefix: &Name, from: &Name) -> Range {
+    let (start, end) = range(prefix.0.clone(), None, true, false);
+    (start.max(from.0.clone()), end)
+}
+
+pub(super) fn is_before(key: &[u8], end: &[u8]) -> bool {
     end == NO_END || key < end
 }
 
@@ -265,7 +270,7 @@ fn earlier_end(one: &Bytes, other: &Bytes) -> Bytes {
 }
 
 /// Returns the parts of `wanted` that the roles of `user` may read, in order and without overlaps.
-async fn readable(
+pub(super) async fn readable(
     client: &Client,
     name: String,
     (mut start, end): Range,

@@ -16,6 +16,7 @@ pub(crate) mod load;
 mod metrics;
 pub(crate) mod name;
 pub(crate) mod rules;
+mod search;
 pub(crate) mod space;
 pub(crate) mod value;
 
