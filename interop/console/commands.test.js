@@ -266,6 +266,29 @@ suite("commands", { concurrency: 3 }, () => {
     }
   });
 
+  test("the check before a write expands no alias, survives deep nesting, and leaves plain text alone", async () => {
+    const cluster = await Cluster.of([OURS], FAST);
+    const [client, { call }] = await Promise.all([cluster.client(), cluster.console("--allow-writes")]);
+    const aliases = Array.from({ length: 40 }, (_, level) => `a${level + 1}: &a${level + 1} [*a${level}, *a${level}]\n`).join("");
+    const deep = "[".repeat(100_000) + "]".repeat(100_000);
+    for (const [key, old, put, expected] of [
+      ["key", "a: 1", `a0: &a0 x\n${aliases}`, /^none/],
+      ["key", "a: 1", "- ".repeat(50_000), /^none/],
+      ["key", "a: 1", `a: ${deep}`, /not checked as YAML/],
+      ["key", "a: 1", "a: !tag 1\nb: *missing", /unknown anchor at line 2/],
+      ["key", "[]", deep, /^none/],
+      ["key", "\ufeff[]", "\ufeff[1e999]", /^none/],
+      ["key", "[]", "", /not valid JSON/],
+      ["key", "http://host:1", "a: b: c", /^none/],
+      ["key", '{"a": 1,}', "{", /^none/],
+      ["new.json", null, "{", /not valid JSON/],
+    ]) {
+      if (old) await client.put(key, old);
+      const { warning } = await call("write", { key: base64(key), action: { put } });
+      assert.match(warning === null ? "none" : warning.text, expected);
+    }
+  });
+
   test("the tree counts large folders, has pages, and shows a user only its own keys", async () => {
     const cluster = await Cluster.of([OURS], FAST);
     const client = await cluster.client();

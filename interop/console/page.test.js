@@ -73,7 +73,7 @@ test("one click finds the deletion, and a second the command that undoes it", as
 test("the keyboard leads to an object of Kubernetes, and its difference is shown", async () => {
   await page.keyboard.press("5").then(settled);
   await page.keyboard.type("//registry/deployments/shop/\n").then(settled);
-  for (const key of ["Tab", "Tab", "ArrowDown", "ArrowUp", "Enter"]) await page.keyboard.press(key);
+  for (const key of ["Tab", "Tab", "Tab", "ArrowDown", "ArrowUp", "Enter"]) await page.keyboard.press(key);
   await shows(/apps\/v1 Deployment.*image: shop\/checkout:1\.9\.0/s);
   await click(/^Version 3/);
   await shows(/checkout:1\.8\.3/, "del");
@@ -113,6 +113,89 @@ test("a write shows its difference, yields to another client, and keeps the leas
   await click(/deleted/);
   for (const name of ["Bring back the version before", "Write"]) await click(name, "button");
   await eventually(async () => assert.equal((await stored(DEPLOYMENT)).value, before));
+});
+
+test("a part of a name finds keys, and the search says how far it has come", async () => {
+  await client.put("/config/Payments/limit", "250");
+  await view("keys", { prefix: "payments" });
+  await click("Search for it");
+  await shows(/Found 1 in [\d,]+ keys\. The search has reached the end/);
+  await click("/config/Payments/limit");
+  await shows(/^250/, ".code");
+  await isAccessible();
+  await page.getByRole("searchbox").fill("identities");
+  await page.keyboard.press("Enter");
+  for (const keys of ["keys", "further keys"]) {
+    await shows(new RegExp(`Found 200 in [\\d,]+ ${keys}\\. More keys remain`));
+    await click("Continue the search");
+  }
+  await shows(/Found 100 in .* has reached the end/);
+});
+
+const valueOf = async (key) => Buffer.from((await client.call("kv/range", { key: base64(key) })).kvs[0].value, "base64").toString();
+
+async function beginEdit(key, value) {
+  await client.put(key, value);
+  await view("keys", { key });
+  await click("Edit", "button");
+}
+
+async function review(text, replacement) {
+  await page.locator("textarea").fill((await page.locator("textarea").inputValue()).replace(text, replacement));
+  await click("Review", "button");
+}
+
+test("JSON and YAML have colors in the viewer and in the editor, and stay text", async () => {
+  for (const [key, value, expected] of [
+    ["json", '{"a":"<b>\\": 1","n":[-1.5,null]}', ['field "a":', 'string "<b>\\": 1"', 'field "n":', "literal -1.5", "literal null"]],
+    ["yaml", "a: <b>#1 # c\nl:\n- t: |\n    x: 1\n  n: 2", ["field a:", "string <b>#1", "comment # c", "field l:", "field t:", "string |", "string     x: 1", "field n:", "literal 2"]],
+    ["text", 'say "1" or 2', []],
+  ]) {
+    await beginEdit(`colors/${key}`, value);
+    for (const shown of [page.locator(".code"), page.locator(".editor pre")]) {
+      assert.deepEqual(await shown.locator(".field, .string, .literal, .comment, b").evaluateAll((all) => all.map((each) => `${each.className} ${each.textContent}`)), expected);
+      assert.equal(await shown.textContent(), `${await page.locator("textarea").inputValue()}\n`);
+    }
+    await isAccessible();
+    await click("Cancel", "button");
+  }
+});
+
+test("an edit changes only the bytes that the user has changed", async () => {
+  const values = [
+    '{"n":18446744073709551617,"n":1.10,"s":"\\u00e4, \\": ","v":"old"}\n', '{"v": "old", "l": [1e999, {}]}', '{ "v" :"old" }',
+    '\ufeff{\r\n\t"v": "old"\r\n}\r\n', "\ufeff# c\r\nv: old\r\n", "\n\nold \n",
+  ];
+  for (const [number, value] of values.entries()) {
+    await beginEdit(`bytes/${number}`, value);
+    if (number < 2) assert.match(await page.locator("textarea").inputValue(), /^{\n {2}"/);
+    await review("old", "new");
+    await click("Write", "button");
+    await shows(/Version 2/);
+    assert.equal(await valueOf(`bytes/${number}`), value.replace("old", "new"));
+  }
+  await client.put("bytes/mixed", "a\r\nb\n");
+  await view("keys", { key: "bytes/mixed" });
+  await shows(/cannot be edited here, because it mixes CRLF and LF/);
+});
+
+test("an edit that breaks JSON or YAML gets a warning, and can be written on purpose", async () => {
+  for (const [key, value, warning] of [
+    ["one-line", '{"a":1,"b":2}', /not valid JSON: expected `,` or `}` at line 3/],
+    ["indented", '{\n\t"a": 1,\n\t"b": 2\n}', /not valid JSON: .* at line 3/],
+    ["yaml", "a: 1\r\n---\r\nb: 2\r\n", /not valid YAML: mapping values are not allowed .* at line 3/],
+  ]) {
+    await beginEdit(`broken/${key}`, value);
+    await review("2", "2: 3");
+    await shows(warning, "dialog");
+    assert.deepEqual([await valueOf(`broken/${key}`), await page.locator("dialog del").count()], [value, 1]);
+    await isAccessible();
+    await click("Back", "button");
+    assert.match(await page.locator("textarea:focus").evaluate((field) => field.value.slice(field.selectionStart)), /^\s*"?b/);
+    for (const name of ["Review", "Write anyway"]) await click(name, "button");
+    await shows(/Version 2/);
+    assert.match(await valueOf(`broken/${key}`), /2: 3/);
+  }
 });
 
 test("markup, control characters and formulas stay text", async () => {

@@ -3,12 +3,14 @@
 import { difference } from "./code.js";
 import { h } from "./dom.js";
 import { decode, encode } from "./format.js";
+import { highlightText } from "./highlight.js";
 import { call, redraw, reloadAll, use } from "./state.js";
-import { button } from "./widgets.js";
+import { button, notes } from "./widgets.js";
 
 /**
  * `name` is typed after `key` for a new key. `since` is the revision whose text is edited.
- * @typedef {{title: string, key: string, action: {put: string} | {restore: string} | "delete", name?: string, since?: string}} Wish
+ * @typedef {{title: string, key: string, action: {put: string} | {restore: string} | "delete", name?: string, since?: string,
+ *   draft?: import("./draft.js").Draft, syntax?: ?Syntax}} Wish
  * @typedef {Wish & {outcome?: Outcome, problem?: string, isBusy?: boolean}} Edit
  */
 
@@ -18,7 +20,7 @@ let current = null;
 /** A button that begins a write, if writes are allowed. @type {(wish: Wish) => Child} */
 export function editButton(wish) {
   const begin = () => {
-    current = structuredClone(wish);
+    current = { ...wish, action: structuredClone(wish.action) };
     if (!typed(wish)) send(current);
     redraw();
   };
@@ -38,8 +40,11 @@ async function send(edit) {
   if (edit.isBusy) return;
   const confirmed = edit.outcome?.current;
   edit.isBusy = true;
+  redraw();
+  const text = typed(edit);
+  const action = text && edit.draft ? { put: edit.draft.stored(text.put) } : edit.action;
   try {
-    const outcome = await call("write", { key: wholeKey(edit), action: edit.action, confirmed });
+    const outcome = await call("write", { key: wholeKey(edit), action, confirmed });
     if (outcome.isWritten) {
       close();
       return reloadAll();
@@ -54,18 +59,46 @@ async function send(edit) {
   redraw();
 }
 
+/**
+ * A text field cannot have colors, so its text is transparent and lies over a colored copy.
+ * @type {(edit: Edit, text: {put: string}) => Child}
+ */
+function editor({ syntax, name, isBusy }, text) {
+  /** @param {{target: HTMLTextAreaElement}} event */
+  const oninput = (event) => {
+    text.put = event.target.value;
+    redraw();
+  };
+  const guessed = /\.ya?ml$/.test(name ?? "") ? "YAML" : /^\s*[[{]/.test(text.put) ? "JSON" : null;
+  return h("div.editor", {},
+    h("pre", { "aria-hidden": "true" }, highlightText(text.put, syntax ?? guessed)),
+    h("textarea", { id: "value", autofocus: name === undefined, spellcheck: "false", autocapitalize: "off", autocorrect: "off", readonly: isBusy, oninput }, text.put));
+}
+
+/** Puts the cursor at the start of a line of the editor. The first is 1. @param {number} line */
+function goToLine(line) {
+  const field = document.querySelector("textarea");
+  if (!field) return;
+  const start = field.value.split("\n", line - 1).reduce((sum, text) => sum + text.length + 1, 0);
+  field.setSelectionRange(start, start);
+  field.focus();
+}
+
 /** @returns {Child} */
 export function dialog() {
   if (!current) return null;
   const [edit, text] = [current, typed(current)];
-  /** @type {(change: (value: string) => unknown) => (event: {target: HTMLInputElement}) => unknown} */
-  const input = (change) => (event) => change(event.target.value);
-  const fields = text && h("div.fields", {},
-    edit.name !== undefined && h("label", {}, "Name", h("input", { value: edit.name, spellcheck: "false", oninput: input((name) => (edit.name = name)) })),
-    h("label", {}, "Value", h("textarea", { rows: "14", spellcheck: "false", oninput: input((value) => (text.put = value)) }, text.put)));
+  const warning = edit.outcome?.warning;
+  /** @param {{target: HTMLInputElement}} event */
+  const oninput = (event) => (edit.name = event.target.value);
+  const fields = text && !edit.outcome && h("div.fields", {},
+    edit.name !== undefined && h("label", {}, "Name", h("input", { value: edit.name, spellcheck: "false", autocapitalize: "off", readonly: edit.isBusy, oninput })),
+    h("div", {}, h("label", { for: "value" }, "Value"), editor(edit, text)),
+    notes(edit.draft?.notes ?? []));
   const back = () => {
     edit.outcome = edit.problem = undefined;
     redraw();
+    requestAnimationFrame(() => goToLine(warning?.line ?? 1));
   };
   const onclose = () => {
     current = null;
@@ -75,8 +108,9 @@ export function dialog() {
   const onclick = (event) => event.detail > 1 || send(edit);
   return h("dialog.card", { "aria-label": edit.title, onclose },
     h("div.title", {}, h("h2", {}, `${edit.title}: `, h("span.name", {}, decode(edit.outcome ? wholeKey(edit) : edit.key)))),
-    h("div.slot", {}, edit.problem && h("p.notice.warning", { role: "alert" }, edit.problem)),
+    h("div.slot", {}, [edit.problem, warning?.text].map((notice) => notice && h("p.notice.warning", { role: "alert" }, notice))),
     h("div", {}, edit.outcome ? difference(edit.outcome.difference) : fields),
     h("div.foot.controls", {}, edit.outcome && text ? button("Back", back) : button("Cancel", close),
-      h("button.button.primary", { type: "button", onclick }, !edit.outcome ? "Review" : edit.action === "delete" ? "Delete the key" : "Write")));
+      h(`button.button.${warning ? "danger" : "primary"}`, { type: "button", onclick },
+        !edit.outcome ? "Review" : edit.action === "delete" ? "Delete the key" : warning ? "Write anyway" : "Write")));
 }

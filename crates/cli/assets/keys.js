@@ -2,8 +2,10 @@
 
 import { difference, value } from "./code.js";
 import { h } from "./dom.js";
+import { draft } from "./draft.js";
 import { editButton } from "./edit.js";
 import { bytes, decode, number, period, time } from "./format.js";
+import { matches, searchField } from "./search.js";
 import { here, link, reloadAll, use } from "./state.js";
 import { figure, table } from "./table.js";
 import { badge, bar, button, card, empty, heading, icon, keyLink, loaded, notes, place, tabs } from "./widgets.js";
@@ -11,7 +13,7 @@ import { badge, bar, button, card, empty, heading, icon, keyLink, loaded, notes,
 const PAGE_LEASES = 50;
 
 /** @type {(params: Params) => Child} */
-export function keys({ prefix = "", from = "", key, revision, leases: skipped }) {
+export function keys({ prefix = "", from = "", search, key, revision, leases: skipped }) {
   const views = tabs([["Keys", link("keys"), !skipped], ["Leases", link("keys", { leases: "0" }), Boolean(skipped)]]);
   const top = heading("Keys", "What is stored?", button("Refresh", reloadAll), views);
   if (skipped) return [top, leases(Number(skipped))];
@@ -19,16 +21,17 @@ export function keys({ prefix = "", from = "", key, revision, leases: skipped })
   return [
     top,
     place("keys", prefix),
-    h("div.browser", {},
-      card("Folder", create, loaded(use("folder", { key: prefix, from }), (found) => folder(found, from, key))),
+    h(`div.browser.${key ? "chosen" : ""}`, {},
+      card(search ? "Search" : "Folder", create, searchField(prefix, search),
+        search ? matches(prefix, search, from, key) : loaded(use("folder", { key: prefix, from }), (found) => folder(found, prefix, from, key))),
       h("div.stack", {}, key
         ? loaded(use("key", { key }), (found) => (found.key ? details(found.key, revision) : missing(key)))
         : card("Value", null, empty("Choose a key to see its value and its versions.")))),
   ];
 }
 
-/** @type {(found: Folder, from: string, chosen?: string) => Child} */
-function folder({ entries, next, notes: remarks }, from, chosen) {
+/** @type {(found: Folder, prefix: string, from: string, chosen?: string) => Child} */
+function folder({ entries, next, notes: remarks }, prefix, from, chosen) {
   const rows = entries.map(({ name: { base64, text }, label, keys }) => {
     const href = keys === null ? here({ key: base64, revision: undefined }) : link("keys", { prefix: base64 });
     return h("li", {}, h("a", { href, "title": text, "aria-current": keys === null && base64 === chosen },
@@ -36,7 +39,7 @@ function folder({ entries, next, notes: remarks }, from, chosen) {
   });
   return [
     notes(remarks),
-    rows.length ? h("ul.list", {}, rows) : empty("No key has this prefix."),
+    rows.length ? h("ul.list", {}, rows) : empty("No key has this prefix.", prefix && h("a.button", { href: link("keys", { search: decode(prefix) }) }, "Search for it")),
     (from || next) && h("div.foot", {},
       from && h("a.button.quiet", { href: here({ from: undefined }) }, "First page"),
       next && h("a.button.quiet", { href: here({ from: next.base64 }) }, "Next page")),
@@ -53,15 +56,16 @@ const missing = (key) => card(h("span.name", {}, decode(key)), allChanges(key), 
 function details({ name, value: current, createRevision, lease, versions, notes: remarks }, revision) {
   const [key, [newest]] = [name.base64, versions];
   const facts = {
-    Format: badge(current.format, "accent"),
+    Format: badge(current.format === "text" ? current.syntax ?? "text" : current.format, "accent"),
     Size: bytes(newest.bytes),
     Changed: newest.timeMs ? time(newest.timeMs) : `revision ${newest.revision}`,
     Created: `revision ${createRevision}`,
     Lease: lease ? `${lease.id}, ${period(lease.secondsLeft)} left` : "none",
   };
+  const edited = current.editable !== null && draft(current.editable, current.format === "JSON" ? current.text : undefined);
   const actions = [
     revision && revision !== newest.revision && editButton({ title: "Bring back this version", key, action: { restore: revision } }),
-    current.editable !== null && editButton({ title: "Edit", key, action: { put: current.editable }, since: newest.revision }),
+    edited && editButton({ title: "Edit", key, action: { put: edited.text }, draft: edited, syntax: current.syntax, since: newest.revision }),
     editButton({ title: "Delete", key, action: "delete", since: newest.revision }),
   ];
   const shown = revision ?? newest.revision;
@@ -71,7 +75,8 @@ function details({ name, value: current, createRevision, lease, versions, notes:
     card(h("span.name", {}, name.text), actions,
       h("dl.facts", {}, Object.entries(facts).map(([label, fact]) => h("div", {}, h("dt", {}, label), h("dd", {}, fact)))),
       h("div.inset", {}, tabs([["Current value", here({ revision: undefined }), !revision], [`Change in revision ${shown}`, here({ revision: shown }), Boolean(revision)]])),
-      revision ? loaded(use("difference", { key, revision }), difference) : value(current)),
+      revision ? loaded(use("difference", { key, revision }), difference) : value(current),
+      notes([use("session").data?.allowsWrites === true && current.readOnly && `This value cannot be edited here, because ${current.readOnly}.`])),
     card("Versions", allChanges(key), h("ul.list.short", {}, rows), notes(remarks)),
   ];
 }

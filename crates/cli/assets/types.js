@@ -24,6 +24,7 @@
  * @typedef {{client: ?string, streams: number, watchers: number, stalled: number, queuedBytes: number}} Watchers
  * @typedef {{member: string, timeMs: number, tookMs: number, client: string, user: string, method: string, text: string, deleted: Figure,
  *   revision: ?string, undo: ?string}} Call
+ * @typedef {{calls: Call[], answered: number, notes: string[]}} Destructive
  * @typedef {{seconds: number, total: LoadRow, rates: number[], watchers: Watchers[], slow: Call[], notes: string[]}
  *   & Record<"clients" | "users" | "methods" | "prefixes", LoadRow[]>} Load
  *
@@ -34,14 +35,16 @@
  *
  * @typedef {{entries: {name: Name, label: string, keys: Figure}[], next: ?Name, notes: string[]}} Folder
  * @typedef {{id: string, secondsLeft: Figure, grantedSeconds: number, keyCount: number, keys: Name[]}} Lease
- * @typedef {{format: string, text: string, isCut: boolean, editable: ?string}} Value
+ * @typedef {{keys: Name[], searched: number, next: ?Name, notes: string[]}} Matches
+ * @typedef {"JSON" | "YAML"} Syntax
+ * @typedef {{format: string, text: string, isCut: boolean, editable: ?string, readOnly: ?string, syntax: ?Syntax}} Value
  * @typedef {{revision: string, number: number, bytes: number, timeMs: Figure}} Version
  * @typedef {{name: Name, value: Value, createRevision: string, lease: ?Lease, versions: Version[], notes: string[]}} Key
- * @typedef {{isWritten: boolean, current: string, difference: Difference}} Outcome
+ * @typedef {{isWritten: boolean, current: string, difference: Difference, warning: ?{text: string, line: Figure}}} Outcome
  *
  * @typedef {{session: {user: ?string, allowsWrites: boolean, showsSecrets: boolean}, cluster: {health: Health, charts: Charts}, space: Space,
- *   progress: {keysRead: number}, load: Load, destructive: {calls: Call[], notes: string[]}, history: Page, difference: Difference, folder: Folder,
- *   key: {key: ?Key}, leases: {count: number, page: Lease[]}, write: Outcome}} Calls
+ *   progress: {keysRead: number}, load: Load, destructive: Destructive, history: Page, difference: Difference, folder: Folder,
+ *   key: {key: ?Key}, leases: {count: number, page: Lease[]}, search: Matches, write: Outcome}} Calls
  */
 
 /**

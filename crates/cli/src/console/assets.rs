@@ -13,7 +13,8 @@ const FILES: &[(&str, &str, &[u8])] = files! {
     "text/css; charset=utf-8": "style.css";
     "image/svg+xml": "icon.svg";
     "text/javascript; charset=utf-8": "app.js" "state.js" "dom.js" "format.js" "widgets.js" "table.js" "chart.js" "treemap.js"
-        "code.js" "edit.js" "cluster.js" "space.js" "load.js" "changes.js" "keys.js";
+        "code.js" "edit.js" "cluster.js" "space.js" "load.js" "changes.js" "keys.js"
+        "search.js" "highlight.js" "draft.js";
 };
 
 /// Returns the type and the content of the file at `path`.

@@ -10,6 +10,7 @@ use crate::ctl::print;
 use crate::go::quote;
 use crate::inspect::Problem;
 use crate::inspect::name::{Name, Revision};
+use crate::inspect::syntax::{self, Warning};
 use crate::inspect::value::Difference;
 use crate::text::time;
 
@@ -37,6 +38,8 @@ pub(super) struct Outcome {
     /// The key's revision; 0 if it does not exist.
     current: Revision,
     difference: Difference,
+    /// It does not prevent the write.
+    warning: Option<Warning>,
 }
 
 impl Console {
@@ -44,6 +47,7 @@ impl Console {
         &self,
         Write { key, action, confirmed }: Write,
     ) -> Result<Outcome, Problem> {
+        let is_typed = matches!(action, Action::Put(_));
         let new = match action {
             Action::Put(text) => Some((text.into(), 0)),
             Action::Delete => None,
@@ -65,6 +69,7 @@ impl Console {
                 is_written,
                 current: Revision::default(),
                 difference: Difference::default(),
+                warning: None,
             });
         }
         let now = self.cluster.version(&key, 0).await??;
@@ -73,10 +78,14 @@ impl Console {
             now.as_ref().map(|now| &now.value[..]),
             new.as_ref().map(|(value, _)| &value[..]),
         );
+        let old = now.as_ref().map(|now| &now.value[..]).unwrap_or_default();
+        let warning =
+            new.filter(|_| is_typed).and_then(|(new, _)| syntax::warning(&key.0, old, &new));
         Ok(Outcome {
             is_written,
             current: Revision(now.map_or(0, |now| now.mod_revision)),
             difference,
+            warning,
         })
     }
 

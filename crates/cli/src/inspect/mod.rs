@@ -18,6 +18,7 @@ pub(crate) mod name;
 pub(crate) mod rules;
 mod search;
 pub(crate) mod space;
+pub(crate) mod syntax;
 pub(crate) mod value;
 
 #[cfg(test)]

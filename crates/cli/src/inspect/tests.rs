@@ -390,7 +390,7 @@ fn names_stay_text_in_terminals_and_in_commands() {
         r"quorate ctl revert --to-revision 7 --prefix -- '-a'\''$(b)/'"
     );
     assert_eq!([&b"a\nb"[..], b"\xff", b"a\\'"].map(|key| undo(key, b"", 8)), [None, None, None]);
-    assert_eq!(shown(b"a\r\nb").editable, None, "a text field would drop the CR");
+    assert_eq!(shown(b"a\r\nb\n").editable, None, "a text field would drop the CR");
 }
 
 proptest! {

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use similar::{ChangeTag, TextDiff};
 
 use super::kubernetes;
 use super::name::{Name, escaped_lines};
+use super::syntax::{BOM, Syntax, is_json};
 use crate::go::push;
 
 pub(super) const TEXT_BYTES_MAX: usize = 256 << 10;
@@ -33,8 +33,12 @@ pub(crate) struct Value {
     pub(super) format: String,
     pub(super) text: String,
     pub(super) is_cut: bool,
-    /// The value itself, if a text field can hold it without changing it.
+    /// The value itself, if the page's editor can hold it without changing it.
     pub(super) editable: Option<String>,
+    /// Why the value is not editable.
+    pub(super) read_only: Option<&'static str>,
+    /// How `text` is highlighted.
+    pub(super) syntax: Option<Syntax>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -55,7 +59,14 @@ impl Secrets {
                 ..Value::default()
             };
         }
-        of_key(key, value)
+        let shown = of_key(key, value);
+        let syntax = match &*shown.format {
+            "binary" => None,
+            "JSON" => Some(Syntax::Json),
+            "text" => Syntax::of(&key.0, value),
+            _kubernetes => Some(Syntax::Yaml),
+        };
+        Value { syntax, ..shown }
     }
 
     /// Compares two versions of `key`, of which a missing one is empty.
@@ -68,8 +79,15 @@ impl Secrets {
         if [before, after].iter().any(|value| self.withholds(&key.0, value.unwrap_or_default())) {
             return Difference { note: Some(WITHHELD), ..Difference::default() };
         }
-        let [old, new] =
+        let [mut old, new] =
             [before, after].map(|value| value.map(|value| of_key(key, value)).unwrap_or_default());
+        // Broken JSON cannot be indented. Compared with an indented version, all of its lines would differ.
+        if new.format == "text"
+            && let Some(stored) =
+                old.editable.as_ref().filter(|text| text.trim_end().contains('\n'))
+        {
+            old.text = escaped_lines(stored.as_bytes());
+        }
         let [old_lines, new_lines] =
             [&old, &new].map(|value| value.text.lines().collect::<Vec<_>>());
         let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_slices(&old_lines, &new_lines);
@@ -143,7 +161,9 @@ fn is_of_kind_secret(value: &[u8]) -> bool {
 
 fn of_key(key: &Name, value: &[u8]) -> Value {
     match key.0.starts_with(V2_NODES).then(|| service::v2::stored_value(value)).flatten() {
-        Some(inner) => Value { editable: None, ..decode(&inner) },
+        Some(inner) => {
+            Value { editable: None, read_only: Some("it belongs to the v2 API"), ..decode(&inner) }
+        }
         None => decode(value),
     }
 }
@@ -157,19 +177,33 @@ fn decode(value: &[u8]) -> Value {
         (kind, text, value.len())
     } else if is_binary {
         ("binary".to_owned(), hex(&value[..value.len().min(HEX_BYTES_MAX)]), HEX_BYTES_MAX)
-    } else if matches!(value.trim_ascii_start(), [b'{' | b'[', ..])
-        && serde_json::from_slice::<IgnoredAny>(value).is_ok()
-    {
+    } else if is_json(value) {
         ("JSON".to_owned(), escaped_lines(&indented(beginning)), TEXT_BYTES_MAX)
     } else {
         ("text".to_owned(), escaped_lines(beginning), TEXT_BYTES_MAX)
     };
     let is_cut = value.len() > shown || text.len() > TEXT_BYTES_MAX;
     text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
-    let editable = (!is_binary && !is_cut)
-        .then(|| escaped_lines(value))
-        .filter(|text| text.as_bytes() == value);
-    Value { format, text, is_cut, editable }
+    let editable = match (is_binary, is_cut) {
+        (true, _) => Err("it is not stored as text"),
+        (_, true) => Err("it is too long"),
+        _ => editable(value),
+    };
+    let read_only = editable.as_ref().err().copied();
+    Value { format, text, is_cut, editable: editable.ok(), read_only, syntax: None }
+}
+
+/// Returns UTF-8 as text, or why it cannot be edited. The editor restores a byte order mark, and one kind of line ending.
+fn editable(value: &[u8]) -> Result<String, &'static str> {
+    let text = String::from_utf8_lossy(value.strip_prefix(BOM).unwrap_or(value));
+    let plain = text.replace("\r\n", "\n");
+    if escaped_lines(plain.as_bytes()) != plain {
+        return Err("it has control or invisible characters");
+    }
+    if plain != text && plain.replace('\n', "\r\n") != text {
+        return Err("it mixes CRLF and LF line endings");
+    }
+    Ok(String::from_utf8_lossy(value).into_owned())
 }
 
 /// Puts each element of valid JSON on a line. Parsing and printing it would round numbers and drop repeated names.
