@@ -198,6 +198,14 @@ test("an edit that breaks JSON or YAML gets a warning, and can be written on pur
   }
 });
 
+test("Changes does not take members that it may not ask for members that remember nothing", async (context) => {
+  context.after(() => open(console.url));
+  await cluster.ctl("user", "add", "guest:pw");
+  await open((await cluster.console("--user=guest:pw")).url);
+  await click("Changes");
+  await shows(/What has changed, and when\?.*Unknown: no member could be asked/s);
+});
+
 test("markup, control characters and formulas stay text", async () => {
   const markup = "<img src=x onerror=alert(1)>";
   const key = Buffer.concat([Buffer.from(`=1+1,"${markup}\u202e\x1b/`), Buffer.from([0xff])]);

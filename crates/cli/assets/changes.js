@@ -35,17 +35,18 @@ export function changes({ prefix = "", exact, only, until, key, revision }) {
   const state = isLive ? badge("live", "healthy") : h("a.button", { href: newest(only) }, "Follow live");
   const chosen = history.data?.changes.find((change) => change.revision === revision);
   return [
-    heading("Changes", "What has changed, when, and by whom?", kinds),
+    heading("Changes", "What has changed, and when?", kinds),
     place("changes", prefix, { only }),
-    h("div.slot", {}, !prefix && loaded(destructive, (found) => [administration(found.calls), notes(found.notes)])),
-    h("div.pair.top", {},
+    h("div.slot", {}, !prefix && loaded(destructive, (found) => [administration(found), notes(found.notes)])),
+    h(`div.pair.top.${revision ? "chosen" : ""}`, {},
       card("Revisions", state, loaded(history, (page) => revisions(page, revision), "Searching the history…")),
       details(revision, key ?? chosen?.keys[0]?.key.base64, chosen, calls.find((each) => each.revision === revision))),
   ];
 }
 
-/** @param {Call[]} calls */
-function administration(calls) {
+/** @param {Destructive} found */
+function administration({ calls, answered, notes: missing }) {
+  const none = answered ? `No member ${missing.length ? "that answered " : ""}remembers such a call.` : "Unknown: no member could be asked.";
   // Compactions are routine, and would fill the few rows that are shown.
   const rows = [...calls].sort((one, other) => Number(one.method === "Compact") - Number(other.method === "Compact"));
   /** @param {Call} row */
@@ -57,7 +58,7 @@ function administration(calls) {
     { title: "Request", style: "wrapped.name", value: (row) => row.text },
     { title: "Caller", value: caller },
     { title: "Member", value: (row) => row.member },
-  ], { rowsMax: 3, none: "No member remembers one." });
+  ], { rowsMax: 3, none });
 }
 
 /** @type {(page: Page, chosen?: string) => Child} */
@@ -68,7 +69,7 @@ function revisions({ changes, older, compacted, notes: missing }, chosen) {
       h("small", {}, time(timeMs)), badge(action, TONES[deleted ? "deleted" : first.action]), h("span.name", {}, first.key.text), h("small", {}, revision)));
   });
   return [
-    rows.length ? h("ul.list", {}, rows) : empty(older ? `No such change after revision ${older}.` : "No such change in the history."),
+    rows.length ? h("ul.list.revisions", {}, rows) : empty(older ? `No such change after revision ${older}.` : "No such change in the history."),
     notes([...missing, !older && compacted && `The history before revision ${compacted} is compacted.`]),
     older && h("div.foot", {}, h("a.button.quiet", { href: here({ until: older, revision: undefined, key: undefined }) }, "Older changes")),
   ];
@@ -83,7 +84,7 @@ function details(revision, key, change, made) {
   const restore = hasEarlier && editButton({ title: "Bring back the version before", key, action: { restore: String(BigInt(revision) - 1n) } });
   return card(`Revision ${revision}`, [h("small", {}, change?.timeMs ? time(change.timeMs) : null), restore],
     made && h("div.inset", {}, h("p", {}, h("b", {}, caller(made)), ` deleted ${counted(made.deleted ?? 0, "key")}.`, made.undo && " To bring them back:"), command(made.undo)),
-    keys.length > 0 && h("ul.list", {}, keys.map((each) =>
+    keys.length > 0 && h("ul.list.whole", {}, keys.map((each) =>
       h("li", {}, h("a", { "href": here({ key: each.key.base64 }), "aria-current": each.key.base64 === key }, badge(each.action, TONES[each.action]), h("span.name", {}, each.key.text))))),
     notes([more > 0 && `And ${number(more)} more.`]),
     h("p.inset", {}, keyLink({ text: decode(key), base64: key })),

@@ -30,6 +30,8 @@ pub(crate) struct Call {
 #[derive(Debug, Serialize)]
 pub(crate) struct Destructive {
     pub(crate) calls: Vec<Call>,
+    /// The number of members that have answered.
+    answered: usize,
     pub(crate) notes: Vec<String>,
 }
 
@@ -38,6 +40,7 @@ impl Cluster {
         let (answers, missing) =
             self.ask_all(async |client| Ok(client.inspect_requests().await?.destructive)).await?;
         Ok(Destructive {
+            answered: answers.len(),
             calls: newest(answers, usize::MAX),
             notes: missing.iter().map(|why| format!("Without calls to {why}.")).collect(),
         })
