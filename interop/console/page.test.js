@@ -206,6 +206,29 @@ test("Changes does not take members that it may not ask for members that remembe
   await shows(/What has changed, and when\?.*Unknown: no member could be asked/s);
 });
 
+test("at 390 px, no screen cuts off text or scrolls sideways", async (context) => {
+  const wide = page.viewportSize();
+  context.after(() => page.setViewportSize(wide));
+  await page.setViewportSize({ width: 390, height: 844 });
+  const box = (selector) => page.locator(selector).boundingBox();
+  const fits = async () => {
+    const cut = await page.locator("html, #app :not(.map, .map *, svg, svg *)").evaluateAll((all) =>
+      all.filter((each) => each.clientWidth && each.scrollWidth > each.clientWidth + 1).map((each) => each.outerHTML.slice(0, 100)));
+    assert.deepEqual(cut, [], page.url());
+  };
+  for (const name of ["Cluster", "Space", "Load", "127.0.0.42", "Changes", "deleted 500 keys", "Keys", "Leases"]) await click(name).then(fits);
+  assert.ok((await box(".side")).height + (await box(".side nav")).height < 100);
+  await isAccessible();
+  await view("keys", { prefix: "/registry/deployments/shop/" });
+  assert.ok((await box(".place nav")).height < 60);
+  await page.locator(".list a").last().click().then(settled).then(fits);
+  const { y } = await box(".facts");
+  assert.ok(y > 0 && y < 600, "the chosen key is in view");
+  await beginEdit("long".repeat(30), JSON.stringify({ text: "long".repeat(300) })).then(fits);
+  assert.equal(await page.locator("textarea:focus").count(), 1);
+  await click("Cancel", "button");
+});
+
 test("markup, control characters and formulas stay text", async () => {
   const markup = "<img src=x onerror=alert(1)>";
   const key = Buffer.concat([Buffer.from(`=1+1,"${markup}\u202e\x1b/`), Buffer.from([0xff])]);

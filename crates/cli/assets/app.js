@@ -46,6 +46,8 @@ function content(view) {
   }
 }
 
+let drawnAddress = "";
+
 function draw() {
   const { title, view, name } = SCREENS.find((screen) => screen.name === route().screen) ?? SCREENS[0];
   const [focused, before] = [document.activeElement, document.querySelector("main")];
@@ -55,6 +57,10 @@ function draw() {
   patch(/** @type {Element} */ (document.getElementById("app")), h("div", { id: "app" }, side(name), main, dialog()));
   document.title = `${title} · Quorate`;
   if (before && !before.isConnected) scrollTo(0, 0);
+  // In a single column, what the user has chosen from a list appears above it.
+  const details = document.querySelector(".chosen > :last-child");
+  if (details && drawnAddress !== location.hash && getComputedStyle(details).order === "-1") details.scrollIntoView();
+  if (!document.querySelector(".spinner")) drawnAddress = location.hash;
   if (focused && !focused.isConnected) document.querySelector("h1")?.focus({ preventScroll: true });
   const modal = document.querySelector("dialog");
   if (modal && !opened.has(modal)) {

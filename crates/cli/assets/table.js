@@ -40,7 +40,7 @@ export function table(title, rows, columns, { none = "Nothing here.", rowsMax = 
     h(`th.${style}`, { "scope": "col", "aria-sort": place === sortedBy && "descending" },
       style === "number" ? h("button", { type: "button", onclick: set({ sortedBy: place === sortedBy ? undefined : place }) }, title) : title));
   const body = sorted.slice(0, showsAll ? Infinity : rowsMax).map((row) =>
-    h("tr", {}, columns.map(({ value, cell, style = "" }) => h(`td.${style}`, {}, cell ? cell(row) : String(value(row) ?? "–")))));
+    h("tr", {}, columns.map(({ title, value, cell, style = "" }) => h(`td.${style}`, { "data-title": title }, cell ? cell(row) : String(value(row) ?? "–")))));
   return card(title, [controls, button("CSV", () => save(title, sorted, columns), "quiet")],
     h("div.scroll", {}, h("table", { "aria-label": title }, h("thead", {}, h("tr", {}, head)), h("tbody", {}, body))),
     rows.length > rowsMax && h("div.foot", {}, button(showsAll ? "Show fewer" : `Show all ${rows.length}`, set({ showsAll: !showsAll }), "quiet")));
