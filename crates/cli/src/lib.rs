@@ -19,6 +19,7 @@ mod offer;
 pub mod printer;
 mod program;
 mod progress;
+mod session;
 mod text;
 mod times;
 

@@ -11,9 +11,9 @@ use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo, Timestamp, Zoned, civil};
 
 use crate::command::{Flag, Values};
-use crate::ctl::complain;
 use crate::exit::Failure;
 use crate::go;
+use crate::session::complain;
 
 const FORMS: &str = "is no time; write 2026-12-27T14:02:07Z, \"2026-12-27 14:02 +01:00\", in local time \"2026-12-27 14:02\" or 14:02, or 15m or 2d for that long ago";
 const TIME_FORMS: [&str; 4] = ["%H:%M", "%H:%M:%S%.f", "%I:%M %p", "%I:%M:%S %p"];

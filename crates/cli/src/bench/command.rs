@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::bench;
 use crate::command::{Command, Flag, Invocation, Kind};
-use crate::ctl::global;
 use crate::exit::Failure;
+use crate::session::global;
 
 /// What a run does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use super::driver::Run;
 use super::housekeeping;
 use super::keys::random;
 use super::operations::Operation;
-use crate::ctl::complain;
+use crate::session::complain;
 
 /// The size of a `Lease` object, which each node updates as its heartbeat.
 pub(super) const LEASE_BYTES: usize = 450;

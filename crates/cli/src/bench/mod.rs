@@ -29,11 +29,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::command::{Options, Workload};
 use self::driver::Run;
 use crate::command::Invocation;
-use crate::ctl::global::Context;
-use crate::ctl::signal::Interruption;
-use crate::ctl::{complain, print, run_line};
 use crate::exit::{BAD_FEATURE, ERROR, Failure, INTERRUPTED};
 use crate::printer::Format;
+use crate::session::global::Context;
+use crate::session::signal::Interruption;
+use crate::session::{complain, print, run_line};
 
 /// A second signal within this time does not end the clean-up: `timeout` sends its signal twice.
 const REPEATED_SIGNAL_TIME: Duration = Duration::from_secs(1);

@@ -6,12 +6,12 @@ use proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, Tx
 use serde::{Deserialize, Serialize};
 
 use super::Console;
-use crate::ctl::print;
 use crate::go::quote;
 use crate::inspect::Problem;
 use crate::inspect::name::{Name, Revision};
 use crate::inspect::syntax::{self, Warning};
 use crate::inspect::value::Difference;
+use crate::session::print;
 use crate::text::time;
 
 #[derive(Deserialize)]

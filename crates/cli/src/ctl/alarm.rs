@@ -1,9 +1,9 @@
 //! `alarm` and its subcommands.
 
 use super::MAINTENANCE;
-use super::context::Context;
 use crate::command::{Command, Invocation, run};
 use crate::exit::Failure;
+use crate::session::context::Context;
 
 /// The command.
 pub(super) const ALARM: Command = Command {

@@ -5,11 +5,12 @@ use proto::etcdserverpb::{
     AuthUserGrantRoleRequest,
 };
 
-use super::context::Context;
-use super::{AUTHENTICATION, print};
+use super::AUTHENTICATION;
 use crate::command::{Command, Invocation, run};
 use crate::exit::Failure;
 use crate::printer::Auth;
+use crate::session::context::Context;
+use crate::session::print;
 
 const ROOT: &str = "root";
 

@@ -15,12 +15,12 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::context::Context;
-use super::signal::Interruption;
-use super::{UTILITY, complain, print};
 use crate::command::{Command, Flag, Invocation, Kind};
 use crate::exit::{BAD_FEATURE, ERROR, Failure, INVALID_INPUT};
 use crate::go::quote;
+use crate::session::context::Context;
+use crate::session::signal::Interruption;
+use crate::session::{UTILITY, complain, print};
 
 const AUTO_COMPACT: Flag =
     Flag::switch("auto-compact", "Compact storage with last revision after test is finished.");

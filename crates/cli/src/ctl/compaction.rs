@@ -2,11 +2,12 @@
 
 use proto::etcdserverpb::CompactionRequest;
 
-use super::context::Context;
-use super::{KEY_VALUE, print};
+use super::KEY_VALUE;
 use crate::command::{Command, Flag, Invocation};
 use crate::exit::{ERROR, Failure};
 use crate::go;
+use crate::session::context::Context;
+use crate::session::print;
 
 const PHYSICAL: Flag = Flag::switch(
     "physical",

@@ -4,12 +4,13 @@ use std::time::Instant;
 
 use client::Client;
 
-use super::context::Context;
+use super::MAINTENANCE;
 use super::endpoint::CLUSTER;
-use super::{MAINTENANCE, complain, print};
 use crate::command::{Command, Flag, Invocation};
 use crate::exit::{ERROR, Failure};
 use crate::progress::while_waiting;
+use crate::session::context::Context;
+use crate::session::{complain, print};
 use crate::{go, utl};
 
 const DATA_DIR: Flag = Flag::text(

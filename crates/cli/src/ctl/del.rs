@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use proto::etcdserverpb::DeleteRangeRequest;
 
-use super::context::Context;
-use super::get::{BOTH, TOO_MANY, range};
-use super::{KEY_VALUE, complain};
+use super::KEY_VALUE;
+use super::get::{BOTH, TOO_MANY};
 use crate::command::{Command, Flag, Invocation};
 use crate::exit::Failure;
 use crate::go::quote;
+use crate::session::complain;
+use crate::session::context::Context;
+use crate::session::range::range;
 
 const FROM_KEY: Flag = Flag::switch(
     "from-key",

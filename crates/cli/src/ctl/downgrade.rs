@@ -3,10 +3,10 @@
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 
 use super::MAINTENANCE;
-use super::context::Context;
 use crate::command::{Command, Invocation, run};
 use crate::exit::Failure;
 use crate::printer::Downgraded;
+use crate::session::context::Context;
 
 /// The command.
 pub(super) const DOWNGRADE: Command = Command {

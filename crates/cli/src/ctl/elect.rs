@@ -4,10 +4,10 @@ use client::{Client, Election, Observer, Session};
 use proto::etcdserverpb::RangeRequest;
 
 use super::CONCURRENCY;
-use super::context::Context;
-use super::signal::Interruption;
 use crate::command::{Command, Flag, Invocation};
 use crate::exit::{ERROR, Failure};
+use crate::session::context::Context;
+use crate::session::signal::Interruption;
 
 const LISTEN: Flag = Flag::switch("listen", "observation mode").short('l');
 

@@ -6,13 +6,14 @@ use std::time::Instant;
 use client::{Client, Error};
 use proto::etcdserverpb::{AlarmType, RangeRequest};
 
-use super::context::Context;
+use super::MAINTENANCE;
 use super::race::Race;
-use super::{MAINTENANCE, complain, page};
 use crate::command::{Command, Flag, Invocation, run};
 use crate::exit::{ERROR, Failure};
 use crate::go;
 use crate::printer::Health;
+use crate::session::context::Context;
+use crate::session::{complain, page};
 
 pub(super) const CLUSTER: Flag =
     Flag::switch("cluster", "use all endpoints from the cluster member list");

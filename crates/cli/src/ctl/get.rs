@@ -1,15 +1,14 @@
 //! `get`.
 
-use bytes::Bytes;
-use client::prefix_end;
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
 use super::KEY_VALUE;
-use super::context::Context;
 use crate::command::{Command, Flag, Invocation, Kind, Values};
 use crate::exit::{BAD_FEATURE, Failure};
 use crate::printer::Format;
+use crate::session::context::Context;
+use crate::session::range::range;
 
 const CONSISTENCY: Flag =
     Flag::with("consistency", Kind::String, "l", "Linearizable(l) or Serializable(s)");
@@ -144,24 +143,6 @@ pub(super) fn is_serializable(consistency: &str) -> Result<bool, Failure> {
             Err(Failure::new(BAD_FEATURE, text))
         }
     }
-}
-
-/// Returns the key and the end of the range. An empty key stands for all keys if there is a range.
-pub(crate) fn range(
-    key: Bytes,
-    end: Option<Bytes>,
-    prefix: bool,
-    from_key: bool,
-) -> (Bytes, Bytes) {
-    const LEAST: Bytes = Bytes::from_static(b"\0");
-    if !prefix && !from_key {
-        return (key, end.unwrap_or_default());
-    }
-    if key.is_empty() {
-        return (LEAST, LEAST);
-    }
-    let end = if prefix { prefix_end(&key) } else { LEAST };
-    (key, end)
 }
 
 fn sort(values: &Values) -> Result<(SortTarget, SortOrder), Failure> {

@@ -1,11 +1,12 @@
 //! `lease` and its subcommands.
 
-use super::context::Context;
-use super::{KEY_VALUE, print};
+use super::KEY_VALUE;
 use crate::command::{Command, Flag, Invocation, run};
 use crate::exit::{BAD_CONNECTION, ERROR, Failure};
 use crate::go;
 use crate::printer::{Format, Revoked, TimeToLive};
+use crate::session::context::Context;
+use crate::session::print;
 
 const KEYS: Flag = Flag::switch("keys", "Get keys attached to this lease");
 const ONCE: Flag = Flag::switch(

@@ -1,7 +1,6 @@
 //! `lock`: holds a named lock until it is interrupted or a command has ended. A command does not outlive the lock.
 
-use std::ffi::OsStr;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -12,12 +11,13 @@ use proto::etcdserverpb::RangeRequest;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 
-use super::context::Context;
-use super::signal::Interruption;
-use super::{CONCURRENCY, log};
+use super::CONCURRENCY;
 use crate::command::{Command, Flag, Invocation, Kind};
 use crate::exit::{ERROR, Failure};
 use crate::go::quote;
+use crate::session::context::Context;
+use crate::session::log;
+use crate::session::signal::Interruption;
 
 const TTL: Flag = Flag::with("ttl", Kind::Int, "10", "timeout for session");
 

@@ -13,11 +13,12 @@ use proto::etcdserverpb::{
 };
 use proto::mvccpb::event::EventType;
 
-use super::context::Context;
-use super::global::credentials;
-use super::{UTILITY, get, print};
 use crate::command::{Command, Flag, Invocation, Kind, Values};
 use crate::exit::Failure;
+use crate::session::context::Context;
+use crate::session::global::credentials;
+use crate::session::range::range;
+use crate::session::{UTILITY, print};
 
 const DEST_CACERT: Flag = Flag::text(
     "dest-cacert",
@@ -169,7 +170,7 @@ impl Prefixes {
 
     /// The range of keys with the source prefix.
     fn range(&self) -> (Bytes, Bytes) {
-        get::range(self.source.clone().into(), None, true, false)
+        range(self.source.clone().into(), None, true, false)
     }
 }
 

@@ -8,12 +8,12 @@ use proto::etcdserverpb::{
 };
 
 use super::MAINTENANCE;
-use super::context::Context;
 use super::get::is_serializable;
 use crate::command::{Command, Flag, Invocation, Kind, run};
 use crate::exit::{ERROR, Failure};
 use crate::go;
 use crate::printer::{MemberAdded, MemberChanged};
+use crate::session::context::Context;
 
 const CONSISTENCY: Flag =
     Flag::with("consistency", Kind::String, "l", "Linearizable(l) or Serializable(s)");

@@ -3,12 +3,12 @@
 use client::Client;
 
 use super::MAINTENANCE;
-use super::context::Context;
 use super::race::Race;
 use crate::command::{Command, Invocation};
 use crate::exit::{ERROR, Failure};
 use crate::go;
 use crate::printer::LeaderMoved;
+use crate::session::context::Context;
 
 /// The command.
 pub(super) const MOVE_LEADER: Command = Command {

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use proto::etcdserverpb::PutRequest;
 
 use super::KEY_VALUE;
-use super::context::Context;
 use crate::command::{Command, Flag, Invocation, Kind};
 use crate::exit::Failure;
 use crate::go;
+use crate::session::context::Context;
 
 const IGNORE_LEASE: Flag = Flag::switch("ignore-lease", "updates the key using its current lease");
 const IGNORE_VALUE: Flag = Flag::switch("ignore-value", "updates the key using its current value");

@@ -10,10 +10,10 @@ use proto::etcdserverpb::{
 };
 
 use super::AUTHENTICATION;
-use super::context::Context;
 use crate::command::{Command, Flag, Invocation, run};
 use crate::exit::Failure;
 use crate::printer::Auth;
+use crate::session::context::Context;
 
 const GRANT_PREFIX: Flag = Flag::switch("prefix", "grant a prefix permission");
 const GRANT_FROM_KEY: Flag = Flag::switch(

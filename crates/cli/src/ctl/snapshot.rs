@@ -8,13 +8,14 @@ use std::time::Instant;
 
 use client::{Checksum, Client, Snapshot, Verdict};
 
-use super::context::Context;
-use super::{MAINTENANCE, former, log, print};
+use super::{MAINTENANCE, former};
 use crate::command::{Command, Invocation};
 use crate::exit::{Failure, INTERRUPTED};
 use crate::go;
 use crate::printer::si_bytes;
 use crate::progress::progress;
+use crate::session::context::Context;
+use crate::session::{log, print};
 
 const EXAMPLE: &str = r"  # Save snapshot to a given file
   etcdctl snapshot save /backup/etcd-snapshot.db

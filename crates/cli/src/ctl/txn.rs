@@ -9,11 +9,12 @@ use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
-use super::context::Context;
-use super::{KEY_VALUE, del, get, print, put, words};
+use super::{KEY_VALUE, del, get, put, words};
 use crate::command::{Command, Flag, Invocation, Request, understand};
 use crate::exit::{Failure, INVALID_INPUT};
 use crate::go;
+use crate::session::context::Context;
+use crate::session::print;
 
 const INTERACTIVE: Flag =
     Flag::switch("interactive", "Input transaction in interactive mode").short('i');

@@ -6,11 +6,12 @@ use proto::etcdserverpb::{
     AuthUserGetRequest, AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
 };
 
-use super::context::Context;
-use super::{AUTHENTICATION, print, prompt};
+use super::AUTHENTICATION;
 use crate::command::{Command, Flag, Invocation, run};
 use crate::exit::Failure;
 use crate::printer::Auth;
+use crate::session::context::Context;
+use crate::session::{print, prompt};
 
 const INTERACTIVE: Flag =
     Flag::on("interactive", "Read password from stdin instead of interactive terminal");

@@ -9,11 +9,13 @@ use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tokio::io::AsyncBufReadExt as _;
 use tokio::sync::mpsc;
 
-use super::context::Context;
-use super::{KEY_VALUE, complain, get, print, words};
+use super::{KEY_VALUE, words};
 use crate::command::{Command, Flag, Invocation, Values, parse};
 use crate::exit::{ERROR, Failure, INTERRUPTED, INVALID_INPUT};
 use crate::go::quote;
+use crate::session::context::Context;
+use crate::session::range::range;
+use crate::session::{complain, print};
 
 const INTERACTIVE: Flag = Flag::switch("interactive", "Interactive mode").short('i');
 const PREFIX: Flag = Flag::switch("prefix", "Watch on a prefix if prefix is set");
@@ -100,7 +102,7 @@ impl Wish {
         if prefix && end.is_some() {
             return Err(EXCLUSIVE.to_owned());
         }
-        let (key, range_end) = get::range(bytes(key), end.map(|end| bytes(end)), prefix, false);
+        let (key, range_end) = range(bytes(key), end.map(|end| bytes(end)), prefix, false);
         let request = WatchCreateRequest {
             key,
             range_end,

@@ -17,9 +17,9 @@ use super::Problem;
 use super::metrics::{self, Metrics};
 use super::name::escaped;
 use crate::command::Invocation;
-use crate::ctl::global::Context;
-use crate::ctl::{log, page};
 use crate::exit::Failure;
+use crate::session::global::Context;
+use crate::session::{log, page};
 
 /// How long one member may hold up a report, unless `--command-timeout` is given.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -18,7 +18,7 @@ use super::calls::undo;
 use super::cluster::Cluster;
 use super::name::{Name, Revision};
 use super::value::{Difference, Secrets};
-use crate::ctl::get::range;
+use crate::session::range::range;
 
 pub(crate) const REVISIONS_MAX: usize = 200;
 /// Keys that are named for one revision.

@@ -11,7 +11,7 @@ use super::Problem;
 use super::cluster::Cluster;
 use super::name::{Name, Revision};
 use super::value::{Secrets, Value};
-use crate::ctl::get::range;
+use crate::session::range::range;
 
 const ENTRIES_MAX: usize = 200;
 const READ_KEYS: i64 = 1000;

@@ -12,9 +12,9 @@ use proxy::{Discovery, gateway};
 use server::config::Url;
 
 use crate::command::{Command, Flag, Invocation, Values, run};
-use crate::ctl::run_line;
 use crate::exit::{ERROR, Failure};
 use crate::program::is_quorate;
+use crate::session::run_line;
 
 const COMMANDS: &[Command] =
     &[
@@ -58,7 +58,8 @@ fn values(invocation: &Invocation) -> Result<&Values, String> {
             "ignoring the argument \"{}\"; lists are separated by commas\n",
             argument.display()
         );
-        crate::ctl::complain(&warning).map_err(|failure| failure.message.unwrap_or_default())?;
+        crate::session::complain(&warning)
+            .map_err(|failure| failure.message.unwrap_or_default())?;
     }
     Ok(&invocation.values)
 }

@@ -5,8 +5,8 @@ use std::io::Write as _;
 use serde_json::{Map, Value};
 use tracing::Level;
 
-use crate::ctl::log::{Lines, set_up, write_for_people};
 use crate::program;
+use crate::session::log::{Lines, set_up, write_for_people};
 
 pub(crate) fn start() {
     set_up(Lines { max: Level::INFO, write });

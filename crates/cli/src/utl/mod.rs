@@ -20,9 +20,9 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use crate::command::{Command, Flag, Kind};
-use crate::ctl::completion::COMPLETION;
-use crate::ctl::run_line;
-use crate::ctl::utility::HELP;
+use crate::session::completion::COMPLETION;
+use crate::session::help::HELP;
+use crate::session::run_line;
 
 /// The release that this tool is compatible with.
 const VERSION: &str = "etcdutl version: 3.7.5\nAPI version: 3.7\n";
@@ -64,7 +64,7 @@ pub(crate) static ROOT: Command = Command {
             ..Command::NONE
         },
         Command::leaf("version", "Prints the version of etcdutl", |_| {
-            Box::pin(async { crate::ctl::print(VERSION) })
+            Box::pin(async { crate::session::print(VERSION) })
         }),
     ],
     ..Command::NONE

@@ -50,5 +50,5 @@ pub(super) fn print(format: Format, columns: Vec<Column>) -> Result<(), Failure>
             format!("{}\n", Value::Object(fields.collect::<Map<_, _>>()))
         }
     };
-    crate::ctl::print(&text)
+    crate::session::print(&text)
 }

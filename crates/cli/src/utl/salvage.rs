@@ -84,7 +84,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     lines.push(format!(
         "\nSnapshot saved at {output}. `quorate utl snapshot restore` makes a new cluster of it.\n"
     ));
-    crate::ctl::print(&lines.join("\n"))?;
+    crate::session::print(&lines.join("\n"))?;
     if missing.is_empty() { Ok(()) } else { Err(Failure::silent(INCOMPLETE)) }
 }
 

@@ -9,7 +9,7 @@ struct Crate {
     layers: &'static [&'static [&'static str]],
 }
 
-const LAYERS: [Crate; 6] = [
+const LAYERS: [Crate; 7] = [
     Crate {
         name: "machine",
         layers: &[
@@ -123,6 +123,21 @@ const LAYERS: [Crate; 6] = [
             &["peer"],
             &["cluster"],
             &["inspection", "node_options", "node_start", "repair", "server"],
+        ],
+    },
+    Crate {
+        name: "cli",
+        layers: &[
+            &["exit", "go", "program"],
+            &["command", "printer"],
+            &["progress", "text"],
+            &["offer"],
+            &["session"],
+            &["times"],
+            &["backup_flags"],
+            &["inspect", "utl"],
+            &["bench", "console", "proxy"],
+            &["ctl"],
         ],
     },
 ];

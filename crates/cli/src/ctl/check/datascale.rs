@@ -9,10 +9,10 @@ use tokio::task::JoinSet;
 
 use super::{AUTO_COMPACT, AUTO_DEFRAG, Load, clean_up, connect, defragment, show_errors};
 use crate::command::{Command, Flag, Invocation, Kind, run};
-use crate::ctl::context::Context;
-use crate::ctl::signal::Interruption;
-use crate::ctl::{page, print};
 use crate::exit::{ERROR, Failure};
+use crate::session::context::Context;
+use crate::session::signal::Interruption;
+use crate::session::{page, print};
 
 const LOAD: Flag = Flag::with(
     "load",

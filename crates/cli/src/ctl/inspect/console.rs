@@ -8,11 +8,11 @@ use tokio::task::LocalSet;
 use super::{HIDE, SHOW_SECRETS, command, secrets};
 use crate::command::{Command, Flag, Invocation, run};
 use crate::console::Console;
-use crate::ctl::signal::Interruption;
-use crate::ctl::{complain, print};
 use crate::exit::{ERROR, Failure};
 use crate::inspect::cluster::Cluster;
 use crate::inspect::name::escaped;
+use crate::session::signal::Interruption;
+use crate::session::{complain, print};
 
 const ALLOW_WRITES: Flag =
     Flag::switch("allow-writes", "Let the page change and delete single keys");

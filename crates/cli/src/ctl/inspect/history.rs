@@ -4,7 +4,6 @@ use serde::Serialize;
 
 use super::{HIDE, SHOW_SECRETS, command, paragraphs, secrets, show};
 use crate::command::{Command, Flag, Invocation, Kind, run};
-use crate::ctl::get::range;
 use crate::exit::Failure;
 use crate::inspect::Problem;
 use crate::inspect::calls::{self, Call};
@@ -12,6 +11,7 @@ use crate::inspect::cluster::Cluster;
 use crate::inspect::history::{Change, Page, Query, REVISIONS_MAX};
 use crate::inspect::name::{Name, Revision};
 use crate::progress::while_waiting;
+use crate::session::range::range;
 use crate::text::{columns, counted, grouped, time};
 use crate::times;
 

@@ -8,11 +8,11 @@ mod top;
 
 use serde::Serialize;
 
-use super::print;
 use crate::command::{Command, Flag, Invocation, Kind, Running, Values};
 use crate::exit::{ERROR, Failure};
 use crate::inspect::cluster::Cluster;
 use crate::inspect::value::Secrets;
+use crate::session::print;
 use crate::text::is_json;
 pub(super) use {console::CONSOLE, doctor::DOCTOR, du::DU, history::HISTORY, top::TOP};
 

@@ -14,14 +14,15 @@ use backup::Target;
 use proto::etcdserverpb::RangeRequest;
 
 use super::KEY_VALUE;
-use super::context::Context;
-use super::get::{BOTH, TOO_MANY, range};
+use super::get::{BOTH, TOO_MANY};
 use crate::backup_flags::{self, CHAIN, HISTORY, KEY_FILE, TO_REVISION, TO_TIME};
 use crate::command::{Command, Flag, Invocation, run};
 use crate::exit::{ERROR, Failure};
 use crate::go::quote;
 use crate::inspect::name::Name;
 use crate::offer;
+use crate::session::context::Context;
+use crate::session::range::range;
 use crate::text::{is_json, shell_word};
 use report::Report;
 use source::Source;

@@ -5,9 +5,9 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 
 use super::kubernetes::Objects;
-use crate::ctl::print;
 use crate::exit::{ERROR, Failure};
 use crate::go::quote;
+use crate::session::print;
 use crate::text::{counted, grouped};
 
 const NAMED_KEYS_MAX: usize = 10;

@@ -64,7 +64,7 @@ pub(super) fn understand(root: &'static Command, words: &[OsString]) -> Result<R
 
 /// Says what is wrong, with the help. Unlike etcdctl 2.0, which exits with 0, but like later releases, this is a failure.
 fn misuse(error: &str, path: &[&'static Command]) -> Failure {
-    match crate::ctl::print(&format!("Incorrect Usage.\n\n{}\n", help::page(path))) {
+    match crate::session::print(&format!("Incorrect Usage.\n\n{}\n", help::page(path))) {
         Ok(()) => Failure::new(FAILED, error),
         Err(failure) => failure,
     }

@@ -7,8 +7,8 @@ use super::cluster::Query;
 use super::member::{ask, connect, failure};
 use super::{Action, Call, Command, HELP, text};
 use crate::command::{Flag, Kind};
-use crate::ctl::{print, prompt};
 use crate::exit::Failure;
+use crate::session::{print, prompt};
 
 const GIVEN_ROLES: Flag =
     Flag::with("roles", Kind::Strings, "", "List of roles to grant or revoke");

@@ -16,9 +16,9 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use super::choice::{HEAD_START, PROBE_INTERVAL};
 use super::{REFUSED, UNREACHABLE, error, text};
 use crate::command::{Flag, Kind, Values};
-use crate::ctl::{complain, prompt, srv};
 use crate::exit::Failure;
 use crate::program::is_quorate;
+use crate::session::{complain, prompt, srv};
 
 pub(super) const DEBUG: Flag =
     Flag::switch("debug", "output cURL commands which can be used to reproduce the request");

@@ -11,8 +11,8 @@ use super::cluster::{Cluster, Query};
 use super::node::Answer;
 use super::{Call, Command, FAILED};
 use crate::command::Flag;
-use crate::ctl::print;
 use crate::exit::Failure;
+use crate::session::print;
 
 /// Time in which the log has to grow.
 const PAUSE: Duration = Duration::from_secs(1);

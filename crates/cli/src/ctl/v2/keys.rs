@@ -8,9 +8,9 @@ use super::cluster::{Cluster, Query};
 use super::node::{Answer, Node, OUTPUT};
 use super::{Call, Command, REFUSED, error, number, text};
 use crate::command::{Flag, Values};
-use crate::ctl::print;
 use crate::exit::Failure;
 use crate::go::push;
+use crate::session::print;
 
 const TTL: Flag = number("ttl", "key time-to-live");
 const IN_ORDER: Flag = Flag::switch("in-order", "create in-order key under directory <key>");

@@ -6,9 +6,9 @@ use serde_json::json;
 
 use super::cluster::{Cluster, Query};
 use super::{Action, Call, Command, FAILED, HELP};
-use crate::ctl::{complain, print};
 use crate::exit::Failure;
 use crate::go::{push, quote};
+use crate::session::{complain, print};
 
 const PATH: &str = "/v2/members";
 

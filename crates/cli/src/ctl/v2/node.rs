@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{FAILED, REFUSED, error};
 use crate::command::{Flag, Kind};
-use crate::ctl::{complain, print};
 use crate::exit::Failure;
+use crate::session::{complain, print};
 
 pub(super) const OUTPUT: Flag = Flag::with(
     "output",

@@ -9,8 +9,8 @@ use super::cluster::{Cluster, Query};
 use super::node::{Answer, OUTPUT};
 use super::{Call, Command, FAILED, REFUSED, error, number};
 use crate::command::{Flag, Values};
-use crate::ctl::signal::Interruption;
 use crate::exit::Failure;
+use crate::session::signal::Interruption;
 
 const FOREVER: Flag = Flag::switch("forever", "forever watch a key until CTRL+C").short('f');
 const AFTER_INDEX: Flag = number("after-index", "watch after the given index");

@@ -5,8 +5,8 @@ use serde_json::json;
 use super::{is_json, open_all};
 use crate::backup_flags::history;
 use crate::command::{Command, Invocation, run};
-use crate::ctl::print;
 use crate::exit::{ERROR, Failure};
+use crate::session::print;
 
 pub(super) const CHOOSE: Command = Command::leaf(
     "choose <url> --history <name>",

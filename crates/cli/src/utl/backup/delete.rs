@@ -8,10 +8,10 @@ use serde_json::json;
 use super::{is_json, open_all};
 use crate::backup_flags::scope;
 use crate::command::{Command, Flag, Invocation, run};
-use crate::ctl::print;
 use crate::exit::{ERROR, Failure};
 use crate::go::parse_unsigned_hex;
 use crate::progress::steps;
+use crate::session::print;
 
 const CLUSTER: Flag = Flag::text("cluster", "Delete all chains of the cluster with this ID");
 const FORCE: Flag = Flag::switch("force", "Delete even a chain that a member may still write");

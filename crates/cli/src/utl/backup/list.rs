@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 
 use super::{is_json, open, point, texts, window_json, window_problems};
 use crate::command::{Command, Invocation, run};
-use crate::ctl::print;
 use crate::exit::Failure;
 use crate::printer::si_bytes;
+use crate::session::print;
 use crate::text::counted;
 
 pub(super) const LIST: Command = Command::leaf(

@@ -11,9 +11,9 @@ use serde_json::json;
 use super::is_json;
 use crate::backup_flags::{open, scope};
 use crate::command::{Command, Flag, Invocation, Kind, run};
-use crate::ctl::complain;
 use crate::exit::Failure;
 use crate::go::quote;
+use crate::session::complain;
 use crate::text::{counted, grouped};
 use crate::times::time;
 

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use super::{is_json, open_all};
 use crate::backup_flags::history;
 use crate::command::{Command, Flag, Invocation, run};
-use crate::ctl::print;
 use crate::exit::Failure;
 use crate::printer::si_bytes;
 use crate::progress::steps;
+use crate::session::print;
 use crate::text::counted;
 use crate::times;
 

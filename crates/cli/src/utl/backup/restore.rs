@@ -9,12 +9,12 @@ use serde_json::json;
 use super::{is_json, open};
 use crate::backup_flags::{TO_REVISION, TO_TIME, target};
 use crate::command::{Command, Flag, Invocation, run};
-use crate::ctl::{complain, print};
 use crate::exit::{ERROR, Failure};
 use crate::go::system_text;
 use crate::printer::si_bytes;
 use crate::program::localized;
 use crate::progress::steps;
+use crate::session::{complain, print};
 use crate::text::shell_word;
 
 const OUTPUT: Flag =

@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 
 use super::{is_json, open, point, texts, window_json, window_problems};
 use crate::command::{Command, Flag, Invocation, run};
-use crate::ctl::print;
 use crate::exit::{ERROR, Failure};
 use crate::progress::steps;
+use crate::session::print;
 use crate::text::counted;
 use crate::times::{period, time};
 

@@ -85,7 +85,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         while_waiting("checking", work).await.map_err(|error| Failure::new(ERROR, error))?;
     let text =
         if matches!(format, Format::Json) { format!("{}\n", report.json()) } else { report.text() };
-    crate::ctl::print(&text)?;
+    crate::session::print(&text)?;
     if matches!(report.verdict, Verdict::Refused(_)) { Err(Failure::silent(ERROR)) } else { Ok(()) }
 }
 

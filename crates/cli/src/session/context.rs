@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::{Client, Code, Error};
 
-pub(super) use super::global::Context;
+pub(crate) use super::global::Context;
 use crate::exit::{BAD_ARGUMENTS, BAD_CONNECTION, BAD_FEATURE, ERROR, Failure};
 use crate::printer::Answer;
 use crate::program::is_quorate;
@@ -20,12 +20,12 @@ impl Context {
     }
 
     /// A client whose calls end with the command's timeout.
-    pub(super) async fn hurried_client(&self) -> Result<Client, Failure> {
+    pub(crate) async fn hurried_client(&self) -> Result<Client, Failure> {
         Ok(self.client().await?.with_timeout(self.command_timeout))
     }
 
     /// Connects to a cluster and logs in.
-    pub(super) async fn connect(&self, config: client::Config) -> Result<Client, Failure> {
+    pub(crate) async fn connect(&self, config: client::Config) -> Result<Client, Failure> {
         let client = Client::open(config).map_err(bad_config)?;
         if let Some(failure) = first_failure(&client).await {
             let endpoints = client.endpoints().join(", ");
@@ -48,7 +48,7 @@ impl Context {
     }
 
     /// Makes `call` to one member, within the command's timeout. The inner error concerns only that member.
-    pub(super) async fn ask<T>(
+    pub(crate) async fn ask<T>(
         &self,
         endpoint: &str,
         call: impl AsyncFnOnce(&Client) -> Result<T, Error>,
@@ -69,7 +69,7 @@ impl Context {
     }
 
     /// The endpoints given, or those of all members.
-    pub(super) async fn endpoints(&self, of_cluster: bool) -> Result<Vec<String>, Failure> {
+    pub(crate) async fn endpoints(&self, of_cluster: bool) -> Result<Vec<String>, Failure> {
         if !of_cluster {
             return Ok(self.config.endpoints.clone());
         }
@@ -88,7 +88,7 @@ impl Context {
     }
 
     /// Shows an answer.
-    pub(super) fn show(&self, answer: &(impl Answer + ?Sized)) -> Result<(), Failure> {
+    pub(crate) fn show(&self, answer: &(impl Answer + ?Sized)) -> Result<(), Failure> {
         let mut out = std::io::BufWriter::new(std::io::stdout().lock());
         let shown = self.printer.show(&mut out, &mut std::io::stderr().lock(), answer);
         shown.and_then(|()| out.flush()).map_err(|error| match error.kind() {

@@ -7,14 +7,14 @@ use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use crate::exit::Failure;
 
 /// Reads the first word of a line of standard input.
-pub(super) fn word() -> Result<String, Failure> {
+pub(crate) fn word() -> Result<String, Failure> {
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line)?;
     Ok(line.split_whitespace().next().unwrap_or_default().to_owned())
 }
 
 /// Reads a password from the terminal without echo, or a line if standard input is not a terminal.
-pub(super) fn password(question: &str) -> Result<String, Failure> {
+pub(crate) fn password(question: &str) -> Result<String, Failure> {
     let mut err = io::stderr().lock();
     err.write_all(question.as_bytes())?;
     err.flush()?;

@@ -21,7 +21,7 @@ const WRITE_OUT: Flag = Flag::with(
 const HEX: Flag = Flag::switch("hex", "print byte strings as hex encoded strings");
 const DIAL_TIMEOUT: Flag =
     Flag::with("dial-timeout", Kind::Duration, "2s", "dial timeout for client connections");
-pub(super) const COMMAND_TIMEOUT: Flag = Flag::with(
+pub(crate) const COMMAND_TIMEOUT: Flag = Flag::with(
     "command-timeout",
     Kind::Duration,
     "5s",
@@ -247,7 +247,7 @@ fn tls(values: &Values) -> Result<Option<client::Tls>, Failure> {
 }
 
 /// Returns the user of an option and its password: from the same option, from another one, or as the answer to `question`.
-pub(super) fn credentials(
+pub(crate) fn credentials(
     values: &Values,
     (user, password): (&Flag, &Flag),
     question: &str,

@@ -8,7 +8,7 @@ use crate::go::quote;
 
 /// Returns the endpoints of the cluster `name`, which may be empty, in `domain`. Those without TLS count only if
 /// `accepts_insecure`.
-pub(super) fn endpoints(
+pub(crate) fn endpoints(
     domain: &str,
     name: &str,
     accepts_insecure: bool,
@@ -25,7 +25,7 @@ pub(super) fn endpoints(
 
 /// Returns the name that the servers' certificates must have instead of their hosts: the name server
 /// chooses those.
-pub(super) fn server_name(domain: &str, accepts_insecure: bool) -> Option<String> {
+pub(crate) fn server_name(domain: &str, accepts_insecure: bool) -> Option<String> {
     (!domain.is_empty() && !accepts_insecure).then(|| domain.trim_end_matches('.').to_owned())
 }
 

@@ -12,7 +12,7 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use crate::program;
 
 /// Prints the client library's events: warnings, or all with `is_debug`.
-pub(super) fn start(is_debug: bool) {
+pub(crate) fn start(is_debug: bool) {
     let max = if is_debug { Level::TRACE } else { Level::WARN };
     set_up(Lines { max, write });
 }
@@ -30,19 +30,19 @@ pub(crate) fn set_up(lines: Lines) {
 
 /// For information.
 #[track_caller]
-pub(super) fn info(message: &str, fields: &[(&str, String)]) {
+pub(crate) fn info(message: &str, fields: &[(&str, String)]) {
     own("info", message, fields);
 }
 
 /// Needs attention.
 #[track_caller]
-pub(super) fn warn(message: &str, fields: &[(&str, String)]) {
+pub(crate) fn warn(message: &str, fields: &[(&str, String)]) {
     own("warn", message, fields);
 }
 
 /// The command fails.
 #[track_caller]
-pub(super) fn fatal(message: &str, fields: &[(&str, String)]) {
+pub(crate) fn fatal(message: &str, fields: &[(&str, String)]) {
     own("fatal", message, fields);
 }
 
