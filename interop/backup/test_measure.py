@@ -1,4 +1,4 @@
-"""The figures of the backup in docs/performance.md. Run one at a time, on an idle machine."""
+"""The figures of the backup in docs/internals/measurements.md. Run one at a time, on an idle machine."""
 
 import json
 import os

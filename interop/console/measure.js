@@ -1,4 +1,4 @@
-// The figures of inspection in docs/performance.md. Run it on an idle machine.
+// The figures of inspection in docs/internals/measurements.md. Run it on an idle machine.
 
 import { Cluster, OURS, base64, start } from "./lab.js";
 

@@ -1,4 +1,4 @@
-//! A session that locks or campaigns again. The subject then writes the session's key once more (`docs/compatibility.md` says why),
+//! A session that locks or campaigns again. The subject then writes the session's key once more (`docs/internals/differences.md` says why),
 //! and the reference is made to do the same, so that all later revisions stay equal.
 
 use anyhow::{Context as _, Result};

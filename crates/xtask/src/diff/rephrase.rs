@@ -1,6 +1,6 @@
 //! Requests that etcd 3.7.1 answers wrongly, and others that ask for the same and that it answers rightly.
 //!
-//! The reference is sent the other one, so that the right answer is known, and compared as strictly as any. `docs/compatibility.md` has
+//! The reference is sent the other one, so that the right answer is known, and compared as strictly as any. `docs/internals/differences.md` has
 //! each of them:
 //!
 //! | request | what etcd does | what it is sent |

@@ -58,11 +58,11 @@ const BANS: [Ban; 8] = [
     },
     Ban {
         about: |path| {
-            path.starts_with("crates/server/src/") && !path.starts_with("crates/server/src/grpc")
+            path.starts_with("crates/server/src/") && !path.starts_with("crates/port/src/grpc")
         },
         production_only: true,
         words: &["tonic::", "h2::"],
-        why: "gRPC's transport is behind server/src/grpc",
+        why: "gRPC's transport is behind port/src/grpc",
     },
     Ban {
         about: |path| is_ours(path) && !path.starts_with("crates/machine/src/schema"),

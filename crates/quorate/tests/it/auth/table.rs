@@ -293,7 +293,7 @@ async fn every_method_is_served_to_those_who_may_call_it() {
     let callers = Callers { place, descriptors, all, authority, secure, certificate };
 
     // Its gateway takes no user from a client's certificate, and it ends a refused `Observe` without an error
-    // (`docs/compatibility.md`).
+    // (`docs/internals/differences.md`).
     let is_etcd = binary().ends_with("etcd");
     let mut differences = Vec::new();
     for &method in
