@@ -92,7 +92,7 @@ impl Client {
         path: &'static str,
         send: impl Fn(Link) -> F,
     ) -> Result<R, Error> {
-        let need = if retry == Retry::Local { Need::Answer } else { Need::Quorum };
+        let mut need = if retry == Retry::Local { Need::Answer } else { Need::Quorum };
         let mut attempt = 0;
         loop {
             let link =
@@ -122,6 +122,13 @@ impl Client {
                 Err(error) => error,
             };
             self.warn(path, attempt, &error);
+            if error.is_refused_by_arbiter() {
+                if self.endpoints().len() == 1 {
+                    return Err(error);
+                }
+                // It passes only the other probe.
+                need = Need::Quorum;
+            }
             // The learners of etcd call themselves unavailable, too.
             let is_unavailable =
                 error.code() == Some(Code::Unavailable) && !error.is_refused_by_learner();
@@ -192,7 +199,7 @@ impl Client {
                 Error::Refused { code, text }
             }
             (Error::Refused { code, .. }, _) if is_shed(status) => {
-                let text = "the member's disk is stalled, it does not reach the leader, or it repairs itself; use another member";
+                let text = "the member's disk is stalled, it does not reach the leader, it repairs itself, or it is an arbiter; use another member";
                 self.shared.links.note(link, Some(text.to_owned()));
                 Error::Refused { code, text: text.to_owned() }
             }

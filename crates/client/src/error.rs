@@ -218,6 +218,10 @@ impl Error {
         self.has_text(NOT_FOR_LEARNER)
     }
 
+    pub(crate) fn is_refused_by_arbiter(&self) -> bool {
+        self.has_text("this member is an arbiter, which serves no keys; use another member")
+    }
+
     /// Returns whether every member would refuse this caller alike.
     pub(crate) fn is_about_caller(&self) -> bool {
         matches!(self.code(), Some(Code::PermissionDenied | Code::Unauthenticated))

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use storage::backend::{self, Backend, CopyWriter, Op, TableId, WriteBatch};
 use storage::bolt::Bolt;
 use storage::{Disk, LogPosition};
@@ -15,7 +16,7 @@ use crate::mvcc::key_index::KeyIndex;
 use crate::recover::recover;
 use crate::recovery_pipeline::change;
 use crate::schema::{self, ConfState};
-use crate::{Machine, Options};
+use crate::{Label, Machine, Options, Revision};
 
 /// Size of the records in one commit.
 pub(crate) const BATCH_BYTES: usize = 8 << 20;
@@ -131,6 +132,41 @@ pub fn set_members(
     membership: &Membership,
     applied: LogPosition,
 ) -> Result<(), storage::Fault> {
+    backend.commit(&WriteBatch::new(member_ops(backend, membership, applied)?))
+}
+
+/// Like [`set_members`]. The same commit sets the label, drops the alarms of the old members, and raises the revision as
+/// etcd's tools do: by an empty record.
+pub fn begin_history(
+    backend: &Backend,
+    label: &Label,
+    membership: &Membership,
+    applied: LogPosition,
+    revision: i64,
+) -> Result<(), storage::Fault> {
+    let mut ops = member_ops(backend, membership, applied)?;
+    for pair in backend.reader()?.range(schema::ALARM, ..) {
+        ops.push((schema::ALARM, Op::Delete(pair?.0)));
+    }
+    ops.push((
+        schema::KEY,
+        Op::Put(schema::record_key(Revision::new(revision, 0), false), Bytes::new()),
+    ));
+    ops.push((schema::LABEL, Op::Put(schema::LABEL_KEY.into(), label.encode())));
+    backend.commit(&WriteBatch::new(ops))
+}
+
+/// Returns the revision of the newest record, or 0.
+pub fn last_revision(backend: &Backend) -> Result<i64, Fault> {
+    let last = backend.reader()?.last(schema::KEY)?;
+    last.map_or(Ok(0), |(key, _)| Ok(decode_key(&key)?.0.main))
+}
+
+fn member_ops(
+    backend: &Backend,
+    membership: &Membership,
+    applied: LogPosition,
+) -> Result<Vec<(TableId, Op)>, storage::Fault> {
     let mut ops = Vec::new();
     for table in [schema::MEMBERS, schema::MEMBERS_REMOVED] {
         for pair in backend.reader()?.range(table, ..) {
@@ -149,7 +185,7 @@ pub fn set_members(
         (schema::CONF_STATE, schema::conf_state_value(&ConfState::of(membership))),
     ];
     ops.extend(meta.map(|(key, value)| (schema::META, Op::Put(key.into(), value))));
-    backend.commit(&WriteBatch::new(ops))
+    Ok(ops)
 }
 
 /// Records for one commit.

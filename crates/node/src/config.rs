@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::{AutoCompaction, HealthConfig, Limits};
+use crate::{AutoCompaction, HealthConfig, Limits, Site};
 
 /// All settings of a node.
 #[derive(Debug, Clone)]
@@ -12,6 +12,8 @@ pub struct Config {
     pub name: String,
     /// The URLs at which clients reach this member; published through the log.
     pub client_urls: Vec<String>,
+    /// Its zone and role.
+    pub site: Site,
     /// The data directory, which holds `member/`.
     pub data_dir: PathBuf,
     /// The directory of the WAL, if not `member/wal`.

@@ -213,6 +213,8 @@ pub enum Stop {
     Requested,
     /// The member was removed from the cluster.
     Removed,
+    /// The promotion of this replica was ordered. Its next start carries that out.
+    Promotion,
     /// The member's own disk or data failed: nothing more is acknowledged.
     Fault(machine::Fault),
     /// The member's log has lost entries. The last backend jobs record that, and it does not start again.

@@ -44,6 +44,12 @@ pub enum Planted {
     RefillResetsVote,
     /// A first start forms the cluster although another initial member is silent.
     SilentPeerIgnored,
+    /// A replica answers linearizable reads without a read index.
+    ReplicaReadsLocally,
+    /// An arbiter never campaigns.
+    PassiveArbiter,
+    /// A promoted standby continues with the next revision.
+    NoRevisionBump,
 }
 
 thread_local! {

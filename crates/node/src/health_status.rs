@@ -118,6 +118,8 @@ pub struct HealthStatus {
     pub health: Health,
     /// Why the member sends its clients away, if it does.
     pub shedding: Option<Shedding>,
+    /// The time for which neither this member nor one that it hears has had a leader.
+    pub leaderless: Duration,
     /// The longest time for which an unfinished job of the disk has made no progress.
     pub oldest_job: Duration,
     /// The median of the last syncs of the WAL.

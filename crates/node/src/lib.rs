@@ -2,7 +2,7 @@
 //!
 //! [`Node::start`] recovers a data directory or creates it. From then on [`Node::handle`] takes events, and
 //! [`Node::advance`] returns what is to be done. Nothing here awaits, reads a clock, draws a random number or does I/O,
-//! except for [`Node::start`] and [`repair`], which read and write through `storage::Disk`.
+//! except for [`Node::start`], [`repair`], [`standby`] and [`promote`], which read and write through `storage::Disk`.
 
 pub mod config;
 pub mod effects;
@@ -10,6 +10,7 @@ pub mod event;
 #[cfg(feature = "planted-faults")]
 pub mod fault_injection;
 pub mod repair;
+pub mod standby;
 
 mod apply_queue;
 mod backend_scheduler;
@@ -22,9 +23,11 @@ mod internal;
 mod leadership;
 mod node;
 mod observer;
+mod promotion;
 mod request_id;
 mod requests;
 mod scrub;
+mod site;
 mod snapshot;
 mod start;
 mod status;
@@ -46,8 +49,10 @@ pub use health_status::{HandOver, HandOverReason, Health, HealthConfig, HealthSt
 pub use internal::auto_compaction::AutoCompaction;
 pub use node::Node;
 pub use observer::ApplyObserver;
+pub use promotion::promote;
 pub use request_id::RequestIds;
 pub use requests::proposals::Limits;
+pub use site::{MemberRole, Site, ZONE_BYTES_MAX};
 pub use snapshot::incoming::{IncomingSnapshot, SnapshotFormat};
 pub use snapshot::prepare::prepare_snapshot;
 pub use snapshot::v2_store::membership_document;

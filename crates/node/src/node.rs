@@ -44,9 +44,9 @@ use crate::snapshot::trigger::SnapshotRecord;
 use crate::status::{Alarms, StatusUpdate};
 use crate::wal_jobs::WalJobs;
 use crate::{
-    Answer, ApplyObserver, Completion, Config, DiskThread, Effects, Event, Failure, Identity,
-    LeaseRequest, LogRead, Now, PreparedState, Proposal, RequestIds, SharedStatus, SnapshotConfig,
-    StartError, Started, Stop, Token, WalJob, start,
+    Answer, ApplyObserver, Completion, Config, DiskThread, Effects, Event, Failure, LeaseRequest,
+    LogRead, Now, PreparedState, Proposal, RequestIds, SharedStatus, SnapshotConfig, StartError,
+    Started, Stop, Token, WalJob, start,
 };
 
 /// The time for which a removed member continues, so that others learn that its removal is committed.
@@ -116,20 +116,20 @@ impl Node {
 
     pub(crate) fn new(
         config: Config,
-        identity: Identity,
+        status: SharedStatus,
         consensus: Consensus,
         machine: Machine,
         snapshots: Snapshots,
         now: Now,
     ) -> Self {
-        let Identity { member, cluster } = identity;
+        let member = status.member();
         let ids = RequestIds::new(member, config.unix_ms);
         let revision = machine.reader().revision();
         Self {
             clock: Clock::new(now),
             consensus,
             leadership: Leadership::new(member, config.raft.election_timeout()),
-            health: HealthMonitor::new(member, config.health, config.raft),
+            health: HealthMonitor::new(member, &config),
             history: HistoryCheck::default(),
             requests: Requests::new(&config),
             internal: InternalRequests::new(ids, config.auto_compaction, now, revision),
@@ -138,7 +138,7 @@ impl Node {
             backend: BackendScheduler::new(config.backend.clone(), config.raft.tick, now),
             snapshots,
             wal: WalJobs::default(),
-            status: Arc::new(SharedStatus::new(member, cluster)),
+            status: Arc::new(status),
             lifecycle: Lifecycle::Running,
             config: MemberConfig::new(member, config),
         }
@@ -199,6 +199,7 @@ impl Node {
             return effects;
         }
         match event {
+            Event::PeerReport { .. } | Event::RemovedFromCluster { .. } if self.is_detached() => {}
             Event::Tick { now } => self.tick(now, &mut effects),
             Event::Propose(_) | Event::ProposeConfChange { .. } | Event::Read(_)
                 if let Some(reason) = self.health.status().shedding =>
@@ -577,7 +578,9 @@ impl Node {
     fn request_read_index(&mut self) {
         let (requests, now) = (&mut self.requests, self.clock.now());
         #[cfg(feature = "planted-faults")]
-        if is_planted(Planted::UnconfirmedReads) && self.consensus.status().is_leader() {
+        if is_planted(Planted::UnconfirmedReads) && self.consensus.status().is_leader()
+            || is_planted(Planted::ReplicaReadsLocally) && self.status.is_replica()
+        {
             requests.reads.confirm_all(self.machine.applied().index);
         }
         if is_lone_leader(&self.consensus, &self.machine) {

@@ -1,11 +1,15 @@
 //! The member's status, readable from any thread without a request to the node.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use machine::membership::Membership;
 use parking_lot::Mutex;
 
-use crate::{HealthStatus, Now, Shedding};
+use crate::standby::Standby;
+use crate::{HealthStatus, Identity, MemberRole, Now, Shedding, Site};
 
 /// The status that [`crate::Node::advance`] publishes. Values are written together and read one by one: a reader may
 /// see some of them older than others.
@@ -25,6 +29,7 @@ pub struct SharedStatus {
     is_announced: AtomicBool,
     alarms: SharedAlarms,
     health: SharedHealth,
+    sites: SharedSites,
     leader_changes: AtomicU64,
     pending_proposals: AtomicU64,
     finished_compaction: AtomicI64,
@@ -42,6 +47,14 @@ struct SharedHealth {
     is_shedding: AtomicBool,
     status: Mutex<HealthStatus>,
     stalled_peers: Mutex<Vec<u64>>,
+}
+
+#[derive(Debug, Default)]
+struct SharedSites {
+    own: Site,
+    standby: Option<Arc<Standby>>,
+    /// As each member has last reported it.
+    peers: Mutex<BTreeMap<u64, Site>>,
 }
 
 /// One update of [`SharedStatus`].
@@ -68,8 +81,13 @@ pub(crate) struct Alarms {
 }
 
 impl SharedStatus {
-    pub(crate) fn new(member: u64, cluster: u64) -> Self {
-        Self { member, cluster, finished_compaction: AtomicI64::new(-1), ..Self::default() }
+    pub(crate) fn new(
+        Identity { member, cluster }: Identity,
+        own: Site,
+        standby: Option<Standby>,
+    ) -> Self {
+        let sites = SharedSites { own, standby: standby.map(Arc::new), peers: Mutex::default() };
+        Self { member, cluster, sites, finished_compaction: AtomicI64::new(-1), ..Self::default() }
     }
 
     pub(crate) fn publish(&self, state: StatusUpdate) {
@@ -97,6 +115,41 @@ impl SharedStatus {
         *self.health.stalled_peers.lock() = stalled_peers;
         *self.health.status.lock() = status;
         self.health.is_shedding.store(status.shedding.is_some(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn publish_site(&self, peer: u64, site: Site, membership: &Membership) {
+        let mut peers = self.sites.peers.lock();
+        peers.insert(peer, site);
+        peers.retain(|id, _| membership.member(*id).is_some());
+    }
+
+    /// Returns the zone and role of this member, or of one that has reported them since this process started.
+    pub fn site(&self, member: u64) -> Option<Site> {
+        if member == self.member {
+            Some(self.sites.own.clone())
+        } else {
+            self.sites.peers.lock().get(&member).cloned()
+        }
+    }
+
+    /// Returns the role that this member was started with.
+    pub fn role(&self) -> MemberRole {
+        self.sites.own.role
+    }
+
+    /// Returns whether this member is a replica that has not been promoted.
+    pub fn is_replica(&self) -> bool {
+        self.role() == MemberRole::Replica && self.is_learner()
+    }
+
+    /// Returns whether this member is a learner that refuses most calls, as those of etcd do.
+    pub fn is_plain_learner(&self) -> bool {
+        self.is_learner() && self.role() != MemberRole::Replica
+    }
+
+    /// Returns the state of a member that was started as a replica.
+    pub fn standby(&self) -> Option<&Arc<Standby>> {
+        self.sites.standby.as_ref()
     }
 
     /// Returns the health at the last tick.
@@ -208,7 +261,7 @@ mod tests {
 
     #[test]
     fn readers_see_the_last_update() {
-        let status = SharedStatus::new(7, 8);
+        let status = SharedStatus::new(Identity { member: 7, cluster: 8 }, Site::default(), None);
         assert_eq!(
             (status.leader(), status.is_leader(), status.reads_are_local()),
             (0, false, false)

@@ -176,6 +176,7 @@ pub fn node(
             hasten_first_election: config.raft.initial_election_tick_advance,
             seed: unix_ms,
         },
+        site: config.cluster.site.clone(),
         health: config.raft.health,
         snapshots: SnapshotConfig {
             count: config.raft.snapshot_count,

@@ -57,8 +57,13 @@ struct Starter<'a> {
 }
 
 impl Starter<'_> {
-    /// Starts the node, after a repair if its directory needs one.
+    /// Starts the node, after a promotion or a repair if its directory needs one.
     fn start(&self, config: &Config) -> Result<Begun, Exit> {
+        if let Some(joining) =
+            node::promote(self.disk, &repair_config(config)?).map_err(start_failed)?
+        {
+            return self.join(config, joining);
+        }
         let discovered;
         let config = if is_initialized(config, &**self.disk)? {
             config
@@ -77,6 +82,13 @@ impl Starter<'_> {
                 .start_as_configured(config, false)?
                 .or_else(|error| self.repair_failure(config, &error)),
         }
+    }
+
+    fn join(&self, config: &Config, Joining { identity, others }: Joining) -> Result<Begun, Exit> {
+        let node_config =
+            node_options::node(config, true, Some(identity), unix_ms()).map_err(start_failed)?;
+        let started = Node::start(self.disk, node_config, Now(self.origin.elapsed()));
+        Ok((started.map_err(start_failed)?, others))
     }
 
     fn repair_failure(&self, config: &Config, error: &StartError) -> Result<Begun, Exit> {
@@ -105,12 +117,7 @@ impl Starter<'_> {
                 config.cluster.state = ClusterState::Existing;
                 self.start_as_configured(&config, false)?
             }
-            Start::Joins(Joining { identity, others }) => {
-                let node_config = node_options::node(config, true, Some(identity), unix_ms())
-                    .map_err(start_failed)?;
-                Node::start(self.disk, node_config, Now(self.origin.elapsed()))
-                    .map(|started| (started, others))
-            }
+            Start::Joins(joining) => return self.join(config, joining),
             Start::Removed(reasons) => {
                 tracing::warn!(
                     reasons,

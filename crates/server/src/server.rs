@@ -71,8 +71,8 @@ const TERMINAL_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time for connections to close before a member with a stalled disk exits.
 const STALLED_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Time for clients and threads to finish before a repair.
-const REPAIR_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time for clients and threads to finish before a repair or a promotion.
+const RESTART_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Time for the last uploads of the backup.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -102,9 +102,9 @@ pub fn run(arguments: &[String], environment: &Environment) -> ExitCode {
     match ended {
         Ok(End::Signal(signal)) => shutdown::end_by(signal),
         Ok(End::Exit) => ExitCode::SUCCESS,
-        Ok(End::Repair) => {
+        Ok(End::Restart) => {
             let error = shutdown::restart();
-            tracing::error!(%error, "cannot run the program again; the repair begins with the next start");
+            tracing::error!(%error, "cannot run the program again; the repair or promotion begins with the next start");
             logger.flush();
             ExitCode::FAILURE
         }
@@ -120,8 +120,8 @@ pub fn run(arguments: &[String], environment: &Environment) -> ExitCode {
 enum End {
     Exit,
     Signal(Signal),
-    /// It begins again, so that damage which a running member finds takes the path of a damaged start.
-    Repair,
+    /// It begins again, so that a repair or a promotion takes the same path as after a crash.
+    Restart,
 }
 
 fn start_and_serve(
@@ -351,13 +351,20 @@ impl Member {
     async fn serve(
         mut self,
         config: &Config,
-        listeners: Listeners,
+        mut listeners: Listeners,
         mut signal: oneshot::Receiver<Signal>,
         notify: Option<&str>,
     ) -> Result<End, Exit> {
         let mut acceptors = tokio::task::JoinSet::new();
         for bound in listeners.metrics {
             accept(&mut acceptors, &self.acceptor, &self.shared.draining, bound);
+        }
+        // A standby has to answer without a leader. Its services refuse other calls until it is ready.
+        if self.shared.member.handles.status.standby().is_some() {
+            for bound in std::mem::take(&mut listeners.clients) {
+                bound.announce();
+                accept(&mut acceptors, &self.acceptor, &self.shared.draining, bound);
+            }
         }
         // Other members are served until the end, because this member may transfer its leadership.
         let (_peer_drain, peer_draining) = drain::channel();
@@ -398,8 +405,9 @@ impl Member {
             // The others elect at once when the port is closed. A process in a hung system call may linger with its sockets.
             peer_acceptors.shutdown().await;
         }
-        let repairs = self.note_repair(config, &outcome)?;
-        let end = self.stop(config, outcome, repairs).await?;
+        let restarts = matches!(outcome, Outcome::Ended(Some(Stop::Promotion)))
+            || self.note_repair(config, &outcome)?;
+        let end = self.stop(config, outcome, restarts).await?;
         // A signal during the stop must not be lost in the restart.
         Ok(signal.try_recv().map_or(end, End::Signal))
     }
@@ -426,7 +434,7 @@ impl Member {
     }
 
     /// Waits for clients, then stops the node, then waits for the disk threads.
-    async fn stop(self, config: &Config, outcome: Outcome, repairs: bool) -> Result<End, Exit> {
+    async fn stop(self, config: &Config, outcome: Outcome, restarts: bool) -> Result<End, Exit> {
         if let Outcome::Ended(Some(Stop::Stalled(waited))) = outcome {
             tokio::time::sleep(STALLED_TIMEOUT).await;
             #[expect(
@@ -442,7 +450,7 @@ impl Member {
         tracing::info!(target: DETAIL, name = config.name, "closing etcd server");
         // Serving threads end when their acceptors are dropped and their connections are closed.
         drop(acceptor);
-        let mut timeout = if repairs { REPAIR_TIMEOUT } else { config.raft.request_timeout() };
+        let mut timeout = if restarts { RESTART_TIMEOUT } else { config.raft.request_timeout() };
         let is_at_terminal = config.logging.format == Format::Terminal;
         if is_at_terminal {
             tracing::info!("stopping");
@@ -475,11 +483,11 @@ impl Member {
             tracing::info!("stopped");
         }
         match stop {
-            _ if repairs => Ok(End::Repair),
+            _ if restarts => Ok(End::Restart),
             Some(Stop::Fault(fault)) => Err(Exit::member_stopped(fault.to_string())),
             Some(Stop::LostEntries(lost)) => Err(Exit::member_stopped(lost.to_string())),
             Some(Stop::Stalled(waited)) => Err(stalled(waited)),
-            Some(Stop::Requested | Stop::Removed) | None => {
+            Some(Stop::Requested | Stop::Removed | Stop::Promotion) | None => {
                 Ok(signal.map_or(End::Exit, End::Signal))
             }
         }

@@ -92,6 +92,13 @@ pub(crate) async fn promote(
     context: &Context,
     request: MemberPromoteRequest,
 ) -> Result<Payload, Status> {
+    // Checked here, because the leader may be an etcd. As a voter, the member would refuse its next start.
+    let is_learner = context.cluster().member(request.id).is_some_and(|it| it.is_learner);
+    let is_replica =
+        context.status().site(request.id).is_some_and(|it| it.role == node::MemberRole::Replica);
+    if is_learner && is_replica && !membership::is_self_promoting(request.id) {
+        return Err(errors::REPLICA_PROMOTED);
+    }
     ask_leader(context, None, MemberRequest::Promote { member: request.id }).await?;
     Ok(members_payload(context))
 }
@@ -137,7 +144,7 @@ fn members_payload(context: &Context) -> Payload {
 }
 
 /// Returns the members as they are known here, by ID.
-fn members(context: &Context) -> Vec<Member> {
+pub(crate) fn members(context: &Context) -> Vec<Member> {
     context.cluster().members().map(member).collect()
 }
 

@@ -30,6 +30,7 @@ mod recipes;
 mod records;
 mod repair;
 mod snapshot;
+mod standby;
 pub mod v2;
 mod watch;
 mod write;

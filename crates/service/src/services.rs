@@ -24,7 +24,7 @@ use rpc::budget::{Budget, Reservation};
 
 use crate::admission::require_leader::{require_leader, watch_leader};
 use crate::admission::shedding::unless_shed;
-use crate::admission::{Permit, Route, admit};
+use crate::admission::{Permit, Route, admit, role};
 use crate::auth::v2::store::Store;
 use crate::context::{Context, MemberHandles, Options};
 use crate::inspect::count::{Call, Measuring};
@@ -38,7 +38,7 @@ use crate::stats::Stats;
 use crate::worker_pool::Workers;
 use crate::{
     auth, cluster, corruption, health, inspect, kv, leader_request, lease, maintenance, repair,
-    snapshot, v2, watch,
+    snapshot, standby, v2, watch,
 };
 
 /// A transaction with more compares and operations is decoded by a thread for long work: others take a millisecond at most.
@@ -353,6 +353,9 @@ impl Services {
                 }
                 start!(auth::enforce::expire_tokens);
                 start!(repair::promote_itself);
+                if self.status().standby().is_some() {
+                    start!(standby::confirm);
+                }
                 if self.context.options.v2 {
                     start!(v2::expiry::run);
                     start!(v2::history::run);
@@ -384,6 +387,12 @@ async fn rarer_unary(
         Method::MemberPromote => cluster::promote(context, decode(message)?).await,
         Method::MemberAddPromoting => repair::add_promoting(context, decode(message)?).await,
         Method::MemberReplace => repair::replace(context, decode(message)?).await,
+        Method::StandbyStatus
+        | Method::StandbyDetach
+        | Method::StandbyPromote
+        | Method::StandbyCancel => {
+            standby::serve(context, permit.caller(), method, decode(message)?).await
+        }
         Method::Alarm => maintenance::alarm(context, permit, decode(message)?).await,
         Method::StatusOf => Ok(maintenance::status(context)),
         Method::Defragment => maintenance::defragment(context).await,
@@ -439,12 +448,10 @@ async fn rarer_unary(
     }
 }
 
-/// Decodes a range, and refuses one that a learner does not serve.
+/// Decodes a range, and refuses one that this member does not serve.
 fn range_request(context: &Context, message: Bytes) -> Result<RangeRequest, Status> {
     let request: RangeRequest = decode(message)?;
-    if !request.serializable && context.status().is_learner() {
-        return Err(errors::NOT_SUPPORTED_FOR_LEARNER);
-    }
+    role::check_range(context, &request)?;
     Ok(request)
 }
 

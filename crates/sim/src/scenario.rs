@@ -323,6 +323,7 @@ fn config(seed: u64, rng: &mut Rng) -> Config {
             joins: None,
         },
         forces_new_cluster: false,
+        site: node::Site::default(),
         repair: node::RepairConfig::default(),
         raft: RaftConfig { tick: TICK, seed, ..RaftConfig::default() },
         health: HealthConfig::default(),

@@ -85,10 +85,23 @@ impl DataDir {
 
     /// Returns where a repair keeps the files of [`Self::wal`] and of [`Self::snap`], each on its own file system.
     pub fn damaged(&self) -> [PathBuf; 2] {
+        self.aside(DAMAGED)
+    }
+
+    /// Returns the path of a replica's state.
+    pub fn standby(&self) -> PathBuf {
+        self.root.join("standby")
+    }
+
+    /// Like [`Self::damaged`], for the files of a replica that has joined the promoted `cluster`.
+    pub fn before_promotion(&self, cluster: u64) -> [PathBuf; 2] {
+        self.aside(&format!("member.before-{cluster:x}"))
+    }
+
+    fn aside(&self, name: &str) -> [PathBuf; 2] {
         let is_apart = self.wal != self.root.join("member/wal");
-        let wal =
-            if is_apart { self.wal.join(DAMAGED) } else { self.root.join(DAMAGED).join("wal") };
-        [wal, self.root.join(DAMAGED).join("snap")]
+        let wal = if is_apart { self.wal.join(name) } else { self.root.join(name).join("wal") };
+        [wal, self.root.join(name).join("snap")]
     }
 
     /// Returns the directory of the log.

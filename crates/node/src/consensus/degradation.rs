@@ -18,6 +18,7 @@ pub(crate) struct Degradation {
     pub(crate) heartbeats: Heartbeats,
     /// Whether messages that promise nothing leave at once. Otherwise a follower sends them in one batch after its sync.
     pub(crate) bypasses_disk: bool,
+    pub(crate) is_replica: bool,
 }
 
 /// When a member without a leader campaigns.
@@ -73,6 +74,13 @@ impl Consensus {
             }
         }
         released
+    }
+
+    /// A follower forgets a silent leader when it campaigns. A replica never campaigns, and would go on forwarding to it.
+    pub(super) fn drop_silent_leader(&mut self) {
+        if self.degradation.is_replica && !self.raw.raft.promotable() && self.is_leaderless() {
+            self.raw.raft.leader_id = raft::INVALID_ID;
+        }
     }
 
     /// Lets an election timeout pass without a campaign, if one ends with this tick and this member is not to campaign yet.

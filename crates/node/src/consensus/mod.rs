@@ -304,6 +304,7 @@ impl Consensus {
 
     /// Advances raft's time by one tick.
     pub(crate) fn tick(&mut self) {
+        self.drop_silent_leader();
         self.skip_campaign();
         if self.may_be_elected() && self.raw.tick() && !self.status().is_leader() {
             self.term.attempts += 1;

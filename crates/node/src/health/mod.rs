@@ -16,7 +16,12 @@ use self::disk::{DiskHealth, SLOW_SYNC_MIN};
 use self::peers::{Peers, Voters};
 use self::placement::{Own, Placement};
 use crate::consensus::{Campaigns, Consensus, Degradation, Heartbeats};
-use crate::{DiskThread, HandOver, Health, HealthConfig, HealthStatus, Now, RaftConfig, Shedding};
+#[cfg(feature = "planted-faults")]
+use crate::fault_injection::{Planted, is_planted};
+use crate::{
+    Config, DiskThread, HandOver, Health, HealthConfig, HealthStatus, MemberRole, Now, RaftConfig,
+    Shedding, Site,
+};
 
 /// The time after which an idle member syncs its WAL, so that a dead disk is known before the member is elected.
 const IDLE_SYNC: Duration = Duration::from_secs(10);
@@ -48,6 +53,7 @@ pub(crate) struct HealthMonitor {
     own: u64,
     config: HealthConfig,
     raft: RaftConfig,
+    site: Site,
     pub(crate) disk: DiskHealth,
     pub(crate) peers: Peers,
     pub(crate) placement: Placement,
@@ -60,12 +66,14 @@ pub(crate) struct HealthMonitor {
 }
 
 impl HealthMonitor {
-    pub(crate) fn new(own: u64, config: HealthConfig, raft: RaftConfig) -> Self {
+    pub(crate) fn new(own: u64, node: &Config) -> Self {
+        let (config, raft) = (node.health, node.raft);
         let stall_timeout = HealthConfig::stall_timeout_default(raft.election_timeout());
         Self {
             own,
             config,
             raft,
+            site: node.site.clone(),
             disk: DiskHealth::new(config.stall_timeout.unwrap_or(stall_timeout)),
             peers: Peers::new(own, raft.election_timeout()),
             placement: Placement::default(),
@@ -98,10 +106,13 @@ impl HealthMonitor {
         // A learner keeps the id of a leader that has stepped down.
         let has_leader =
             leader == self.own || (self.peers.is_in_contact(leader) && !consensus.is_leaderless());
-        self.cut_off.advance(!has_leader && self.peers.reports().any(|it| it.has_leader), passed);
+        let others_have_leader = self.peers.reports().any(|it| it.has_leader);
+        self.cut_off.advance(!has_leader && others_have_leader, passed);
+        let is_leaderless = consensus.is_leaderless() && !others_have_leader;
         let before = self.status;
         self.status = HealthStatus {
             at: now,
+            leaderless: Stopwatch(before.leaderless).advance(is_leaderless, passed),
             health: self.disk.health(),
             shedding: self.next_shedding(&voters),
             oldest_job: self.disk.oldest_job(),
@@ -167,6 +178,13 @@ impl HealthMonitor {
         } else {
             Campaigns::Normally
         };
+        #[cfg(feature = "planted-faults")]
+        let campaigns =
+            if is_planted(Planted::PassiveArbiter) && self.site.role == MemberRole::Arbiter {
+                Campaigns::Never
+            } else {
+                campaigns
+            };
         let heartbeats = if is_replaced && self.disk.is_overdue() {
             Heartbeats::Ignore
         } else if is_wal_late && supports_leader {
@@ -174,7 +192,12 @@ impl HealthMonitor {
         } else {
             Heartbeats::Answer
         };
-        Degradation { campaigns, heartbeats, bypasses_disk: is_sick || is_wal_late }
+        Degradation {
+            campaigns,
+            heartbeats,
+            bypasses_disk: is_sick || is_wal_late,
+            is_replica: self.site.role == MemberRole::Replica,
+        }
     }
 
     fn sync_interval(&self) -> Duration {
@@ -215,6 +238,8 @@ impl HealthMonitor {
             reaches: voters.working().map(|(id, _)| *id).collect(),
             has_leader,
             pauses: Some(pauses),
+            zone: self.site.zone.clone(),
+            role: self.site.role as u32,
         })
     }
 }

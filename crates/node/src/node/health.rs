@@ -6,7 +6,8 @@ use machine::History;
 use proto::raftpb::HealthReport;
 
 use super::Node;
-use crate::{Effects, Failure, Stop, WalJob};
+use crate::standby::Stage;
+use crate::{Effects, Failure, Site, Stop, WalJob};
 
 impl Node {
     /// Acts on the health after the process has run for `passed`.
@@ -28,6 +29,8 @@ impl Node {
         }
         if status.must_exit() {
             self.end(Stop::Stalled(status.oldest_job), effects);
+        } else if self.status.standby().is_some_and(|it| it.stage() == Stage::Ordered) {
+            self.stop(Stop::Promotion);
         }
     }
 
@@ -39,6 +42,7 @@ impl Node {
     pub(super) fn record_report(&mut self, peer: u64, report: HealthReport) {
         let is_foreign = self.machine.history().contradicts(History::from_wire(report.history));
         if !is_foreign && self.machine.membership().member(peer).is_some() {
+            self.status.publish_site(peer, Site::of_report(&report), self.machine.membership());
             self.health.record_report(peer, report);
         }
     }

@@ -8,6 +8,7 @@ use proto::raftpb;
 use super::Node;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
+use crate::standby::Stage;
 use crate::{Effects, Stop};
 
 impl Node {
@@ -43,8 +44,16 @@ impl Node {
         self.health.peers.forget(peer);
     }
 
+    /// Returns whether this is a replica that has left its cluster for a promotion.
+    pub(super) fn is_detached(&self) -> bool {
+        self.status
+            .standby()
+            .is_some_and(|it| matches!(it.stage(), Stage::Detached | Stage::Ordered))
+    }
+
     pub(super) fn admits(&mut self, message: &raftpb::Message) -> bool {
-        self.history.admits(message, &self.machine, &mut self.consensus, self.clock.now())
+        !self.is_detached()
+            && self.history.admits(message, &self.machine, &mut self.consensus, self.clock.now())
     }
 
     /// Stops for good if the log has lost entries: after a restart, another leader would not know that.

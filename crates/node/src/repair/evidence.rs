@@ -96,7 +96,7 @@ impl Evidence {
 }
 
 /// Returns false if the directory has no data, or only what a first start creates before it uses its log.
-pub(super) fn may_have_run(disk: &dyn Disk, data_dir: &DataDir) -> Result<bool, Fault> {
+pub(crate) fn may_have_run(disk: &dyn Disk, data_dir: &DataDir) -> Result<bool, Fault> {
     let until_used = |record| {
         if matches!(record, wal::Record::State(_)) {
             ControlFlow::Break(())

@@ -11,7 +11,7 @@ mod first_start;
 mod journal;
 mod protocol;
 mod refill;
-mod set_aside;
+pub(crate) mod set_aside;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use machine::membership::Membership;
 use storage::datadir::DataDir;
 use storage::{Disk, Fault, OpenMode};
 
-use self::evidence::{Evidence, cause_of, may_have_run};
+pub(crate) use self::evidence::may_have_run;
+use self::evidence::{Evidence, cause_of};
 pub use self::first_start::Surveyed;
 pub use self::journal::{Cause, Record};
 use self::journal::{Journal, Pending};
@@ -401,7 +402,10 @@ impl Repair {
         {
             return Ok(());
         }
-        self.data_dir.damaged().iter().try_for_each(|dir| set_aside::clear(&*self.disk, dir))?;
+        self.data_dir
+            .damaged()
+            .iter()
+            .try_for_each(|dir| set_aside::remove(&*self.disk, dir, set_aside::is_of_member))?;
         self.pending.has_set_aside = true;
         self.save()
     }

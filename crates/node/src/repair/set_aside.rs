@@ -6,18 +6,18 @@ use storage::datadir::create_dir_all;
 use storage::{Disk, Fault, OrFault as _};
 
 /// Selects the files of the database.
-pub(super) fn is_of_database(name: &str) -> bool {
+pub(crate) fn is_of_database(name: &str) -> bool {
     name == "db" || name.starts_with("db.")
 }
 
 /// Selects all files of a member. The directory of the log may be a mount point with other content.
-pub(super) fn is_of_member(name: &str) -> bool {
+pub(crate) fn is_of_member(name: &str) -> bool {
     let suffixes = [".wal", ".wal.broken", ".snap", ".snap.db", ".import"];
     is_of_database(name) || suffixes.iter().any(|suffix| name.ends_with(suffix))
 }
 
 /// Lists the files in `dir` that `is_chosen` selects.
-pub(super) fn list(
+pub(crate) fn list(
     disk: &dyn Disk,
     dir: &Path,
     is_chosen: fn(&str) -> bool,
@@ -28,9 +28,13 @@ pub(super) fn list(
     Ok(disk.list(dir).or_fault("list", dir)?.into_iter().filter(|name| is_chosen(name)).collect())
 }
 
-/// Removes what an earlier repair has left in `dir`.
-pub(super) fn clear(disk: &dyn Disk, dir: &Path) -> Result<(), Fault> {
-    let names = list(disk, dir, is_of_member)?;
+/// Removes the files in `dir` that `is_chosen` selects.
+pub(crate) fn remove(
+    disk: &dyn Disk,
+    dir: &Path,
+    is_chosen: fn(&str) -> bool,
+) -> Result<(), Fault> {
+    let names = list(disk, dir, is_chosen)?;
     for path in names.iter().map(|name| dir.join(name)) {
         disk.remove_file(&path).or_fault("remove", &path)?;
     }
@@ -39,7 +43,7 @@ pub(super) fn clear(disk: &dyn Disk, dir: &Path) -> Result<(), Fault> {
 
 /// Moves the files that `is_chosen` selects. One that is there already stays: it is the original, and the other one is of an
 /// earlier attempt of this repair.
-pub(super) fn move_files(
+pub(crate) fn move_files(
     disk: &dyn Disk,
     from: &Path,
     to: &Path,

@@ -106,7 +106,7 @@ pub struct Plan {
     /// The log, unless there is none.
     pub log: Option<Log>,
     /// The state in a database of ours, if the purpose is a start or a check.
-    pub(super) machine: Option<Machine>,
+    pub(crate) machine: Option<Machine>,
     /// The membership as of the applied entry, under the same condition.
     pub(super) membership: Membership,
 }

@@ -13,6 +13,7 @@ pub(crate) mod restore;
 mod belong;
 mod force_new_cluster;
 mod new_cluster;
+mod role;
 mod take_over;
 #[cfg(test)]
 mod tests;
@@ -73,6 +74,11 @@ pub enum StartError {
         /// Its name.
         name: String,
     },
+    /// The flag `--replica` is set on a member that votes, or will.
+    #[error(
+        "--replica is for a learner, but this member is a voter or will become one. Remove the flag; or add the member with `member add --learner`, without --promote, and start it with --initial-cluster-state existing"
+    )]
+    ReplicaVotes,
     /// Two members of the new cluster have the same id.
     #[error("initial cluster has members with equal peer URLs: {peer_urls}")]
     EqualMembers {
@@ -137,8 +143,10 @@ pub(crate) fn start(
     let is_restored = plan.log.as_ref().is_some_and(Log::is_just_restored);
     let Plan { mut data_dir, database, log, machine, membership } = plan;
     let applied = log.as_ref().map(applied).unwrap_or_default();
+    let forms = log.as_ref().is_none_or(Log::is_unused) && config.bootstrap.joins.is_none();
     let (next, recovered) = next_log(log, &data_dir, &config)?;
     let (identity, start) = (next.identity, recovered.start);
+    let status = role::status(disk, &config, identity, (!forms).then_some(&membership), now)?;
     let unix_ms = request_id::start_time(&recovered.entries, identity.member, config.unix_ms);
     let options = consensus::Options {
         id: identity.member,
@@ -181,7 +189,7 @@ pub(crate) fn start(
 
     let snapshots = Snapshots::new(config.snapshots.count, start.index);
     let config = Config { unix_ms, ..config };
-    let mut node = Node::new(config, identity, consensus, machine, snapshots, now);
+    let mut node = Node::new(config, status, consensus, machine, snapshots, now);
     if let Some(observer) = observer {
         node.set_observer(observer);
     }

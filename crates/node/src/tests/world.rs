@@ -128,6 +128,7 @@ pub(crate) fn config(name: &str) -> Config {
             joins: None,
         },
         forces_new_cluster: false,
+        site: Site::default(),
         repair: RepairConfig::default(),
         health: HealthConfig::default(),
         raft: RaftConfig { tick: TICK, seed: 1, ..RaftConfig::default() },
@@ -228,6 +229,7 @@ impl World {
         if let Some(stop) = stop {
             let text = match stop {
                 Stop::Requested => "asked".to_owned(),
+                Stop::Promotion => "promotion".to_owned(),
                 Stop::Removed => "removed".to_owned(),
                 Stop::LostEntries(lost) => lost.to_string(),
                 Stop::Stalled(_) => "stalled".to_owned(),

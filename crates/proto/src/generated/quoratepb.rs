@@ -568,3 +568,288 @@ pub mod inspect_client {
         }
     }
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StandbyRequest {
+    /// A login needs a quorum, so each request has the password. Without a user, the client's certificate counts.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub password: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub plan: ::core::option::Option<PromotionPlan>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PromotionPlan {
+    #[prost(uint64, tag = "1")]
+    pub old_cluster_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub cluster_id: u64,
+    /// The first one is the founder, whose data the new cluster has.
+    #[prost(message, repeated, tag = "3")]
+    pub members: ::prost::alloc::vec::Vec<PromotedMember>,
+    #[prost(int64, tag = "4")]
+    pub revision_bump: i64,
+    /// That of the founder's record.
+    #[prost(uint64, tag = "5")]
+    pub confirmed_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PromotedMember {
+    #[prost(uint64, tag = "1")]
+    pub old_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "4")]
+    pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// What a replica stores (docs/formats/standby.md).
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StandbyRecord {
+    #[prost(uint64, tag = "1")]
+    pub member_id: u64,
+    /// The log up to this index has every write that was acknowledged before that time: milliseconds since 1970, by the replica's clock.
+    #[prost(uint64, tag = "2")]
+    pub confirmed_index: u64,
+    #[prost(uint64, tag = "3")]
+    pub confirmed_ms: u64,
+    #[prost(enumeration = "standby_record::Stage", tag = "4")]
+    pub stage: i32,
+    /// In the stage FOLLOWING, the last one that was canceled.
+    #[prost(message, optional, tag = "5")]
+    pub plan: ::core::option::Option<PromotionPlan>,
+}
+/// Nested message and enum types in `StandbyRecord`.
+pub mod standby_record {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Stage {
+        Following = 0,
+        Detached = 1,
+        /// The next start changes the files.
+        Ordered = 2,
+        Promoted = 3,
+    }
+    impl Stage {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Following => "FOLLOWING",
+                Self::Detached => "DETACHED",
+                Self::Ordered => "ORDERED",
+                Self::Promoted => "PROMOTED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "FOLLOWING" => Some(Self::Following),
+                "DETACHED" => Some(Self::Detached),
+                "ORDERED" => Some(Self::Ordered),
+                "PROMOTED" => Some(Self::Promoted),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StandbyStatus {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub record: ::core::option::Option<StandbyRecord>,
+    #[prost(bool, tag = "3")]
+    pub is_replica: bool,
+    /// Whether it has a leader, and has published itself since its start.
+    #[prost(bool, tag = "4")]
+    pub is_serving: bool,
+    /// Whether the alarm CORRUPT names it.
+    #[prost(bool, tag = "5")]
+    pub is_corrupt: bool,
+    #[prost(uint64, tag = "6")]
+    pub applied_index: u64,
+    /// For how long neither it nor a member that it hears has had a leader, and the least that a promotion needs.
+    #[prost(uint64, tag = "7")]
+    pub leaderless_ms: u64,
+    #[prost(uint64, tag = "8")]
+    pub leaderless_min_ms: u64,
+    #[prost(message, repeated, tag = "9")]
+    pub members: ::prost::alloc::vec::Vec<super::etcdserverpb::Member>,
+}
+/// Generated client implementations.
+#[cfg(feature = "grpc")]
+pub mod standby_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Makes a new cluster of replicas whose cluster is lost (docs/sites.md). For administrators. No call needs a quorum, each
+    /// concerns the member that responds, and each can be repeated.
+    #[derive(Debug, Clone)]
+    pub struct StandbyClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> StandbyClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> StandbyClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            StandbyClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Describes the replica.
+        pub async fn status(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StandbyRequest>,
+        ) -> std::result::Result<tonic::Response<super::StandbyStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/quoratepb.Standby/Status");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoratepb.Standby", "Status"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Stores the plan, and ignores the old cluster from then on. Refused if a leader was heard recently.
+        pub async fn detach(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StandbyRequest>,
+        ) -> std::result::Result<tonic::Response<super::StandbyStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/quoratepb.Standby/Detach");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoratepb.Standby", "Detach"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Restarts the member in its place of the stored plan. This cannot be undone.
+        pub async fn promote(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StandbyRequest>,
+        ) -> std::result::Result<tonic::Response<super::StandbyStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoratepb.Standby/Promote",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoratepb.Standby", "Promote"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Discards the stored plan, and follows the old cluster again.
+        pub async fn cancel(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StandbyRequest>,
+        ) -> std::result::Result<tonic::Response<super::StandbyStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/quoratepb.Standby/Cancel");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quoratepb.Standby", "Cancel"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}

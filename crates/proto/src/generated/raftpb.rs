@@ -99,6 +99,11 @@ pub struct HealthReport {
     pub has_leader: bool,
     #[prost(message, optional, tag = "11")]
     pub pauses: ::core::option::Option<HandOverPauses>,
+    #[prost(string, tag = "12")]
+    pub zone: ::prost::alloc::string::String,
+    /// 1 for an arbiter, 2 for a replica.
+    #[prost(uint32, tag = "13")]
+    pub role: u32,
 }
 /// The times for which the leader stays where it is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

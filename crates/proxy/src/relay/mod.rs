@@ -198,6 +198,12 @@ pub(crate) async fn bidi_stream(
 
 /// Returns a client's message as the member gets it, with its frame.
 fn request(proxy: &Proxy, method: Method, message: &[u8]) -> Result<Bytes, Status> {
+    if method.is_standby() {
+        return Err(Status::fixed(
+            rpc::api::status::Code::FailedPrecondition,
+            "this is a proxy; name the replicas themselves",
+        ));
+    }
     if method.is_inspection() && proxy.shared.namespace.is_some() {
         return Err(NOT_IN_NAMESPACE);
     }

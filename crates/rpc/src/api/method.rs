@@ -200,6 +200,12 @@ methods! {
         MemberAddPromoting = "AddPromoting" Unary Administrator,
         MemberReplace = "Replace" Unary Administrator,
     }
+    "quoratepb.Standby" {
+        StandbyStatus = "Status" Unary Nothing,
+        StandbyDetach = "Detach" Unary Nothing,
+        StandbyPromote = "Promote" Unary Nothing,
+        StandbyCancel = "Cancel" Unary Nothing,
+    }
 }
 
 impl Method {
@@ -220,6 +226,11 @@ impl Method {
                 | Self::InspectTimes
                 | Self::InspectInfo
         )
+    }
+
+    /// Returns whether it belongs to the service Standby, which checks its callers itself.
+    pub fn is_standby(self) -> bool {
+        self.service() == Self::StandbyStatus.service()
     }
 
     /// Returns whether its duration is up to clients, and no sign of work.

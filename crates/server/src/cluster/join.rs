@@ -43,6 +43,9 @@ pub enum JoinError {
     /// The flags are inconsistent.
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
+    /// A replica was added as a voter.
+    #[error("{}", node::StartError::ReplicaVotes)]
+    ReplicaVotes,
     /// No member responds.
     #[error(
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"
@@ -137,6 +140,10 @@ pub fn find(config: &Config, connector: &Connector) -> Result<Found, JoinError> 
             })?;
         if has_started(&listed, member) {
             return Err(JoinError::DataLost(handshake::hex(member)));
+        }
+        let is_voter = listed.iter().any(|it| it.id == member && !it.is_learner);
+        if is_voter && config.cluster.site.role == node::MemberRole::Replica {
+            return Err(JoinError::ReplicaVotes);
         }
         if !is_compatible(&others, connector).await {
             return Err(JoinError::Incompatible);

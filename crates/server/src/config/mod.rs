@@ -142,6 +142,8 @@ pub struct Cluster {
     pub learners_max: usize,
     /// Remove all other members at the start.
     pub force_new: bool,
+    /// This member's zone and role.
+    pub site: node::Site,
     /// Time between two checks whether a downgrade is complete.
     pub downgrade_check_interval: Duration,
 }

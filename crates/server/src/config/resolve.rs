@@ -196,6 +196,16 @@ fn cluster(values: &Values, initial: String) -> Cluster {
                 .filter_map(|server| server.parse().ok())
                 .collect(),
         }),
+        site: node::Site {
+            zone: values.text("zone"),
+            role: if values.bool("arbiter") {
+                node::MemberRole::Arbiter
+            } else if values.bool("replica") {
+                node::MemberRole::Replica
+            } else {
+                node::MemberRole::Ordinary
+            },
+        },
         strict_reconfig_check: values.bool("strict-reconfig-check"),
         auto_repair: match values.text("auto-repair").as_str() {
             "off" => node::AutoRepair::Off,
@@ -281,7 +291,11 @@ pub(super) fn health(values: &Values) -> node::HealthConfig {
         Some(node::HealthConfig::stall_timeout_default(election_timeout))
     };
     node::HealthConfig {
-        priority: u32::try_from(values.unsigned("leader-priority")).unwrap_or(u32::MAX),
+        priority: if values.bool("arbiter") {
+            0
+        } else {
+            u32::try_from(values.unsigned("leader-priority")).unwrap_or(u32::MAX)
+        },
         stall_timeout,
         stall_exit: values.duration("disk-stall-exit").positive(),
     }
@@ -504,6 +518,13 @@ fn memory(values: &Values) -> Memory {
     let limit = limit.unwrap_or_else(memory::available);
     let budget = |name: &str| match values.count(name) {
         given if values.is_given(name) => given,
+        // An arbiter reads values only to compare them, and hardly has followers.
+        default
+            if values.bool("arbiter")
+                && matches!(name, "value-cache-bytes" | "catchup-memory-bytes") =>
+        {
+            memory::fit(default / 8, limit).max(least(name, request_bytes_max))
+        }
         default => memory::fit(default, limit).max(least(name, request_bytes_max)),
     };
     Memory {
@@ -511,7 +532,12 @@ fn memory(values: &Values) -> Memory {
         value_cache_bytes: budget("value-cache-bytes"),
         engine_cache_bytes: budget("engine-cache-bytes"),
         write_behind_bytes: budget("write-behind-bytes"),
-        write_behind_growth_max: if values.is_given("write-behind-bytes") { 1 } else { 4 },
+        write_behind_growth_max: if values.is_given("write-behind-bytes") || values.bool("arbiter")
+        {
+            1
+        } else {
+            4
+        },
         catchup_memory_bytes: budget("catchup-memory-bytes"),
         watch_buffer_bytes: budget("watch-buffer-bytes"),
         answer_memory_bytes: budget("answer-memory-bytes"),

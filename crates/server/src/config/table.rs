@@ -39,6 +39,7 @@ pub(super) const SECTIONS: &[Section] = &[
     Section { title: "Features", flags: FEATURES },
     Section { title: "Memory and threads (Quorate only)", flags: MEMORY },
     Section { title: "Backup (Quorate only)", flags: BACKUP },
+    Section { title: "Sites (Quorate only)", flags: SITES },
     Section { title: "Unsafe feature", flags: UNSAFE },
 ];
 
@@ -337,6 +338,12 @@ const FEATURES: &[Flag] = flags! {
     "downgrade-check-time": Duration = "5s", Top, "Interval of looking at a running downgrade.";
     "snapshot-catchup-entries": Uint64 = "5000", Top,
         "Entries kept for slow followers behind a snapshot.";
+};
+
+const SITES: &[Flag] = flags! {
+    "zone": Text = "", Top, "Name of the site, room or availability zone whose members may fail together.";
+    "arbiter": Bool = "false", Top, "Vote and keep all data, but serve no keys, and lead only if no other member can.";
+    "replica": Bool = "false", Top, "Serve all calls as a learner, without a vote.";
 };
 
 const MEMORY: &[Flag] = flags! {

@@ -38,6 +38,7 @@ pub(super) fn check(
     urls(values, notices).map_err(Exit::invalid)?;
     cluster(values, from_command_line).map_err(Exit::invalid)?;
     ticks(values).map_err(Exit::invalid)?;
+    site(values).map_err(Exit::invalid)?;
     health(values).map_err(Exit::invalid)?;
     if from_command_line
         && values.is_given("listen-client-urls")
@@ -109,6 +110,30 @@ fn cluster(values: &Values, from_command_line: bool) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+fn site(values: &Values) -> Result<(), String> {
+    let (zone, is_arbiter, is_replica) =
+        (values.text("zone"), values.bool("arbiter"), values.bool("replica"));
+    if !node::Site::is_zone(&zone) {
+        return Err(format!(
+            "--zone takes up to {} letters, digits, '-', '_' and '.' (set to {zone:?})",
+            node::ZONE_BYTES_MAX
+        ));
+    }
+    let contradiction = if is_arbiter && is_replica {
+        "--arbiter and --replica exclude each other: an arbiter votes and serves no keys, a replica serves and does not vote"
+    } else if is_arbiter
+        && values.is_given("leader-priority")
+        && values.unsigned("leader-priority") > 0
+    {
+        "--arbiter sets the leader priority to 0: remove --leader-priority"
+    } else if (is_arbiter || is_replica) && values.bool("force-new-cluster") {
+        "--force-new-cluster makes this member the only voter, which has to serve: remove --arbiter or --replica"
+    } else {
+        return Ok(());
+    };
+    Err(contradiction.to_owned())
 }
 
 fn health(values: &Values) -> Result<(), String> {

@@ -49,7 +49,7 @@ impl Check {
         let gate = serving.services.status();
         match self {
             Self::DataCorruption if gate.is_corrupt() => Err("alarm activated: CORRUPT".into()),
-            Self::NonLearner if gate.is_learner() => Err("not supported for learner".into()),
+            Self::NonLearner if gate.is_plain_learner() => Err("not supported for learner".into()),
             Self::DataCorruption | Self::NonLearner => Ok(()),
             Self::SerializableRead => probe(serving, true).await,
             Self::LinearizableRead => probe(serving, false).await,
@@ -60,6 +60,10 @@ impl Check {
 /// Reads one key without its value. The result does not matter.
 async fn probe(serving: &Serving, serializable: bool) -> Result<(), String> {
     check_alive(serving)?;
+    let status = serving.services.status();
+    if !serializable && status.standby().is_some() && !status.is_announced() {
+        return Err(rpc::api::errors::CATCHING_UP.message.into_owned());
+    }
     let request = RangeRequest {
         key: Bytes::from_static(b"\0"),
         range_end: Bytes::from_static(b"\0"),

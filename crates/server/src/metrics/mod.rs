@@ -26,6 +26,7 @@ mod network;
 mod repair;
 mod requests;
 mod resources;
+mod sites;
 
 pub use apply::ApplyStats;
 pub use disk::DiskStats;
@@ -96,6 +97,7 @@ impl Metrics {
     pub fn encode(&self, services: &Services) -> Result<String, prometheus::Error> {
         let mut families = self.registry.gather();
         families.extend(core::families(services, self));
+        families.extend(sites::families(services));
         families.extend(self.disk.families());
         families.extend(self.apply.families());
         let own = format!("{:x}", services.status().member());

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 use machine::ROOT;
-use machine::membership::is_self_promoting;
 use node::Now;
 use rpc::api::call::{Caller, Client};
 use rpc::api::errors;
@@ -25,6 +24,7 @@ pub(crate) mod access;
 pub(crate) mod identity;
 pub(crate) mod require_leader;
 pub(crate) mod reserved;
+pub(crate) mod role;
 pub(crate) mod shedding;
 pub(crate) mod validate;
 
@@ -118,7 +118,7 @@ impl Permit<'_> {
     }
 }
 
-/// The entrance of all clients' requests. Refuses what is not served now, not by a learner, or not to this caller, and counts
+/// The entrance of all clients' requests. Refuses what is not served now, not in this member's role, or not to this caller, and counts
 /// the call for its client's version. On a busy thread, the call first waits for its turn with its request of so many `bytes`.
 pub(crate) async fn admit<'a>(
     context: &Context,
@@ -136,10 +136,8 @@ pub(crate) async fn admit<'a>(
         permit.wait_in(context, queue, Cost::call(bytes)).await?;
         permit.started = context.now();
     }
+    role::check_call(context, route, caller)?;
     if let Route::Rpc(method) = route {
-        if context.status().is_learner() && !is_served_by_learners(method) {
-            return Err(refusal_of_learner(context, method));
-        }
         shedding::check_call(context, method, caller)?;
         match method {
             Method::Watch | Method::Observe => context.check_memory(Level::Low)?,
@@ -210,35 +208,4 @@ fn needs_current_users(context: &Context, permit: &Permit<'_>) -> bool {
 /// Returns whether calls of a method may take longer than a token is valid.
 fn outlasts_tokens(method: Method) -> bool {
     matches!(method, Method::Watch | Method::LeaseKeepAlive | Method::Lock | Method::Campaign)
-}
-
-/// A member that rejoins is among the endpoints of clients. etcd's Go client repeats a refused call at another one, but it
-/// resumes a stream only after `Unavailable`.
-fn refusal_of_learner(context: &Context, method: Method) -> Status {
-    let is_resumed = matches!(method, Method::Watch | Method::Observe | Method::LeaseKeepAlive);
-    if is_resumed && is_self_promoting(context.status().member()) {
-        errors::CATCHING_UP
-    } else {
-        errors::NOT_SUPPORTED_FOR_LEARNER
-    }
-}
-
-/// Returns whether a learner serves a method. Of ranges it serves only those that are serializable, which their requests say.
-///
-/// etcd stops at status, ranges and snapshots, so its learners cannot be maintained or checked like other members.
-fn is_served_by_learners(method: Method) -> bool {
-    method.is_inspection()
-        || matches!(
-            method,
-            Method::StatusOf
-                | Method::Range
-                | Method::Snapshot
-                | Method::Defragment
-                | Method::Hash
-                | Method::HashKv
-                | Method::HealthCheck
-                | Method::HealthList
-                | Method::MemberList
-                | Method::Authenticate
-        )
 }

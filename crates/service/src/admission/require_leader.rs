@@ -21,6 +21,9 @@ use crate::signal::Signal;
 /// Checks without a leader, an election timeout apart, after which streams that require one are ended.
 pub(super) const LEADERLESS_CHECKS_MAX: u32 = 3;
 
+/// The age of a replica's last confirmation above which it counts as one without a leader.
+const REPLICA_LAG_MAX: Duration = Duration::from_secs(5);
+
 /// How often a new call checks for a leader while there is none.
 const LEADER_POLL: Duration = Duration::from_millis(10);
 
@@ -37,13 +40,20 @@ pub(crate) struct StreamEnds {
 
 /// Returns whether a new call of `caller` has to wait for a leader first.
 pub(crate) fn lacks_leader(context: &Context, caller: &Caller) -> bool {
-    caller.requires_leader() && context.status().leader() == 0
+    caller.requires_leader() && (context.status().leader() == 0 || is_lagging(context))
+}
+
+/// Returns whether this is a replica whose link carries heartbeats, but not all writes.
+fn is_lagging(context: &Context) -> bool {
+    let status = context.status();
+    status.is_replica()
+        && status.standby().is_some_and(|it| it.lag(context.now()) > REPLICA_LAG_MAX)
 }
 
 /// Waits for a leader, for up to an election timeout.
 pub(crate) async fn wait_for_leader(context: &Context) -> Result<(), Status> {
     let deadline = Now(context.now().0 + context.options.election_timeout);
-    while context.status().leader() == 0 {
+    while context.status().leader() == 0 || is_lagging(context) {
         if context.now() >= deadline || context.node.has_ended() {
             return Err(errors::NO_LEADER);
         }
@@ -60,7 +70,7 @@ pub(crate) async fn watch_leader(context: &Context) {
         context.sleep(context.options.election_timeout).await;
         let has_leader = context.status().leader() != 0;
         missed = if has_leader { 0 } else { missed + 1 };
-        if missed >= LEADERLESS_CHECKS_MAX {
+        if missed >= LEADERLESS_CHECKS_MAX || is_lagging(context) {
             context.streams.leader_loss.notify();
         }
         if context.status().shedding().is_some() {

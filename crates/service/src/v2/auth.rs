@@ -221,7 +221,7 @@ impl Auth {
         let context = &self.context;
         let changed = async {
             let payload = match method {
-                _ if context.status().is_learner() => Err(errors::NOT_SUPPORTED_FOR_LEARNER),
+                _ if context.status().is_plain_learner() => Err(errors::NOT_SUPPORTED_FOR_LEARNER),
                 Method::MemberAdd => cluster::add(context, decode(message)?).await,
                 Method::MemberUpdate => cluster::update(context, decode(message)?).await,
                 Method::MemberRemove => cluster::remove(context, decode(message)?).await,

@@ -367,6 +367,7 @@ impl World {
             Stop::LostEntries(lost) => {
                 return Err(Violation(format!("no disk was put back: {lost}")));
             }
+            Stop::Promotion => return Err(Violation::new("no promotion was ordered")),
             Stop::Removed => {
                 let id = self.members[member].id;
                 let is_due = self.checker.model().group().is_removed(id);

@@ -44,7 +44,16 @@ const LAYERS: [Crate; 7] = [
     Crate {
         name: "node",
         layers: &[
-            &["event", "fault_injection", "health_status", "observer", "request_id", "status"],
+            &[
+                "event",
+                "fault_injection",
+                "health_status",
+                "observer",
+                "request_id",
+                "site",
+                "standby",
+                "status",
+            ],
             &["clock", "effects"],
             &["consensus", "leadership"],
             &[
@@ -60,6 +69,7 @@ const LAYERS: [Crate; 7] = [
             &["backend_scheduler"],
             &["node", "start"],
             &["repair"],
+            &["promotion"],
         ],
     },
     Crate {
@@ -98,7 +108,7 @@ const LAYERS: [Crate; 7] = [
                 "watch",
                 "write",
             ],
-            &["repair", "v2"],
+            &["repair", "standby", "v2"],
             &["services"],
         ],
     },

@@ -100,6 +100,11 @@ fn expected(method: Method) -> (Row, &'static str, &'static str) {
             (ADMINISTRATORS, "", r#"{"peerURLs":["http://127.0.0.1:2"]}"#)
         }
         Method::MemberReplace => (ADMINISTRATORS, "", r#"{"ID":1}"#),
+        // They take a password or a certificate, and no token.
+        Method::StandbyStatus
+        | Method::StandbyDetach
+        | Method::StandbyPromote
+        | Method::StandbyCancel => ([NoUser, NoUser, NoUser, NoUser, NoUser, Denied], "", "{}"),
         Method::Alarm => (ADMINISTRATORS, "maintenance/alarm", r#"{"action":"DEACTIVATE"}"#),
         Method::StatusOf => (USERS, "maintenance/status", "{}"),
         Method::Defragment => (ADMINISTRATORS, "maintenance/defragment", "{}"),

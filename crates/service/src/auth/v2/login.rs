@@ -74,6 +74,26 @@ pub(crate) async fn token_of_root(
     Ok(None)
 }
 
+/// Returns whether v2 has no authentication, or this is one of its administrators. Without a `name`, the caller counts.
+pub(crate) async fn admits_as_root(
+    context: &Context,
+    caller: &Caller,
+    name: &str,
+    password: String,
+) -> Result<bool, Status> {
+    let store = Store::current(context).await?;
+    if !store.is_enabled {
+        return Ok(true);
+    }
+    if name.is_empty() {
+        return is_root(&store, caller).await;
+    }
+    let Some(user) = store.user(name).await?.filter(|user| user.has_role(ROOT)) else {
+        return Ok(false);
+    };
+    has_password(context, caller, &user, password).await
+}
+
 /// Returns the token that stands for a name and a password.
 pub fn basic_token(name: &str, password: &str) -> String {
     format!("{SCHEME} {}", STANDARD.encode(format!("{name}:{password}")))

@@ -1,0 +1,217 @@
+//! Decides the steps of a promotion from the statuses of its replicas alone, so that the command can end at any point.
+//!
+//! All replicas store the plan before the founder is promoted, and the founder serves before another replica gives up its data.
+
+use machine::membership::self_promoting_id;
+use proto::quoratepb::{PromotedMember, PromotionPlan, StandbyRecord, StandbyStatus};
+
+use super::Stage;
+
+/// More than the old cluster can have written since the replicas last heard it.
+pub const REVISION_BUMP: i64 = 1_000_000_000;
+
+/// Why replicas are not promoted.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the texts say it")]
+pub enum Refusal {
+    #[error("{0} is no replica: name only members that run with --replica")]
+    NoReplica(String),
+    #[error("{0} is named twice: give one endpoint for each replica")]
+    Twice(String),
+    #[error("{0} does not belong to the cluster or the promotion of the other replicas")]
+    Stranger(String),
+    #[error(
+        "{0} has been without a leader for only {1} s, counted since its start at most; a promotion needs {2} s"
+    )]
+    TooEarly(String, u64, u64),
+    #[error("the cluster of {0} has a leader, so a promotion would split it")]
+    HasLeader(String),
+    #[error(
+        "no replica has ever caught up with its cluster, or their data is marked as corrupt: restore a backup"
+    )]
+    NoData,
+    #[error(
+        "the learner {0} is not among the endpoints. Add it, so that it cannot become a second cluster; if it is lost or no part of this standby, pass --without {0}"
+    )]
+    Unnamed(String),
+    #[error(
+        "the promotion that has begun takes the data of {0}, which is not among the endpoints. Add it; if it is lost for good, run `standby cancel --without {0}`, and begin again"
+    )]
+    NoFounder(String),
+    #[error(
+        "the replicas have different plans, or a cancellation is unfinished: run `standby cancel`"
+    )]
+    Conflict,
+}
+
+/// The next step. A number is a place in the list of replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// Call `Detach`.
+    Detach(usize),
+    /// Call `Promote`.
+    Promote(usize),
+    /// The founder does not serve yet.
+    AwaitFounder,
+    /// This member does not vote yet.
+    AwaitVoter(usize),
+    /// All named replicas vote in the new cluster.
+    Done,
+}
+
+/// What a replica has answered.
+#[derive(Debug, Clone)]
+pub struct Replica {
+    /// Its current id.
+    pub id: u64,
+    /// Its name, or else its id.
+    pub name: String,
+    /// The record of the status.
+    pub record: StandbyRecord,
+    /// The rest of the status.
+    pub status: StandbyStatus,
+}
+
+impl From<StandbyStatus> for Replica {
+    fn from(mut status: StandbyStatus) -> Self {
+        let (id, record) =
+            (status.header.unwrap_or_default().member_id, status.record.take().unwrap_or_default());
+        let listed = status.members.iter().find(|it| it.id == id).map(|it| &it.name);
+        let planned = record.plan.iter().flat_map(|plan| &plan.members).find(|it| it.id == id);
+        let name = name_or_id(planned.map(|it| &it.name).or(listed).map_or("", String::as_str), id);
+        Self { id, name, record, status }
+    }
+}
+
+impl Replica {
+    /// Returns its plan, unless that was canceled.
+    pub fn plan(&self) -> Option<&PromotionPlan> {
+        self.record.plan.as_ref().filter(|_| self.record.stage() != Stage::Following)
+    }
+
+    /// Returns whether it is `member`, before or after its promotion.
+    pub fn is(&self, member: &PromotedMember) -> bool {
+        self.id == member.old_id || self.id == member.id
+    }
+
+    fn cluster(&self) -> u64 {
+        self.status.header.unwrap_or_default().cluster_id
+    }
+}
+
+/// Returns the plan that the replicas have, or else a new one with ids from `random`. `without` names the learners that the
+/// operator leaves out.
+pub fn choose(
+    replicas: &[Replica],
+    without: &[&str],
+    random: impl FnMut() -> u64,
+) -> Result<PromotionPlan, Refusal> {
+    for (place, replica) in replicas.iter().enumerate() {
+        let StandbyStatus { is_replica, leaderless_ms, leaderless_min_ms, .. } = replica.status;
+        let name = replica.name.clone();
+        if replicas[..place].iter().any(|other| other.id == replica.id) {
+            return Err(Refusal::Twice(name));
+        } else if replica.plan().is_none() && !is_replica {
+            return Err(Refusal::NoReplica(name));
+        } else if replica.plan().is_none() && leaderless_ms == 0 {
+            return Err(Refusal::HasLeader(name));
+        } else if replica.plan().is_none() && leaderless_ms < leaderless_min_ms {
+            return Err(Refusal::TooEarly(
+                name,
+                leaderless_ms / 1000,
+                leaderless_min_ms.div_ceil(1000),
+            ));
+        }
+    }
+    let (plan, learners) = if let Some(plan) = replicas.iter().find_map(Replica::plan) {
+        (plan.clone(), plan.members.clone())
+    } else {
+        new_plan(replicas, random)?
+    };
+    next_step(replicas, &plan)?;
+    let is_unnamed = |it: &PromotedMember| {
+        !without.contains(&it.name.as_str()) && !replicas.iter().any(|replica| replica.is(it))
+    };
+    learners.into_iter().find(is_unnamed).map_or(Ok(plan), |it| Err(Refusal::Unnamed(it.name)))
+}
+
+/// Also returns all learners of the old cluster.
+fn new_plan(
+    replicas: &[Replica],
+    mut random: impl FnMut() -> u64,
+) -> Result<(PromotionPlan, Vec<PromotedMember>), Refusal> {
+    // After a restart, a replica may have applied less than it had confirmed.
+    let progress = |it: &&Replica| {
+        (it.status.applied_index.max(it.record.confirmed_index), it.record.confirmed_ms, it.id)
+    };
+    let candidates =
+        replicas.iter().filter(|it| it.record.confirmed_ms > 0 && !it.status.is_corrupt);
+    let founder = candidates.max_by_key(progress).ok_or(Refusal::NoData)?;
+    let mut learners = Vec::new();
+    for old in founder.status.members.iter().filter(|it| it.is_learner) {
+        let (name, peer_urls) = (name_or_id(&old.name, old.id), old.peer_urls.clone());
+        learners.push(PromotedMember {
+            old_id: old.id,
+            id: self_promoting_id(random()),
+            name,
+            peer_urls,
+        });
+    }
+    let mut members = learners.clone();
+    members.retain(|member| replicas.iter().any(|replica| replica.is(member)));
+    members.sort_by_key(|member| member.old_id != founder.id);
+    // The lost founder of a canceled plan may have served revisions.
+    let canceled =
+        replicas.iter().filter_map(|it| Some(it.record.plan.as_ref()?.revision_bump)).max();
+    let plan = PromotionPlan {
+        old_cluster_id: founder.cluster(),
+        cluster_id: random().max(1),
+        members,
+        revision_bump: REVISION_BUMP.saturating_add(canceled.unwrap_or(0)),
+        confirmed_ms: founder.record.confirmed_ms,
+    };
+    Ok((plan, learners))
+}
+
+/// Returns what `plan` needs next.
+pub fn next_step(replicas: &[Replica], plan: &PromotionPlan) -> Result<Step, Refusal> {
+    for replica in replicas {
+        let is_planned = plan.members.iter().any(|member| replica.is(member));
+        if !is_planned || ![plan.old_cluster_id, plan.cluster_id].contains(&replica.cluster()) {
+            return Err(Refusal::Stranger(replica.name.clone()));
+        }
+        if replica.plan().is_some() != (replica.record.plan.as_ref() == Some(plan)) {
+            return Err(Refusal::Conflict);
+        }
+    }
+    let first = plan.members.first().ok_or(Refusal::NoData)?;
+    let founder = replicas
+        .iter()
+        .position(|it| it.is(first))
+        .ok_or_else(|| Refusal::NoFounder(first.name.clone()))?;
+    // In the order of ids, so that the second of two commands fails at its first step.
+    let first_in = |stage| {
+        (0..replicas.len())
+            .filter(|place| replicas[*place].record.stage() == stage)
+            .min_by_key(|place| replicas[*place].id)
+    };
+    let is_new = |it: &Replica| it.record.stage() == Stage::Promoted && it.status.is_serving;
+    Ok(if let Some(place) = first_in(Stage::Following) {
+        Step::Detach(place)
+    } else if replicas[founder].record.stage() == Stage::Detached {
+        Step::Promote(founder)
+    } else if !is_new(&replicas[founder]) {
+        Step::AwaitFounder
+    } else if let Some(place) = first_in(Stage::Detached) {
+        Step::Promote(place)
+    } else {
+        replicas
+            .iter()
+            .position(|it| !is_new(it) || it.status.is_replica)
+            .map_or(Step::Done, Step::AwaitVoter)
+    })
+}
+
+fn name_or_id(name: &str, id: u64) -> String {
+    if name.is_empty() { format!("{id:x}") } else { name.to_owned() }
+}
