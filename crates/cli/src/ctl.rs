@@ -4,6 +4,7 @@ mod alarm;
 mod auth;
 mod check;
 mod compaction;
+mod compare;
 mod defrag;
 mod del;
 mod downgrade;
@@ -22,6 +23,7 @@ mod race;
 mod revert;
 mod role;
 mod snapshot;
+mod standby;
 mod txn;
 mod user;
 mod utility;
@@ -62,6 +64,7 @@ pub(crate) static ROOT: Command = Command {
         auth::AUTH,
         check::CHECK,
         compaction::COMPACTION,
+        compare::COMPARE,
         completion::COMPLETION,
         inspect::CONSOLE,
         defrag::DEFRAG,
@@ -84,6 +87,7 @@ pub(crate) static ROOT: Command = Command {
         revert::REVERT,
         role::ROLE,
         snapshot::SNAPSHOT,
+        standby::STANDBY,
         inspect::TOP,
         txn::TXN,
         user::USER,

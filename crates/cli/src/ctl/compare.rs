@@ -1,0 +1,140 @@
+//! `compare`: whether all members have the same keys, values and history.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use client::{Client, Code, Error};
+use futures_util::future::join_all;
+use proto::etcdserverpb::{HashKvResponse, Member};
+use serde_json::json;
+
+use crate::command::{Command, Invocation, run};
+use crate::exit::{ERROR, Failure};
+use crate::progress::while_waiting;
+use crate::session::context::Context;
+use crate::session::print;
+use crate::text::{columns, is_json};
+
+/// A member may lag, or a compaction may come between two hashes.
+const ATTEMPTS_MAX: usize = 10;
+const PAUSE: Duration = Duration::from_millis(500);
+/// A hash reads the whole database. `--command-timeout` replaces this.
+const HASH_TIMEOUT: Duration = Duration::from_mins(10);
+
+pub(super) const COMPARE: Command = Command {
+    group: super::INSPECTION,
+    is_exact: true,
+    ..Command::leaf(
+        "compare",
+        "Checks that all members, etcd or Quorate, have the same keys and history",
+        run!(run),
+    )
+};
+
+async fn run(invocation: Invocation) -> Result<(), Failure> {
+    let [] = invocation.texts("compare takes no arguments")?;
+    let context = Context::new(&invocation)?;
+    let is_json = is_json(context.printer.format)?;
+    let members = context.hurried_client().await?.member_list(true).await?.members;
+    if members.len() < 2 {
+        return Err(Failure::new(
+            ERROR,
+            "the cluster has only one member, so there is nothing to compare",
+        ));
+    }
+    let (revision, hashes) = while_waiting("hashing", hashes(&context, &members)).await?;
+    let is_equal = hashes.iter().all(|it| it.hash == hashes[0].hash);
+    let pairs = members.iter().zip(&hashes);
+    if is_json {
+        let members: Vec<_> =
+            pairs.map(|(member, it)| json!({ "name": member.name, "hash": it.hash })).collect();
+        print(&format!(
+            "{}\n",
+            json!({ "equal": is_equal, "revision": revision, "members": members })
+        ))?;
+    } else {
+        print(&columns(
+            ["MEMBER", ">HASH"],
+            pairs.map(|(member, it)| [name(member), it.hash.to_string()]),
+        ))?;
+        if is_equal {
+            print(&format!(
+                "All {} members have the same keys and history up to revision {revision}.\n",
+                members.len()
+            ))?;
+        }
+    }
+    if is_equal {
+        Ok(())
+    } else {
+        Err(Failure::new(ERROR, format!("the members' data differs at revision {revision}")))
+    }
+}
+
+/// Returns hashes that cover the same revisions, up to the newest one that a member had.
+async fn hashes(
+    context: &Context,
+    members: &[Member],
+) -> Result<(i64, Vec<HashKvResponse>), Failure> {
+    let timeout = if context.is_timeout_given { context.command_timeout } else { HASH_TIMEOUT };
+    let mut obstacle = String::new();
+    for attempt in 0..ATTEMPTS_MAX {
+        let mut revisions = BTreeSet::new();
+        for (member, status) in members.iter().zip(ask_all(context, members, Client::status).await?)
+        {
+            let header = status.map_err(|error| unsure(member, &error))?.header.unwrap_or_default();
+            if header.member_id != member.id {
+                return Err(unsure(member, &"another member answers at its client URL"));
+            }
+            revisions.insert(header.revision);
+        }
+        let revision = revisions.last().copied().unwrap_or_default();
+        // For the revision of a compaction, only members that have made it have a hash. All can hash their current state.
+        let asked = if revisions.len() == 1 && attempt % 2 == 1 { 0 } else { revision };
+        tokio::time::sleep(PAUSE).await;
+        let hash = async |client: &Client| client.with_timeout(timeout).hash_kv(asked).await;
+        let mut hashes = Vec::new();
+        "the members have compacted up to different revisions".clone_into(&mut obstacle);
+        for (member, hash) in members.iter().zip(ask_all(context, members, hash).await?) {
+            match hash {
+                Ok(hash) if asked == 0 && hash.header.unwrap_or_default().revision != revision => {}
+                Ok(hash) => hashes.push(hash),
+                Err(error) if error.code() == Some(Code::OutOfRange) => {
+                    obstacle = format!("{} lacks revision {revision}: {error}", name(member))
+                }
+                Err(error) => return Err(unsure(member, &error)),
+            }
+        }
+        if hashes.len() == members.len()
+            && hashes.iter().all(|it| it.compact_revision == hashes[0].compact_revision)
+        {
+            return Ok((revision, hashes));
+        }
+    }
+    Err(Failure::new(ERROR, format!("cannot compare: {obstacle}")))
+}
+
+async fn ask_all<T>(
+    context: &Context,
+    members: &[Member],
+    call: impl AsyncFn(&Client) -> Result<T, Error>,
+) -> Result<Vec<Result<T, Error>>, Failure> {
+    let ask = async |member: &Member| {
+        let url =
+            member.client_urls.first().ok_or_else(|| unsure(member, &"it has not started"))?;
+        context.ask(url, &call).await
+    };
+    join_all(members.iter().map(ask)).await.into_iter().collect()
+}
+
+fn unsure(member: &Member, reason: &impl std::fmt::Display) -> Failure {
+    Failure::new(ERROR, format!("cannot compare with {}: {reason}", name(member)))
+}
+
+fn name(member: &Member) -> String {
+    if member.name.is_empty() {
+        format!("{:x}", member.id)
+    } else {
+        member.name.escape_debug().to_string()
+    }
+}

@@ -1,0 +1,223 @@
+//! `standby`: makes a new cluster of replicas whose cluster is lost. `node::standby::plan` decides the steps.
+
+mod replicas;
+mod report;
+
+use std::time::{Duration, Instant};
+
+use client::StandbyCall;
+use node::standby::Stage;
+use node::standby::plan::{self, Replica, Step};
+use proto::quoratepb::PromotionPlan;
+use rustix::rand::{GetRandomFlags, getrandom};
+
+use crate::command::{Command, Flag, Invocation, Kind, run};
+use crate::exit::{ERROR, Failure};
+use crate::offer;
+use crate::session::context::Context;
+use crate::session::{complain, print};
+use crate::text::{is_json, shell_word};
+use replicas::Replicas;
+
+const POLL: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// The time for which a replica may be silent, or fail to take a step, before the command gives up.
+const SILENCE_MAX: Duration = Duration::from_mins(1);
+
+const APPLY: Flag =
+    Flag::switch("apply", "Promote the replicas; without it, only show what would happen");
+const WITHOUT: Flag = Flag::with(
+    "without",
+    Kind::Strings,
+    "",
+    "Names of learners that are lost, or no part of this standby",
+);
+
+pub(super) const STANDBY: Command = Command {
+    usage: "standby <subcommand>",
+    short: "Makes a new cluster of replicas whose cluster is lost",
+    group: super::MAINTENANCE,
+    is_exact: true,
+    children: &[
+        Command::leaf(
+            "cancel",
+            "Gives up an unfinished promotion, so that the replicas follow their cluster again",
+            run!(cancel),
+        )
+        .flags(&[WITHOUT]),
+        Command::leaf(
+            "promote",
+            "Makes a new cluster of the replicas in --endpoints",
+            run!(promote),
+        )
+        .flags(&[APPLY, WITHOUT])
+        .example("  etcdctl standby promote --endpoints asia1:2379,asia2:2379,asia3:2379"),
+        Command::leaf(
+            "status",
+            "Shows up to which time the replicas in --endpoints have all writes",
+            run!(status),
+        ),
+    ],
+    ..Command::NONE
+};
+
+async fn status(invocation: Invocation) -> Result<(), Failure> {
+    let (replicas, is_json) = connect(&invocation)?;
+    let (mut found, mut failures) = (Vec::new(), Vec::new());
+    for answer in replicas.ask_each().await {
+        match answer {
+            Ok(replica) if replica.status.is_replica || replica.plan().is_some() => {
+                found.push(replica)
+            }
+            Ok(other) => failures.push(plan::Refusal::NoReplica(other.name).to_string()),
+            Err(problem) => failures.push(problem.text),
+        }
+    }
+    print(&report::status(&found, is_json))?;
+    if failures.is_empty() { Ok(()) } else { Err(refused(failures.join("\n"))) }
+}
+
+async fn promote(invocation: Invocation) -> Result<(), Failure> {
+    let (replicas, is_json) = connect(&invocation)?;
+    let found = replicas.ask_all().await.map_err(|problem| refused(problem.text))?;
+    let without = without(&invocation);
+    let plan = plan::choose(&found, &without, random).map_err(refused)?;
+    if !is_json {
+        print(&report::plan(&found, &plan))?;
+    }
+    let applies = invocation.values.bool(&APPLY);
+    if applies {
+        carry_out(&replicas, &plan).await?;
+    }
+    if is_json {
+        print(&report::plan_json(&plan, applies))
+    } else if applies {
+        print(&report::done(&plan))
+    } else {
+        let option = if without.is_empty() {
+            String::new()
+        } else {
+            format!(" --without={}", shell_word(&without.join(",")))
+        };
+        let command = offer::ctl(&format!("standby promote --apply{option}"), &[]);
+        print(&format!("\nNothing was changed. Repeat with --apply.\n  {command}\n"))
+    }
+}
+
+/// Takes steps until all replicas vote.
+async fn carry_out(replicas: &Replicas, plan: &PromotionPlan) -> Result<(), Failure> {
+    let (mut answered, mut shown) = (Instant::now(), (String::new(), Instant::now()));
+    loop {
+        let activity = match step(replicas, plan).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(activity)) => {
+                answered = Instant::now();
+                activity
+            }
+            Err(problem) if problem.may_pass && answered.elapsed() < PROGRESS_INTERVAL => {
+                shown.0.clone()
+            }
+            Err(problem) if problem.may_pass && answered.elapsed() < SILENCE_MAX => problem.text,
+            Err(problem) => {
+                return Err(refused(format!(
+                    "{}\nThe promotion is unfinished. Repeat this command to continue it; `standby status` shows how far it is.",
+                    problem.text
+                )));
+            }
+        };
+        if activity != shown.0 || shown.1.elapsed() >= PROGRESS_INTERVAL {
+            complain(&format!("{activity}\n"))?;
+            shown = (activity, Instant::now());
+        } else {
+            tokio::time::sleep(POLL).await;
+        }
+    }
+}
+
+/// Takes the next step and describes it; `None` after the last.
+async fn step(
+    replicas: &Replicas,
+    plan: &PromotionPlan,
+) -> Result<Option<String>, replicas::Problem> {
+    let found = replicas.ask_all().await?;
+    let (name, founder) =
+        (|place: usize| found[place].name.escape_debug(), plan.members[0].name.escape_debug());
+    Ok(Some(match plan::next_step(&found, plan)? {
+        Step::Detach(place) => {
+            replicas.call(place, StandbyCall::Detach, Some(plan)).await?;
+            format!("{} has left the old cluster", name(place))
+        }
+        Step::Promote(place) => {
+            replicas.call(place, StandbyCall::Promote, Some(plan)).await?;
+            format!("{} restarts in the new cluster", name(place))
+        }
+        Step::AwaitFounder => format!("waiting for {founder} to serve"),
+        Step::AwaitVoter(place) => format!(
+            "{founder} accepts writes; waiting for {} to copy the data and vote",
+            name(place)
+        ),
+        Step::Done => return Ok(None),
+    }))
+}
+
+async fn cancel(invocation: Invocation) -> Result<(), Failure> {
+    let (replicas, is_json) = connect(&invocation)?;
+    let found = replicas.ask_all().await.map_err(|problem| refused(problem.text))?;
+    if let Some(promoted) = found.iter().find(|it| it.record.stage() >= Stage::Ordered) {
+        return Err(refused(format!(
+            "{} is promoted already, which cannot be undone: finish with `standby promote --apply`",
+            promoted.name
+        )));
+    }
+    for (place, plan) in found.iter().map(Replica::plan).enumerate() {
+        let Some((plan, founder)) = plan.and_then(|plan| Some((plan, plan.members.first()?)))
+        else {
+            continue;
+        };
+        // The founder decides between this command and a concurrent promotion, unless it has gone on to another plan.
+        let decider = found.iter().position(|it| it.is(founder));
+        if decider.is_none() && !without(&invocation).contains(&founder.name.as_str()) {
+            return Err(refused(format!(
+                "{0} may be promoted already. Add it to the endpoints; if it is lost for good, pass --without {0}",
+                founder.name
+            )));
+        }
+        let decider = decider.filter(|it| found[*it].plan().is_none_or(|own| own == plan));
+        for place in decider.into_iter().chain([place]) {
+            replicas
+                .call(place, StandbyCall::Cancel, Some(plan))
+                .await
+                .map_err(|problem| refused(problem.text))?;
+        }
+    }
+    let found = replicas.ask_all().await.map_err(|problem| refused(problem.text))?;
+    print(&report::status(&found, is_json))
+}
+
+/// Also returns whether the output is JSON.
+fn connect(invocation: &Invocation) -> Result<(Replicas, bool), Failure> {
+    let [] = invocation.texts("standby takes no arguments: name the replicas with --endpoints")?;
+    let context = Context::new(invocation)?;
+    Ok((Replicas::open(&context)?, is_json(context.printer.format)?))
+}
+
+fn without(invocation: &Invocation) -> Vec<&str> {
+    invocation
+        .values
+        .text(&WITHOUT)
+        .split(',')
+        .map(str::trim)
+        .filter(|name| !name.is_empty())
+        .collect()
+}
+
+fn random() -> u64 {
+    let mut bytes = [0; 8];
+    getrandom(&mut bytes[..], GetRandomFlags::empty())
+        .expect("Linux always has eight random bytes");
+    u64::from_le_bytes(bytes)
+}
+
+fn refused(reason: impl std::fmt::Display) -> Failure {
+    Failure::new(ERROR, reason)
+}
