@@ -21,7 +21,7 @@ export const cluster = () => [
   loaded(useCluster(), ({ health, charts }) => [
     summary(health),
     h("div.slot", {}, health.findings.length > 0 && card("Findings", null, h("ul.findings", {}, health.findings.map(finding)))),
-    members(health),
+    h("div.stack", {}, [...new Set(health.members.map((member) => member.zone))].sort().map((zone) => members(health, zone))),
     notes(health.notes),
     lines(health, charts),
   ], "Asking the members…"),
@@ -50,8 +50,8 @@ function finding({ severity, members, text, remedy, command: line }) {
     screen && h("a.button", { href: link(screen) }, `Show the ${screen}`));
 }
 
-/** @param {Health} health */
-function members({ members, findings }) {
+/** The members of one zone. @type {(health: Health, zone: ?string) => Child} */
+function members({ members, findings }, zone) {
   /** @type {(rule: string, member: Member) => string} */
   const severity = (rule, { name }) => findings.find((found) => found.rule === rule && found.members.includes(name))?.severity ?? "";
   /** @type {(rule: string, column: import("./table.js").Column<Member>) => import("./table.js").Column<Member>} */
@@ -62,7 +62,9 @@ function members({ members, findings }) {
   const memory = (member) => member.memoryUsedBytes ?? member.memoryBytes;
   const seconds = Math.round(Math.max(0, ...members.map((member) => member.periodSeconds ?? 0)));
   const hasPriorities = members.some((member) => (member.leaderPriority ?? 1) !== 1);
-  return table("Members", members, [
+  const rows = members.filter((member) => member.zone === zone);
+  const others = rows.length < members.length ? "Members without a zone" : "Members";
+  return table(zone === null ? others : `Zone ${zone}`, rows, [
     {
       title: "Member",
       value: (row) => row.name,
@@ -70,9 +72,10 @@ function members({ members, findings }) {
     },
     {
       title: "Role",
-      value: (row) => [row.role, ...row.conditions].join(", "),
+      value: (row) => [row.role, row.duty ?? [], row.conditions].flat().join(", "),
       cell: (row) => h("div.badges", {},
         badge(row.role, { down: "critical", leaderless: "critical", leader: "accent" }[row.role]),
+        row.duty && badge(row.duty),
         row.conditions.map((condition) => badge(condition, condition === "slow" ? "warning" : "critical")),
         hasPriorities && row.leaderPriority !== null && badge(`priority ${row.leaderPriority}`)),
     },

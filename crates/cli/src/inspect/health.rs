@@ -35,6 +35,9 @@ pub(crate) struct MemberHealth {
     pub(crate) endpoint: String,
     /// `leader`, `follower`, `learner`, `leaderless` or `down`.
     pub(crate) role: &'static str,
+    /// `arbiter` or `replica`.
+    pub(crate) duty: Option<String>,
+    pub(crate) zone: Option<String>,
     /// Any of `stalled`, `slow`, `short of memory` and `sheds clients`.
     pub(crate) conditions: Vec<&'static str>,
     pub(crate) software: Option<String>,
@@ -156,6 +159,22 @@ impl<'a> Moment<'a> {
         )
     }
 
+    pub(super) fn zone(self, member: &Member) -> Option<&'a str> {
+        self.site(member, "member_zone").filter(|zone| !zone.is_empty())
+    }
+
+    pub(super) fn duty(self, member: &Member) -> Option<&'a str> {
+        self.site(member, "member_role").filter(|role| matches!(*role, "arbiter" | "replica"))
+    }
+
+    /// The others remember what a member that is down has reported.
+    fn site(self, member: &Member, key: &str) -> Option<&'a str> {
+        let id = member.listed.id;
+        let mut readings =
+            self.now.reading(id).into_iter().chain(self.now.up().map(|(_, reading)| reading));
+        readings.find_map(|reading| reading.metrics.site(id, key))
+    }
+
     fn summary(self) -> String {
         let (voters, up) = self.voters();
         let stalled = self
@@ -194,6 +213,8 @@ impl<'a> Moment<'a> {
                 Some(reading) if reading.status.leader == member.listed.id => "leader",
                 Some(_) => "follower",
             },
+            duty: self.duty(member).map(str::to_owned),
+            zone: self.zone(member).map(|zone| escaped(zone.as_bytes())),
             conditions: reading.map(conditions).unwrap_or_default(),
             software: reading.map(|reading| match &reading.info {
                 Ok(info) => format!("Quorate {}", escaped(info.version.as_bytes())),

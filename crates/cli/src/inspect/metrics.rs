@@ -47,6 +47,8 @@ names! { SUMMED:
     SCRUB_FAILURES = "quorate_scrub_failures_total",
     OLDEST_JOB = "quorate_disk_oldest_job_seconds",
     SYNC_MEDIAN = "quorate_disk_sync_median_seconds",
+    REPLICA_LAG = "quorate_replica_lag_seconds",
+    LEARNERS_MAX = "quorate_learners_max",
     PRIORITY = "quorate_leader_priority",
 }
 
@@ -58,6 +60,7 @@ names! { LABELED:
     SHEDDING = "quorate_member_shedding",
     HANDOVER_AGE = "quorate_leader_last_handover_age_seconds",
     BACKUP_PROBLEMS = "quorate_backup_problems",
+    SITE = "quorate_member_site_info",
     REPAIRS = "quorate_repair_timestamp_seconds",
 }
 
@@ -80,9 +83,18 @@ pub(super) struct Quantile {
 impl Metrics {
     pub(super) fn parse(page: &str) -> Self {
         let mut metrics = Self::default();
+        let sites = page.lines().filter_map(|line| line.strip_prefix(SITE)?.strip_prefix('{'));
+        let replicas: Vec<_> = sites
+            .filter(|it| label(it, "member_role") == Some("replica"))
+            .map(|it| label(it, "member_id"))
+            .collect();
         for line in page.lines().filter(|line| !line.contains("quoratepb.Inspect")) {
             let Some((series, value)) = line.rsplit_once(' ') else { continue };
             let (name, labels) = series.split_once('{').unwrap_or((series, ""));
+            // No write or election waits for a replica.
+            if name == ROUND_TRIP && replicas.contains(&label(labels, "To")) {
+                continue;
+            }
             let bound = label(labels, "le").map_or(Ok(0.0), str::parse::<f64>);
             let (Ok(bound), Ok(value)) = (bound, value.parse::<f64>()) else { continue };
             if let Some(name) = SUMMED.iter().find(|known| **known == name) {
@@ -128,6 +140,16 @@ impl Metrics {
         key: &'static str,
     ) -> impl Iterator<Item = &str> {
         self.by(name, key).filter(|(_, value)| *value > 0.0).map(|(label, _)| label)
+    }
+
+    /// Returns the label `key` of what `member` has reported about its site.
+    pub(super) fn site(&self, member: u64, key: &str) -> Option<&str> {
+        let id = format!("{member:x}");
+        let (_, labels, _) = self
+            .series
+            .iter()
+            .find(|(name, labels, _)| *name == SITE && label(labels, "member_id") == Some(&id))?;
+        label(labels, key)
     }
 
     /// Returns the member's id, role and applied index. Metrics do not name another leader, so that has the id `u64::MAX`.

@@ -62,7 +62,9 @@ fn text(health: &Health) -> String {
     let period = periods
         .reduce(f64::max)
         .map(|seconds| format!("Rates and latencies are those of the last {seconds:.0} s."));
-    let table = columns(headings, health.members.iter().map(row)) + &period.unwrap_or_default();
+    let mut members: Vec<_> = health.members.iter().collect();
+    members.sort_by_key(|member| &member.zone);
+    let table = columns(headings, members.into_iter().map(row)) + &period.unwrap_or_default();
     let mut parts =
         vec![format!("{}.", health.summary), table, format!("{}.", health.backup.summary)];
     parts.extend(health.findings.iter().map(finding));
@@ -72,11 +74,11 @@ fn text(health: &Health) -> String {
 }
 
 fn row(
-    MemberHealth { name, role, conditions, software, figures, .. }: &MemberHealth,
+    MemberHealth { name, zone, role, duty, conditions, software, figures, .. }: &MemberHealth,
 ) -> [String; 10] {
     let cells = [
-        Some(name.clone()),
-        Some([&[*role], &conditions[..]].concat().join(", ")),
+        Some(zone.as_ref().map_or_else(|| name.clone(), |zone| format!("{name} ({zone})"))),
+        Some([&[*role], duty.as_deref().as_slice(), &conditions[..]].concat().join(", ")),
         software.clone(),
         figures.requests_per_second.map(rounded),
         figures.lag.map(grouped),

@@ -6,6 +6,7 @@ mod data;
 mod quorum;
 mod resources;
 mod security;
+mod sites;
 mod speed;
 mod unchecked;
 
@@ -68,6 +69,7 @@ const MEMBER_RULES: &[Rule] = &[
     resources::connections,
     speed::slow_watchers,
     quorum::handover,
+    sites::replica_lag,
     security::certificate,
     security::open_access,
     security::browsers,
@@ -79,6 +81,8 @@ const CLUSTER_RULES: &[Rule] = &[
     data::no_space,
     data::corrupt,
     quorum::even_voters,
+    sites::only_arbiters,
+    sites::learner_limit,
     data::history,
     quorum::leader_changes,
     backup::stale,
@@ -93,6 +97,7 @@ pub(super) fn findings(moment: Moment<'_>) -> Vec<Finding> {
     findings.extend(
         CLUSTER_RULES.iter().filter_map(|rule| cases.iter().find_map(|(_, case)| rule(case))),
     );
+    findings.extend(sites::zones(moment));
     for rule in MEMBER_RULES {
         let all = cases.iter().filter_map(|(name, case)| {
             let mut found = rule(case)?;

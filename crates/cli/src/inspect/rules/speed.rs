@@ -73,6 +73,9 @@ pub(super) fn commit(case: &Case<'_>) -> Option<Finding> {
 }
 
 pub(super) fn round_trip(Case { moment, reading, .. }: &Case<'_>) -> Option<Finding> {
+    if reading.metrics.site(reading.id(), "member_role") == Some("replica") {
+        return None;
+    }
     let (median, period) = match moment.round_trip(reading) {
         // etcd records a round trip only every 30 s.
         None if !is_quorate(reading) => {
