@@ -26,7 +26,10 @@ pub enum Fault {
 }
 
 /// All of them.
-pub const ALL: [Fault; 43] = [
+pub const ALL: [Fault; 46] = [
+    Fault::Node(in_node::Planted::ReplicaReadsLocally),
+    Fault::Node(in_node::Planted::PassiveArbiter),
+    Fault::Node(in_node::Planted::NoRevisionBump),
     Fault::Node(in_node::Planted::RejoinWithOldId),
     Fault::Node(in_node::Planted::RefillDropsTail),
     Fault::Node(in_node::Planted::RefillResetsVote),
@@ -84,14 +87,17 @@ pub fn find(fault: Fault, seeds_max: u64) -> Option<(u64, Violation)> {
 /// Returns whether `seed` runs the code that has `fault`.
 fn can_show(seed: u64, fault: Fault) -> bool {
     use in_node::Planted::{
-        NoHandOver, NoPause, RefillDropsTail, RefillResetsVote, RejoinWithOldId, SilentPeerIgnored,
-        StalledPrimary,
+        NoHandOver, NoPause, NoRevisionBump, PassiveArbiter, RefillDropsTail, RefillResetsVote,
+        RejoinWithOldId, ReplicaReadsLocally, SilentPeerIgnored, StalledPrimary,
     };
     match fault {
         Fault::Node(RejoinWithOldId | RefillDropsTail | RefillResetsVote | SilentPeerIgnored) => {
             repair::is_in(seed)
         }
         Fault::Node(NoHandOver | NoPause | StalledPrimary) => Plan::of(seed).is_some(),
+        Fault::Node(ReplicaReadsLocally | PassiveArbiter | NoRevisionBump) => {
+            crate::sites::is_in(seed)
+        }
         _ => !repair::is_in(seed),
     }
 }

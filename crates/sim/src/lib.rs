@@ -26,5 +26,6 @@ pub mod runner;
 pub mod runtime;
 pub mod scenario;
 pub mod serving_thread;
+pub mod sites;
 pub mod workload;
 pub mod world;

@@ -81,6 +81,8 @@ enum Feature {
     Lasting,
     /// Damage that members repair by themselves.
     Repair,
+    /// Zones, an arbiter, replicas and a promotion.
+    Sites,
 }
 
 impl Feature {
@@ -88,6 +90,9 @@ impl Feature {
         let (scenario, is_lasting) = (Scenario::new(seed), Plan::of(seed).is_some());
         match self {
             Self::Repair => sim::repair::is_in(seed),
+            Self::Sites => sim::sites::is_in(seed),
+            Self::Cluster if sim::sites::is_in(seed) => true,
+            Self::Recovery if sim::sites::is_in(seed) => false,
             _ if sim::repair::is_in(seed) => false,
             Self::Cluster => is_lasting || scenario.configs.len() > 1,
             Self::V2 => scenario.v2.clients > 0,
@@ -169,6 +174,7 @@ struct Total {
     noise: sim::noise::Counts,
     /// In the clusters with damage.
     repairs: sim::repair::Counts,
+    sites: sim::sites::Counts,
     /// Simulated time.
     hours: f64,
 }
@@ -190,6 +196,7 @@ impl Total {
                 self.auth.add(summary.auth);
                 self.noise.add(summary.noise);
                 self.repairs.add(summary.repairs);
+                self.sites.add(summary.sites);
                 self.hours += summary.time.as_secs_f64() / 3600.0;
                 Ok(())
             }

@@ -71,6 +71,8 @@ pub(crate) struct Rounds<'a, C> {
     messages: Vec<(usize, raftpb::Message)>,
     /// A member whose messages are lost.
     pub(crate) isolated: Option<(usize, Isolation)>,
+    /// Members that reach only each other.
+    pub(crate) apart: BTreeSet<usize>,
     /// Whether some other messages are lost, too.
     pub(crate) loses_messages: bool,
     /// The members that were sent a snapshot.
@@ -95,6 +97,7 @@ impl<'a, C: Clients> Rounds<'a, C> {
             clients,
             messages: Vec::new(),
             isolated: None,
+            apart: BTreeSet::new(),
             loses_messages: true,
             have_snapshot: BTreeSet::new(),
             settings: serving,
@@ -229,11 +232,12 @@ impl<'a, C: Clients> Rounds<'a, C> {
     }
 
     pub(crate) fn is_connected(&self, from: usize, to: usize) -> bool {
-        self.isolated.is_none_or(|(member, isolation)| match isolation {
-            Isolation::Whole => member != from && member != to,
-            Isolation::Deaf => member != to,
-            Isolation::Mute => member != from,
-        })
+        self.apart.contains(&from) == self.apart.contains(&to)
+            && self.isolated.is_none_or(|(member, isolation)| match isolation {
+                Isolation::Whole => member != from && member != to,
+                Isolation::Deaf => member != to,
+                Isolation::Mute => member != from,
+            })
     }
 
     /// Gives a node an event, and carries out what follows.

@@ -12,7 +12,7 @@ use crate::check::Violation;
 use crate::lasting::Plan;
 use crate::recovery::Drill;
 use crate::world::{Summary, World};
-use crate::{auth, noise, repair};
+use crate::{auth, noise, repair, sites};
 
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +40,10 @@ pub fn run_seed(seed: u64, keeps_trace: bool) -> Run {
             });
         }
         let mut summary = world.run()?;
+        if sites::is_in(seed) {
+            summary.sites = sites::run(seed, &mut world.trace)?;
+            return Ok(summary);
+        }
         // A run with a lasting fault takes as long as all of the following.
         if Plan::of(seed).is_some() {
             return Ok(summary);

@@ -53,6 +53,13 @@ pub enum Fault {
     Isolate(Isolation, Duration),
     /// The members are split into two groups.
     Split(Duration),
+    /// All members of a zone are lost for some time.
+    LoseZone {
+        /// Whether they keep running.
+        is_cut_off: bool,
+        /// For how long.
+        time: Duration,
+    },
     /// The leader is asked to transfer leadership.
     MoveLeader,
     /// A member receives a forged message with this term.

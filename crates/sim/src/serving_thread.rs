@@ -152,7 +152,7 @@ impl ServingThread {
 
     /// Returns whether the member is a learner, which serves few methods.
     pub fn is_learner(&self) -> bool {
-        self.services.status().is_learner()
+        self.services.status().is_plain_learner()
     }
 
     /// Returns how many reads have failed because of the member's disk.

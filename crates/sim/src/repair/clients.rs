@@ -40,13 +40,13 @@ struct Promises {
 
 /// What the clients know.
 #[derive(Debug)]
-pub(super) struct Ledger {
+pub(crate) struct Ledger {
     acknowledged: Vec<Bytes>,
     calls: BTreeMap<u64, Call>,
     tokens: u64,
     promises: BTreeMap<u64, Promises>,
     /// The members that have answered a read since this was cleared.
-    pub(super) served: BTreeSet<usize>,
+    pub(crate) served: BTreeSet<usize>,
     /// The members whose disks may be damaged.
     pub(super) harmed: BTreeSet<usize>,
     rng: Rng,
@@ -66,8 +66,18 @@ impl Ledger {
         }
     }
 
+    pub(crate) fn acknowledged(&self) -> usize {
+        self.acknowledged.len()
+    }
+
+    /// Forgets open calls, and all acknowledged writes but the first `count`.
+    pub(crate) fn keep_only(&mut self, count: usize) {
+        self.acknowledged.truncate(count);
+        self.calls.clear();
+    }
+
     /// Returns a put or a linearizable read for `process`.
-    pub(super) fn call(&mut self, process: &Process) -> Event {
+    pub(crate) fn call(&mut self, process: &Process) -> Event {
         self.tokens += 1;
         let token = Token(FIRST_TOKEN + self.tokens);
         if self.rng.chance(30) {
@@ -185,7 +195,7 @@ impl Clients for Ledger {
         stop: &Stop,
     ) -> Result<bool, Violation> {
         let Some(process) = member.process.as_ref().filter(|_| self.is_harmed(place)) else {
-            return Ok(false);
+            return Ok(matches!(stop, Stop::Promotion));
         };
         let own = (member.id, process.node.machine().membership());
         let noted = node::repair::after_stop(

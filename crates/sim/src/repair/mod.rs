@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use node::AutoRepair;
 
-use self::clients::Ledger;
+pub(crate) use self::clients::Ledger;
 use self::harm::{Files, Harm};
 use self::supervisor::Supervisor;
 use crate::check::{Violation, check};
@@ -77,7 +77,7 @@ pub fn run(seed: u64, trace: &mut Trace) -> Result<Counts, Violation> {
     Ok(drill.supervisor.counts)
 }
 
-fn cluster(seed: u64, size: usize, trace: &mut Trace) -> Rounds<'_, Ledger> {
+pub(crate) fn cluster(seed: u64, size: usize, trace: &mut Trace) -> Rounds<'_, Ledger> {
     let mut cluster = Rounds::new(seed, size, Ledger::new(Rng::new(seed).fork(15)), trace);
     for (number, Member { config, .. }) in (1..).zip(&mut cluster.members) {
         (config.repair.mode, config.repair.peer_urls) = (AutoRepair::Full, vec![url_of(number)]);

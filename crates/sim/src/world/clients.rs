@@ -44,7 +44,7 @@ impl World {
             self.queue.after(Duration::ZERO, Due::Quiesce);
             return;
         }
-        let Some(member) = self.running() else {
+        let Some(member) = self.serving_member() else {
             self.queue.after(RETRY, Due::Client { client });
             return;
         };

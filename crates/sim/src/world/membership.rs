@@ -78,6 +78,11 @@ impl World {
         let may_promote = voters.len() > 1 || self.changes.removals.is_empty();
         // Unique for each change.
         let peer_urls = vec![url_of(100 + u64::from(self.changes.left))];
+        if self.has_sites() {
+            return learner
+                .is_none()
+                .then_some(Request::AddMember(MemberAddRequest { peer_urls, is_learner: true }));
+        }
         Some(match self.rng.below(8) {
             0 | 1 if members.len() < MEMBERS_MAX && may_promote => {
                 Request::AddMember(MemberAddRequest { peer_urls, is_learner: false })
@@ -111,6 +116,7 @@ impl World {
             let place = self.members.len();
             let config =
                 scenario::for_joining(&self.scenario.configs[0], place as u64 + 1, identity);
+            let config = if self.has_sites() { crate::sites::replica(config) } else { config };
             let drift = self.scenario.drifts[place % self.scenario.drifts.len()];
             self.members.push(Member::new(id, config, drift));
             self.trace.line(self.queue.now(), || format!("m{} joins as {id:x}", place + 1));

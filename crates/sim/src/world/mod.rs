@@ -14,6 +14,7 @@ mod phases;
 mod processes;
 mod serving;
 mod sessions;
+mod sites;
 pub(crate) mod snapshots;
 mod v2;
 mod watchers;
@@ -192,6 +193,8 @@ pub struct Summary {
     pub noise: crate::noise::Counts,
     /// What members have repaired, in a seed with damage.
     pub repairs: crate::repair::Counts,
+    /// In a drill with sites.
+    pub sites: crate::sites::Counts,
 }
 
 /// Clients that send requests.
@@ -277,6 +280,7 @@ impl World {
         let plan = Plan::of(seed);
         let scenario = match &plan {
             Some(plan) => plan.adapt(Scenario::new(seed)),
+            None if crate::sites::is_in(seed) => crate::sites::scenario(seed),
             None => Scenario::new(seed),
         };
         let rng = Rng::new(seed).fork(2);

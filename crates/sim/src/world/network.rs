@@ -108,7 +108,11 @@ impl World {
         let copies = if is_doubled { 2 } else { 1 };
         let bytes: Bytes = message.encode_to_vec().into();
         for _ in 0..copies {
-            let delay = self.delay();
+            let delay = self.delay()
+                + crate::sites::distance(
+                    &self.members[from].config.site,
+                    &self.members[to].config.site,
+                );
             self.queue.after(delay, Due::Message { from, to, bytes: bytes.clone() });
         }
     }

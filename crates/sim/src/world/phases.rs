@@ -197,6 +197,7 @@ impl World {
             Fault::HungDisk(hang, time) => self.members[member].hung = Some((hang, now + time)),
             Fault::Isolate(isolation, time) => self.isolate(member, isolation, time),
             Fault::Split(time) => self.split(time),
+            Fault::LoseZone { is_cut_off, time } => self.lose_zone(member, is_cut_off, time),
             Fault::MoveLeader => self.move_leader(),
             Fault::ForgedTerm(term) => self.forge(member, term),
         }
@@ -346,7 +347,9 @@ impl World {
         check_equal("the applied index", &applied, &self.checker.model().applied())?;
         self.checker.group(&process.node.reader())?;
         self.checker.stand(&process.node.reader(), applied)?;
-        if self.checker.everything(&mut process.serving, is_damaged)? {
+        if status.role() != node::MemberRole::Arbiter
+            && self.checker.everything(&mut process.serving, is_damaged)?
+        {
             self.summary.damage_found = Some(true);
         }
         self.checker.leases(process.node.machine().lessor())?;

@@ -28,7 +28,7 @@ impl World {
         if self.clients.sessions[place].is_idle() && self.schedule.phase != Phase::Work {
             return;
         }
-        let Some(member) = self.running() else {
+        let Some(member) = self.serving_member() else {
             self.queue.after(RETRY, Due::Client { client });
             return;
         };
@@ -68,7 +68,7 @@ impl World {
             check(is_excused || !is_over, || {
                 format!("{key:?} is left in a queue, but no call waits with it")
             })?;
-            if let Some(member) = self.running().filter(|_| is_excused) {
+            if let Some(member) = self.serving_member().filter(|_| is_excused) {
                 let delete = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
                 self.call(member, None, Request::Delete(delete));
             }

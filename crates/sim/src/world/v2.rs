@@ -68,7 +68,7 @@ impl World {
         if is_over {
             return;
         }
-        let Some(member) = self.running() else {
+        let Some(member) = self.serving_member() else {
             self.queue.after(RETRY, Due::V2 { client });
             return;
         };

@@ -19,7 +19,7 @@ const MOVES_PERCENT: u64 = 3;
 impl World {
     /// Opens the stream of the client at `place` at a random running member.
     pub(super) fn find_home(&mut self, place: usize) {
-        let Some(member) = self.running() else {
+        let Some(member) = self.serving_member() else {
             self.queue.after(RETRY, Due::Home { place });
             return;
         };

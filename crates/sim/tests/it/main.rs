@@ -27,6 +27,23 @@ fn the_cluster_gets_over_each_lasting_fault_of_its_leader() {
 }
 
 #[test]
+fn the_cluster_survives_a_site_and_its_standby_the_region() {
+    let mut counts = sim::sites::Counts::default();
+    for seed in (0..).filter(|seed| sim::sites::is_in(*seed)).take(10) {
+        let summary = runner::run_seed(seed, false).result;
+        counts.add(
+            summary
+                .unwrap_or_else(|violation| panic!("{violation}; {}", runner::replay(seed)))
+                .sites,
+        );
+    }
+    assert!(
+        counts.promotions == 10 && counts.interrupted > 5 && counts.late_writes > 20,
+        "{counts:?}"
+    );
+}
+
+#[test]
 fn members_repair_themselves() {
     let mut counts = sim::repair::Counts::default();
     for seed in (0..).filter(|seed| sim::repair::is_in(*seed)).take(20) {
