@@ -59,17 +59,17 @@ export class Cluster {
     return Cluster.start(programs, flags);
   }
 
-  /** `relay` gives the URL that a member advertises for its peer port. */
+  /** `relay` gives the URL that a member advertises for its peer port. A program may be a list, with flags of its own. */
   static async start(programs, flags, relay = (url) => url) {
     const [cluster, ports] = [new Cluster(), await freePorts(2 * programs.length)];
     const urls = ports.map((port) => `http://127.0.0.1:${port}`);
     cluster.urls = urls.splice(programs.length);
     cluster.directories = programs.map(() => mkdtempSync(`${process.env.WORK}/member-`));
     const advertised = await Promise.all(urls.map(relay));
-    cluster.members = programs.map((program, number) => start(program, [
+    cluster.members = programs.map((program) => [program].flat()).map(([program, ...own], number) => start(program, [
       `--name=m${number + 1}`, `--data-dir=${cluster.directories[number]}`, "--bcrypt-cost=4",
       `--initial-cluster=${advertised.map((url, other) => `m${other + 1}=${url}`)}`, `--initial-advertise-peer-urls=${advertised[number]}`,
-      `--listen-peer-urls=${urls[number]}`, `--listen-client-urls=${cluster.urls[number]}`, `--advertise-client-urls=${cluster.urls[number]}`, ...flags,
+      `--listen-peer-urls=${urls[number]}`, `--listen-client-urls=${cluster.urls[number]}`, `--advertise-client-urls=${cluster.urls[number]}`, ...flags, ...own,
     ]));
     await eventually(() => cluster.ctl("endpoint", "health", `--endpoints=${cluster.urls}`));
     return cluster;

@@ -9,7 +9,7 @@ import { after, afterEach, test } from "node:test";
 import axe from "axe-core";
 
 import { browse } from "./browser.js";
-import { base64, eventually, stopAll } from "./lab.js";
+import { Cluster, OURS, base64, eventually, stopAll } from "./lab.js";
 import { DEPLOYMENT, scene } from "./scene.js";
 
 const { cluster, client, stop } = await scene();
@@ -269,4 +269,21 @@ test("the first screen names a paused member, and says when ctl has ended", asyn
   console.child.kill("SIGINT");
   await shows(/has ended, so these figures are old.*127\.0\.0\.42/s);
   await isAccessible();
+});
+
+test("members are grouped by zone, and findings name the zones that the cluster cannot lose", async () => {
+  const findings = async (cluster) => (await cluster.json("doctor")).findings.filter(({ rule }) => /^(zone|only-arbiters)/.test(rule)).map(({ text }) => text).sort();
+  const sites = await Cluster.of([[OURS, "--zone=east"], [OURS, "--zone=west"], [OURS, "--zone=office", "--arbiter"]]);
+  assert.deepEqual(await findings(sites), []);
+  sites.members[1].kill("SIGKILL");
+  await open((await sites.console()).url);
+  await shows(/m2.*down/s, firstRow("Zone west"));
+  await shows(/m3.*arbiter/s, firstRow("Zone office"));
+  await shows(/Losing the zone east now would stop the cluster/);
+  await isAccessible();
+
+  const [zone, unknown] = await findings(await Cluster.of([[OURS, "--zone=east"], [OURS, "--zone=east"], OURS]));
+  assert.equal(zone, "Losing the zone east would stop the cluster: it has 2 of 3 voters");
+  assert.match(unknown, /^No zone is known/);
+  assert.deepEqual(await findings(await Cluster.of([[OURS, "--arbiter"]])), ["All voters are arbiters, which serve no keys"]);
 });

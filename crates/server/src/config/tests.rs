@@ -419,6 +419,21 @@ fn the_stall_timeout_follows_a_long_election_timeout_unless_it_is_set() {
 }
 
 #[test]
+fn contradictory_roles_are_refused() {
+    assert_eq!(config(&["--arbiter", "--zone=eu-west-1a"]).raft.health.priority, 0);
+    for line in [
+        ["--arbiter", "--replica"],
+        ["--arbiter", "--leader-priority=2"],
+        ["--force-new-cluster", "--arbiter"],
+        ["--force-new-cluster", "--replica"],
+        ["--zone", "east\",role=\"x"],
+    ] {
+        let error = error_of(&load_line(&line).expect_err("a refusal"));
+        assert!(error.starts_with(line[0]), "{error}");
+    }
+}
+
+#[test]
 fn ours_bounds_that_no_request_fits_through_are_refused() {
     for (line, text) in [
         (
