@@ -35,7 +35,16 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     let [] = invocation.texts("compare takes no arguments")?;
     let context = Context::new(&invocation)?;
     let is_json = is_json(context.printer.format)?;
-    let members = context.hurried_client().await?.member_list(true).await?.members;
+    let listed = context.hurried_client().await?.member_list(true).await?;
+    let (cluster, members) = (listed.header.unwrap_or_default().cluster_id, listed.members);
+    for endpoint in &context.config.endpoints {
+        let status = context.ask(endpoint, Client::status).await?.map_err(|error| {
+            Failure::new(ERROR, format!("cannot compare with {endpoint}: {error}"))
+        })?;
+        if status.header.unwrap_or_default().cluster_id != cluster {
+            return Err(Failure::new(ERROR, "the endpoints belong to different clusters"));
+        }
+    }
     if members.len() < 2 {
         return Err(Failure::new(
             ERROR,

@@ -48,6 +48,7 @@ names! { SUMMED:
     OLDEST_JOB = "quorate_disk_oldest_job_seconds",
     SYNC_MEDIAN = "quorate_disk_sync_median_seconds",
     REPLICA_LAG = "quorate_replica_lag_seconds",
+    DETACHED = "quorate_replica_detached",
     LEARNERS_MAX = "quorate_learners_max",
     PRIORITY = "quorate_leader_priority",
 }

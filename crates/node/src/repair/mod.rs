@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use machine::History;
-use machine::membership::Membership;
+use machine::membership::{Membership, is_self_promoting};
 use storage::datadir::DataDir;
 use storage::{Disk, Fault, OpenMode};
 
@@ -30,7 +30,7 @@ pub use self::protocol::{
     CopyOffer, CopyRequest, Joining, Place, PlaceRequest, Refusal, Replacement,
 };
 pub use self::refill::IncomingCopy;
-use crate::{AutoRepair, Config, Identity, StartError, Stop};
+use crate::{AutoRepair, Config, Identity, MemberRole, StartError, Stop};
 
 /// So many repairs within [`WINDOW_SECONDS`] show a bad disk, and no further one follows.
 pub const REPAIRS_MAX: usize = 3;
@@ -364,6 +364,12 @@ impl Repair {
                     identity: Identity { member: old, cluster },
                     others: Vec::new(),
                 }))
+            }
+            // The start would be refused, after the old id was removed.
+            Place::Approved(Replacement { new, .. })
+                if self.config.site.role == MemberRole::Replica && is_self_promoting(new) =>
+            {
+                Err(self.give_up(StartError::ReplicaVotes.to_string()))
             }
             Place::Approved(replacement) => {
                 self.check_frequency()?;

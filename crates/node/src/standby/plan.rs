@@ -39,7 +39,15 @@ pub enum Refusal {
     )]
     NoFounder(String),
     #[error(
-        "the replicas have different plans, or a cancellation is unfinished: run `standby cancel`"
+        "{0} has founded the new cluster, and is not among the endpoints. Add it; if it is lost for good, run `utl snapshot restore --skip-hash-check --bump-revision {1} --mark-compacted` on the database of another replica"
+    )]
+    FounderLost(String, i64),
+    #[error(
+        "{0} has got newer data since this promotion began: run `standby cancel`, and begin again"
+    )]
+    Outdated(String),
+    #[error(
+        "the replicas have different plans. Another command may be running; if none is, run `standby cancel`"
     )]
     Conflict,
 }
@@ -94,6 +102,11 @@ impl Replica {
         self.id == member.old_id || self.id == member.id
     }
 
+    /// After a restart, a replica may have applied less than it had confirmed.
+    fn index(&self) -> u64 {
+        self.status.applied_index.max(self.record.confirmed_index)
+    }
+
     fn cluster(&self) -> u64 {
         self.status.header.unwrap_or_default().cluster_id
     }
@@ -140,13 +153,7 @@ fn new_plan(
     replicas: &[Replica],
     mut random: impl FnMut() -> u64,
 ) -> Result<(PromotionPlan, Vec<PromotedMember>), Refusal> {
-    // After a restart, a replica may have applied less than it had confirmed.
-    let progress = |it: &&Replica| {
-        (it.status.applied_index.max(it.record.confirmed_index), it.record.confirmed_ms, it.id)
-    };
-    let candidates =
-        replicas.iter().filter(|it| it.record.confirmed_ms > 0 && !it.status.is_corrupt);
-    let founder = candidates.max_by_key(progress).ok_or(Refusal::NoData)?;
+    let founder = most_complete(replicas).ok_or(Refusal::NoData)?;
     let mut learners = Vec::new();
     for old in founder.status.members.iter().filter(|it| it.is_learner) {
         let (name, peer_urls) = (name_or_id(&old.name, old.id), old.peer_urls.clone());
@@ -169,6 +176,7 @@ fn new_plan(
         members,
         revision_bump: REVISION_BUMP.saturating_add(canceled.unwrap_or(0)),
         confirmed_ms: founder.record.confirmed_ms,
+        index: founder.index(),
     };
     Ok((plan, learners))
 }
@@ -184,11 +192,7 @@ pub fn next_step(replicas: &[Replica], plan: &PromotionPlan) -> Result<Step, Ref
             return Err(Refusal::Conflict);
         }
     }
-    let first = plan.members.first().ok_or(Refusal::NoData)?;
-    let founder = replicas
-        .iter()
-        .position(|it| it.is(first))
-        .ok_or_else(|| Refusal::NoFounder(first.name.clone()))?;
+    let founder = find_founder(replicas, plan)?;
     // In the order of ids, so that the second of two commands fails at its first step.
     let first_in = |stage| {
         (0..replicas.len())
@@ -212,6 +216,84 @@ pub fn next_step(replicas: &[Replica], plan: &PromotionPlan) -> Result<Step, Ref
     })
 }
 
+/// Returns the place of the founder, if it is there and still has the most data.
+fn find_founder(replicas: &[Replica], plan: &PromotionPlan) -> Result<usize, Refusal> {
+    let first = plan.members.first().ok_or(Refusal::NoData)?;
+    let Some(place) = replicas.iter().position(|it| it.is(first)) else {
+        let has_served = replicas.iter().any(|it| it.record.stage() >= Stage::Ordered);
+        let (name, bump) = (first.name.clone(), plan.revision_bump.saturating_add(REVISION_BUMP));
+        return Err(if has_served {
+            Refusal::FounderLost(name, bump)
+        } else {
+            Refusal::NoFounder(name)
+        });
+    };
+    // The old cluster may have returned for a while, to the replicas that were not detached yet.
+    let founder = &replicas[place];
+    match most_complete(replicas).filter(|best| best.index() > plan.index.max(founder.index())) {
+        Some(best) if founder.record.stage() < Stage::Ordered => {
+            Err(Refusal::Outdated(best.name.clone()))
+        }
+        _ => Ok(place),
+    }
+}
+
+fn most_complete(replicas: &[Replica]) -> Option<&Replica> {
+    let candidates =
+        replicas.iter().filter(|it| it.record.confirmed_ms > 0 && !it.status.is_corrupt);
+    candidates.max_by_key(|it| (it.index(), it.record.confirmed_ms, it.id))
+}
+
 fn name_or_id(name: &str, id: u64) -> String {
     if name.is_empty() { format!("{id:x}") } else { name.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::etcdserverpb::{Member, ResponseHeader};
+
+    use super::*;
+
+    /// Replicas r1, r2 and r3 with these applied indexes.
+    fn replicas(applied: [u64; 3]) -> Vec<Replica> {
+        let member =
+            |id| Member { id, name: format!("r{id}"), is_learner: true, ..Default::default() };
+        let status = |(member_id, applied_index)| StandbyStatus {
+            header: Some(ResponseHeader { member_id, cluster_id: 9, ..Default::default() }),
+            record: Some(StandbyRecord { confirmed_ms: 1, ..Default::default() }),
+            is_replica: true,
+            applied_index,
+            leaderless_ms: 30_000,
+            leaderless_min_ms: 30_000,
+            members: (1..=3).map(member).collect(),
+            ..Default::default()
+        };
+        (1..).zip(applied).map(status).map(Replica::from).collect()
+    }
+
+    #[test]
+    fn the_founder_has_the_most_sound_data_and_no_learner_is_left_out_by_accident() {
+        let mut all = replicas([5, 7, 6]);
+        let founder = |named: &[Replica], without| {
+            choose(named, without, || 77).map(|it| it.members[0].old_id)
+        };
+        assert_eq!(founder(&all, &[]), Ok(2));
+        assert_eq!(founder(&all[..1], &["r2"]), Err(Refusal::Unnamed("r3".to_owned())));
+        all[1].status.is_corrupt = true;
+        assert_eq!(founder(&all, &[]), Ok(3));
+        all[0].status.leaderless_ms = 29_999;
+        assert_eq!(founder(&all, &[]), Err(Refusal::TooEarly("r1".to_owned(), 29, 30)));
+    }
+
+    #[test]
+    fn a_stored_plan_outlasts_a_restart_but_not_newer_data() {
+        let mut all = replicas([5, 7, 6]);
+        let plan = choose(&all, &[], || 77).unwrap();
+        all[1].record.plan = Some(plan.clone());
+        all[1].record.set_stage(Stage::Detached);
+        all[1].status.applied_index = 4;
+        assert_eq!(choose(&all, &[], || 88), Ok(plan));
+        all[0].status.applied_index = 8;
+        assert_eq!(choose(&all, &[], || 88), Err(Refusal::Outdated("r1".to_owned())));
+    }
 }

@@ -76,7 +76,7 @@ pub enum StartError {
     },
     /// The flag `--replica` is set on a member that votes, or will.
     #[error(
-        "--replica is for a learner, but this member is a voter or will become one. Remove the flag; or add the member with `member add --learner`, without --promote, and start it with --initial-cluster-state existing"
+        "--replica is for a learner, but this member is a voter or will become one. Remove the flag; or add the member with `member add --learner`, without --promote, and start it with empty directories and --initial-cluster-state existing"
     )]
     ReplicaVotes,
     /// Two members of the new cluster have the same id.
@@ -194,6 +194,7 @@ pub(crate) fn start(
         node.set_observer(observer);
     }
     let effects = node.begin();
+    role::check_replayed(&node)?;
     Ok(Started { node, wal, data_dir, effects })
 }
 

@@ -8,7 +8,7 @@ use storage::Disk;
 use storage::datadir::DataDir;
 
 use crate::standby::{Stage, Standby, record};
-use crate::{Config, Identity, MemberRole, Now, SharedStatus, StartError};
+use crate::{Config, Identity, MemberRole, Node, Now, SharedStatus, StartError};
 
 /// Creates the status of a member, with the state of a standby if it is a replica. `membership` is `None` if the member
 /// forms a new cluster.
@@ -40,4 +40,15 @@ pub(super) fn status(
     }
     let standby = Standby::new(Arc::clone(disk), path, record, now);
     Ok(SharedStatus::new(identity, config.site.clone(), Some(standby)))
+}
+
+/// Checks again after the log is applied: the database may have been missing, or behind.
+pub(super) fn check_replayed(node: &Node) -> Result<(), StartError> {
+    let status = node.status();
+    let votes =
+        node.machine().membership().member(status.member()).is_some_and(|own| !own.is_learner);
+    if votes && status.standby().is_some_and(|it| it.stage() != Stage::Promoted) {
+        return Err(StartError::ReplicaVotes);
+    }
+    Ok(())
 }

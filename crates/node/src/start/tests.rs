@@ -338,3 +338,18 @@ fn before_3_6_the_message_of_a_snapshot_says_who_is_a_member_and_later_it_has_to
     assert!(refusal.contains("but the leader's log has voters"), "{refusal}");
     assert!(prepare(None).expect("whole").machine.membership().members().eq(membership.members()));
 }
+
+#[test]
+fn a_voter_refuses_to_start_as_a_replica_also_without_its_database() {
+    let mut place = Place::new(10_000);
+    let mut run_as = |role| {
+        place.config.site.role = role;
+        place.run(1, true)
+    };
+    let refusal = Err(StartError::ReplicaVotes.to_string());
+    assert_eq!(run_as(crate::MemberRole::Replica), refusal);
+    assert_eq!(run_as(crate::MemberRole::Ordinary), Ok(2));
+    assert_eq!(run_as(crate::MemberRole::Replica), refusal);
+    place.disk.remove_file(&place.dirs.database()).unwrap();
+    assert_eq!(place.run(1, true), refusal);
+}

@@ -592,6 +592,9 @@ pub struct PromotionPlan {
     /// That of the founder's record.
     #[prost(uint64, tag = "5")]
     pub confirmed_ms: u64,
+    /// How far the founder was when it was chosen.
+    #[prost(uint64, tag = "6")]
+    pub index: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PromotedMember {

@@ -78,8 +78,8 @@ async fn status(invocation: Invocation) -> Result<(), Failure> {
 }
 
 async fn promote(invocation: Invocation) -> Result<(), Failure> {
-    let (replicas, is_json) = connect(&invocation)?;
-    let found = replicas.ask_all().await.map_err(|problem| refused(problem.text))?;
+    let (mut replicas, is_json) = connect(&invocation)?;
+    let found = replicas.leave_out(&without(&invocation)).await?;
     let without = without(&invocation);
     let plan = plan::choose(&found, &without, random).map_err(refused)?;
     if !is_json {
@@ -92,7 +92,7 @@ async fn promote(invocation: Invocation) -> Result<(), Failure> {
     if is_json {
         print(&report::plan_json(&plan, applies))
     } else if applies {
-        print(&report::done(&plan))
+        print(&report::done(&found, &plan))
     } else {
         let option = if without.is_empty() {
             String::new()
@@ -120,7 +120,7 @@ async fn carry_out(replicas: &Replicas, plan: &PromotionPlan) -> Result<(), Fail
             Err(problem) if problem.may_pass && answered.elapsed() < SILENCE_MAX => problem.text,
             Err(problem) => {
                 return Err(refused(format!(
-                    "{}\nThe promotion is unfinished. Repeat this command to continue it; `standby status` shows how far it is.",
+                    "{}\nThis command has not finished the promotion, and is safe to repeat. `standby status` shows how far it is.",
                     problem.text
                 )));
             }
@@ -161,8 +161,8 @@ async fn step(
 }
 
 async fn cancel(invocation: Invocation) -> Result<(), Failure> {
-    let (replicas, is_json) = connect(&invocation)?;
-    let found = replicas.ask_all().await.map_err(|problem| refused(problem.text))?;
+    let (mut replicas, is_json) = connect(&invocation)?;
+    let found = replicas.leave_out(&without(&invocation)).await?;
     if let Some(promoted) = found.iter().find(|it| it.record.stage() >= Stage::Ordered) {
         return Err(refused(format!(
             "{} is promoted already, which cannot be undone: finish with `standby promote --apply`",

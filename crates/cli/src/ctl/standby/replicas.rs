@@ -8,6 +8,7 @@ use node::standby::plan::{Refusal, Replica};
 use proto::quoratepb::{PromotionPlan, StandbyRequest};
 
 use crate::exit::Failure;
+use crate::session::complain;
 use crate::session::context::Context;
 
 pub(super) struct Replicas {
@@ -63,6 +64,38 @@ impl Replicas {
         self.ask_each().await.into_iter().collect()
     }
 
+    /// Drops the replicas that `without` names, and returns the others. Each name that no replica has may stand for a silent one.
+    pub(super) async fn leave_out(&mut self, without: &[&str]) -> Result<Vec<Replica>, Failure> {
+        let answers = self.ask_each().await;
+        let is_left_out = |replica: &Replica| without.contains(&replica.name.as_str());
+        let mut may_be_silent = without
+            .len()
+            .saturating_sub(answers.iter().flatten().filter(|it| is_left_out(it)).count());
+        let mut found = Vec::new();
+        for (client, answer) in std::mem::take(&mut self.clients).into_iter().zip(answers) {
+            match answer {
+                Ok(replica) if is_left_out(&replica) => {}
+                Ok(replica) => {
+                    self.clients.push(client);
+                    found.push(replica);
+                }
+                Err(problem) if problem.may_pass && may_be_silent > 0 => {
+                    may_be_silent -= 1;
+                    complain(&format!(
+                        "leaving out {}, which does not answer\n",
+                        client.endpoints()[0]
+                    ))?;
+                }
+                Err(problem) => return Err(super::refused(problem.text)),
+            }
+        }
+        if found.is_empty() {
+            Err(super::refused("no replica is left: check --endpoints and --without"))
+        } else {
+            Ok(found)
+        }
+    }
+
     pub(super) async fn call(
         &self,
         place: usize,
@@ -85,7 +118,7 @@ impl Replicas {
                 format!("{endpoint} is an etcd or an earlier Quorate, and no replica")
             } else if may_pass {
                 format!(
-                    "{endpoint} does not answer: {error}. If that replica is lost, leave it out"
+                    "{endpoint} does not answer: {error}. If that replica is lost, pass its name to --without"
                 )
             } else {
                 format!("{endpoint}: {error}")

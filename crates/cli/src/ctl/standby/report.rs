@@ -5,7 +5,7 @@ use node::standby::plan::Replica;
 use proto::quoratepb::PromotionPlan;
 use serde_json::{Value, json};
 
-use crate::text::{columns, grouped};
+use crate::text::{columns, grouped, shell_word};
 
 pub(super) fn status(replicas: &[Replica], is_json: bool) -> String {
     let revision = |it: &Replica| it.status.header.unwrap_or_default().revision;
@@ -73,12 +73,18 @@ pub(super) fn plan(replicas: &[Replica], plan: &PromotionPlan) -> String {
     lines.join("\n") + "\n"
 }
 
-pub(super) fn done(plan: &PromotionPlan) -> String {
-    format!(
-        "\nThe replicas are now the voters of cluster {:x}. In their settings, remove --replica and set\n  --initial-cluster={}\n",
-        plan.cluster_id,
-        crate::text::shell_word(&initial_cluster(plan))
-    )
+pub(super) fn done(replicas: &[Replica], plan: &PromotionPlan) -> String {
+    let mut lines = vec![
+        format!(
+            "\nThe replicas are now the voters of cluster {:x}. In their settings, remove --replica and set",
+            plan.cluster_id
+        ),
+        format!("  --initial-cluster={}", shell_word(&initial_cluster(plan))),
+    ];
+    for absent in plan.members.iter().filter(|member| !replicas.iter().any(|it| it.is(member))) {
+        lines.push(format!("{} was left out, but has a place as a learner. Start it with these settings and an empty data directory, or run `member remove {:x}`.", absent.name.escape_debug(), absent.id));
+    }
+    lines.join("\n") + "\n"
 }
 
 pub(super) fn plan_json(plan: &PromotionPlan, is_applied: bool) -> String {

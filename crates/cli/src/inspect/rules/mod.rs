@@ -70,6 +70,7 @@ const MEMBER_RULES: &[Rule] = &[
     speed::slow_watchers,
     quorum::handover,
     sites::replica_lag,
+    sites::replica_votes,
     security::certificate,
     security::open_access,
     security::browsers,

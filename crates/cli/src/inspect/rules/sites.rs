@@ -69,6 +69,17 @@ pub(super) fn only_arbiters(Case { moment, .. }: &Case<'_>) -> Option<Finding> {
 }
 
 pub(super) fn replica_lag(case: &Case<'_>) -> Option<Finding> {
+    if case.reading.metrics.get(metrics::DETACHED) > Some(0.0) {
+        let remedy = "With all replicas as endpoints, run `quorate ctl standby cancel` if the voters are back, or else finish the promotion.";
+        return Some(
+            warning(
+                "detached",
+                "The replica ignores its cluster, because a promotion is unfinished",
+                remedy,
+            )
+            .critical_if(true),
+        );
+    }
     let lag = case
         .reading
         .metrics
@@ -79,6 +90,19 @@ pub(super) fn replica_lag(case: &Case<'_>) -> Option<Finding> {
         warning("replica-lag", "The replica may lack recent writes", remedy)
             .detail(format!("those of the last {lag:.0} s")),
     )
+}
+
+/// An etcd promotes a replica like any learner.
+pub(super) fn replica_votes(Case { reading, .. }: &Case<'_>) -> Option<Finding> {
+    let votes = !reading.status.is_learner
+        && reading.metrics.site(reading.id(), "member_role") == Some("replica");
+    votes.then(|| {
+        warning(
+            "replica-votes",
+            "The member votes, so its next start with --replica will be refused",
+            "Remove --replica from its settings.",
+        )
+    })
 }
 
 /// A member that has lost its disk returns as a learner.
