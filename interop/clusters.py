@@ -38,12 +38,12 @@ def run(*command, stdin=None):
     return done.stdout
 
 
-def eventually(what, condition, timeout=TIMEOUT):
+def eventually(what, condition, timeout=TIMEOUT, interval=0.05):
     """Returns what `condition` does as soon as that is true."""
     until = time.monotonic() + timeout
     while not (found := condition()):
         assert time.monotonic() < until, f"not within {timeout} s: {what}"
-        time.sleep(0.05)
+        time.sleep(interval)
     return found
 
 
@@ -68,6 +68,19 @@ class Cluster:
         initial = [f"--initial-cluster={self.initial}"] if self.initial else []
         return [f"--name={self.member_name(member)}", f"--data-dir={self.dirs[member]}", *initial,
                 f"--initial-advertise-peer-urls={self.peers[member]}"]
+
+    def name_first(self, count: int) -> None:
+        """Limits --initial-cluster to the first members, because the others join later."""
+        self.initial = ",".join(f"{self.member_name(member)}={self.peers[member]}" for member in range(count))
+
+    def add_learner(self, member: int) -> None:
+        """Adds the next member without starting it. A cluster refuses that in its first seconds."""
+        add = ["member", "add", self.member_name(member), "--learner", f"--peer-urls={self.peers[member]}"]
+        eventually("the learner is added", lambda: self.succeeds(*add, members=[0]), interval=0.5)
+        # A joining member exits if the peer that it asks has not applied the change. This linearizable read waits for that.
+        for other in self.processes:
+            eventually("the member knows the learner", lambda: self.succeeds("get", "any", members=[other]))
+        self.name_first(member + 1)
 
     def restore(self, tool, snapshot, options):
         for member in range(self.size):

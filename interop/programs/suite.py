@@ -13,13 +13,14 @@ import traceback
 from typing import Any
 
 import test_kubernetes
+import test_promotion
 import test_services
 from lab import Lab
 
 
 def main() -> int:
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    tests: dict[str, Any] = {**test_services.TESTS, **test_kubernetes.TESTS}
+    tests: dict[str, Any] = {**test_services.TESTS, **test_kubernetes.TESTS, **test_promotion.TESTS}
     chosen = [name for name in tests if any(part in name for part in sys.argv[3:] or [""])]
     failed = 0
     for name in chosen:
