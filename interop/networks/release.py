@@ -28,6 +28,8 @@ class Release:
         self.values: dict[str, object] = {}
         self.pods: dict[str, Pod] = {}
         self.proxies: list[Pod] = []
+        # By pod: the label that Kubernetes has copied from its node.
+        self.zones: dict[str, str] = {}
         self.names = NameServer(f"{family}{NAME_SERVER}")
         search = f"{DOMAIN} svc.cluster.local cluster.local"
         configure("resolv.conf", f"nameserver {family}{NAME_SERVER}\nsearch {search}\noptions ndots:5\n")
@@ -39,9 +41,10 @@ class Release:
         rendered = map(json.loads, run(REFERENCE / "render-chart", CHART, json.dumps(self.values)).splitlines())
         self.objects = {(each["kind"], each["metadata"]["name"]): each for each in rendered}
         self.set = self.objects["StatefulSet", "kv"]["spec"]
-        for number in range(self.set["replicas"]):
-            if f"kv-{number}" not in self.pods:
-                self.create(f"kv-{number}").start()
+        for group in sorted(name for kind, name in self.objects if kind == "StatefulSet"):
+            for number in range(self.objects["StatefulSet", group]["spec"]["replicas"]):
+                if f"{group}-{number}" not in self.pods:
+                    self.create(f"{group}-{number}").start()
         if deployment := self.objects.get(("Deployment", "kv-proxy")):
             for number in range(len(self.proxies), deployment["spec"]["replicas"]):
                 self.proxies.append(Pod(self, f"kv-proxy-{number}", deployment["spec"]))
@@ -50,15 +53,28 @@ class Release:
 
     def create(self, name: str) -> "Pod":
         """Creates a pod with a new address, and does not start it."""
-        pod = self.pods[name] = Pod(self, name, self.set)
-        own = f"{name}.{self.set['serviceName']}.{DOMAIN}"
+        group = name.rpartition("-")[0]
+        owner = self.objects["StatefulSet", group]["spec"]
+        pod = self.pods[name] = Pod(self, name, owner)
+        own = f"{name}.{owner['serviceName']}.{DOMAIN}"
         self.names.publish(own, pod.address)
         # There is no virtual address here: the service's name leads to the pods directly.
-        self.names.publish(f"kv.{DOMAIN}", *(each.address for each in self.pods.values()))
+        selector = self.objects["Service", group]["spec"]["selector"].items()
+        self.names.publish(f"{group}.{DOMAIN}", *(each.address for each in self.pods.values() if selector <= each.labels.items()))
         # An address has a name in each service that selects its pod.
         reverse = dns.reversename.from_address(pod.address).to_text(omit_final_dot=True)
-        self.names.records[reverse] = [("PTR", f"{re.sub('[.:]', '-', pod.address)}.kv.{DOMAIN}."), ("PTR", f"{own}.")]
+        self.names.records[reverse] = [("PTR", f"{re.sub('[.:]', '-', pod.address)}.{group}.{DOMAIN}."), ("PTR", f"{own}.")]
         return pod
+
+    def restart(self, *names: str) -> None:
+        """Replaces pods one at a time, as a rolling update does. They keep their volumes."""
+        for name in names:
+            old = self.pods[name]
+            old.process.terminate()
+            old.process.wait(TIMEOUT)
+            old.host.set_link("down")
+            self.create(name).start()
+            self.wait()
 
     def lose_volume(self, name: str) -> "Pod":
         """Deletes a pod and its claim. Returns the new pod, which is not started yet."""
@@ -80,10 +96,12 @@ class Pod:
         self.host = Host((release.family,))
         self.address = self.host.addresses[0]
         self.root, self.log = WORK / name, WORK / f"{name}.log"
+        self.labels = owner["template"]["metadata"]["labels"]
         spec = owner["template"]["spec"]
         [self.container] = spec["containers"]
         # The programs of the image. It has no shell.
         programs = self.root / "usr/local/bin"
+        shutil.rmtree(programs, ignore_errors=True)
         programs.mkdir(parents=True)
         (programs / "etcd").symlink_to(OURS)
         (programs / "etcdctl").symlink_to(CTL[0])
@@ -94,13 +112,15 @@ class Pod:
             self.mounts.append(mount["mountPath"])
             path = self.root / mount["mountPath"].lstrip("/")
             if mount["name"] in claims:
-                path.mkdir(parents=True)
+                path.mkdir(parents=True, exist_ok=True)
             else:
-                shutil.copytree(WORK / secrets[mount["name"]], path)
+                shutil.copytree(WORK / secrets[mount["name"]], path, dirs_exist_ok=True)
 
     def variable(self, source: dict[str, Any]) -> str:
         if key := source.get("configMapKeyRef"):
             return str(self.release.objects["ConfigMap", key["name"]]["data"][key["key"]])
+        if source == {"fieldRef": {"fieldPath": "metadata.labels['topology.kubernetes.io/zone']"}}:
+            return self.release.zones.get(self.name, "")
         assert source == {"fieldRef": {"fieldPath": "metadata.name"}}, source
         return self.name
 

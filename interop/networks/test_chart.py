@@ -3,6 +3,7 @@
 import contextlib
 import json
 import re
+import urllib.request
 
 import grpc
 
@@ -10,7 +11,7 @@ from authority import issue
 from clusters import eventually, run
 from hosts import IPV4, IPV6
 from members import TIMEOUT, ours_only
-from release import CHART, Release
+from release import CHART, Pod, Release
 
 README = (CHART / "README.md").read_text().replace("NAMESPACE", "data")
 TLS_FLAGS = re.search(r"^--endpoints=.*", README, re.MULTILINE)[0].split()
@@ -134,6 +135,73 @@ def test_one_more_member():
     release.upgrade(replicas=4)
     release.wait()
     assert ctl(release.pods["kv-3"], "get", "key") == "key\nvalue\n"
+
+
+def zones(pod: Pod) -> list[str]:
+    """Returns the zone of each member that `pod` has heard of."""
+    with urllib.request.urlopen(f"http://{pod.address}:2381/metrics", timeout=TIMEOUT) as response:
+        return sorted(re.findall(r'member_zone="(.*?)"', response.read().decode()))
+
+
+def add_replicas(release: Release, *flags: str, **values: object) -> None:
+    """Adds two by the steps of the README."""
+    release.upgrade(maxLearners=3, initialClusterState="existing")
+    release.restart("kv-2", "kv-1", "kv-0")
+    [command] = re.findall(r"etcdctl (member add kv-replica-0 .*)", README)
+    if "peerTls" in release.values:
+        command = command.replace("http:", "https:")
+    for name in ("kv-replica-0", "kv-replica-1"):
+        ctl(release.pods["kv-0"], *flags, *command.replace("kv-replica-0", name).split())
+    release.upgrade(replica={"count": 2, **values})
+    release.wait()
+
+
+def replicas_serve(release: Release, *flags: str) -> None:
+    """Checks each replica and their service, and that they are the only learners."""
+    release.wait()
+    client, scheme = release.pods["kv-0"], "https" if "tls" in release.values else "http"
+    for host in ("kv-replica", "kv-replica-0.kv-replica-peers", "kv-replica-1.kv-replica-peers"):
+        own = [f"--endpoints={scheme}://{host}.data.svc:2379", *flags[1:]]
+        assert ctl(client, *own, "get", "key") == "key\nvalue\n"
+        assert ctl(client, *own, "put", "through", host) == "OK\n"
+    members = json.loads(ctl(client, *flags, "member", "list", "-w", "json"))["members"]
+    assert sorted(member["name"] for member in members if member.get("isLearner")) == ["kv-replica-0", "kv-replica-1"], members
+
+
+@ours_only
+def test_zones_and_restarts_of_replicas() -> None:
+    release = installed()
+    release.zones = {"kv-0": "east", "kv-1": "west", "kv-replica-0": "overridden"}
+    add_replicas(release, extraArgs=["--zone=asia"])
+    expected = ["", "asia", "asia", "east", "west"]
+    eventually("the leader knows all zones", lambda: any(zones(pod) == expected for pod in release.pods.values()), TIMEOUT)
+    old = ids(release.pods["kv-0"])
+    release.restart(*release.pods)
+    replicas_serve(release)
+    assert ids(release.pods["kv-0"]) == old
+
+
+@ours_only
+def test_lost_volumes_with_replicas_and_tls() -> None:
+    release = installed(flags=TLS_FLAGS, **all_tls())
+    add_replicas(release, *TLS_FLAGS)
+    old = ids(release.pods["kv-0"], *TLS_FLAGS)
+    for name in ("kv-replica-1", "kv-2"):
+        release.lose_volume(name).start()
+        replicas_serve(release, *TLS_FLAGS)
+        assert ids(release.pods["kv-0"], *TLS_FLAGS)[name] != old[name]
+
+
+@ours_only
+def test_lost_volumes_with_replicas_without_self_repair() -> None:
+    release = installed(autoRepair=False)
+    add_replicas(release)
+    healthy = release.pods["kv-0"]
+    for name in ("kv-replica-1", "kv-2"):
+        refuses_to_start(release.lose_volume(name), "has run before")
+        eventually("the member is replaced", lambda name=name: healthy.etcdctl("member", "replace", name).returncode == 0, TIMEOUT)
+        release.lose_volume(name).start()
+        replicas_serve(release)
 
 
 def add_proxies(release, scheme, *flags, **values):

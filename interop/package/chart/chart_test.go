@@ -67,7 +67,7 @@ func (found objects) add(t *testing.T, document string) {
 }
 
 func TestTheChartHasNoLint(t *testing.T) {
-	linter := lint.All(path, values{"proxy": values{"replicas": 2}, "backup": inBucket(nil)}, "data", true)
+	linter := lint.All(path, withReplicas(values{"proxy": values{"replicas": 2}, "backup": inBucket(nil)}), "data", true)
 	for _, message := range linter.Messages {
 		if message.Severity > support.InfoSev {
 			t.Error(message)

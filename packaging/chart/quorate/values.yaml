@@ -5,13 +5,15 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Members. An odd number: 3 survive the loss of one, 5 of two. In a running cluster, `member add` comes first (README.md).
+# Voters. An odd number: 3 survive the loss of one, 5 of two. In a running cluster, `member add` comes first (README.md).
 replicas: 3
 # What a pod gets from the others by itself: `full` heals a lost volume, `data` only a damaged database, "off" nothing. A change
 # applies at each pod's next start.
 autoRepair: full
 # With `existing`, pods never form a cluster. Unless autoRepair is `full`, set that once all pods are ready (README.md).
 initialClusterState: new
+# --max-learners of all members. It must exceed replica.count. Change it in an upgrade of its own, and never lower it (README.md).
+maxLearners: 1
 
 storage:
   size: 8Gi
@@ -25,6 +27,7 @@ resources:
 
 # TLS for clients: a secret with tls.crt and tls.key, and ca.crt if clients have to show a certificate.
 # The certificate names *.RELEASE-peers.NAMESPACE.svc and RELEASE.NAMESPACE.svc.
+# With replicas, it also names *.RELEASE-replica-peers.NAMESPACE.svc and RELEASE-replica.NAMESPACE.svc.
 tls:
   secretName: ""
   clientCertAuth: false
@@ -32,6 +35,7 @@ tls:
 # TLS between members: a secret with tls.crt, tls.key and ca.crt. Without it, only the network policy keeps others away.
 # The certificate names *.RELEASE-peers.NAMESPACE.svc and *.RELEASE-peers.NAMESPACE.svc.cluster.local, and may be used by servers
 # and clients. The second name ends with your cluster's domain: members compare it with the reverse lookup of a peer's address.
+# With replicas, it also names *.RELEASE-replica-peers.NAMESPACE.svc and *.RELEASE-replica-peers.NAMESPACE.svc.cluster.local.
 # Set it at the installation: the scheme is part of each member's URL.
 peerTls:
   secretName: ""
@@ -47,6 +51,25 @@ nodeSelector: {}
 tolerations: []
 affinity: {}
 priorityClassName: ""
+# How voters spread over the nodes' topology.kubernetes.io/zone: `preferred`, `required` or "off".
+zoneSpread: preferred
+
+# Members that serve all calls and have no vote, behind the service RELEASE-replica.
+replica:
+  # `maxLearners` and `member add` come first (README.md).
+  count: 0
+  # Empty: as for the voters.
+  storage: {}
+  resources: {}
+  # Flags that follow the voters' extraArgs: ["--zone=asia"]
+  extraArgs: []
+  # Replicas inherit none of these from the voters.
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""
+  zoneSpread: preferred
 
 # Stateless gRPC proxies that hold the connections of many clients, behind the service RELEASE-proxy.
 proxy:

@@ -1,23 +1,29 @@
 {{- if .Values.networkPolicy }}
+{{- $groups := include "quorate.groups" . | fromYamlArray }}
+{{- range $group := $groups }}
+---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $group.name }}
   labels:
-    {{- include "quorate.labels" . | nindent 4 }}
+    {{- toYaml $group.labels | nindent 4 }}
 spec:
   podSelector:
     matchLabels:
-      {{- include "quorate.selector" . | nindent 6 }}
+      {{- toYaml $group.selector | nindent 6 }}
   policyTypes: ["Ingress"]
   ingress:
     - ports:
         - port: client
         - port: metrics
     - from:
+        {{- range $groups }}
         - podSelector:
             matchLabels:
-              {{- include "quorate.selector" . | nindent 14 }}
+              {{- toYaml .selector | nindent 14 }}
+        {{- end }}
       ports:
         - port: peer
+{{- end }}
 {{- end }}

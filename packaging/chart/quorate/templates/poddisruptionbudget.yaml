@@ -1,11 +1,14 @@
+{{- range $group := include "quorate.groups" . | fromYamlArray }}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $group.name }}
   labels:
-    {{- include "quorate.labels" . | nindent 4 }}
+    {{- toYaml $group.labels | nindent 4 }}
 spec:
   maxUnavailable: 1
   selector:
     matchLabels:
-      {{- include "quorate.selector" . | nindent 6 }}
+      {{- toYaml $group.selector | nindent 6 }}
+{{- end }}

@@ -1,12 +1,14 @@
+{{- range $group := include "quorate.groups" . | fromYamlArray }}
+---
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $group.name }}
   labels:
-    {{- include "quorate.labels" . | nindent 4 }}
+    {{- toYaml $group.labels | nindent 4 }}
 spec:
   selector:
-    {{- include "quorate.selector" . | nindent 4 }}
+    {{- toYaml $group.selector | nindent 4 }}
   ports:
     - name: client
       port: 2379
@@ -16,14 +18,14 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-peers
+  name: {{ $group.name }}-peers
   labels:
-    {{- include "quorate.labels" . | nindent 4 }}
+    {{- toYaml $group.labels | nindent 4 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector:
-    {{- include "quorate.selector" . | nindent 4 }}
+    {{- toYaml $group.selector | nindent 4 }}
   ports:
     - name: client
       port: 2379
@@ -34,3 +36,4 @@ spec:
     - name: metrics
       port: 2381
       targetPort: metrics
+{{- end }}

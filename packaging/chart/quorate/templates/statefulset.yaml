@@ -1,38 +1,38 @@
 {{- include "quorate.backup.check" . }}
+{{- include "quorate.groups.check" . }}
 {{- $backup := include "quorate.backup" . | fromYaml }}
 {{- $backupVolumes := and $backup.url (include "quorate.backup.volumes" $backup) }}
-{{- $peers := printf "%s-peers.%s.svc" .Release.Name .Release.Namespace }}
 {{- $scheme := ternary "https" "http" (ne .Values.tls.secretName "") }}
 {{- $peerScheme := ternary "https" "http" (ne .Values.peerTls.secretName "") }}
-{{- $members := list }}
-{{- range $number := until (int .Values.replicas) }}
-  {{- $member := printf "%s-%d" $.Release.Name $number }}
-  {{- $members = append $members (printf "%s=%s://%s.%s:2380" $member $peerScheme $member $peers) }}
-{{- end }}
+{{- $maxLearners := dig "maxLearners" 1 .Values.AsMap | int }}
+{{- $groups := include "quorate.groups" . | fromYamlArray }}
+{{- range $group := $groups }}
+{{- $peers := printf "%s-peers.%s.svc" $group.name $.Release.Namespace }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $group.name }}
   labels:
-    {{- include "quorate.labels" . | nindent 4 }}
+    {{- toYaml $group.labels | nindent 4 }}
 spec:
-  replicas: {{ .Values.replicas }}
-  serviceName: {{ .Release.Name }}-peers
+  replicas: {{ $group.count }}
+  serviceName: {{ $group.name }}-peers
   # The first members of a cluster are ready only when most of them run.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
-      {{- include "quorate.selector" . | nindent 6 }}
+      {{- toYaml $group.selector | nindent 6 }}
   template:
     metadata:
       labels:
-        {{- include "quorate.labels" . | nindent 8 }}
+        {{- toYaml $group.labels | nindent 8 }}
         {{- if $backup.url }}
         {{- range $label, $value := $backup.podLabels }}
         {{ $label }}: {{ quote $value }}
         {{- end }}
         {{- end }}
-      {{- with .Values.podAnnotations }}
+      {{- with $group.podAnnotations }}
       annotations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -51,24 +51,24 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
-      {{- with .Values.imagePullSecrets }}
+      {{- with $.Values.imagePullSecrets }}
       imagePullSecrets:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.priorityClassName }}
+      {{- with $group.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
-      {{- with .Values.nodeSelector }}
+      {{- with $group.nodeSelector }}
       nodeSelector:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.tolerations }}
+      {{- with $group.tolerations }}
       tolerations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.affinity }}
+      {{- with include "quorate.affinity" $group }}
       affinity:
-        {{- toYaml . | nindent 8 }}
+        {{- nindent 8 . }}
       {{- end }}
       topologySpreadConstraints:
         - maxSkew: 1
@@ -76,11 +76,19 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels:
-              {{- include "quorate.selector" . | nindent 14 }}
+              {{- toYaml $group.selector | nindent 14 }}
+        {{- if eq $group.zoneSpread "required" }}
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels:
+              {{- toYaml $group.selector | nindent 14 }}
+        {{- end }}
       containers:
         - name: quorate
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          image: "{{ $.Values.image.repository }}:{{ $.Values.image.tag | default $.Chart.AppVersion }}"
+          imagePullPolicy: {{ $.Values.image.pullPolicy }}
           command: ["/usr/local/bin/etcd"]
           # 0.0.0.0 includes IPv6 where the pod has it.
           args:
@@ -90,19 +98,25 @@ spec:
             - --advertise-client-urls={{ $scheme }}://$(POD_NAME).{{ $peers }}:2379
             - --listen-peer-urls={{ $peerScheme }}://0.0.0.0:2380
             - --initial-advertise-peer-urls={{ $peerScheme }}://$(POD_NAME).{{ $peers }}:2380
-            - --initial-cluster={{ join "," $members }}
-            - --initial-cluster-token={{ .Release.Namespace }}-{{ .Release.Name }}
+            - --initial-cluster={{ (first $groups).members }}$(REPLICA_MEMBERS)
+            - --initial-cluster-token={{ $.Release.Namespace }}-{{ $.Release.Name }}
             - "--initial-cluster-state=$(CLUSTER_STATE)"
             - --listen-metrics-urls=http://0.0.0.0:2381
-            {{- if .Values.tls.secretName }}
+            {{- if ne $maxLearners 1 }}
+            - --max-learners={{ $maxLearners }}
+            {{- end }}
+            {{- if $group.isReplica }}
+            - --replica
+            {{- end }}
+            {{- if $.Values.tls.secretName }}
             - --cert-file=/etc/quorate/tls/tls.crt
             - --key-file=/etc/quorate/tls/tls.key
-            {{- if .Values.tls.clientCertAuth }}
+            {{- if $.Values.tls.clientCertAuth }}
             - --trusted-ca-file=/etc/quorate/tls/ca.crt
             - --client-cert-auth
             {{- end }}
             {{- end }}
-            {{- if .Values.peerTls.secretName }}
+            {{- if $.Values.peerTls.secretName }}
             - --peer-cert-file=/etc/quorate/peer-tls/tls.crt
             - --peer-key-file=/etc/quorate/peer-tls/tls.key
             - --peer-trusted-ca-file=/etc/quorate/peer-tls/ca.crt
@@ -120,7 +134,7 @@ spec:
             - --backup-key-file=/etc/quorate/backup-key/keys
             {{- end }}
             {{- end }}
-            {{- with .Values.extraArgs }}
+            {{- with $group.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
           env:
@@ -131,28 +145,41 @@ spec:
             - name: CLUSTER_STATE
               valueFrom:
                 configMapKeyRef:
-                  name: {{ .Release.Name }}-bootstrap
+                  name: {{ $.Release.Name }}-bootstrap
                   key: initialClusterState
             - name: ETCD_AUTO_REPAIR
               valueFrom:
                 configMapKeyRef:
-                  name: {{ .Release.Name }}-bootstrap
+                  name: {{ $.Release.Name }}-bootstrap
                   key: autoRepair
           {{- if $backup.url }}
             - name: ETCD_RESTORE_FROM_BACKUP
               valueFrom:
                 configMapKeyRef:
-                  name: {{ .Release.Name }}-bootstrap
+                  name: {{ $.Release.Name }}-bootstrap
                   key: restoreFromBackup
                   optional: true
             {{- with include "quorate.backup.env" $backup }}
             {{- trim . | nindent 12 }}
             {{- end }}
-          {{- with $backup.credentialsSecretName }}
+          {{- end }}
+            {{- /* A variable, because an older image would refuse the flag. A member refuses to start with both. */}}
+            {{- if not (regexMatch "(^| )--?zone[= ]" (join " " $group.extraArgs)) }}
+            # Kubernetes 1.35 and later copy this label from the node. Without it, the variable is empty.
+            - name: ETCD_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
+            {{- end }}
+            - name: REPLICA_MEMBERS
+              valueFrom:
+                configMapKeyRef:
+                  name: {{ $.Release.Name }}-bootstrap
+                  key: replicaMembers
+          {{- with and $backup.url $backup.credentialsSecretName }}
           envFrom:
             - secretRef:
                 name: {{ quote . }}
-          {{- end }}
           {{- end }}
           ports:
             - name: client
@@ -191,19 +218,19 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: ["ALL"]
-          {{- with .Values.resources }}
+          {{- with $group.resources }}
           resources:
             {{- toYaml . | nindent 12 }}
           {{- end }}
           volumeMounts:
             - name: data
               mountPath: /var/lib/etcd
-            {{- if .Values.tls.secretName }}
+            {{- if $.Values.tls.secretName }}
             - name: tls
               mountPath: /etc/quorate/tls
               readOnly: true
             {{- end }}
-            {{- if .Values.peerTls.secretName }}
+            {{- if $.Values.peerTls.secretName }}
             - name: peer-tls
               mountPath: /etc/quorate/peer-tls
               readOnly: true
@@ -211,14 +238,14 @@ spec:
             {{- if $backupVolumes }}
             {{- include "quorate.backup.mounts" $backup | trim | nindent 12 }}
             {{- end }}
-      {{- if or .Values.tls.secretName .Values.peerTls.secretName $backupVolumes }}
+      {{- if or $.Values.tls.secretName $.Values.peerTls.secretName $backupVolumes }}
       volumes:
-        {{- with .Values.tls.secretName }}
+        {{- with $.Values.tls.secretName }}
         - name: tls
           secret:
             secretName: {{ . }}
         {{- end }}
-        {{- with .Values.peerTls.secretName }}
+        {{- with $.Values.peerTls.secretName }}
         - name: peer-tls
           secret:
             secretName: {{ . }}
@@ -232,9 +259,10 @@ spec:
         name: data
       spec:
         accessModes: ["ReadWriteOnce"]
-        {{- with .Values.storage.className }}
+        {{- with $group.storage.className }}
         storageClassName: {{ . }}
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.storage.size }}
+            storage: {{ $group.storage.size }}
+{{- end }}
