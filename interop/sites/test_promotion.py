@@ -86,7 +86,7 @@ def old_region_returns(repair):
     cluster = two_regions(*FAST, f"--auto-repair={repair}")
     old = membership(cluster, 0)
     # On a busy machine, a replica may just have missed its heartbeats.
-    assert re.search("has a leader|without a leader for only", cluster.refusal("promote", "--apply"))
+    assert re.search("has a leader", cluster.refusal("promote", "--apply"))
     history = lose_region(cluster)
     cluster.wait_for_dry_run()
     assert stages(cluster) == ["following"] * 3

@@ -48,6 +48,13 @@ pub(crate) async fn add_with_id(
     }
     peer_urls.sort_unstable();
     check_addition(context, is_learner)?;
+    // A refused entry would stay in the log, and a later member with a higher limit would apply it.
+    if is_learner && exceeds_learners(context, &peer_urls) {
+        context.read_index().await?;
+        if exceeds_learners(context, &peer_urls) {
+            return Err(errors::TOO_MANY_LEARNERS);
+        }
+    }
     let now = context.runtime.unix_time().as_secs();
     let id = mark(added_member_id(&peer_urls, i64::try_from(now).unwrap_or(i64::MAX)));
     let added = membership::Member { id, peer_urls, is_learner, ..membership::Member::default() };
@@ -58,6 +65,13 @@ pub(crate) async fn add_with_id(
     };
     change(context, kind, id, schema::conf_change_context(&added, false), None).await?;
     Ok(added_payload(context, &added))
+}
+
+/// Returns whether only `--max-learners` is against a learner at `peer_urls`.
+fn exceeds_learners(context: &Context, peer_urls: &[String]) -> bool {
+    let cluster = context.cluster();
+    let learners = cluster.members().filter(|member| member.is_learner).count();
+    learners >= context.options.learners_max && cluster.member_at(peer_urls).is_none()
 }
 
 pub(crate) fn added_payload(context: &Context, added: &membership::Member) -> Payload {

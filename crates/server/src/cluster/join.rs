@@ -131,7 +131,8 @@ pub fn find(config: &Config, connector: &Connector) -> Result<Found, JoinError> 
     let asked = async {
         let others = others(&members, &config.name);
         await_a_name(&others).await;
-        let (listed, cluster) = fetch(&others, connector).await.ok_or(JoinError::Unreachable)?;
+        let (listed, cluster) =
+            fetch(&others, members.len(), connector).await.ok_or(JoinError::Unreachable)?;
         let member =
             matched(&listed, &members, &config.name, &patient_resolver()).map_err(|reason| {
                 let members: Vec<_> =
@@ -223,8 +224,14 @@ async fn await_a_name(urls: &[Url]) {
     drop(timeout(NAMES_TIMEOUT, lookups.next()).await);
 }
 
-/// Returns the members and the cluster's id from the first valid response.
-async fn fetch(urls: &[Url], connector: &Connector) -> Option<(Vec<ListedMember>, u64)> {
+/// Returns the members and the cluster's id from the first response that has `count` members, one of which has yet to start:
+/// a distant member may not know of the addition yet. Otherwise returns the first valid response.
+async fn fetch(
+    urls: &[Url],
+    count: usize,
+    connector: &Connector,
+) -> Option<(Vec<ListedMember>, u64)> {
+    let mut first = None;
     for url in urls {
         let answer = ask(url, "/members", connector).await;
         let listed = answer.and_then(|(headers, body)| {
@@ -233,7 +240,13 @@ async fn fetch(urls: &[Url], connector: &Connector) -> Option<(Vec<ListedMember>
             Ok((parse_members(&body)?, cluster))
         });
         match listed {
-            Ok(listed) => return Some(listed),
+            Ok((listed, cluster))
+                if listed.len() == count
+                    && listed.iter().any(|it| !has_started(&listed, it.id)) =>
+            {
+                return Some((listed, cluster));
+            }
+            Ok(listed) => first = first.or(Some(listed)),
             Err(error) => tracing::warn!(
                 address = url.as_str(),
                 %error,
@@ -241,7 +254,7 @@ async fn fetch(urls: &[Url], connector: &Connector) -> Option<(Vec<ListedMember>
             ),
         }
     }
-    None
+    first
 }
 
 /// Parses the response to `/members`.

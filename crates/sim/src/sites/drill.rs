@@ -57,6 +57,7 @@ pub fn run(seed: u64, trace: &mut Trace) -> Result<Counts, Violation> {
         *config = super::voter(config, number, VOTERS.end as u64);
         (config.machine.learners_max, config.backend.scrub_interval) = (3, None);
     }
+    cluster.settings.options.learners_max = 3;
     cluster.settings.options.strict_reconfig_check = false;
     // Only for the services, where it shortens the wait before a promotion.
     cluster.settings.options.election_timeout = Duration::from_millis(100);
