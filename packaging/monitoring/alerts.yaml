@@ -16,7 +16,7 @@ groups:
         # Of 2n+1 members, n+1 are left: reads and writes stop with the next one. A lone member cannot be at more risk.
         # Proxies have no quorum.
         expr: |
-          count by (job) (up{job=~".*(quorate|etcd).*", job!~".*-proxy"}) > 1
+          count by (job) (up{job=~".*(quorate|etcd).*", job!~".*-(proxy|replica)"}) > 1
           and sum by (job) (up{job=~".*(quorate|etcd).*"})
             <= floor(count by (job) (up{job=~".*(quorate|etcd).*"}) / 2) + 1
           and sum by (job) (up{job=~".*(quorate|etcd).*"})
