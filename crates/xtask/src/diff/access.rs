@@ -53,7 +53,7 @@ struct Comparison {
 
 /// Runs one seed; a difference is the error.
 pub(super) async fn run(plan: Plan<'_>, seed: u64, tally: &mut Tally) -> Result<()> {
-    let member = Member::start_with(plan.subject, plan.through, &["--enable-v2"]).await?;
+    let member = Member::start_subject(plan, &["--enable-v2"]).await?;
     let mut comparison = Comparison {
         member: Connection::open(member.port).await?,
         proxy: member.connect().await?,

@@ -1,14 +1,17 @@
-//! One server under comparison: a fresh single member, alone with its data directory.
+//! One server under comparison: a fresh single member, or a replica with its voter.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use http::Method;
+use proto::etcdserverpb::MemberAddRequest;
 use tempfile::TempDir;
 
 use super::gateway::Gateway;
+use super::seed::Plan;
 use crate::grpc::Connection;
+use crate::harness::api;
 use crate::harness::cluster::{Cluster, Software};
 use crate::harness::network::{Network, Place};
 use crate::harness::proxy::{Proxy, Through};
@@ -17,6 +20,7 @@ use crate::workspace;
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The storage version once the leader has decided; etcd begins with an older one.
 const SETTLED: &str = "3.7.0";
+const FLAGS: [&str; 3] = ["--unsafe-no-fsync", "--bcrypt-cost=4", "--log-level=error"];
 /// Overrides the real URLs, so that cluster and member have the same ids everywhere.
 const IDENTITY: [&str; 4] = [
     "--initial-cluster-token=diff",
@@ -43,18 +47,20 @@ pub(crate) struct Member {
 
 impl Member {
     /// Starts `binary` and waits until it serves.
-    pub(crate) async fn start(binary: &Path, through: Option<&Through>) -> Result<Self> {
-        Self::start_with(binary, through, &[]).await
+    pub(crate) async fn start(binary: &Path) -> Result<Self> {
+        Self::start_with(binary, None, &[]).await
     }
 
-    /// Starts `binary` with further flags, and waits until it serves.
-    pub(crate) async fn start_with(
-        binary: &Path,
-        through: Option<&Through>,
-        flags: &[&str],
-    ) -> Result<Self> {
-        let usual = ["--unsafe-no-fsync", "--bcrypt-cost=4", "--log-level=error"];
-        let mut member = Self::spawn(binary, &[&usual, flags].concat())?;
+    /// Starts the subject of `plan` with further flags, and waits until it serves.
+    pub(crate) async fn start_subject(plan: Plan<'_>, flags: &[&str]) -> Result<Self> {
+        match plan.voters {
+            Some(voter) => Self::start_replica(plan.subject, voter, flags).await,
+            None => Self::start_with(plan.subject, plan.through, flags).await,
+        }
+    }
+
+    async fn start_with(binary: &Path, through: Option<&Through>, flags: &[&str]) -> Result<Self> {
+        let mut member = Self::spawn(binary, &[&IDENTITY[..], &FLAGS, flags].concat())?;
         member.wait_until_serving(Api::V3).await?;
         if let Some(through) = through {
             let addresses = member.cluster.addresses();
@@ -65,20 +71,36 @@ impl Member {
 
     /// Starts `binary`, which has a v2 API, with further flags, and waits until it serves.
     pub(crate) async fn start_v2(binary: &Path, flags: &[&str]) -> Result<Self> {
-        let mut member = Self::spawn(binary, flags)?;
+        let mut member = Self::spawn(binary, &[&IDENTITY, flags].concat())?;
         member.wait_until_serving(Api::V2).await?;
         Ok(member)
     }
 
+    async fn start_replica(binary: &Path, voter: &Path, flags: &[&str]) -> Result<Self> {
+        let mut member = Self::spawn(voter, &[&FLAGS, flags].concat())?;
+        member.wait_until_serving(Api::V3).await?;
+        let number = member.cluster.add(&Software::of(binary)?)?;
+        let peer_urls = vec![member.cluster.peer_url(number)];
+        let request = MemberAddRequest { peer_urls, is_learner: true };
+        member.voter().call(member.voter().cluster().member_add(request)).await?;
+        member.cluster.flags.push("--replica".to_owned());
+        member.cluster.run(number, &[0, number], "existing")?;
+        member.port = member.cluster.network.place(number).client.port();
+        member.wait_until_serving(Api::V3).await?;
+        Ok(member)
+    }
+
+    /// Starts the voter, in a network that also has a place for a replica.
     fn spawn(binary: &Path, flags: &[&str]) -> Result<Self> {
         let memory = Path::new("/dev/shm");
         let parent = if memory.is_dir() { memory.to_path_buf() } else { std::env::temp_dir() };
         let dir = tempfile::Builder::new().prefix("quorate-diff-").tempdir_in(parent)?;
-        let ports = workspace::free_ports(2)?;
-        let [client, peer] = [ports[0], ports[1]].map(|port| ([127, 0, 0, 1], port).into());
-        let network = Network::Loopback(vec![Place { client, peer }]);
+        let ports = workspace::free_ports(4)?;
+        let address = |index: usize| ([127, 0, 0, 1], ports[index]).into();
+        let places = [0, 2].map(|index| Place { client: address(index), peer: address(index + 1) });
+        let network = Network::Loopback(places.into());
         let mut cluster = Cluster::new(network, dir.path(), None);
-        cluster.flags.extend(IDENTITY.iter().chain(flags).map(|flag| (*flag).to_owned()));
+        cluster.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
         let number = cluster.add(&Software::of(binary)?)?;
         cluster.run(number, &[number], "new")?;
         Ok(Self { cluster, port: ports[0], proxy: None, dir })
@@ -93,7 +115,8 @@ impl Member {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                let log = workspace::end_of_log(&self.cluster.members[0].log);
+                let newest = self.cluster.members.len() - 1;
+                let log = workspace::end_of_log(&self.cluster.members[newest].log);
                 bail!("the server does not serve after {START_TIMEOUT:?}: {log}");
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -110,6 +133,15 @@ impl Member {
         let status = gateway.post("/v3/maintenance/status", "{}").await?;
         Ok(read.status == 200
             && status.values.iter().any(|value| value["storageVersion"] == SETTLED))
+    }
+
+    pub(crate) fn is_replica(&self) -> bool {
+        self.cluster.members.len() > 1
+    }
+
+    /// Returns the API of the only voter, which is the server itself unless that is a replica.
+    pub(crate) fn voter(&self) -> &api::Api {
+        &self.cluster.members[0].api
     }
 
     pub(crate) async fn connect(&self) -> Result<Connection> {

@@ -13,6 +13,7 @@ mod member;
 mod method;
 mod namespace;
 mod rephrase;
+mod replica;
 mod seed;
 mod users;
 mod v2;
@@ -52,6 +53,9 @@ pub(crate) struct Options {
     /// The v2 API. The reference is an etcd 2.0 or 3.5.
     #[arg(long, num_args = 0..=1, value_name = "yes", value_parser = BoolishValueParser::new())]
     v2: bool,
+    /// The subject is a replica, beside one voter of this binary.
+    #[arg(long, value_parser = binary, conflicts_with = "is_shared")]
+    voters: Option<PathBuf>,
     #[command(flatten)]
     through: Option<Through>,
 }
@@ -122,6 +126,7 @@ fn run_seed(options: &Options, seed: u64) -> Outcome {
         steps: options.steps,
         gateway_every: if options.through.is_some() { 0 } else { options.gateway_every },
         through: options.through.as_ref(),
+        voters: options.voters.as_deref(),
     };
     let mut tally = Tally::default();
     let local = tokio::task::LocalSet::new();
@@ -189,6 +194,7 @@ mod tests {
         assert!(Options::try_parse_from(&both[..3]).is_err());
         assert!(parse(&["--seeds", "7..7"]).is_err());
         assert!(parse(&["--jobs", "0"]).is_err());
+        assert!(parse(&["--voters", "/bin/sh", "--through", "shared"]).is_err());
         assert!(parse(&["--steps"]).is_err());
         assert!(parse(&["--no-such-flag", "1"]).is_err());
     }

@@ -22,6 +22,7 @@ use super::member::Member;
 use super::method::{self, Descriptors};
 use super::namespace::{Namespace, without_hash};
 use super::rephrase;
+use super::replica::Replica;
 use super::watches::Stream;
 use crate::grpc::{Answer, Connection};
 use crate::harness::proxy::Through;
@@ -57,12 +58,14 @@ pub(crate) struct Plan<'a> {
     /// Every so many steps one goes through the gateway, if it can. 0: never.
     pub(crate) gateway_every: usize,
     pub(crate) through: Option<&'a Through>,
+    /// The binary of the voter, if the subject is a replica.
+    pub(crate) voters: Option<&'a Path>,
 }
 
 /// Runs one seed; a difference is the error.
 pub(crate) async fn run(plan: Plan<'_>, seed: u64, tally: &mut Tally) -> Result<()> {
-    let mut reference = Member::start(plan.reference, None).await.context("reference")?;
-    let mut subject = Member::start(plan.subject, plan.through).await.context("subject")?;
+    let mut reference = Member::start(plan.reference).await.context("reference")?;
+    let mut subject = Member::start_subject(plan, &[]).await.context("subject")?;
     let mut pair = Pair::open(&reference, &subject, plan).await?;
     let mut generator = Generator::new(seed);
     let result = pair.play(&mut generator, plan.steps, tally).await.with_context(|| pair.recent());
@@ -83,6 +86,7 @@ pub(crate) async fn run(plan: Plan<'_>, seed: u64, tally: &mut Tally) -> Result<
 struct Pair {
     reference: Connection,
     subject: Connection,
+    replica: Option<Replica>,
     gateways: (Gateway, Gateway),
     gateway_every: usize,
     namespace: Option<Namespace>,
@@ -100,12 +104,13 @@ impl Pair {
             let member = Connection::open(subject.port).await?;
             namespace = Some(Namespace { prefix: through.namespace.clone(), member });
         }
+        let replica = Replica::of(reference, subject).await?;
         let gateways = (Gateway::open(reference.port).await?, Gateway::open(subject.port).await?);
         let (reference, subject) = (reference.connect().await?, subject.connect().await?);
         let mut streams = Vec::new();
         for index in 0..STREAMS {
             let future = index >= FIRST_OF_FUTURE;
-            streams.push(Stream::open(&reference, &subject, future).await?);
+            streams.push(Stream::open(&reference, &subject, replica.clone(), future).await?);
         }
         let descriptors = Descriptors::load()?;
         let view = View { revision: 1, ..View::default() };
@@ -113,6 +118,7 @@ impl Pair {
         Ok(Self {
             reference,
             subject,
+            replica,
             gateways,
             gateway_every: plan.gateway_every,
             namespace,
@@ -182,6 +188,7 @@ impl Pair {
         for (call, reference, subject) in running {
             let reference = reference.await?.with_context(|| format!("reference, {call:?}"))?;
             let subject = subject.await?.with_context(|| format!("subject, {call:?}"))?;
+            let subject = self.translated(call, &reference, subject)?;
             self.check(call, &reference, &subject, tally)?;
         }
         Ok(())
@@ -194,6 +201,7 @@ impl Pair {
                     // What was compacted in the middle of a watch depends on time.
                     self.settle().await?;
                 }
+                let gateway = gateway && (self.replica.is_none() || Replica::passes_gateway(&call));
                 match call.method.route.filter(|_| gateway && passes_gateway(&call)) {
                     Some(route) => self.post(route, &call, tally).await?,
                     None => drop(self.call(&call, tally).await?),
@@ -210,7 +218,7 @@ impl Pair {
             Step::BadJson { route, body } => {
                 let reference = self.gateways.0.post(route, body).await.context("reference")?;
                 let subject = self.gateways.1.post(route, body).await.context("subject")?;
-                self.check_gateway(route, body, &reference, &subject, tally)
+                self.check_gateway(route, body, &reference, subject, tally)
             }
             Step::Watch(WatchStep::Create { stream, request }) => {
                 tally.count("Watch create", "0");
@@ -259,6 +267,7 @@ impl Pair {
         let describe = || format!("{path} {call:?}");
         let mut reference = reference.with_context(|| format!("reference, {}", describe()))?;
         let subject = subject.with_context(|| format!("subject, {}", describe()))?;
+        let subject = self.translated(call, &reference, subject)?;
         if let Some(key) = rewritten.filter(|_| reference.code == "0") {
             lock_again::rewrite(&self.reference, key, call, &mut reference).await?;
         }
@@ -270,6 +279,14 @@ impl Pair {
             self.compacted(call).await?;
         }
         Ok((reference, subject))
+    }
+
+    /// Returns the subject's answer without what must differ for a replica.
+    fn translated(&self, call: &Call, reference: &Answer, mut subject: Answer) -> Result<Answer> {
+        if let Some(replica) = &self.replica {
+            replica.translate(call, reference, &mut subject)?;
+        }
+        Ok(subject)
     }
 
     fn check(
@@ -313,7 +330,7 @@ impl Pair {
             tokio::join!(self.gateways.0.post(route, &body), self.gateways.1.post(route, &body));
         let reference = reference.with_context(|| format!("reference, {route} {body}"))?;
         let subject = subject.with_context(|| format!("subject, {route} {body}"))?;
-        self.check_gateway(route, &body, &reference, &subject, tally)?;
+        self.check_gateway(route, &body, &reference, subject, tally)?;
         let revision = &reference.values.first().context("no body")?["header"]["revision"];
         if let Some(revision) = revision.as_str() {
             self.view.revision = revision.parse()?;
@@ -353,14 +370,15 @@ impl Pair {
         let revision = CompactionRequest::decode(call.message.as_ref())?.revision;
         self.view.compacted = revision;
         let path = method::HASH_KV.path();
-        let message = HashKvRequest { revision }.encode_to_vec();
+        let call = Call::of(&method::HASH_KV, &HashKvRequest { revision });
         let deadline = Instant::now() + COMPACTING;
         loop {
             let (reference, subject) = tokio::join!(
-                self.reference.call(&path, &message, None),
-                self.subject.call(&path, &message, None),
+                self.reference.call(&path, &call.message, None),
+                self.subject.call(&path, &call.message, None),
             );
-            let (reference, subject) = (reference?, subject?);
+            let reference = reference?;
+            let subject = self.translated(&call, &reference, subject?)?;
             if self.is_same_hash(&reference, &subject)? && !reference.messages.is_empty() {
                 let hash = HashKvResponse::decode(reference.messages[0].as_ref())?;
                 // What the compaction stored has the compacted revision of before.
@@ -382,11 +400,14 @@ impl Pair {
         route: &str,
         body: &str,
         reference: &gateway::Answer,
-        subject: &gateway::Answer,
+        mut subject: gateway::Answer,
         tally: &mut Tally,
     ) -> Result<()> {
         tally.count("gateway", &reference.status.to_string());
-        let exchange = Exchange::Gateway { route, reference, subject };
+        if let Some(replica) = &self.replica {
+            replica.translate_json(&mut subject);
+        }
+        let exchange = Exchange::Gateway { route, reference, subject: &subject };
         if exchange.is_equal() {
             return Ok(());
         }
@@ -395,19 +416,19 @@ impl Pair {
 
     /// The ids differ, so each side is asked for its own.
     async fn anonymous_lease(&mut self, ttl: i64, tally: &mut Tally) -> Result<()> {
-        let grant = LeaseGrantRequest { ttl, id: 0 }.encode_to_vec();
+        let call = Call::of(&method::GRANT, &LeaseGrantRequest { ttl, id: 0 });
         let path = method::GRANT.path();
         let (reference, subject) = tokio::join!(
-            self.reference.call(&path, &grant, None),
-            self.subject.call(&path, &grant, None),
+            self.reference.call(&path, &call.message, None),
+            self.subject.call(&path, &call.message, None),
         );
-        let (reference, subject) = (reference?, subject?);
+        let reference = reference?;
+        let subject = self.translated(&call, &reference, subject?)?;
         let granted = |answer: &Answer| -> Result<LeaseGrantResponse> {
             let message = answer.messages.first().with_context(|| format!("{answer:?}"))?;
             Ok(LeaseGrantResponse::decode(message.as_ref())?)
         };
         if reference.code != "0" || subject.code != "0" {
-            let call = Call::of(&method::GRANT, &LeaseGrantRequest { ttl, id: 0 });
             return self.check(&call, &reference, &subject, tally);
         }
         let (reference, subject) = (granted(&reference)?, granted(&subject)?);
@@ -425,7 +446,9 @@ impl Pair {
             self.subject.call(&path, &two, None),
         );
         let call = Call::of(&method::REVOKE, &LeaseRevokeRequest { id: 0 });
-        self.check(&call, &reference?, &subject?, tally)
+        let reference = reference?;
+        let subject = self.translated(&call, &reference, subject?)?;
+        self.check(&call, &reference, &subject, tally)
     }
 
     /// Looks at everything: watches, all keys, hashes at several revisions, leases, status.

@@ -18,6 +18,7 @@ use super::generate::{Call, Generator, PASSWORDS, ROOT, View};
 use super::member::Member;
 use super::method::{self, Descriptors};
 use super::rephrase;
+use super::replica::Replica;
 use super::seed::{Plan, Tally};
 use crate::grpc::{Answer, Connection};
 
@@ -35,6 +36,7 @@ const FORGED: &str = "abcdefghijklmnop.7";
 struct Pair {
     reference: Connection,
     subject: Connection,
+    replica: Option<Replica>,
     /// The tokens of `root`, then those of each caller, for both servers.
     tokens: [[Option<String>; 2]; CALLERS + 1],
     descriptors: Descriptors,
@@ -45,13 +47,14 @@ struct Pair {
 
 /// Runs one seed; a difference is the error.
 pub(super) async fn run(plan: Plan<'_>, seed: u64, tally: &mut Tally) -> Result<()> {
-    let reference = Member::start(plan.reference, None).await.context("reference")?;
-    let subject = Member::start(plan.subject, plan.through).await.context("subject")?;
+    let reference = Member::start(plan.reference).await.context("reference")?;
+    let subject = Member::start_subject(plan, &[]).await.context("subject")?;
     let mut tokens: [[Option<String>; 2]; CALLERS + 1] = Default::default();
     tokens[2] = [Some(FORGED.to_owned()), Some(FORGED.to_owned())];
     let mut pair = Pair {
         reference: reference.connect().await?,
         subject: subject.connect().await?,
+        replica: Replica::of(&reference, &subject).await?,
         tokens,
         descriptors: Descriptors::load()?,
         view: View { revision: 1, ..View::default() },
@@ -150,7 +153,11 @@ impl Pair {
             one.call(&path, &call.message, None),
             two.call(&path, &call.message, None)
         );
-        let (reference, subject) = (reference.context("reference")?, subject.context("subject")?);
+        let (reference, mut subject) =
+            (reference.context("reference")?, subject.context("subject")?);
+        if let Some(replica) = &self.replica {
+            replica.translate(call, &reference, &mut subject)?;
+        }
         tally.count(call.method.name, &reference.code);
         let exchange = Exchange::Grpc { call, reference: &reference, subject: &subject };
         let without_content = ["Status", "Authenticate"].contains(&call.method.name);

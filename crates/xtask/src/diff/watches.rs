@@ -21,6 +21,7 @@ use proto::mvccpb::Event;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use super::replica::Replica;
 use crate::grpc::{Connection, Frames, Sender};
 use crate::harness::watch::PATH;
 
@@ -104,11 +105,12 @@ impl Stream {
     pub(crate) async fn open(
         reference: &Connection,
         subject: &Connection,
+        replica: Option<Replica>,
         future: bool,
     ) -> Result<Self> {
         let changed = Rc::new(Notify::new());
-        let reference = Side::open(reference, &changed).await?;
-        let subject = Side::open(subject, &changed).await?;
+        let reference = Side::open(reference, None, &changed).await?;
+        let subject = Side::open(subject, replica, &changed).await?;
         let mut stream = Self { reference, subject, changed, live: BTreeSet::new(), future };
         if !future {
             let request = WatchCreateRequest {
@@ -275,12 +277,16 @@ impl Stream {
 }
 
 impl Side {
-    async fn open(connection: &Connection, changed: &Rc<Notify>) -> Result<Self> {
+    async fn open(
+        connection: &Connection,
+        replica: Option<Replica>,
+        changed: &Rc<Notify>,
+    ) -> Result<Self> {
         let (sender, response) = connection.stream(PATH).await?;
         let log = Rc::new(RefCell::new(Log::default()));
         let (written, changed) = (Rc::clone(&log), Rc::clone(changed));
         tokio::task::spawn_local(async move {
-            let end = match read(response, &written, &changed).await {
+            let end = match read(response, replica.as_ref(), &written, &changed).await {
                 Ok(status) => status,
                 Err(error) => format!("{error:#}"),
             };
@@ -291,9 +297,17 @@ impl Side {
     }
 }
 
-async fn read(response: ResponseFuture, log: &RefCell<Log>, changed: &Notify) -> Result<String> {
+async fn read(
+    response: ResponseFuture,
+    replica: Option<&Replica>,
+    log: &RefCell<Log>,
+    changed: &Notify,
+) -> Result<String> {
     let mut frames = Frames::new(response.await?.into_body());
-    while let Some(message) = frames.next().await? {
+    while let Some(mut message) = frames.next().await? {
+        if let Some(replica) = replica {
+            replica.translate_header(&mut message);
+        }
         let response = WatchResponse::decode(message)?;
         log.borrow_mut().take(response);
         changed.notify_one();

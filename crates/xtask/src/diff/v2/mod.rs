@@ -73,7 +73,7 @@ pub(super) async fn run(plan: Plan<'_>, seed: u64, tally: &mut Tally) -> Result<
     let flags = ["--enable-v2", "--unsafe-no-fsync", "--log-level=error", "--bcrypt-cost=4"];
     let own_flags = if is_late { &flags[..] } else { &[] };
     let reference = Member::start_v2(plan.reference, own_flags).await.context("reference")?;
-    let subject = Member::start_v2(plan.subject, &flags).await.context("subject")?;
+    let subject = Member::start_subject(plan, &["--enable-v2"]).await.context("subject")?;
     let mut pair = Pair {
         gateways: [Gateway::open(reference.port).await?, Gateway::open(subject.port).await?],
         random: Random::new(seed),
