@@ -4,8 +4,10 @@
     storage.py build                      compiles the tests, with testserver/ in the place of their embedded etcd
     storage.py run SERVER [PACKAGE...]    PACKAGE: etcd3, cacher, registry or factory; all by default
     storage.py run --through MODE ...     with SERVER's gRPC proxy before each server; MODE of its watches: relayed or shared
+    storage.py run --voters BINARY ...    each server is a replica beside one voter of BINARY, which is Quorate or etcd
 
-The test binaries and their complete output are in interop/.cache/kubernetes. To repeat one test (THROUGH=MODE adds the proxy):
+The test binaries and their complete output are in interop/.cache/kubernetes. To repeat one test (THROUGH=MODE adds the proxy,
+and VOTERS=BINARY the voter):
 
     SERVER=$PWD/target/quick/quorate interop/.cache/kubernetes/etcd3.test -test.v -test.run '^TestList$'
 """
@@ -28,6 +30,7 @@ MODULE = "k8s.io/apiserver"
 SOURCE = CACHE / "apiserver"
 SERVER_STARTED = "started the server under test"
 PROXY_STARTED = "started the proxy under test"
+VOTER_STARTED = "started the voter under test"
 MODES = ("relayed", "shared")
 
 
@@ -82,12 +85,13 @@ def build() -> None:
         go("test", "-c", "-vet=off", modfile, f"-overlay={overlay}", "-o", f"{CACHE / name}.test", f"{MODULE}/{package.path}")
 
 
-def run(name: str, server: str, through: str) -> bool:
+def run(name: str, server: str, through: str, voters: str) -> bool:
     """Runs the tests of one package, prints their counts and problems, and returns whether there was no problem."""
     package, started = PACKAGES[name], time.monotonic()
     tests = subprocess.run(
         ["go", "tool", "test2json", f"{CACHE / name}.test", "-test.v=test2json", "-test.timeout=10m"],
-        cwd=SOURCE / package.path, env={**os.environ, "SERVER": server, "THROUGH": through}, stdout=subprocess.PIPE, check=False,
+        cwd=SOURCE / package.path, env={**os.environ, "SERVER": server, "THROUGH": through, "VOTERS": voters},
+        stdout=subprocess.PIPE, check=False,
     )
     events = [json.loads(line) for line in tests.stdout.splitlines()]
     output = "".join(event.get("Output", "") for event in events)
@@ -106,6 +110,8 @@ def run(name: str, server: str, through: str) -> bool:
         problems.append(f"the tests ended with status {tests.returncode}; their output is in {log}")
     if len(passed) < package.passed_min or servers < package.servers_min:
         problems.append(f"expected at least {package.passed_min} passed tests and {package.servers_min} servers")
+    if voters and output.count(VOTER_STARTED) != servers:
+        problems.append("not every server was a replica")
     counts = f"{len(passed)} passed, {len(failed)} failed, {len(skipped)} skipped"
     if through:
         watched = {mode: output.count(f"the proxy had {mode} watch streams") for mode in MODES}
@@ -118,29 +124,34 @@ def run(name: str, server: str, through: str) -> bool:
     return not problems
 
 
+def binary(name: str) -> str:
+    path = shutil.which(name)
+    if path is None:
+        raise argparse.ArgumentTypeError(f"no binary at {name}")
+    return os.path.abspath(path)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     commands = parser.add_subparsers(dest="command", required=True)
     commands.add_parser("build")
     runner = commands.add_parser("run")
     runner.add_argument("--through", choices=MODES, default="")
-    runner.add_argument("server")
+    runner.add_argument("--voters", type=binary)
+    runner.add_argument("server", type=binary)
     runner.add_argument("packages", nargs="*")
     arguments = parser.parse_args()
     if arguments.command == "build":
         build()
         return 0
 
-    server = shutil.which(arguments.server)
-    if server is None:
-        parser.error(f"no server binary at {arguments.server}")
     names = arguments.packages or list(PACKAGES)
     for name in names:
         if name not in PACKAGES:
             parser.error(f"no package {name}: choose from {', '.join(PACKAGES)}")
         if not (CACHE / f"{name}.test").exists():
             parser.error(f"the tests of {name} are missing: run `storage.py build` first")
-    results = [run(name, os.path.abspath(server), arguments.through) for name in names]
+    results = [run(name, arguments.server, arguments.through, arguments.voters or "") for name in names]
     return 0 if all(results) else 1
 
 

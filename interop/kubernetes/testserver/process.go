@@ -1,6 +1,7 @@
 // Package testserver takes the place of k8s.io/apiserver/pkg/storage/etcd3/testserver. Instead of an embedded etcd, each
 // test gets a process of the binary that $SERVER names. Tests still describe their server with an embed.Config.
 // If $THROUGH is relayed or shared, clients reach the server through a gRPC proxy of the same binary.
+// If $VOTERS names a binary, the server is a replica in a cluster whose only voter is a process of that binary.
 package testserver
 
 import (
@@ -61,7 +62,12 @@ func RunEtcd(t testing.TB, config *embed.Config) *kubernetes.Client {
 		config = NewTestConfig(t)
 	}
 	checkFields(t, config)
-	start(t, "server", flags(config), config.ListenClientUrls[0].Host)
+	serverFlags := flags(config)
+	voters := os.Getenv("VOTERS")
+	if voters != "" {
+		serverFlags = append(serverFlags, startVoter(t, voters, config)...)
+	}
+	start(t, "server", os.Getenv("SERVER"), serverFlags, config.ListenClientUrls[0].Host)
 	endpoint := config.AdvertiseClientUrls[0]
 	if mode := os.Getenv("THROUGH"); mode != "" {
 		endpoint = startProxy(t, config, mode)
@@ -82,6 +88,13 @@ func RunEtcd(t testing.TB, config *embed.Config) *kubernetes.Client {
 	defer cancel()
 	_, err = client.KV.Get(ctx, "ready")
 	check(t, err)
+	if voters != "" {
+		status, err := client.Status(ctx, endpoint.String())
+		check(t, err)
+		if !status.IsLearner {
+			t.Fatal("the server under test is not a learner")
+		}
+	}
 
 	// Tests that count requests assert that the client has these types.
 	lists := storagetesting.NewKubernetesRecorder(client.Kubernetes)
@@ -123,11 +136,35 @@ func flags(config *embed.Config) []string {
 	}
 }
 
+// startVoter starts a cluster of one voter, adds a learner, and returns the flags with which that learner joins as a replica.
+func startVoter(t testing.TB, binary string, replica *embed.Config) []string {
+	config := NewTestConfig(t)
+	config.QuotaBackendBytes = replica.QuotaBackendBytes
+	address, peer := config.ListenClientUrls[0].Host, replica.ListenPeerUrls[0].String()
+	start(t, "voter", binary, flags(config), address)
+
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{address}, Logger: zap.NewNop()})
+	check(t, err)
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
+	defer cancel()
+	_, err = client.Get(ctx, "ready")
+	check(t, err)
+	_, err = client.MemberAddAsLearner(ctx, []string{peer})
+	check(t, err)
+	return []string{
+		"--replica",
+		"--name=replica",
+		"--initial-cluster-state=existing",
+		"--initial-cluster=default=" + config.ListenPeerUrls[0].String() + ",replica=" + peer,
+	}
+}
+
 // startProxy returns the URL of a new proxy. It has the server's TLS settings on both sides.
 func startProxy(t testing.TB, config *embed.Config, mode string) url.URL {
 	server, proxy, metrics, tls := config.AdvertiseClientUrls[0], freeURL(t), freeURL(t), config.ClientTLSInfo
 	proxy.Scheme = server.Scheme
-	start(t, "proxy", []string{
+	start(t, "proxy", os.Getenv("SERVER"), []string{
 		"grpc-proxy", "start",
 		"--endpoints=" + server.String(),
 		"--listen-addr=" + proxy.Host,
@@ -169,10 +206,10 @@ func page(ctx context.Context, url string) string {
 }
 
 // start returns when the process accepts connections at address. The test fails if the process ends before it.
-func start(t testing.TB, role string, flags []string, address string) {
+func start(t testing.TB, role, binary string, flags []string, address string) {
 	ctx, stop := context.WithCancel(context.Background())
 	var log bytes.Buffer
-	server := exec.CommandContext(ctx, os.Getenv("SERVER"), flags...)
+	server := exec.CommandContext(ctx, binary, flags...)
 	server.Stdout, server.Stderr = &log, &log
 	server.Cancel = func() error { return server.Process.Signal(syscall.SIGTERM) }
 	server.WaitDelay = stopTimeout
