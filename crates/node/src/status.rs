@@ -29,7 +29,6 @@ pub struct SharedStatus {
     is_announced: AtomicBool,
     alarms: SharedAlarms,
     health: SharedHealth,
-    sites: SharedSites,
     leader_changes: AtomicU64,
     pending_proposals: AtomicU64,
     finished_compaction: AtomicI64,
@@ -47,6 +46,8 @@ struct SharedHealth {
     is_shedding: AtomicBool,
     status: Mutex<HealthStatus>,
     stalled_peers: Mutex<Vec<u64>>,
+    /// Peers report them with their health.
+    sites: SharedSites,
 }
 
 #[derive(Debug, Default)]
@@ -87,7 +88,8 @@ impl SharedStatus {
         standby: Option<Standby>,
     ) -> Self {
         let sites = SharedSites { own, standby: standby.map(Arc::new), peers: Mutex::default() };
-        Self { member, cluster, sites, finished_compaction: AtomicI64::new(-1), ..Self::default() }
+        let health = SharedHealth { sites, ..SharedHealth::default() };
+        Self { member, cluster, health, finished_compaction: AtomicI64::new(-1), ..Self::default() }
     }
 
     pub(crate) fn publish(&self, state: StatusUpdate) {
@@ -118,7 +120,7 @@ impl SharedStatus {
     }
 
     pub(crate) fn publish_site(&self, peer: u64, site: Site, membership: &Membership) {
-        let mut peers = self.sites.peers.lock();
+        let mut peers = self.health.sites.peers.lock();
         peers.insert(peer, site);
         peers.retain(|id, _| membership.member(*id).is_some());
     }
@@ -126,15 +128,15 @@ impl SharedStatus {
     /// Returns the zone and role of this member, or of one that has reported them since this process started.
     pub fn site(&self, member: u64) -> Option<Site> {
         if member == self.member {
-            Some(self.sites.own.clone())
+            Some(self.health.sites.own.clone())
         } else {
-            self.sites.peers.lock().get(&member).cloned()
+            self.health.sites.peers.lock().get(&member).cloned()
         }
     }
 
     /// Returns the role that this member was started with.
     pub fn role(&self) -> MemberRole {
-        self.sites.own.role
+        self.health.sites.own.role
     }
 
     /// Returns whether this member is a replica that has not been promoted.
@@ -149,7 +151,7 @@ impl SharedStatus {
 
     /// Returns the state of a member that was started as a replica.
     pub fn standby(&self) -> Option<&Arc<Standby>> {
-        self.sites.standby.as_ref()
+        self.health.sites.standby.as_ref()
     }
 
     /// Returns the health at the last tick.

@@ -19,7 +19,7 @@ pub enum Refusal {
     #[error("{0} is named twice: give one endpoint for each replica")]
     Twice(String),
     #[error("{0} does not belong to the cluster or the promotion of the other replicas")]
-    Stranger(String),
+    Foreign(String),
     #[error(
         "{0} has been without a leader for only {1} s, counted since its start at most; a promotion needs {2} s"
     )]
@@ -186,7 +186,7 @@ pub fn next_step(replicas: &[Replica], plan: &PromotionPlan) -> Result<Step, Ref
     for replica in replicas {
         let is_planned = plan.members.iter().any(|member| replica.is(member));
         if !is_planned || ![plan.old_cluster_id, plan.cluster_id].contains(&replica.cluster()) {
-            return Err(Refusal::Stranger(replica.name.clone()));
+            return Err(Refusal::Foreign(replica.name.clone()));
         }
         if replica.plan().is_some() != (replica.record.plan.as_ref() == Some(plan)) {
             return Err(Refusal::Conflict);

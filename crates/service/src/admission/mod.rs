@@ -104,7 +104,7 @@ impl Permit<'_> {
         let (name, client) = if is_planted(Planted::UnfairQueues) {
             static EVERYBODY: std::sync::LazyLock<Client> =
                 std::sync::LazyLock::new(Client::default);
-            (rpc::fair_queue::ClientName::Address(None), &*EVERYBODY)
+            (fair_queue::ClientName::Address(None), &*EVERYBODY)
         } else {
             (name, client)
         };
