@@ -33,7 +33,7 @@ const LEGACY: [&str; 19] = [
 ];
 
 /// What only members of ours exchange.
-const OURS: [&str; 20] = [
+const OURS: [&str; 22] = [
     "raftpb.Message.history = 1000 uint64",
     "message raftpb.HandOverPauses",
     "message raftpb.HealthReport",
@@ -52,7 +52,9 @@ const OURS: [&str; 20] = [
     "raftpb.HealthReport.priority = 4 uint32",
     "raftpb.HealthReport.proof_age_ms = 6 uint64",
     "raftpb.HealthReport.reaches = 9 repeated uint64",
+    "raftpb.HealthReport.role = 13 uint32",
     "raftpb.HealthReport.sync_median_us = 5 uint64",
+    "raftpb.HealthReport.zone = 12 string",
     "raftpb.LinkHeartbeat.report = 1001 raftpb.HealthReport",
 ];
 
