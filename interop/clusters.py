@@ -77,9 +77,6 @@ class Cluster:
         """Adds the next member without starting it. A cluster refuses that in its first seconds."""
         add = ["member", "add", self.member_name(member), "--learner", f"--peer-urls={self.peers[member]}"]
         eventually("the learner is added", lambda: self.succeeds(*add, members=[0]), interval=0.5)
-        # A joining member exits if the peer that it asks has not applied the change. This linearizable read waits for that.
-        for other in self.processes:
-            eventually("the member knows the learner", lambda: self.succeeds("get", "any", members=[other]))
         self.name_first(member + 1)
 
     def restore(self, tool, snapshot, options):
