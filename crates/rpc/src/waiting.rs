@@ -8,7 +8,7 @@ use futures_channel::oneshot::Sender;
 const CHECKED_LEN_MIN: usize = 256;
 
 /// Requests of type `R` with callers that wait for a `T`. Those whose callers have gone away are removed from time to time, so
-/// that they are no more than the others, or [`CHECKED_LEN_MIN`].
+/// that they are no more than the others, or `CHECKED_LEN_MIN`.
 #[derive(Debug)]
 pub struct WaitingCallers<R, T> {
     waiting: VecDeque<(R, Sender<T>)>,
