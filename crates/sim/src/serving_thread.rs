@@ -61,6 +61,8 @@ pub struct ServingThread {
     batches_max: usize,
     rejected_permille: u64,
     answers: Rc<RefCell<Answers>>,
+    /// Blocking jobs that wait in the world's queue.
+    pub queued_jobs: usize,
     /// Whether it will run soon.
     pub is_due: bool,
     /// The next timer for which it will run, by the clock of the process.
@@ -134,6 +136,7 @@ impl ServingThread {
             batches_max: settings.batches_max,
             rejected_permille: settings.rejected_permille,
             answers: Rc::default(),
+            queued_jobs: 0,
             is_due: false,
             timer: None,
             peers,

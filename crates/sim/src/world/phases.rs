@@ -316,7 +316,12 @@ impl World {
         let last = self.checker.model().applied();
         self.present().into_iter().all(|member| {
             let process = self.members[member].process.as_ref();
-            process.is_none_or(|process| process.node.status().applied_index() == last)
+            process.is_none_or(|process| {
+                let status = process.node.status();
+                // A replica that stores its confirmation may hold the only thread for the reads of the final check.
+                status.applied_index() == last
+                    && !(status.is_replica() && process.serving.queued_jobs > 0)
+            })
         })
     }
 

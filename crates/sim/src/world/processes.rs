@@ -74,6 +74,9 @@ impl World {
             Step::Timer => self.timer(member),
             Step::Work(job) => {
                 job.run();
+                if let Some(process) = self.process(member) {
+                    process.serving.queued_jobs -= 1;
+                }
                 self.wake_serving(member);
                 Ok(())
             }

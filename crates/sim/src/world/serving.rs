@@ -51,6 +51,9 @@ impl World {
         let work = process.serving.run(now, &mut self.rng);
         let Work { events, jobs, member_requests, answers, answers_v2, member_answers } = work;
         self.send_to_node(member, events);
+        if let Some(process) = self.process(member) {
+            process.serving.queued_jobs += jobs.len();
+        }
         for job in jobs {
             let pause = self.disk_pause_of(member);
             self.soon(member, pause, Step::Work(job));
