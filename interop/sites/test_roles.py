@@ -1,0 +1,61 @@
+"""What replicas and arbiters serve and refuse."""
+
+import json
+import subprocess
+
+from clusters import OURS, TIMEOUT, Cluster, eventually, run
+
+
+def with_replica(*flags):
+    cluster = Cluster("roles", 2)
+    cluster.name_first(1)
+    cluster.start([OURS], members=[0])
+    cluster.add_learner(1)
+    cluster.start([OURS], "--replica", "--initial-cluster-state=existing", *flags, members=[1])
+    cluster.ctl("put", "key", "old", members=[1])
+    # etcdctl's watches require a leader.
+    watch = subprocess.Popen(cluster.command("watch", "key", "--rev=1", members=[1]), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    assert watch.stdout.readline() == "PUT\n"
+    return cluster, watch
+
+
+def rules(cluster):
+    done = subprocess.run([OURS, "ctl", "doctor", f"--endpoints={cluster.clients[0]}", "-w", "json"], capture_output=True)
+    return {finding["rule"] for finding in json.loads(done.stdout)["findings"]}
+
+
+def test_replica_without_leader():
+    cluster, watch = with_replica()
+    assert "learner-limit" in rules(cluster)
+    (learner,) = (member for member in json.loads(cluster.ctl("member", "list", "-w", "json"))["members"] if member.get("isLearner"))
+    assert "without --replica" in cluster.refused("member", "promote", f"{learner['ID']:x}")
+    cluster.stop("kill", [0])
+    assert "no leader" in watch.communicate(timeout=TIMEOUT)[1]
+    assert cluster.ctl("get", "key", "--consistency=s") == "key\nold\n"
+    cluster.refused("get", "key", "--command-timeout=1s")
+
+
+def test_lagging_replica():
+    cluster, watch = with_replica("--disk-stall-timeout=0")
+    slow_disk = subprocess.Popen(["strace", "-f", f"-p{cluster.processes[1].pid}", "-o/dev/null", "--trace=fdatasync",
+                                  "--inject=fdatasync:delay_enter=100s"], stderr=subprocess.PIPE, text=True)
+    assert "attached" in slow_disk.stderr.readline()
+    cluster.ctl("put", "key", "new", members=[0])
+    assert "no leader" in watch.communicate(timeout=TIMEOUT)[1]
+    assert json.loads(cluster.ctl("endpoint", "status", "-w", "json", members=[1]))[0]["Status"]["leader"]
+    assert "replica-lag" in rules(cluster)
+    slow_disk.kill()
+    eventually("the replica catches up", cluster.serves)
+    assert cluster.ctl("get", "key", members=[1]) == "key\nnew\n"
+
+
+def test_arbiter_among_the_endpoints():
+    cluster = Cluster("roles", 2)
+    cluster.launch([OURS], "--arbiter")
+    cluster.start([OURS], members=[1])
+    ours = [OURS, "ctl", f"--endpoints={','.join(cluster.clients)}"]
+    for number in range(10):
+        cluster.ctl("put", "key", str(number))
+        assert cluster.ctl("get", "key") == run(*ours, "get", "key", "--consistency=s") == f"key\n{number}\n"
+    alone = subprocess.run([OURS, "ctl", f"--endpoints={cluster.clients[0]}", "get", "key"], capture_output=True, text=True)
+    assert alone.returncode == 1 and "is an arbiter" in alone.stderr
