@@ -73,11 +73,7 @@ impl World {
             Step::Serve => self.serve(member),
             Step::Timer => self.timer(member),
             Step::Work(job) => {
-                job.run();
-                if let Some(process) = self.process(member) {
-                    process.serving.queued_jobs -= 1;
-                }
-                self.wake_serving(member);
+                self.run_job(member, job);
                 Ok(())
             }
             Step::Read(place) => self.read(member, place),
@@ -382,6 +378,14 @@ impl World {
         }
         self.plan_start(member);
         Ok(())
+    }
+
+    fn run_job(&mut self, member: usize, job: crate::runtime::Job) {
+        job.run();
+        if let Some(process) = self.process(member) {
+            process.serving.queued_jobs -= 1;
+        }
+        self.wake_serving(member);
     }
 
     // The threads of the disk.
