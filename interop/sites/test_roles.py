@@ -59,3 +59,24 @@ def test_arbiter_among_the_endpoints():
         assert cluster.ctl("get", "key") == run(*ours, "get", "key", "--consistency=s") == f"key\n{number}\n"
     alone = subprocess.run([OURS, "ctl", f"--endpoints={cluster.clients[0]}", "get", "key"], capture_output=True, text=True)
     assert alone.returncode == 1 and "is an arbiter" in alone.stderr
+
+
+def test_left_out_replica_stays_in_the_old_cluster():
+    cluster, flags = Cluster("roles", 3), ["--max-learners=2", "--heartbeat-interval=40", "--election-timeout=200"]
+    cluster.name_first(1)
+    cluster.start([OURS], *flags, members=[0])
+    for member in (1, 2):
+        cluster.add_learner(member)
+        cluster.start([OURS], *flags, "--replica", "--initial-cluster-state=existing", members=[member])
+    ours = [OURS, "ctl", f"--endpoints={','.join(cluster.clients[1:])}"]
+
+    def statuses():
+        return json.loads(run(*ours, "standby", "status", "-w", "json"))
+
+    eventually("the replicas are complete", lambda: all(each["completeUpTo"] for each in statuses()))
+    cluster.stop("kill", [0])
+    eventually("the leader is gone", lambda: all(each["leaderlessSeconds"] > 6 for each in statuses()), interval=0.5)
+    run(*ours, "standby", "promote", "--apply", "--without=m2")
+    assert [each["stage"] for each in statuses()] == ["promoted", "following"]
+    compared = subprocess.run([*ours, "compare"], capture_output=True, text=True)
+    assert compared.returncode == 1 and "different clusters" in compared.stderr
