@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use storage::datadir::DataDir;
+
 use crate::{AutoCompaction, HealthConfig, Limits, Site};
 
 /// All settings of a node.
@@ -47,6 +49,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// Returns the paths of the member's files, without touching the disk.
+    pub(crate) fn directories(&self) -> DataDir {
+        DataDir::locate(&self.data_dir, self.wal_dir.as_deref())
+    }
+
     /// Returns the settings of the machine, whose leases follow the ticks of raft.
     pub fn machine_options(&self) -> machine::Options {
         let mut options = self.machine.clone();

@@ -26,7 +26,7 @@ use crate::{Config, Identity, Plan, Purpose, inspect};
 
 /// Carries out a promotion if one was ordered. Returns the member's place if it has yet to get its data from the founder.
 pub fn promote(disk: &Arc<dyn Disk>, config: &Config) -> Result<Option<Joining>, Fault> {
-    let data_dir = locate(config);
+    let data_dir = config.directories();
     let stored = record::load(&**disk, &data_dir.standby())?;
     let Some(plan) = stored.plan.as_ref().filter(|_| stored.stage() >= Stage::Ordered) else {
         return Ok(None);
@@ -182,8 +182,4 @@ fn create_log(
 ) -> Result<Wal, storage::Fault> {
     let metadata = Metadata { node_id: identity.member, cluster_id: identity.cluster };
     Wal::create(Arc::clone(disk), data_dir.wal(), metadata, config.wal)
-}
-
-fn locate(config: &Config) -> DataDir {
-    DataDir::locate(&config.data_dir, config.wal_dir.as_deref())
 }

@@ -139,7 +139,7 @@ impl Repair {
         if mode(config) == AutoRepair::Off {
             return Ok(None);
         }
-        let data_dir = locate(config);
+        let data_dir = config.directories();
         let pending = Journal::load(&**disk, &data_dir.journal())?.pending;
         match pending {
             Some(Pending { is_forced: true, record, .. }) => {
@@ -175,7 +175,7 @@ impl Repair {
         mut cause: Cause,
         mut problem: String,
     ) -> Result<Option<Self>, Error> {
-        let mut data_dir = locate(config);
+        let mut data_dir = config.directories();
         data_dir.lock(&**disk, OpenMode::ReadWrite)?;
         let evidence = Evidence::read(&**disk, &data_dir, config)?;
         let mut journal = Journal::load(&**disk, &data_dir.journal())?;
@@ -471,7 +471,7 @@ pub fn after_stop(
     let Some((cause, problem)) = found.filter(|_| !membership.is_last_voter(own)) else {
         return Ok(false);
     };
-    let path = locate(config).journal();
+    let path = config.directories().journal();
     let mut journal = Journal::load(disk, &path)?;
     // The removal may be the first half of a replacement that the member has asked for before.
     let approved =
@@ -494,7 +494,7 @@ pub fn after_stop(
 
 /// Ends the pending repair of a member that serves, and returns its last repairs, the oldest first.
 pub fn finish(disk: &dyn Disk, config: &Config) -> Result<Vec<Record>, Fault> {
-    let path = locate(config).journal();
+    let path = config.directories().journal();
     let mut journal = Journal::load(disk, &path)?;
     if journal.pending.is_some() {
         journal.close();
@@ -506,10 +506,6 @@ pub fn finish(disk: &dyn Disk, config: &Config) -> Result<Vec<Record>, Fault> {
 /// An operator who forces a new cluster wants this member's data, and no other.
 fn mode(config: &Config) -> AutoRepair {
     if config.forces_new_cluster { AutoRepair::Off } else { config.repair.mode }
-}
-
-fn locate(config: &Config) -> DataDir {
-    DataDir::locate(&config.data_dir, config.wal_dir.as_deref())
 }
 
 /// Returns the advertised URLs, and those under which the member may be known because its cluster was formed with them.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use machine::membership::{Membership, is_self_promoting};
 use proto::quoratepb::StandbyRecord;
 use storage::Disk;
-use storage::datadir::DataDir;
 
 use crate::standby::{Stage, Standby, record};
 use crate::{Config, Identity, MemberRole, Node, Now, SharedStatus, StartError};
@@ -22,7 +21,7 @@ pub(super) fn status(
     if config.site.role != MemberRole::Replica {
         return Ok(SharedStatus::new(identity, config.site.clone(), None));
     }
-    let path = DataDir::locate(&config.data_dir, config.wal_dir.as_deref()).standby();
+    let path = config.directories().standby();
     let mut record = record::load(&**disk, &path)?;
     let is_promoted = record.stage() == Stage::Promoted
         && record.plan.as_ref().is_some_and(|plan| plan.cluster_id == identity.cluster);
