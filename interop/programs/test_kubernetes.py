@@ -40,7 +40,7 @@ def wait_for_pods(count):
     eventually(f"there are {count} pods", lambda: (pods := names(f"{CORE}/pods")) is not None and len(pods) == count, 90)
 
 
-def start(lab, release, endpoints):
+def start(lab, release, endpoints, compaction_interval="15s", elects_leader=False):
     binaries = PROGRAMS / f"kubernetes-server-{release}/bin"
     run("openssl", "genrsa", "-out", lab.folder / "accounts.key", "2048")
     (lab.folder / "tokens").write_text('admin,admin,1,"system:masters"\n')
@@ -50,18 +50,18 @@ def start(lab, release, endpoints):
         "clusters": [{"name": "own", "cluster": {"server": URL, "insecure-skip-tls-verify": True}}],
         "contexts": [{"name": "own", "context": {"cluster": "own", "user": "admin"}}],
     }))
-    lab.start("apiserver", binaries / "kube-apiserver", f"--etcd-servers={','.join(endpoints)}", "--etcd-compaction-interval=15s",
+    lab.start("apiserver", binaries / "kube-apiserver", f"--etcd-servers={','.join(endpoints)}", f"--etcd-compaction-interval={compaction_interval}",
               "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--cert-dir=pki",
               "--token-auth-file=tokens", "--authorization-mode=RBAC", "--service-cluster-ip-range=10.0.0.0/16",
               "--service-account-issuer=https://localhost", "--service-account-key-file=accounts.key",
               "--service-account-signing-key-file=accounts.key")
     eventually("the API server is ready", lambda: api("GET", "/readyz")[0] == 200, 120)
-    start_controllers(lab, release)
+    start_controllers(lab, release, elects_leader)
 
 
-def start_controllers(lab, release):
+def start_controllers(lab, release, elects_leader=False):
     binaries = PROGRAMS / f"kubernetes-server-{release}/bin"
-    lab.start("controllers", binaries / "kube-controller-manager", "--kubeconfig=admin.conf", "--secure-port=0", "--leader-elect=false",
+    lab.start("controllers", binaries / "kube-controller-manager", "--kubeconfig=admin.conf", "--secure-port=0", f"--leader-elect={elects_leader}",
               "--kube-api-qps=200", "--kube-api-burst=400", "--service-account-private-key-file=accounts.key", "--flex-volume-plugin-dir=plugins")
     eventually("the controllers run", lambda: api("GET", f"{CORE}/serviceaccounts/default")[0] == 200, 120)
 
