@@ -34,7 +34,7 @@ const fn keys(default: &'static str) -> Flag {
 }
 
 const fn value_bytes(default: &'static str) -> Flag {
-    number("value-bytes", default, "size of a value")
+    number("value-bytes", default, "size of a value; with --objects, the mean size")
 }
 
 const fn watchers(default: &'static str) -> Flag {
@@ -46,6 +46,15 @@ const LIMIT: Flag = number("limit", "0", "keys per page; 0 lists all in one resp
 const READS: Flag = number("get-percent", "0", "percentage of gets among the operations");
 const COMPACT: Flag =
     Flag::switch("compact", "compact the cluster's history even if it has other keys");
+/// Kubernetes keeps five minutes of history; most runs are much shorter than that.
+const COMPACTION_INTERVAL: Flag = Flag::with(
+    "compaction-interval",
+    Kind::Duration,
+    "4s",
+    "time between compactions, and the history that each one keeps",
+);
+const API_SERVERS: Flag =
+    number("watchers", "3", "API servers, each with a watcher for each resource");
 const DURATION: Flag =
     Flag::with("duration", Kind::Duration, "10s", "length of the run, unless --total is given");
 const TOTAL: Flag = number("total", "0", "number of operations after which the run ends");
@@ -58,8 +67,11 @@ const PREFIX: Flag = Flag::with(
     "/quorate-bench/",
     "where the run creates a random prefix for its keys",
 );
-const OBJECTS: Flag =
-    Flag::switch("objects", "write values that resemble Kubernetes' pods instead of random bytes");
+const OBJECTS: Flag = Flag::switch(
+    "objects",
+    "write values that resemble Kubernetes' objects instead of random bytes",
+);
+const OBJECTS_BY_DEFAULT: Flag = Flag::on(OBJECTS.name, OBJECTS.usage);
 const REUSE: Flag = Flag::with(
     "reuse",
     Kind::String,
@@ -77,9 +89,12 @@ const SERVER_PIDS: Flag = Flag::with(
 
 macro_rules! workload {
     ($kind:ident, $name:literal, $short:literal, [$($flag:expr),*]) => {
+        workload!($kind, $name, $short, [$($flag),*], OBJECTS)
+    };
+    ($kind:ident, $name:literal, $short:literal, [$($flag:expr),*], $objects:expr) => {
         Command::leaf($name, $short, |invocation| Box::pin(bench(Workload::$kind, invocation)))
             .flags(&[
-                $($flag,)* CONNECTIONS, DURATION, KEEP, OBJECTS, PREFIX, RATE, SERVER_PIDS, THREADS,
+                $($flag,)* CONNECTIONS, DURATION, KEEP, $objects, PREFIX, RATE, SERVER_PIDS, THREADS,
                 TOTAL
             ])
     };
@@ -109,8 +124,17 @@ pub(super) static ROOT: Command = Command {
             workload!(
                 Kubernetes,
                 "kubernetes",
-                "Updates, reads, lists, watches and compacts as Kubernetes' API servers do",
-                [clients("64"), COMPACT, keys("10000"), value_bytes("3000"), watchers("3")]
+                "Writes, reads, lists, watches and compacts as Kubernetes' API servers do",
+                [
+                    clients("64"),
+                    COMPACT,
+                    COMPACTION_INTERVAL,
+                    keys("10000"),
+                    REUSE,
+                    value_bytes("4500"),
+                    API_SERVERS
+                ],
+                OBJECTS_BY_DEFAULT
             ),
             workload!(
                 Lease,
@@ -150,7 +174,6 @@ pub(super) static ROOT: Command = Command {
 
 /// The values of the flags. Numbers that the workload has no flag for are 0.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(super) struct Options {
     pub(super) workload: Workload,
     pub(super) name: &'static str,
@@ -162,13 +185,21 @@ pub(super) struct Options {
     pub(super) ttl_seconds: usize,
     pub(super) get_percent: usize,
     pub(super) is_serializable: bool,
-    pub(super) compacts: bool,
+    pub(super) compaction: Compaction,
     pub(super) prefix: String,
     /// The whole prefix of an earlier run.
     pub(super) reused: Option<String>,
     pub(super) writes_objects: bool,
     pub(super) keeps_keys: bool,
     pub(super) server_pids: Vec<u32>,
+}
+
+/// When the workload `kubernetes` compacts.
+#[derive(Debug)]
+pub(super) struct Compaction {
+    pub(super) interval: Duration,
+    /// Whether it also compacts a cluster that has other keys.
+    pub(super) is_forced: bool,
 }
 
 /// How many operations are made, and by whom.
@@ -214,6 +245,11 @@ impl Options {
         if load.duration == Some(Duration::ZERO) {
             return Err(Failure::bad_arguments("--duration must be positive"));
         }
+        let interval = values.duration(&COMPACTION_INTERVAL);
+        if interval.is_zero() {
+            return Err(Failure::bad_arguments("--compaction-interval must be positive"));
+        }
+        let objects = if workload == Workload::Kubernetes { OBJECTS_BY_DEFAULT } else { OBJECTS };
         // A client compares revisions that only it changes, and a watched value begins with its time.
         let compares = matches!(workload, Workload::Txn | Workload::Kubernetes);
         let pids = values.text(&SERVER_PIDS).split(',').filter(|pid| !pid.is_empty());
@@ -230,11 +266,11 @@ impl Options {
             ttl_seconds: number("ttl", 1..=3600)?,
             get_percent: number("get-percent", 0..=100)?,
             is_serializable: values.bool(&SERIALIZABLE),
-            compacts: values.bool(&COMPACT),
+            compaction: Compaction { interval, is_forced: values.bool(&COMPACT) },
             prefix: values.text(&PREFIX).to_owned(),
             keeps_keys: values.bool(&KEEP),
             reused,
-            writes_objects: values.bool(&OBJECTS),
+            writes_objects: values.bool(&objects),
             server_pids: pids
                 .map_err(|error| Failure::bad_arguments(format!("--server-pids: {error}")))?,
         })

@@ -13,6 +13,7 @@ use super::command::{Options, Workload};
 use super::keys::Keys;
 use super::kubernetes;
 use super::lanes::{self, Lane};
+use super::objects::Kind;
 use super::operations::{Operation, Worker};
 use super::tally::Tally;
 use crate::exit::{ERROR, Failure};
@@ -36,8 +37,7 @@ pub(super) struct Run {
     pub(super) timeout: Duration,
     pub(super) prefix: String,
     pub(super) keys: Keys,
-    /// The `Lease` objects of the workload `kubernetes`, which are ordinary keys.
-    pub(super) node_leases: Keys,
+    pub(super) resources: kubernetes::Resources,
     pub(super) leases: Mutex<Vec<i64>>,
     pub(super) tally: Tally,
     /// The origin of the times in values.
@@ -67,15 +67,10 @@ impl Run {
         timeout: Duration,
     ) -> Result<Self, Failure> {
         let lanes = lanes::open(&client, &options.load, timeout).await?;
-        let has_node_leases = options.workload == Workload::Kubernetes;
-        let node_leases = if has_node_leases { kubernetes::nodes(&options) } else { 0 };
-        let keys = |folder: &str, count, value_bytes| {
-            let keys = Keys::new(format!("{prefix}{folder}/"), count, value_bytes);
-            if options.writes_objects { keys.with_objects() } else { keys }
-        };
+        let kind = options.writes_objects.then_some(Kind::Pod);
         Ok(Self {
-            keys: keys("keys", options.keys, options.value_bytes),
-            node_leases: keys("nodes", node_leases, kubernetes::LEASE_BYTES),
+            keys: Keys::new(format!("{prefix}keys/"), options.keys, options.value_bytes, kind),
+            resources: kubernetes::Resources::new(&options, &prefix),
             options,
             client,
             timeout,
@@ -91,7 +86,7 @@ impl Run {
     }
 
     pub(super) fn bytes_written(&self) -> u64 {
-        (self.keys.bytes_written() + self.node_leases.bytes_written()) as u64
+        (self.keys.bytes_written() + self.resources.bytes_written()) as u64
     }
 
     pub(super) fn lanes(&self) -> &[Lane] {
@@ -123,7 +118,8 @@ impl Run {
         let (next, began) = (AtomicUsize::new(0), Instant::now());
         let plan = Arc::new(Plan { next, began, total, duration, rate });
         let mut clients = JoinSet::new();
-        let is_filling = matches!(phase, Phase::Setup(Operation::Fill, _));
+        let is_filling =
+            matches!(phase, Phase::Setup(Operation::Fill | Operation::FillNodeLeases, _));
         let count = if is_filling { load.clients.min(FILLING_CLIENTS_MAX) } else { load.clients };
         for (number, lane) in self.lanes.iter().cycle().take(count).enumerate() {
             let worker = Worker::new(number, lane.connection.clone());
@@ -155,7 +151,7 @@ impl Run {
             }
             let operation = match phase {
                 Phase::Setup(operation, _) => operation,
-                Phase::Measured => Operation::of(&self.options, number),
+                Phase::Measured => Operation::of(&self.options, number, &worker),
             };
             let name = operation.name();
             match (self.in_time(worker.make(operation, &self, number)).await, phase) {

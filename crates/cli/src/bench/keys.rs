@@ -1,4 +1,4 @@
-//! Numbered keys with values of one size, and the requests that workloads make for them. Each checks its response.
+//! Numbered keys with values of one mean size, and the requests that workloads make for them. Each checks its response.
 
 use std::ops::Range;
 use std::sync::OnceLock;
@@ -11,12 +11,12 @@ use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{
-    Compare, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest,
-    TxnResponse,
+    Compare, DeleteRangeRequest, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
+    TxnRequest, TxnResponse,
 };
 
 use super::driver::OperationError;
-use super::objects;
+use super::objects::{self, Kind, SIZE_PERCENTS};
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const TXN: &str = "/etcdserverpb.KV/Txn";
@@ -34,15 +34,21 @@ const RECORD_BYTES: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Keys {
-    prefix: String,
+    pub(super) prefix: String,
     pub(super) count: usize,
     value_bytes: usize,
-    noise: Bytes,
-    /// A value begins at a multiple of this in `noise`.
-    alignment: usize,
+    values: Values,
     puts: AtomicUsize,
     /// The revision of each key's last change, for keys that were filled in.
     revisions: OnceLock<Vec<AtomicI64>>,
+}
+
+/// Made in advance, so that a request costs little CPU.
+#[derive(Debug)]
+enum Values {
+    Noise(Bytes),
+    /// Each element has one object of each size.
+    Objects(Vec<[Bytes; SIZE_PERCENTS.len()]>),
 }
 
 /// Returns the random number with this index (splitmix64), the same in every run.
@@ -54,26 +60,26 @@ pub(super) fn random(index: usize) -> usize {
 }
 
 impl Keys {
-    pub(super) fn new(prefix: String, count: usize, value_bytes: usize) -> Self {
+    /// Without a `kind`, the values are random bytes.
+    pub(super) fn new(
+        prefix: String,
+        count: usize,
+        value_bytes: usize,
+        kind: Option<Kind>,
+    ) -> Self {
         let len = (count * value_bytes).min(NOISE_BYTES) + value_bytes + 8;
-        let noise = (0..len.div_ceil(8)).flat_map(|index| random(index).to_le_bytes()).collect();
-        Self {
-            prefix,
-            count,
-            value_bytes,
-            noise,
-            alignment: 1,
-            puts: 0.into(),
-            revisions: OnceLock::new(),
-        }
-    }
-
-    /// Replaces the random bytes by objects.
-    pub(super) fn with_objects(self) -> Self {
-        let alignment = self.value_bytes.max(1);
-        let objects = (0..=self.noise.len() / alignment).take(OBJECTS_MAX);
-        let noise = objects.flat_map(|number| objects::pod(number, alignment)).collect();
-        Self { noise, alignment, ..self }
+        let noise = (0..len.div_ceil(8)).flat_map(|index| random(index).to_le_bytes());
+        let objects = |kind| {
+            let firsts =
+                (0..OBJECTS_MAX.min(len / value_bytes.max(1))).step_by(SIZE_PERCENTS.len());
+            let object =
+                |number| Bytes::copy_from_slice(&objects::object(kind, number, value_bytes));
+            Values::Objects(
+                firsts.map(|first| std::array::from_fn(|size| object(first + size))).collect(),
+            )
+        };
+        let values = kind.map_or_else(|| Values::Noise(noise.collect()), objects);
+        Self { prefix, count, value_bytes, values, puts: 0.into(), revisions: OnceLock::new() }
     }
 
     /// Returns how many puts were made.
@@ -108,9 +114,15 @@ impl Keys {
         epoch: Option<Instant>,
     ) -> PutRequest {
         self.puts.fetch_add(1, Relaxed);
-        let begin = random(!seed) % (self.noise.len() - self.value_bytes);
-        let begin = begin - begin % self.alignment;
-        let mut value = self.noise.slice(begin..begin + self.value_bytes);
+        let mut value = match &self.values {
+            Values::Noise(noise) => {
+                let begin = random(!seed) % (noise.len() - self.value_bytes);
+                noise.slice(begin..begin + self.value_bytes)
+            }
+            Values::Objects(objects) => {
+                objects[random(!seed) % objects.len()][index % SIZE_PERCENTS.len()].clone()
+            }
+        };
         if let Some(epoch) = epoch {
             let nanos = u64::try_from(epoch.elapsed().as_nanos()).unwrap_or(0);
             value = [&nanos.to_le_bytes(), &value[8..]].concat().into();
@@ -118,8 +130,9 @@ impl Keys {
         PutRequest { key: self.key(index), value, ..PutRequest::default() }
     }
 
-    fn revision(&self, index: usize) -> &AtomicI64 {
-        &self.revisions.get_or_init(|| (0..self.count).map(|_| 0.into()).collect())[index]
+    /// The first call allocates them, which takes a while for millions of keys.
+    pub(super) fn revisions(&self) -> &[AtomicI64] {
+        self.revisions.get_or_init(|| (0..self.count).map(|_| 0.into()).collect())
     }
 
     fn batch_len(&self) -> usize {
@@ -143,19 +156,22 @@ impl Keys {
         let txn = TxnRequest { success: puts.map(operation).collect(), ..TxnRequest::default() };
         let response: TxnResponse = to.call(TXN, &txn).await?;
         let revision = response.header.unwrap_or_default().revision;
-        keys.for_each(|index| self.revision(index).store(revision, Relaxed));
+        keys.for_each(|index| self.revisions()[index].store(revision, Relaxed));
         Ok(())
     }
 
+    /// Reads a key with the options of `shape`.
     pub(super) async fn get(
         &self,
         to: &RawConnection,
         index: usize,
-        serializable: bool,
+        shape: RangeRequest,
     ) -> Result<(), OperationError> {
-        let get = RangeRequest { key: self.key(index), serializable, ..RangeRequest::default() };
+        let get = RangeRequest { key: self.key(index), ..shape };
+        // Reused keys may have been written with or without `--objects`.
+        let sizes = [self.value_bytes, Kind::Pod.bytes(index, self.value_bytes)];
         match &to.call::<RangeResponse>(RANGE, &get).await?.kvs[..] {
-            [found] if found.key == get.key && found.value.len() == self.value_bytes => Ok(()),
+            [found] if found.key == get.key && sizes.contains(&found.value.len()) => Ok(()),
             _ => Err("a key is missing or has another value".into()),
         }
     }
@@ -192,23 +208,12 @@ impl Keys {
         index: usize,
         put: PutRequest,
     ) -> Result<(), OperationError> {
-        let known = self.revision(index);
+        let known = &self.revisions()[index];
         // The revision of a reused key is not known before its first update.
         let result =
             if known.load(Relaxed) == 0 { CompareResult::Greater } else { CompareResult::Equal };
-        let compare = Compare {
-            result: result.into(),
-            key: put.key.clone(),
-            target: CompareTarget::Mod.into(),
-            target_union: Some(TargetUnion::ModRevision(known.load(Relaxed))),
-            ..Compare::default()
-        };
-        let get = RangeRequest { key: put.key.clone(), ..RangeRequest::default() };
-        let txn = TxnRequest {
-            compare: vec![compare],
-            success: vec![operation(Request::RequestPut(put))],
-            failure: vec![operation(Request::RequestRange(get))],
-        };
+        let mut txn = guarded(put.key.clone(), known.load(Relaxed), Request::RequestPut(put));
+        txn.compare[0].set_result(result);
         let mut response: TxnResponse = to.call(TXN, &txn).await?;
         if let Some(Response::ResponseRange(read)) =
             response.responses.pop().and_then(|op| op.response)
@@ -226,6 +231,59 @@ pub(super) async fn put(to: &RawConnection, put: &PutRequest) -> Result<(), Oper
     Ok(())
 }
 
+/// Creates a key that must not exist, and returns its revision.
+pub(super) async fn create(to: &RawConnection, put: PutRequest) -> Result<i64, OperationError> {
+    let mut txn = guarded(put.key.clone(), 0, Request::RequestPut(put));
+    txn.failure.clear();
+    commit(to, &txn).await?.ok_or_else(|| "a new key exists already".into())
+}
+
+/// Deletes a key that must have `revision`.
+pub(super) async fn delete(
+    to: &RawConnection,
+    key: Bytes,
+    revision: i64,
+) -> Result<(), OperationError> {
+    let delete = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
+    let txn = guarded(key, revision, Request::RequestDeleteRange(delete));
+    commit(to, &txn).await?.map(drop).ok_or_else(|| "a created key has another revision".into())
+}
+
+/// Attempts an update from revision 1, which no key has.
+pub(super) async fn conflict(to: &RawConnection, put: PutRequest) -> Result<(), OperationError> {
+    let txn = guarded(put.key.clone(), 1, Request::RequestPut(put));
+    commit(to, &txn).await?.map_or(Ok(()), |_| Err("a stale update has succeeded".into()))
+}
+
+/// Reads a key that does not exist, as Kubernetes does to learn the current revision.
+pub(super) async fn probe(to: &RawConnection, key: Bytes) -> Result<(), OperationError> {
+    to.call::<RangeResponse>(RANGE, &RangeRequest { key, limit: 1, ..Default::default() }).await?;
+    Ok(())
+}
+
+/// Returns the revision, or `None` if the comparison has failed.
+async fn commit(to: &RawConnection, txn: &TxnRequest) -> Result<Option<i64>, OperationError> {
+    let response: TxnResponse = to.call(TXN, txn).await?;
+    Ok(response.succeeded.then(|| response.header.unwrap_or_default().revision))
+}
+
+/// Returns a transaction that makes `change` if `key` has `revision`, and otherwise reads the key.
+fn guarded(key: Bytes, revision: i64, change: Request) -> TxnRequest {
+    let compare = Compare {
+        result: CompareResult::Equal.into(),
+        key: key.clone(),
+        target: CompareTarget::Mod.into(),
+        target_union: Some(TargetUnion::ModRevision(revision)),
+        ..Compare::default()
+    };
+    let get = RangeRequest { key, ..RangeRequest::default() };
+    TxnRequest {
+        compare: vec![compare],
+        success: vec![operation(change)],
+        failure: vec![operation(Request::RequestRange(get))],
+    }
+}
+
 fn operation(request: Request) -> RequestOp {
     RequestOp { request: Some(request) }
 }
@@ -238,7 +296,7 @@ mod tests {
 
     #[test]
     fn operations_cover_all_keys_and_clients_share_none() {
-        let keys = Keys::new(String::new(), 10, 0);
+        let keys = Keys::new(String::new(), 10, 0, None);
         assert_eq!((0..10).map(|number| keys.scattered(number)).collect::<BTreeSet<_>>().len(), 10);
         let own =
             |client| (0..100).map(|number| keys.own(number, client, 4)).collect::<BTreeSet<_>>();

@@ -1,24 +1,31 @@
 //! The operations of all workloads, and the requests that each one makes.
 
+use bytes::Bytes;
 use client::{RawConnection, RawStream};
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-    PutRequest,
+    PutRequest, RangeRequest,
 };
 
 use super::command::{Options, Workload};
 use super::driver::{OperationError, Run};
-use super::keys::{Keys, put, random};
+use super::keys::{Keys, conflict, create, delete, probe, put, random};
 use super::kubernetes;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Operation {
     Fill,
+    FillNodeLeases,
     Grant,
     Put,
     Get,
     Update,
     UpdateNodeLease,
+    Create,
+    Delete,
+    CreateEvent,
+    Conflict,
+    Probe,
     List,
     Renew,
 }
@@ -26,19 +33,24 @@ pub(super) enum Operation {
 impl Operation {
     pub(super) fn name(self) -> &'static str {
         match self {
-            Self::Fill => "writing batches",
+            Self::Fill | Self::FillNodeLeases => "writing batches",
             Self::Grant => "granting leases",
             Self::Put => "put",
             Self::Get => "get",
             Self::Update => "txn",
             Self::UpdateNodeLease => "lease update",
+            Self::Create => "create",
+            Self::Delete => "delete",
+            Self::CreateEvent => "create with lease",
+            Self::Conflict => "conflict",
+            Self::Probe => "revision probe",
             Self::List => "list",
             Self::Renew => "keep-alive",
         }
     }
 
     /// Returns the measured operation with this number.
-    pub(super) fn of(options: &Options, number: usize) -> Self {
+    pub(super) fn of(options: &Options, number: usize, worker: &Worker) -> Self {
         match options.workload {
             Workload::Put | Workload::Watch => Self::Put,
             Workload::Fill => Self::Fill,
@@ -47,7 +59,9 @@ impl Operation {
             Workload::Txn => Self::Update,
             Workload::List => Self::List,
             Workload::Lease => Self::Renew,
-            Workload::Kubernetes => kubernetes::operation(number),
+            Workload::Kubernetes => {
+                kubernetes::operation(options, number, worker.created.is_some())
+            }
         }
     }
 }
@@ -57,11 +71,13 @@ pub(super) struct Worker {
     number: usize,
     connection: RawConnection,
     renewals: Option<RawStream>,
+    /// The key and the revision of the object that it deletes next.
+    created: Option<(Bytes, i64)>,
 }
 
 impl Worker {
     pub(super) fn new(number: usize, connection: RawConnection) -> Self {
-        Self { number, connection, renewals: None }
+        Self { number, connection, renewals: None, created: None }
     }
 
     /// Makes the operation with this number.
@@ -78,24 +94,40 @@ impl Worker {
             keys.update(to, index, keys.put_request(index, number, epoch)).await
         };
         match operation {
-            Operation::Fill => match number.checked_sub(keys.batches()) {
-                None => keys.fill(to, number).await,
-                Some(batch) => run.node_leases.fill(to, batch).await,
-            },
+            Operation::Fill => keys.fill(to, number).await,
+            Operation::FillNodeLeases => run.resources.node_leases.fill(to, number).await,
             Operation::Grant => {
-                let grant = LeaseGrantRequest { ttl: options.ttl_seconds.try_into()?, id: 0 };
-                let granted: LeaseGrantResponse =
-                    to.call("/etcdserverpb.Lease/LeaseGrant", &grant).await?;
-                run.leases.lock().push(granted.id);
-                put(to, &PutRequest { lease: granted.id, ..keys.put_request(number, number, None) })
-                    .await
+                let lease = grant(run, to, options.ttl_seconds.try_into()?).await?;
+                put(to, &PutRequest { lease, ..keys.put_request(number, number, None) }).await
             }
             Operation::Put => {
                 put(to, &keys.put_request(keys.scattered(number), number, epoch)).await
             }
-            Operation::Get => keys.get(to, keys.scattered(number), options.is_serializable).await,
+            Operation::Get => {
+                let limit = i64::from(options.workload == Workload::Kubernetes);
+                let shape = RangeRequest {
+                    limit,
+                    serializable: options.is_serializable,
+                    ..RangeRequest::default()
+                };
+                keys.get(to, keys.scattered(number), shape).await
+            }
             Operation::Update => update(keys).await,
-            Operation::UpdateNodeLease => update(&run.node_leases).await,
+            Operation::UpdateNodeLease => update(&run.resources.node_leases).await,
+            Operation::Create => {
+                let put = run.resources.transient.put_request(random(number), number, epoch);
+                self.created = Some((put.key.clone(), create(to, put).await?));
+                Ok(())
+            }
+            Operation::Delete => {
+                let (key, revision) = self.created.take().expect("a deletion follows a creation");
+                delete(to, key, revision).await
+            }
+            Operation::CreateEvent => kubernetes::create_event(run, to, number).await,
+            Operation::Conflict => {
+                conflict(to, keys.put_request(keys.scattered(number), number, None)).await
+            }
+            Operation::Probe => probe(to, keys.prefix.clone().into()).await,
             Operation::List if options.workload == Workload::Kubernetes => {
                 keys.list(to, kubernetes::PAGE_KEYS, false).await
             }
@@ -118,4 +150,12 @@ impl Worker {
         self.renewals = Some(stream);
         if renewed.ttl > 0 { Ok(()) } else { Err("a lease has expired".into()) }
     }
+}
+
+/// Grants a lease, which the clean-up revokes.
+pub(super) async fn grant(run: &Run, to: &RawConnection, ttl: i64) -> Result<i64, OperationError> {
+    let granted: LeaseGrantResponse =
+        to.call("/etcdserverpb.Lease/LeaseGrant", &LeaseGrantRequest { ttl, id: 0 }).await?;
+    run.leases.lock().push(granted.id);
+    Ok(granted.id)
 }

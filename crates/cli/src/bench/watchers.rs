@@ -1,4 +1,4 @@
-//! Watchers of all keys of a run. They time each event from just before its write was sent.
+//! Watchers of the keys of a run. They time each event from just before its write was sent.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,15 +10,34 @@ use tokio::task::JoinSet;
 
 use super::command::Workload;
 use super::driver::{OperationError, Run};
+use super::kubernetes;
 
 pub(super) const EVENT: &str = "event";
 
-/// Creates the watchers, on one stream per connection. They end when `tasks` is dropped.
+/// Creates the watchers, on one stream per connection and prefix. They end when `tasks` is dropped.
 pub(super) async fn start(run: &Arc<Run>, tasks: &mut JoinSet<()>) -> Result<(), OperationError> {
+    let prefixes = if run.options.workload == Workload::Kubernetes {
+        kubernetes::watched(run)
+    } else {
+        vec![run.prefix.clone()]
+    };
+    for prefix in prefixes {
+        watch(run, prefix, tasks).await?;
+    }
+    Ok(())
+}
+
+async fn watch(
+    run: &Arc<Run>,
+    prefix: String,
+    tasks: &mut JoinSet<()>,
+) -> Result<(), OperationError> {
+    let is_api_server = run.options.workload == Workload::Kubernetes;
     let create = WatchCreateRequest {
-        key: run.prefix.clone().into(),
-        range_end: prefix_end(run.prefix.as_bytes()),
-        prev_kv: run.options.workload == Workload::Kubernetes,
+        range_end: prefix_end(prefix.as_bytes()),
+        key: prefix.into(),
+        prev_kv: is_api_server,
+        progress_notify: is_api_server,
         ..WatchCreateRequest::default()
     };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::RawConnection;
+use proto::etcdserverpb::RangeRequest;
 use tokio::task::JoinSet;
 
 use super::command::Workload;
@@ -26,7 +27,8 @@ pub(super) async fn measure(run: &Arc<Run>) -> Result<Report, Failure> {
     cpu_time(&options.server_pids)?;
     match options.workload {
         _ if options.reused.is_some() => {
-            let last = run.keys.get(&run.lanes()[0].connection, options.keys - 1, false);
+            let last =
+                run.keys.get(&run.lanes()[0].connection, options.keys - 1, RangeRequest::default());
             let remedy = "--reuse needs the prefix, --keys and --value-bytes of the earlier run";
             run.in_time(last)
                 .await
@@ -35,9 +37,11 @@ pub(super) async fn measure(run: &Arc<Run>) -> Result<Report, Failure> {
         Workload::Fill | Workload::Put | Workload::Watch => {}
         Workload::Lease => run.drive(Phase::Setup(Operation::Grant, options.keys)).await?,
         Workload::Get | Workload::Txn | Workload::List | Workload::Kubernetes => {
-            let batches = run.keys.batches() + run.node_leases.batches();
-            run.drive(Phase::Setup(Operation::Fill, batches)).await?;
+            run.drive(Phase::Setup(Operation::Fill, run.keys.batches())).await?;
         }
+    }
+    if options.workload == Workload::Kubernetes {
+        kubernetes::prepare(run).await?;
     }
     for lane in run.lanes() {
         let ready = run.in_time(warm_up(run, &lane.connection)).await;
@@ -54,7 +58,7 @@ pub(super) async fn measure(run: &Arc<Run>) -> Result<Report, Failure> {
     let (servers_before, own_before) = (cpu_time(&options.server_pids)?, cpu_time(&own)?);
     let began = Instant::now();
     run.drive(Phase::Measured).await?;
-    let writes = [Operation::Put, Operation::Update, Operation::UpdateNodeLease];
+    let writes = [Operation::Put, Operation::Update, Operation::UpdateNodeLease, Operation::Create];
     watchers::wait_for_events(run, writes.map(|write| run.tally.count(write.name())).iter().sum())
         .await;
     let took = began.elapsed();
@@ -69,5 +73,5 @@ pub(super) async fn measure(run: &Arc<Run>) -> Result<Report, Failure> {
 
 /// Makes a linearizable read, after which the connection is ready and its member has all keys.
 async fn warm_up(run: &Run, connection: &RawConnection) -> Result<(), OperationError> {
-    Keys::new(format!("{}none/", run.prefix), 0, 0).list(connection, 0, false).await
+    Keys::new(format!("{}none/", run.prefix), 0, 0, None).list(connection, 0, false).await
 }

@@ -79,16 +79,52 @@ fn a_run_uses_and_keeps_the_keys_of_an_earlier_one() {
 fn the_kubernetes_workload_compacts_only_a_cluster_without_other_keys() {
     let servers = [Setup::new().start(), Setup::new().start()];
     let [empty, used] = servers.each_ref().map(|server| Ctl::at(server.url()));
-    let line = "kubernetes --keys 600 --rate 50 --duration 6s -w json";
+    let line = "kubernetes --keys 600 --clients 2 --rate 50 --duration 6s -w json";
     let runs = [&empty, &used].map(|ctl| ctl.bench().start(line));
     eventually("the run begins", || !used.keys().is_empty());
     used.ok("put other value");
     let [of_empty, of_used] = runs.map(|mut run| run.wait());
     let names = |json: &str| counts(json).into_iter().map(|(name, _)| name).collect::<Vec<_>>();
-    assert_eq!(names(&of_empty.out), ["compaction", "event", "get", "lease update", "list", "txn"]);
+    assert_eq!(
+        names(&of_empty.out),
+        [
+            "compaction",
+            "conflict",
+            "create",
+            "create with lease",
+            "delete",
+            "event",
+            "get",
+            "lease update",
+            "list",
+            "revision probe",
+            "txn"
+        ]
+    );
+    assert_eq!((empty.keys(), empty.ok("lease list")), (Vec::new(), "found 0 leases\n".to_owned()));
     assert_eq!(names(&of_used.out), names(&of_empty.out)[1..]);
     assert!(of_used.err.contains("not compacted"), "{of_used:?}");
     assert_eq!(used.ok("get other --rev 1"), "");
+}
+
+#[test]
+fn the_kubernetes_workload_reuses_a_store_without_listing_or_growing_it() {
+    let server = Setup::new().start();
+    let (ctl, store) =
+        (Ctl::at(server.url()), "--keys 70 --value-bytes 100 --command-timeout 1m -w json");
+    let filled: Value =
+        serde_json::from_str(&ctl.bench().ok(&format!("fill --objects --keep {store}"))).unwrap();
+    let line = format!("kubernetes --reuse {} {store}", filled["prefix"].as_str().unwrap());
+    // The first run creates about 3,600 events.
+    for end in ["--total 20000", "--rate 200 --duration 2s --compaction-interval 100ms"] {
+        let report = ctl.bench().ok(&format!("{line} {end}"));
+        let has = |operation| counts(&report).iter().any(|(name, _)| name == operation);
+        assert!(!has("list") && (has("compaction") || !end.contains("interval")), "{report}");
+        let keys = ctl.keys();
+        let count = |folder| keys.iter().filter(|key| key.contains(folder)).count();
+        assert_eq!((count("/keys/"), count("/nodes/")), (70, 64));
+        assert!(count("/transient/") <= 64 && count("/events/") <= 3000);
+    }
 }
 
 #[test]
@@ -143,5 +179,6 @@ fn failed_requests_and_wrong_flags_fail_the_run() {
     bench.fails("put --total 2 --value-bytes 1900000", "put: 2 failed, the first with");
     bench.fails("put --clients 0", "--clients must be from 1 to");
     bench.fails("txn --keys 3", "--keys must be from 64 to");
+    bench.fails("kubernetes --compaction-interval 0s", "must be positive");
     bench.fails("puts", "unknown command");
 }
