@@ -44,6 +44,12 @@ pub(crate) fn flags(directory: &Path, prefix: &str) -> [String; 3] {
         .map(|(flag, name)| format!("{prefix}{flag}={}", directory.join(name).display()))
 }
 
+/// Returns the flags of `ctl` and `bench` for the files.
+pub(crate) fn client_flags(directory: &Path) -> [String; 3] {
+    [("cert", CERTIFICATE), ("key", KEY), ("cacert", CA)]
+        .map(|(flag, name)| format!("--{flag}={}", directory.join(name).display()))
+}
+
 /// Returns a client of HTTP/2 that presents the certificate.
 pub(crate) fn connector(directory: &Path) -> Result<TlsConnector> {
     let mut roots = RootCertStore::empty();

@@ -102,6 +102,8 @@ pub(crate) struct Member {
     pub(crate) api: Api,
     pub(crate) log: PathBuf,
     pub(crate) data: PathBuf,
+    /// Further flags of this member.
+    pub(crate) flags: Vec<String>,
     child: Option<Child>,
 }
 
@@ -160,6 +162,7 @@ impl Cluster {
             data: self.directory.join(&name),
             software: Rc::clone(software),
             name,
+            flags: Vec::new(),
             child: None,
         });
         Ok(number)
@@ -195,7 +198,7 @@ impl Cluster {
         if let Some(entries) = self.entries {
             command.args(member.software.forgetful(entries));
         }
-        command.args(&self.flags);
+        command.args(&self.flags).args(&member.flags);
         if member.software.is_subject() {
             command.args(&self.own_flags);
         }

@@ -6,10 +6,10 @@ use super::table::{Table, rounded};
 
 /// The label, the unit, the group, and the beginning of the row's name.
 const BARS: [(&str, &str, &str, &str); 8] = [
-    ("CPU per put", "µs", "one", "put"),
-    ("CPU per get", "µs", "one", "linearizable get"),
+    ("CPU per Kubernetes call, 3 members, TLS", "µs", "cluster", "Kubernetes"),
+    ("CPU per put, 3 members, TLS", "µs", "cluster", "put"),
+    ("CPU per get, 3 members, TLS", "µs", "cluster", "linearizable get"),
     ("CPU per watch event", "µs", "one", "event"),
-    ("CPU per Kubernetes request, 3 members", "µs", "three", "Kubernetes"),
     ("Memory with a million keys", "MiB", "memory", "resident memory with"),
     ("Memory per idle connection", "KiB", "memory", "memory per idle connection"),
     ("Start after kill -9, a million keys", "s", "memory", "start after `kill"),

@@ -23,10 +23,11 @@ const STARTS: usize = 3;
 
 pub(super) async fn measure(pair: &Pair) -> Result<Table> {
     let mut table = Table::new(&["figure", ""], pair);
-    let start = async |side, members| Server::start(pair, side, members, Target::All).await;
-    table.add(async |side| large(start(side, 1).await?).await).await?;
-    table.add(async |side| clients(start(side, 1).await?).await).await?;
-    table.add(async |side| cluster(start(side, 3).await?).await).await?;
+    let start = async |side| Server::start(pair, side, 1, Target::All).await;
+    let start_three = async |side| Server::start(pair, side, 3, Target::Certificates).await;
+    table.add(async |side| large(start(side).await?).await).await?;
+    table.add(async |side| clients(start(side).await?).await).await?;
+    table.add(async |side| cluster(start_three(side).await?).await).await?;
     Ok(table)
 }
 
@@ -100,7 +101,7 @@ async fn cluster(server: Server) -> Result<Vec<Row>> {
     let before = server.cpu_seconds()?;
     tokio::time::sleep(IDLE).await;
     let idle = (server.cpu_seconds()? - before) * 1e3 / IDLE.as_secs_f64();
-    server.bench(Target::All, "kubernetes --connections=9 --total=40000").await?;
+    server.bench(Target::Certificates, "kubernetes --connections=9 --total=40000").await?;
     tokio::time::sleep(SETTLES).await;
     Ok(vec![
         row("CPU of three members without clients, ms per s", idle),

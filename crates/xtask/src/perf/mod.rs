@@ -46,7 +46,8 @@ pub(crate) struct Options {
     keys: Option<u64>,
 }
 
-const GROUPS: [&str; 11] = [
+const GROUPS: [&str; 12] = [
+    "cluster",
     "one",
     "three",
     "memory",
@@ -103,6 +104,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 
 async fn measure(group: &str, pair: &Pair, options: &Options) -> Result<Table> {
     match group {
+        "cluster" => requests::measure_cluster(pair).await,
         "one" => requests::measure(pair, 1, requests::ONE_MEMBER).await,
         "three" => requests::measure(pair, 3, requests::THREE_MEMBERS).await,
         "memory" => memory::measure(pair).await,

@@ -11,6 +11,7 @@ use super::server::{Server, Target};
 use super::table::Table;
 
 const BURSTS: usize = 3;
+const HEADINGS: &[&str] = &["load", "CPU, µs", "per second", "p99, ms"];
 
 /// The name of a row, where it connects, and the arguments of `bench` for one burst.
 type Load = (&'static str, Target, &'static str);
@@ -59,9 +60,6 @@ pub(super) const THREE_MEMBERS: &[Load] = &[
         Target::Follower,
         "get --clients=1 --connections=1 --keys=400 --total=4000",
     ),
-    ("put, 256 in flight", Target::All, "put --connections=33 --total=20000"),
-    ("linearizable get, 256 in flight", Target::All, "get --connections=33 --total=50000"),
-    ("Kubernetes, 64 in flight", Target::All, "kubernetes --compact --connections=9 --duration=9s"),
 ];
 
 /// Gets are linearizable and of different keys, so that neither proxy can save a call. Each lease is renewed once, by many clients:
@@ -86,32 +84,65 @@ pub(super) const PROXY: &[Load] = &[
     ),
 ];
 
-/// Measures each load on fresh servers. Figures are medians of the bursts.
-pub(super) async fn measure(pair: &Pair, members: usize, loads: &[Load]) -> Result<Table> {
-    let mut table = Table::new(&["load", "CPU, µs", "per second", "p99, ms"], pair);
-    for &(name, target, arguments) in loads {
-        let start = async |side| Server::start(pair, side, members, target).await;
-        let servers = <[Server; 2]>::from(tokio::try_join!(start(0), start(1))?);
-        let mut bursts = [Vec::new(), Vec::new()];
-        for burst in 0..BURSTS {
-            for side in [burst % 2, 1 - burst % 2] {
-                let report = servers[side].bench(target, arguments).await?;
-                bursts[side].push(figures(&report).with_context(|| format!("{name}: {report}"))?);
-            }
-        }
-        for proxy in servers.iter().filter_map(|server| server.proxy.as_ref()) {
-            let is_shared = proxy.shared_events().await? > 0.0;
-            ensure!(is_shared || !arguments.starts_with("watch"), "{name}: no event was shared");
-        }
-        let median = |bursts: &Vec<[f64; 3]>, figure: usize| {
-            let mut all: Vec<f64> = bursts.iter().map(|figures| figures[figure]).collect();
-            all.sort_by(f64::total_cmp);
-            all[BURSTS / 2]
-        };
-        let both = |figure| bursts.each_ref().map(|bursts| median(bursts, figure));
-        table.push(name.to_owned(), (0..3).map(both).collect());
+/// Measures three members with mutual TLS: at their highest rates, and then both sides at the same rate.
+pub(super) async fn measure_cluster(pair: &Pair) -> Result<Table> {
+    const KUBERNETES: &str = "kubernetes --compact --connections=9 --duration=9s";
+    const PUT: &str = "put --connections=33";
+    let mut table = Table::new(HEADINGS, pair);
+    // Returns the reference's rate.
+    let mut add = async |name: &str, arguments: &str| {
+        let row @ [_, [rate, _], _] = compare(pair, 3, Target::Certificates, arguments).await?;
+        table.push(name.to_owned(), row.into());
+        anyhow::Ok(rate)
+    };
+    let kubernetes_rate = add("Kubernetes, 64 in flight", KUBERNETES).await?;
+    let put_rate = add("put, 256 in flight", &format!("{PUT} --total=20000")).await?;
+    add("linearizable get, 256 in flight", "get --connections=33 --total=50000").await?;
+    let reference = if pair[0].is_ours { "the reference" } else { "etcd" };
+    for (name, arguments, rate) in [
+        ("Kubernetes", KUBERNETES, kubernetes_rate),
+        ("put", &format!("{PUT} --duration=4s"), put_rate),
+    ] {
+        let name = format!("{name}, at half of {reference}'s highest rate");
+        add(&name, &format!("{arguments} --rate={}", (rate / 2.0).ceil())).await?;
     }
     Ok(table)
+}
+
+pub(super) async fn measure(pair: &Pair, members: usize, loads: &[Load]) -> Result<Table> {
+    let mut table = Table::new(HEADINGS, pair);
+    for &(name, target, arguments) in loads {
+        table.push(name.to_owned(), compare(pair, members, target, arguments).await?.into());
+    }
+    Ok(table)
+}
+
+/// Measures a load on fresh servers. Returns each of the [`figures`] for both sides, as the median of the bursts.
+async fn compare(
+    pair: &Pair,
+    members: usize,
+    target: Target,
+    arguments: &str,
+) -> Result<[[f64; 2]; 3]> {
+    let start = async |side| Server::start(pair, side, members, target).await;
+    let servers = <[Server; 2]>::from(tokio::try_join!(start(0), start(1))?);
+    let mut bursts = [Vec::new(), Vec::new()];
+    for burst in 0..BURSTS {
+        for side in [burst % 2, 1 - burst % 2] {
+            let report = servers[side].bench(target, arguments).await?;
+            bursts[side].push(figures(&report).with_context(|| format!("{arguments}: {report}"))?);
+        }
+    }
+    for proxy in servers.iter().filter_map(|server| server.proxy.as_ref()) {
+        let is_shared = proxy.shared_events().await? > 0.0;
+        ensure!(is_shared || !arguments.starts_with("watch"), "{arguments}: no event was shared");
+    }
+    let median = |bursts: &Vec<[f64; 3]>, figure: usize| {
+        let mut all: Vec<f64> = bursts.iter().map(|figures| figures[figure]).collect();
+        all.sort_by(f64::total_cmp);
+        all[BURSTS / 2]
+    };
+    Ok([0, 1, 2].map(|figure| bursts.each_ref().map(|bursts| median(bursts, figure))))
 }
 
 /// Returns CPU time, rate, and the p99 of the operation that the row is about: in a mix, that of the transactions.

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op};
 use rustix::process::Signal;
@@ -26,6 +26,8 @@ const QUOTA: &str = "--quota-backend-bytes=1000000000000";
 /// A member listens before its start is complete.
 const START_SETTLES: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_mins(5);
+/// The folder of the files for TLS with clients.
+const CERTIFICATES: &str = "client-certificates";
 const PUTS_PER_TXN: usize = 125;
 
 /// The members are killed and their data is removed when it is dropped.
@@ -46,9 +48,9 @@ pub(super) enum Target {
     All,
     Leader,
     Follower,
-    /// The port with TLS of a single member.
+    /// The port with TLS of each member.
     Tls,
-    /// The same, with client certificates.
+    /// The same, with client certificates. Several members also have mutual TLS between each other.
     Certificates,
     /// A proxy. The member behind it is the subject's on both sides.
     Proxy,
@@ -58,8 +60,8 @@ pub(super) enum Target {
 impl Server {
     fn new(pair: &Pair, side: usize, members: usize) -> Result<Self> {
         let directory = Directory::new("perf")?;
-        // The place of one more member has the port for TLS.
-        let mut cluster = Cluster::new(Network::loopback(members + 1), directory.path(), None);
+        // Each member has a second place, with its port for TLS.
+        let mut cluster = Cluster::new(Network::loopback(2 * members), directory.path(), None);
         for _ in 0..members {
             cluster.add(&pair[side])?;
         }
@@ -79,18 +81,24 @@ impl Server {
         // Of the process that clients connect to.
         let mut flags = Vec::new();
         if matches!(target, Target::Certificates | Target::ProxyWithCertificates) {
-            let files = directory.join("certificates");
+            let files = directory.join(CERTIFICATES);
             certificates::write(&files, [Ipv4Addr::LOCALHOST.into()].into_iter())?;
             flags.extend(certificates::flags(&files, "--"));
             server.tls = Some(certificates::connector(&files)?);
         }
         cluster.flags.push(QUOTA.to_owned());
         if matches!(target, Target::Tls | Target::Certificates) {
-            let [plain, secured] = [0, 1].map(|number| cluster.network.place(number).client);
-            let urls = format!("--listen-client-urls=http://{plain},https://{secured}");
+            for (number, member) in cluster.members.iter_mut().enumerate() {
+                let [plain, secured] =
+                    [number, members + number].map(|place| cluster.network.place(place).client);
+                member.flags.push(format!("--listen-client-urls=http://{plain},https://{secured}"));
+            }
             let mode = if target == Target::Tls { "--auto-tls" } else { "--client-cert-auth" };
-            cluster.flags.extend([urls, mode.to_owned()]);
+            cluster.flags.push(mode.to_owned());
             cluster.flags.append(&mut flags);
+        }
+        if target == Target::Certificates && members > 1 {
+            cluster.use_peer_tls(members)?;
         }
         cluster.start().await?;
         if has_proxy {
@@ -176,21 +184,20 @@ impl Server {
             Target::All | Target::Proxy => ("http", (0..count).collect()),
             Target::Leader => ("http", vec![leader]),
             Target::Follower => ("http", vec![(leader + 1) % count]),
-            Target::Tls => ("https", vec![count]),
-            Target::Certificates | Target::ProxyWithCertificates => {
-                bail!("bench has no certificate")
+            Target::Tls | Target::Certificates | Target::ProxyWithCertificates => {
+                ("https", (count..2 * count).collect())
             }
         };
         let endpoints =
             members.iter().map(|number| format!("{scheme}://{}", self.address(*number)));
         let mut bench = Command::new(self.generator.binary());
         bench.arg("bench").args(arguments.split(' '));
-        bench.args([
-            "--keep",
-            "--write-out=json",
-            "--command-timeout=1m",
-            "--insecure-skip-tls-verify",
-        ]);
+        bench.args(["--keep", "--write-out=json", "--command-timeout=1m"]);
+        if self.tls.is_some() {
+            bench.args(certificates::client_flags(&self.directory.path().join(CERTIFICATES)));
+        } else {
+            bench.arg("--insecure-skip-tls-verify");
+        }
         bench.args(endpoints.map(|endpoint| format!("--endpoints={endpoint}")));
         bench.args(self.pids().map(|pid| format!("--server-pids={pid}")));
         Ok(bench)
