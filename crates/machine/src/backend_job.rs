@@ -148,7 +148,7 @@ pub enum JobKind {
 impl BackendDone {
     /// Returns whether the job was the last step of a compaction.
     pub fn finishes_compaction(&self) -> bool {
-        matches!(&self.0, Done::CompactStep { result: Ok(step), .. } if step.finished.is_some())
+        matches!(&self.0, Done::CompactStep { result: Ok(step), .. } if step.is_last)
     }
 
     /// Returns whether the job was to install or remove the database of a snapshot.
@@ -283,7 +283,7 @@ impl CompactStep {
     fn run(self) -> Done {
         let Self { shared, checkpoint, mut compaction, batch_max } = self;
         checkpoint.sync_to(&shared.backend, compaction.revision);
-        let result = compaction.step(&shared, &shared.backend, batch_max);
+        let result = compaction.step(&shared, batch_max);
         Done::CompactStep { shared, compaction, result }
     }
 }

@@ -454,7 +454,7 @@ impl Machine {
     }
 
     fn compact_step_done(&mut self, compaction: Compaction, step: Step) {
-        let is_last = step.finished.is_some();
+        let is_last = step.is_last;
         let shared = self.shared();
         shared.counters.compaction_step(step.removed, is_last);
         shared.sub_live_bytes(step.removed_bytes);

@@ -23,6 +23,8 @@ pub struct Options {
     /// Records that one step of a compaction visits. Each step is a commit, so few steps cost less, but other commits wait
     /// for a step.
     pub compaction_batch: usize,
+    /// In a store of up to this size, a compaction reads all records, so that its hash outlasts the next compactions.
+    pub full_compaction_bytes_max: u64,
     /// Changes that the journal of the checkpoint may always have. That of a large store may have more.
     pub journal_changes_min: u64,
     /// Learners that a cluster may have. Must be equal on all members.
@@ -44,6 +46,7 @@ impl Default for Options {
             slice_keys: 4096,
             quota_bytes: 0,
             compaction_batch: 8192,
+            full_compaction_bytes_max: 8 << 20,
             journal_changes_min: 100_000,
             learners_max: 1,
             server_version: ETCD_VERSION.parse().expect("a release"),

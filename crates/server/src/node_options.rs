@@ -238,7 +238,14 @@ pub fn machine(config: &Config) -> machine::Options {
     let heartbeat = config.raft.heartbeat_interval;
     let ticks = u32::try_from(config.raft.election_ticks()).unwrap_or(u32::MAX);
     let ttl_min = (heartbeat * (3 * ticks / 2)).as_millis().div_ceil(1000);
+    let defaults = machine::Options::default();
+    let compares_compactions = config.features.is_enabled(Feature::CompactHashCheck);
     machine::Options {
+        full_compaction_bytes_max: if compares_compactions {
+            u64::MAX
+        } else {
+            defaults.full_compaction_bytes_max
+        },
         cache_bytes: config.memory.value_cache_bytes as u64,
         tail_bytes_max: config.memory.write_behind_bytes,
         tail_growth_max: config.memory.write_behind_growth_max,
@@ -255,7 +262,7 @@ pub fn machine(config: &Config) -> machine::Options {
             ..lease::Options::default()
         },
         recovery_pipeline: parallel_recovery::in_parallel,
-        ..machine::Options::default()
+        ..defaults
     }
 }
 

@@ -350,6 +350,7 @@ fn config(seed: u64, rng: &mut Rng) -> Config {
             quota_bytes: rng.pick(&[0, 0, 0, 0, 30 << 10]),
             journal_changes_min: rng.pick(&[10, 100, 100_000]),
             compaction_batch: rng.pick(&[2, 20, 1000]),
+            full_compaction_bytes_max: if seed.is_multiple_of(3) { u64::MAX } else { 0 },
             lease: machine::lease::Options {
                 ttl_min: TTL_MIN,
                 clock_step: TICK,

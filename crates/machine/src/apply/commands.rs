@@ -31,7 +31,8 @@ pub(super) fn compact(applier: &mut Applier, index: u64, revision: i64) -> Resul
         return Err(Refusal::FutureRevision);
     }
     shared.set_compacted(revision);
-    applier.compactions.schedule(revision, previous, index);
+    let is_full = shared.live_bytes() <= applier.options.full_compaction_bytes_max;
+    applier.compactions.schedule(revision, previous, index, is_full);
     let key = Bytes::from_static(schema::SCHEDULED_COMPACT);
     applier.pending.push((schema::META, Op::Put(key, encode_revision(revision))));
     Ok(Reply::Compaction)

@@ -2,25 +2,26 @@
 //!
 //! Applying a compaction makes old revisions unreadable at once. Their records are removed in steps
 //! on the backend thread: first history is removed from the key index in chunks, which yields the
-//! revisions to keep; then the engine's records up to the compacted revision are visited in
-//! batches, and those not to be kept are deleted, each batch in a commit of its own. The last
+//! revisions to delete; then they are deleted in batches, each in a commit of its own. The last
 //! commit also records that the compaction is finished; until then a restart repeats it.
+//!
+//! A compaction reads the records since the previous one for its hash, and leaves the older part of
+//! the hash to the first caller who asks for it. Only a *full* compaction reads all keys and records.
 //!
 //! The removal begins only when the entry of the compaction is durable. Otherwise, after a crash,
 //! the log would be replayed on a store that has already lost records which the replayed entries
 //! need.
 
 use std::collections::VecDeque;
-use std::ops::{Bound, ControlFlow};
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use storage::backend::{self, Backend, Op, WriteBatch};
 
-use super::hash::{Hasher, KeyValueHash};
+use super::hash::Hasher;
 use super::history::decode_key;
-use super::key_index::{KeepCursor, Sweep};
+use super::key_index::{RevisionCursor, Sweep};
 use super::shared::{CHUNK_KEYS, SharedStore};
-use super::store::stored_bytes;
 use crate::fault::Fault;
 use crate::{Revision, schema};
 
@@ -30,6 +31,9 @@ const HOLDS_PER_STEP: usize = 64;
 /// Size of visited records after which a step ends, so that steps with large records do not take
 /// longer than others.
 const STEP_BYTES_MAX: usize = 16 << 20;
+
+/// Deleting an old record may read and write a page of its own, so it counts as so many visited records.
+const OLD_RECORD_COST: usize = 8;
 
 /// A compaction in progress.
 #[derive(Debug)]
@@ -85,16 +89,27 @@ impl Compactions {
     pub(crate) fn recover(Progress { scheduled, finished }: Progress) -> Self {
         let (revision, previous) = (scheduled.unwrap_or(-1), finished.unwrap_or(-1));
         let unfinished = revision > previous;
-        let waiting = unfinished.then(|| Compaction::new(revision, previous, 0, false));
+        // It is a full one, because a saved index may have lost history whose records are still there.
+        let stage = Stage::Index(Sweep::for_compaction(revision));
+        let waiting = unfinished.then_some(Compaction {
+            revision,
+            previous,
+            index: 0,
+            stores_hash: false,
+            stage,
+        });
         Self { waiting: waiting.into_iter().collect(), scheduled, finished, is_running: false }
     }
 
     /// Adds the compaction to `revision` that the entry at `index` asks for; `previous` is the compacted revision before.
-    pub(crate) fn schedule(&mut self, revision: i64, previous: i64, index: u64) {
+    pub(crate) fn schedule(&mut self, revision: i64, previous: i64, index: u64, is_full: bool) {
         // The hash covers everything since the previous compaction only if that one is finished.
         let stores_hash = self.scheduled == self.finished;
         self.scheduled = Some(revision);
-        self.waiting.push_back(Compaction::new(revision, previous, index, stores_hash));
+        let sweep =
+            if is_full { Sweep::for_compaction(revision) } else { Sweep::for_removal(revision) };
+        let stage = Stage::Index(sweep);
+        self.waiting.push_back(Compaction { revision, previous, index, stores_hash, stage });
     }
 
     /// Takes the next compaction for one step; `None` if its entry is not durable, or while another step is being done.
@@ -132,64 +147,67 @@ enum Stage {
     /// History is being removed from the key index.
     Index(Sweep),
     /// Records are being deleted.
-    Records { keep: KeepCursor, hasher: Hasher, from: Revision },
+    Records(Scan),
+}
+
+/// The position of a compaction among the records.
+#[derive(Debug)]
+struct Scan {
+    selection: Selection,
+    hasher: Hasher,
+    /// The next record to read. Earlier ones are deleted without being read.
+    from: Revision,
+    revision: i64,
+}
+
+/// What the key index has said of the records.
+#[derive(Debug)]
+enum Selection {
+    Kept(RevisionCursor),
+    Removed(RevisionCursor),
 }
 
 /// The result of a step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) removed: u64,
     pub(crate) removed_bytes: u64,
-    /// Set by the last step.
-    pub(crate) finished: Option<KeyValueHash>,
-}
-
-impl Step {
-    const NOTHING: Self = Self { removed: 0, removed_bytes: 0, finished: None };
+    pub(crate) is_last: bool,
 }
 
 impl Compaction {
-    pub(crate) fn new(revision: i64, previous: i64, index: u64, stores_hash: bool) -> Self {
-        let stage = Stage::Index(Sweep::for_compaction(revision));
-        Self { revision, previous, index, stores_hash, stage }
-    }
-
     /// Returns whether the next step works on the key index.
     pub(crate) fn is_in_index(&self) -> bool {
         matches!(self.stage, Stage::Index(_))
     }
 
     /// Does the next step, which visits at most `batch_max` records.
-    pub(crate) fn step(
-        &mut self,
-        shared: &SharedStore,
-        backend: &Backend,
-        batch_max: usize,
-    ) -> Result<Step, Fault> {
-        match &mut self.stage {
+    pub(crate) fn step(&mut self, shared: &SharedStore, batch_max: usize) -> Result<Step, Fault> {
+        let scan = match &mut self.stage {
+            Stage::Records(scan) => scan,
             Stage::Index(sweep) => {
                 if thin_out(shared, sweep) {
-                    let done = Sweep::for_compaction(self.revision);
-                    let kept = std::mem::replace(sweep, done).finish();
-                    let keep = kept.cursor();
-                    // If this compaction keeps nothing, all records that the previous one kept
-                    // count, as in etcd.
-                    let counted = (!kept.is_empty()).then(|| keep.clone());
-                    let hasher = Hasher::new(self.previous, self.revision, counted);
-                    self.stage = Stage::Records { keep, hasher, from: Revision::default() };
+                    let sweep = std::mem::replace(sweep, Sweep::for_compaction(self.revision));
+                    self.stage = Stage::Records(Scan::new(sweep, self.previous, self.revision));
                 }
-                Ok(Step::NOTHING)
+                return Ok(Step::default());
             }
-            Stage::Records { keep, hasher, from } => {
-                let batch = read_batch(backend, keep, hasher, *from, self.revision, batch_max)?;
-                *from = batch.next;
-                let step = commit(backend, batch, self.revision, hasher)?;
-                if let (true, Some(hash)) = (self.stores_hash, step.finished) {
-                    shared.hashes.lock().store(hash);
-                }
-                Ok(step)
-            }
+        };
+        let backend = &shared.backend;
+        let old = scan.take_old(batch_max.div_ceil(OLD_RECORD_COST));
+        let (batch, is_last) =
+            if old.ops.is_empty() { scan.read(backend, batch_max)? } else { (old, false) };
+        let before = backend.usage(schema::KEY);
+        backend.commit(&batch)?;
+        let after = backend.usage(schema::KEY);
+        if is_last && self.stores_hash {
+            scan.store_hash(shared)?;
         }
+        Ok(Step {
+            removed: before.records - after.records,
+            removed_bytes: before.bytes - after.bytes,
+            is_last,
+        })
     }
 }
 
@@ -203,69 +221,102 @@ fn thin_out(shared: &SharedStore, sweep: &mut Sweep) -> bool {
     false
 }
 
-/// Records visited in one step.
-#[derive(Debug)]
-struct Batch {
-    deletes: Vec<Bytes>,
-    deleted_bytes: u64,
-    next: Revision,
-    is_last: bool,
-}
-
-fn read_batch(
-    backend: &Backend,
-    keep: &mut KeepCursor,
-    hasher: &mut Hasher,
-    from: Revision,
-    revision: i64,
-    batch_max: usize,
-) -> Result<Batch, Fault> {
-    let start = schema::revision_bytes(from);
-    let end = schema::revision_bytes(Revision::new(revision.saturating_add(1), 0));
-    let mut batch = Batch { deletes: vec![], deleted_bytes: 0, next: from, is_last: true };
-    let (mut visited, mut visited_bytes) = (0, 0);
-    let mut result = Ok(());
-    let range = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
-    backend.reader()?.scan(schema::KEY, range, |key, record| {
-        let (revision, is_tombstone) = match decode_key(key) {
-            Ok(decoded) => decoded,
-            Err(fault) => {
-                result = Err(fault);
-                return ControlFlow::Break(());
-            }
-        };
-        hasher.write(revision, is_tombstone, key, record);
-        let is_kept = keep.contains(revision);
-        #[cfg(feature = "planted-faults")]
-        let is_kept = is_kept
-            && !(is_tombstone
-                && crate::fault_hooks::is_planted(crate::fault_hooks::Planted::LostTombstone));
-        if !is_kept {
-            batch.deleted_bytes += stored_bytes(record, is_tombstone);
-            batch.deletes.push(Bytes::copy_from_slice(key));
+impl Scan {
+    fn new(sweep: Sweep, previous: i64, revision: i64) -> Self {
+        if sweep.is_for_removal() {
+            // The key of a tombstone cannot be made from its revision alone, so all of them are read.
+            let from = Revision::new(previous.min(sweep.oldest_tombstone()).max(0), 0);
+            let selection = Selection::Removed(sweep.finish().cursor());
+            return Self {
+                selection,
+                hasher: Hasher::of_recent(previous, revision),
+                from,
+                revision,
+            };
         }
-        batch.next = Revision::new(revision.main, revision.sub + 1);
-        visited += 1;
-        visited_bytes += record.len();
-        batch.is_last = visited < batch_max && visited_bytes < STEP_BYTES_MAX;
-        if batch.is_last { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    result.map(|()| batch)
-}
+        let kept = sweep.finish();
+        // If this compaction keeps nothing, all records that the previous one kept count, as in etcd.
+        let hasher = Hasher::new(previous, revision, (!kept.is_empty()).then(|| kept.cursor()));
+        Self {
+            selection: Selection::Kept(kept.cursor()),
+            hasher,
+            from: Revision::default(),
+            revision,
+        }
+    }
 
-fn commit(backend: &Backend, batch: Batch, revision: i64, hasher: &Hasher) -> Result<Step, Fault> {
-    let removed = batch.deletes.len() as u64;
-    let mut ops: Vec<_> =
-        batch.deletes.into_iter().map(|key| (schema::KEY, Op::Delete(key))).collect();
-    if batch.is_last {
-        let key = Bytes::from_static(schema::FINISHED_COMPACT);
-        ops.push((schema::META, Op::Put(key, encode_revision(revision))));
+    /// Returns the next deletions of records that need not be read.
+    fn take_old(&mut self, count_max: usize) -> WriteBatch {
+        let mut ops = Vec::new();
+        while ops.len() < count_max
+            && let Selection::Removed(removed) = &mut self.selection
+            && let Some(revision) = removed.peek().filter(|next| *next < self.from)
+        {
+            removed.next();
+            ops.push((schema::KEY, Op::Delete(schema::record_key(revision, false))));
+        }
+        WriteBatch::new(ops)
     }
-    if !ops.is_empty() {
-        backend.commit(&WriteBatch::thinning(ops))?;
+
+    /// Reads the next records. Returns the changes to commit, and whether they finish the compaction.
+    fn read(&mut self, backend: &Backend, count_max: usize) -> Result<(WriteBatch, bool), Fault> {
+        let start = schema::revision_bytes(self.from);
+        let end = schema::revision_bytes(Revision::new(self.revision.saturating_add(1), 0));
+        let (mut visited, mut visited_bytes) = (0, 0);
+        let (mut ops, mut is_last, mut result) = (Vec::new(), true, Ok(()));
+        backend.reader()?.scan(schema::KEY, &start[..]..&end[..], |key, record| {
+            let (revision, is_tombstone) = match decode_key(key) {
+                Ok(decoded) => decoded,
+                Err(fault) => {
+                    result = Err(fault);
+                    return ControlFlow::Break(());
+                }
+            };
+            self.hasher.write(revision, is_tombstone, key, record);
+            if self.removes(revision, is_tombstone) {
+                ops.push((schema::KEY, Op::Delete(Bytes::copy_from_slice(key))));
+            }
+            self.from = Revision::new(revision.main, revision.sub + 1);
+            visited += 1;
+            visited_bytes += record.len();
+            is_last = visited < count_max && visited_bytes < STEP_BYTES_MAX;
+            if is_last { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        result?;
+        if is_last {
+            let key = Bytes::from_static(schema::FINISHED_COMPACT);
+            ops.push((schema::META, Op::Put(key, encode_revision(self.revision))));
+        }
+        Ok((WriteBatch::thinning(ops), is_last))
     }
-    let finished = batch.is_last.then(|| hasher.finish());
-    Ok(Step { removed, removed_bytes: batch.deleted_bytes, finished })
+
+    fn removes(&mut self, revision: Revision, is_tombstone: bool) -> bool {
+        #[cfg(feature = "planted-faults")]
+        if is_tombstone
+            && crate::fault_hooks::is_planted(crate::fault_hooks::Planted::LostTombstone)
+        {
+            return true;
+        }
+        match &mut self.selection {
+            Selection::Kept(kept) => !kept.contains(revision),
+            // The index lacks a tombstone that follows another one, as after a salvage.
+            Selection::Removed(removed) => {
+                removed.pass(revision) || is_tombstone && revision.main < self.revision
+            }
+        }
+    }
+
+    fn store_hash(&self, shared: &SharedStore) -> Result<(), Fault> {
+        if matches!(self.selection, Selection::Kept(_)) {
+            shared.hashes.lock().store(self.hasher.finish());
+        } else if let Some((first, _)) = shared.backend.reader()?.first(schema::KEY)?
+            // If nothing is kept, etcd's hash covers the old records that were deleted unread.
+            && decode_key(&first)?.0.main <= self.revision
+        {
+            shared.hashes.lock().recent = Some(self.hasher.finish_recent());
+        }
+        Ok(())
+    }
 }
 
 /// Encodes the revision of a compaction for the meta bucket.

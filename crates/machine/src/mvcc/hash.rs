@@ -11,7 +11,7 @@ use std::sync::Arc;
 use storage::backend;
 
 use super::history::{self, Bounds};
-use super::key_index::{Keep, KeepCursor, Sweep};
+use super::key_index::{RevisionCursor, RevisionSet, Sweep};
 use super::shared::{CHUNK_KEYS, SharedStore};
 use crate::fault::ReadError;
 use crate::{Refusal, Revision, schema};
@@ -33,25 +33,46 @@ pub struct KeyValueHash {
     pub revision: i64,
 }
 
-/// The hashes of the newest compactions, by ascending revision.
+/// The end of a compaction's hash: the records after the previous compaction, most of which are deleted now.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RecentHash {
+    hash: KeyValueHash,
+    bytes: usize,
+}
+
+impl RecentHash {
+    /// Returns the whole hash, given that of the older records.
+    fn after(self, older: KeyValueHash) -> KeyValueHash {
+        let hash = crc32c::crc32c_combine(older.hash, self.hash.hash, self.bytes);
+        KeyValueHash { hash, ..self.hash }
+    }
+}
+
+/// The hashes of the newest compactions.
 #[derive(Debug, Default)]
-pub(crate) struct StoredHashes(Vec<KeyValueHash>);
+pub(crate) struct StoredHashes {
+    /// By ascending revision.
+    whole: Vec<KeyValueHash>,
+    /// It can be completed until the next compaction.
+    pub(crate) recent: Option<RecentHash>,
+}
 
 impl StoredHashes {
     pub(crate) fn store(&mut self, hash: KeyValueHash) {
-        self.0.push(hash);
-        self.0.sort_by_key(|hash| hash.revision);
-        if self.0.len() > STORED_MAX {
-            self.0.remove(0);
+        self.whole.retain(|stored| stored.revision != hash.revision);
+        self.whole.push(hash);
+        self.whole.sort_by_key(|hash| hash.revision);
+        if self.whole.len() > STORED_MAX {
+            self.whole.remove(0);
         }
     }
 
     pub(crate) fn get(&self, revision: i64) -> Option<KeyValueHash> {
-        self.0.iter().find(|hash| hash.revision == revision).copied()
+        self.whole.iter().find(|hash| hash.revision == revision).copied()
     }
 
     pub(crate) fn all(&self) -> &[KeyValueHash] {
-        &self.0
+        &self.whole
     }
 }
 
@@ -59,18 +80,29 @@ impl StoredHashes {
 #[derive(Debug)]
 pub(crate) struct Hasher {
     hash: u32,
+    bytes: usize,
     compact_revision: i64,
     revision: i64,
     /// The revisions that count at or below `compact_revision`; `None` if all existing ones do.
-    keep: Option<KeepCursor>,
+    keep: Option<RevisionCursor>,
 }
 
 impl Hasher {
     /// Begins a hash up to `revision`. If `keep` is given, only its records count at or below
     /// `compact_revision`.
-    pub(crate) fn new(compact_revision: i64, revision: i64, keep: Option<KeepCursor>) -> Self {
+    pub(crate) fn new(compact_revision: i64, revision: i64, keep: Option<RevisionCursor>) -> Self {
         let hash = crc32c::crc32c(schema::name(schema::KEY).as_bytes());
-        Self { hash, compact_revision, revision, keep }
+        Self { hash, bytes: 0, compact_revision, revision, keep }
+    }
+
+    /// Begins a [`RecentHash`].
+    pub(crate) fn of_recent(compact_revision: i64, revision: i64) -> Self {
+        let keep = Some(RevisionSet::default().cursor());
+        Self { hash: 0, bytes: 0, compact_revision, revision, keep }
+    }
+
+    pub(crate) fn finish_recent(&self) -> RecentHash {
+        RecentHash { hash: self.finish(), bytes: self.bytes }
     }
 
     pub(crate) fn write(
@@ -101,6 +133,7 @@ impl Hasher {
         }
         self.hash = crc32c::crc32c_append(self.hash, key);
         self.hash = crc32c::crc32c_append(self.hash, record);
+        self.bytes += key.len() + record.len();
     }
 
     pub(crate) fn finish(&self) -> KeyValueHash {
@@ -130,6 +163,8 @@ struct Attempt {
     compacted: i64,
     /// The revision that is hashed.
     at: i64,
+    /// What a compaction at that revision has hashed already.
+    recent: Option<RecentHash>,
     stage: Stage,
 }
 
@@ -145,7 +180,7 @@ enum Stage {
 }
 
 impl Stage {
-    fn records(compacted: i64, at: i64, keep: &Keep) -> Self {
+    fn records(compacted: i64, at: i64, keep: &RevisionSet) -> Self {
         Self::Records(Hasher::new(compacted, at, Some(keep.cursor())), Revision::default())
     }
 }
@@ -166,7 +201,7 @@ impl KeyValueHashing {
             self.attempt = Some(self.begin()?);
             return Ok(None);
         };
-        let Attempt { current, compacted, at, stage } = attempt;
+        let Attempt { current, compacted, at, recent, stage } = attempt;
         let stage = match stage {
             Stage::Alive(mut sweep) => match self.survey(&mut sweep, compacted) {
                 None => return Ok(None),
@@ -182,7 +217,8 @@ impl KeyValueHashing {
                 Some(true) => Stage::records(compacted, at, &sweep.finish()),
             },
             Stage::Records(mut hasher, from) => {
-                let piece = history::piece(&self.shared, from, at, PIECE)?;
+                let last = recent.map_or(at, |recent| recent.hash.compact_revision.max(0));
+                let piece = history::piece(&self.shared, from, last, PIECE)?;
                 if self.shared.compacted() != compacted {
                     return Ok(None);
                 }
@@ -192,12 +228,19 @@ impl KeyValueHashing {
                 }
                 match piece.next {
                     Some(next) => Stage::Records(hasher, next),
-                    None => return Ok(Some((hasher.finish(), current))),
+                    None => return Ok(Some((self.finish(&hasher, recent), current))),
                 }
             }
         };
-        self.attempt = Some(Attempt { current, compacted, at, stage });
+        self.attempt = Some(Attempt { current, compacted, at, recent, stage });
         Ok(None)
+    }
+
+    fn finish(&self, hasher: &Hasher, recent: Option<RecentHash>) -> KeyValueHash {
+        let Some(recent) = recent else { return hasher.finish() };
+        let hash = recent.after(hasher.finish());
+        self.shared.hashes.lock().store(hash);
+        hash
     }
 
     /// Visits some keys; returns whether these were the last ones, or `None` if the store was
@@ -220,7 +263,12 @@ impl KeyValueHashing {
         self.attempts += 1;
         let at = if revision == 0 { current } else { revision };
         let sweep = Sweep::for_hash(at).recording_up_to(compacted);
-        Ok(Attempt { current, compacted, at, stage: Stage::Alive(sweep) })
+        let recent = shared
+            .hashes
+            .lock()
+            .recent
+            .filter(|recent| recent.hash.revision == revision && revision > 0);
+        Ok(Attempt { current, compacted, at, recent, stage: Stage::Alive(sweep) })
     }
 }
 

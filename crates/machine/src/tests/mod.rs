@@ -2,6 +2,7 @@
 //! etcd.
 
 mod auth;
+mod compaction;
 mod corners;
 pub(crate) mod lab;
 mod model;

@@ -233,9 +233,15 @@ struct Pair {
 }
 
 impl Pair {
-    fn new() -> Self {
+    fn new(full_compaction_bytes_max: u64) -> Self {
         let (cache_bytes, slice_keys, compaction_batch) = (1 << 12, 3, 3);
-        let options = Options { cache_bytes, slice_keys, compaction_batch, ..Options::default() };
+        let options = Options {
+            cache_bytes,
+            slice_keys,
+            compaction_batch,
+            full_compaction_bytes_max,
+            ..Options::default()
+        };
         let mut lab = Lab::new(options);
         lab.works_between_slices = true;
         Self { lab, model: Model::default() }
@@ -392,8 +398,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_machine_does_what_the_model_does(steps in vec(step(), 1..60)) {
-        let mut pair = Pair::new();
+    fn the_machine_does_what_the_model_does(steps in vec(step(), 1..60), is_full: bool) {
+        let mut pair = Pair::new(if is_full { u64::MAX } else { 0 });
         for step in steps {
             pair.step(step);
         }

@@ -202,6 +202,37 @@ impl Histories {
         }
     }
 
+    /// Returns a main revision below which no compaction changes the history.
+    pub(super) fn due(&self, stored: Stored<'_>) -> i64 {
+        let mut walk = self.walk(stored);
+        if walk.change.is_tombstone() || walk.advance() {
+            walk.change.revision.main
+        } else {
+            i64::MAX
+        }
+    }
+
+    /// Visits the changes that are not part of `rest`.
+    pub(super) fn removed(&self, stored: Stored<'_>, rest: Rest, mut visit: impl FnMut(Change)) {
+        let first_kept = match rest {
+            Rest::All => return,
+            Rest::From(first, _) => Some(first.revision),
+            Rest::Nothing => None,
+        };
+        let mut walk = self.walk(stored);
+        while Some(walk.change.revision) != first_kept {
+            visit(walk.change);
+            if !walk.advance() {
+                break;
+            }
+        }
+    }
+
+    fn walk<'a>(&'a self, stored: Stored<'a>) -> Walk<'a> {
+        self.spilled(stored)
+            .map_or_else(|| Walk::inline(stored), |spilled| Walk::spilled(spilled, 0))
+    }
+
     /// Appends `next` to the history. `out` receives what the leaf has to store from now on.
     pub(super) fn append(
         &mut self,

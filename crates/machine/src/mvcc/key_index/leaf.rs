@@ -291,13 +291,20 @@ impl Leaf {
         self.entries(0).filter(|entry| entry.flags & ALIVE != 0).count()
     }
 
-    /// Adds to `sweep` what a compaction keeps of the keys from `start` on. Returns whether it
+    /// Returns a main revision below which no compaction changes the leaf.
+    pub(super) fn due(&self, histories: &Histories) -> i64 {
+        self.entries(0).map(|entry| histories.due(self.stored(&entry))).min().unwrap_or(i64::MAX)
+    }
+
+    /// Adds to `sweep` what a compaction keeps or removes of the keys from `start` on. Returns whether it
     /// would change anything.
     pub(super) fn survey(&self, start: &[u8], sweep: &mut Sweep, histories: &Histories) -> bool {
         let mut changes = false;
         for entry in self.entries(self.position(start)) {
             let survey = histories.survey(self.stored(&entry), sweep.at());
-            if let Some(selected) = survey.selected {
+            if sweep.is_for_removal() {
+                histories.removed(self.stored(&entry), survey.rest, |change| sweep.remove(change));
+            } else if let Some(selected) = survey.selected {
                 sweep.keep(selected);
                 sweep.keep_behind(&survey.also);
             }

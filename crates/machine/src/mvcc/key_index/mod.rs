@@ -13,8 +13,8 @@
 //! ascending order.
 
 mod history;
-mod keep;
 mod leaf;
+mod revisions;
 mod saved;
 mod sweep;
 mod tree;
@@ -27,7 +27,7 @@ mod tests;
 
 use std::ops::ControlFlow;
 
-pub(crate) use keep::{Keep, KeepCursor};
+pub(crate) use revisions::{RevisionCursor, RevisionSet};
 pub(crate) use saved::{LeasedKeys, Loader};
 pub(crate) use sweep::Sweep;
 

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use goldenscript::{ArgumentConsumer, Command, Context, Runner};
 
-use super::keep::Keep;
+use super::revisions::RevisionSet;
 use super::*;
 
 #[derive(Debug, Default)]
@@ -137,7 +137,7 @@ fn text(revision: Revision) -> String {
     }
 }
 
-fn list(keep: &Keep) -> String {
+fn list(keep: &RevisionSet) -> String {
     let revisions: Vec<String> = keep.cursor().map(text).collect();
     assert_eq!(revisions.len(), keep.len());
     format!("[{}]", revisions.join(" "))

@@ -1,9 +1,9 @@
-//! One pass over all keys for a compaction or a hash, in bounded chunks.
+//! One pass over the keys for a compaction or a hash, in bounded chunks.
 
 use super::history::Change;
-use super::keep::{Collector, Keep};
+use super::revisions::{Collector, RevisionSet};
 
-/// A pass at a revision: its position, and the revisions to keep.
+/// A pass at a revision: its position, and the revisions to keep or to remove.
 ///
 /// The index may be written to between two chunks, because new changes are above the revision. It
 /// must not be compacted by another pass.
@@ -11,12 +11,22 @@ use super::keep::{Collector, Keep};
 pub(crate) struct Sweep {
     at: i64,
     record_max: i64,
-    keeps_tombstones: bool,
     /// Keys below this one are finished.
     from: Vec<u8>,
     done: bool,
-    kept: Collector,
-    kept_len: usize,
+    collects: Collects,
+    collected: Collector,
+    collected_len: usize,
+    /// The main revision of the oldest tombstone that was collected for its removal.
+    oldest_tombstone: i64,
+}
+
+/// Which revisions a pass returns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Collects {
+    Kept,
+    KeptPuts,
+    Removed,
 }
 
 impl Sweep {
@@ -25,18 +35,24 @@ impl Sweep {
         Self {
             at,
             record_max: at,
-            keeps_tombstones: true,
+            collects: Collects::Kept,
             from: Vec::new(),
             done: false,
-            kept: Collector::default(),
-            kept_len: 0,
+            collected: Collector::default(),
+            collected_len: 0,
+            oldest_tombstone: i64::MAX,
         }
+    }
+
+    /// Makes a pass for a compaction that returns what it removes, and skips the nodes that lose nothing.
+    pub(crate) fn for_removal(at: i64) -> Self {
+        Self { collects: Collects::Removed, ..Self::for_compaction(at) }
     }
 
     /// Makes a pass for `HashKV` at `at`: tombstones are not kept, so that versions before and
     /// after 3.5.16 agree.
     pub(crate) fn for_hash(at: i64) -> Self {
-        Self { keeps_tombstones: false, ..Self::for_compaction(at) }
+        Self { collects: Collects::KeptPuts, ..Self::for_compaction(at) }
     }
 
     /// Counts revisions above main revision `max`, but does not record them: a hash needs only
@@ -50,10 +66,20 @@ impl Sweep {
         self.done
     }
 
-    /// Returns the revisions to keep.
-    pub(crate) fn finish(self) -> Keep {
+    /// Returns whether [`Self::for_removal`] has made it.
+    pub(crate) fn is_for_removal(&self) -> bool {
+        self.collects == Collects::Removed
+    }
+
+    /// Returns the main revision of the oldest tombstone that such a pass has removed, or the maximum.
+    pub(crate) fn oldest_tombstone(&self) -> i64 {
+        self.oldest_tombstone
+    }
+
+    /// Returns the collected revisions.
+    pub(crate) fn finish(self) -> RevisionSet {
         assert!(self.done, "a sweep is finished after it has visited all keys");
-        self.kept.finish(self.kept_len)
+        self.collected.finish(self.collected_len)
     }
 
     pub(super) fn at(&self) -> i64 {
@@ -65,19 +91,29 @@ impl Sweep {
     }
 
     pub(super) fn keep(&mut self, selected: Change) {
-        if selected.is_tombstone() && !self.keeps_tombstones {
-            return;
+        if !selected.is_tombstone() || self.collects == Collects::Kept {
+            self.collect(selected);
         }
-        self.kept_len += 1;
-        if selected.revision.main <= self.record_max {
-            self.kept.push(selected.revision);
+    }
+
+    pub(super) fn remove(&mut self, change: Change) {
+        if change.is_tombstone() {
+            self.oldest_tombstone = self.oldest_tombstone.min(change.revision.main);
+        }
+        self.collect(change);
+    }
+
+    fn collect(&mut self, change: Change) {
+        self.collected_len += 1;
+        if change.revision.main <= self.record_max {
+            self.collected.push(change.revision);
         }
     }
 
     /// Adds changes at the same revision after a selected tombstone: a hash has only the last
     /// value.
     pub(super) fn keep_behind(&mut self, also: &[Change]) {
-        let from = if self.keeps_tombstones { 0 } else { also.len().saturating_sub(1) };
+        let from = if self.collects == Collects::Kept { 0 } else { also.len().saturating_sub(1) };
         for change in &also[from..] {
             self.keep(*change);
         }

@@ -1,5 +1,5 @@
-//! The levels above the leaves: a B+tree whose nodes know their number of existing keys and their
-//! newest change.
+//! The levels above the leaves: a B+tree whose nodes know their number of existing keys, their newest
+//! change, and the first compaction that concerns them.
 //!
 //! Full branches are split. Keys are removed only by compaction, which merges small nodes as it
 //! passes.
@@ -29,6 +29,8 @@ pub(super) struct Child {
     live: usize,
     /// No key of the node has changed after this main revision.
     newest: i64,
+    /// No compaction below this main revision changes the node.
+    due: i64,
     node: Node,
 }
 
@@ -88,7 +90,13 @@ impl Child {
                 let place = written.inserted.unwrap_or(Place::Between);
                 // It is unknown which half of the leaf has changed last.
                 let newest = self.newest.max(revision.main);
-                let split = leaf.is_overfull().then(|| Self::of_split(leaf.split(place), newest));
+                let split = leaf.is_overfull().then(|| {
+                    let (low, right) = leaf.split(place);
+                    Self {
+                        due: right.due(histories),
+                        ..Self::of_leaf(low, right.live(), newest, right)
+                    }
+                });
                 (written, split)
             }
             Node::Branch(branch) => {
@@ -102,6 +110,9 @@ impl Child {
             let was_alive = written.before.is_some_and(|before| !before.is_tombstone());
             self.live = self.live + usize::from(!after.is_tombstone()) - usize::from(was_alive);
             self.newest = self.newest.max(after.revision.main);
+            if written.before.is_some() || after.is_tombstone() {
+                self.due = self.due.min(revision.main);
+            }
         }
         self.live -= split.as_ref().map_or(0, Self::live);
         (written, split)
@@ -112,6 +123,7 @@ impl Child {
         let left = std::mem::take(self);
         self.live = left.live + sibling.live;
         self.newest = left.newest.max(sibling.newest);
+        self.due = left.due.min(sibling.due);
         self.node = Node::Branch(Box::new(Branch::new(vec![left, sibling])));
     }
 
@@ -176,7 +188,7 @@ impl Child {
         }
     }
 
-    /// Compacts the leaf at the position of `sweep`, and moves it on. Returns how many keys there
+    /// Compacts the next leaf of `sweep`, and moves it on. Returns how many keys there
     /// were, and how many were removed.
     pub(super) fn compact(
         &mut self,
@@ -193,14 +205,20 @@ impl Child {
                     removed = leaf.compact(&from, sweep.at(), histories);
                 }
                 sweep.advance(upper.map(<[u8]>::to_vec));
+                self.due = leaf.due(histories);
                 (keys, removed)
             }
             Node::Branch(branch) => {
-                let index = branch.find(sweep.from());
+                let Some(index) = branch.next_to_compact(sweep) else {
+                    sweep.advance(upper.map(<[u8]>::to_vec));
+                    self.due = first_due(&branch.children);
+                    return (BRANCH_KEYS, 0);
+                };
                 let inner = branch.upper(index).map(<[u8]>::to_vec);
                 let upper = inner.as_deref().or(upper);
                 let result = branch.children[index].compact(upper, sweep, histories);
                 branch.tidy(index);
+                self.due = first_due(&branch.children);
                 result
             }
         }
@@ -265,12 +283,9 @@ impl Child {
         level.pop().unwrap_or_default()
     }
 
-    fn of_split((low, leaf): (Box<[u8]>, Leaf), newest: i64) -> Self {
-        Self::of_leaf(low, leaf.live(), newest, leaf)
-    }
-
+    /// Makes the node of a leaf, which the next compaction will visit.
     pub(super) fn of_leaf(low: Box<[u8]>, live: usize, newest: i64, leaf: Leaf) -> Self {
-        Self { low, live, newest, node: Node::Leaf(leaf) }
+        Self { low, live, newest, due: 0, node: Node::Leaf(leaf) }
     }
 
     fn of_branch(children: Vec<Self>) -> Self {
@@ -278,6 +293,7 @@ impl Child {
             low: children[0].low.clone(),
             live: children.iter().map(|child| child.live).sum(),
             newest: children.iter().map(|child| child.newest).max().unwrap_or_default(),
+            due: first_due(&children),
             node: Node::Branch(Box::new(Branch::new(children))),
         }
     }
@@ -312,6 +328,7 @@ impl Child {
     fn absorb(&mut self, mut right: Self) {
         self.live += right.live;
         self.newest = self.newest.max(right.newest);
+        self.due = self.due.min(right.due);
         match (&mut self.node, &mut right.node) {
             (Node::Leaf(left), Node::Leaf(right)) => left.absorb(right),
             (Node::Branch(left), Node::Branch(branch)) => {
@@ -366,6 +383,12 @@ impl Branch {
         // Many heads are equal if the branch has keys of several long prefixes.
         let end = self.heads.partition_point(|head| *head <= wanted);
         start + lows[start..end].partition_point(|child| child.low[shared..] <= key[shared..])
+    }
+
+    /// Returns the first child that `sweep` has neither passed nor may skip.
+    fn next_to_compact(&self, sweep: &Sweep) -> Option<usize> {
+        let mut rest = self.find(sweep.from())..self.children.len();
+        rest.find(|index| !sweep.is_for_removal() || self.children[*index].due <= sweep.at())
     }
 
     /// Returns the end of a child, unless it is the branch's own.
@@ -439,6 +462,10 @@ impl Branch {
     }
 }
 
+fn first_due(children: &[Child]) -> i64 {
+    children.iter().map(|child| child.due).min().unwrap_or(i64::MAX)
+}
+
 /// Returns the first eight bytes as a number with the same order; missing bytes count as zero.
 fn head(bytes: &[u8]) -> u64 {
     let mut head = [0; 8];
@@ -458,6 +485,7 @@ impl Child {
     ) -> (usize, usize, i64) {
         let (height, keys, live, newest) = match &self.node {
             Node::Leaf(leaf) => {
+                assert!(self.due <= leaf.due(histories));
                 (0, leaf.keys(), leaf.live(), leaf.assert_sound((low, upper), histories))
             }
             Node::Branch(branch) => {
@@ -474,6 +502,7 @@ impl Child {
                     live += child.live;
                     newest = newest.max(changed);
                 }
+                assert!(self.due <= first_due(&branch.children));
                 heights.dedup();
                 assert_eq!(heights.len(), 1, "all leaves lie on one level");
                 (heights[0] + 1, keys, live, newest)

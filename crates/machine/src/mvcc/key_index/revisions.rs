@@ -1,4 +1,4 @@
-//! Sets of revisions that a compaction keeps. They take about two bytes per revision, so that one
+//! Sets of revisions that a compaction keeps or removes. They take about two bytes per revision, so that one
 //! can be held for millions of keys.
 
 use std::cmp::Reverse;
@@ -12,30 +12,30 @@ use crate::revision::Revision;
 const RUN_MAX: usize = 8 * 1024;
 const HAS_SUB: u8 = 1;
 
-/// The revisions that a compaction keeps; immutable and cheap to clone.
+/// A set of revisions; immutable and cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Keep {
+pub(crate) struct RevisionSet {
     /// Ascending; main as difference to the one before with flag `HAS_SUB`, then sub if flagged.
     packed: Arc<Vec<u8>>,
     len: usize,
 }
 
-impl Keep {
-    /// Returns how many revisions are kept, including those above the recorded maximum (see
+impl RevisionSet {
+    /// Returns how many revisions there are, including those above the recorded maximum (see
     /// [`super::Sweep::recording_up_to`]).
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// Returns whether nothing is kept. A hash then covers what the last compaction has left.
+    /// Returns whether there are none.
     pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// Returns a cursor for ascending look-ups.
-    pub(crate) fn cursor(&self) -> KeepCursor {
-        let mut cursor = KeepCursor { keep: self.clone(), at: 0, current: None };
+    pub(crate) fn cursor(&self) -> RevisionCursor {
+        let mut cursor = RevisionCursor { set: self.clone(), at: 0, current: None };
         cursor.current = cursor.read(Revision::default());
         cursor
     }
@@ -50,14 +50,14 @@ impl Keep {
 /// Looks up ascending revisions in O(1) each. Owns its reference to the set, so it can move between
 /// threads.
 #[derive(Debug, Clone)]
-pub(crate) struct KeepCursor {
-    keep: Keep,
+pub(crate) struct RevisionCursor {
+    set: RevisionSet,
     at: usize,
     current: Option<Revision>,
 }
 
-impl KeepCursor {
-    /// Returns whether `revision` is kept. Revisions must ascend; the same one may be repeated.
+impl RevisionCursor {
+    /// Returns whether `revision` is in the set. Revisions must ascend; the same one may be repeated.
     pub(crate) fn contains(&mut self, revision: Revision) -> bool {
         while let Some(current) = self.current {
             if current >= revision {
@@ -68,12 +68,22 @@ impl KeepCursor {
         false
     }
 
+    /// Like [`Self::contains`], and moves beyond `revision`.
+    pub(crate) fn pass(&mut self, revision: Revision) -> bool {
+        self.contains(revision) && self.next().is_some()
+    }
+
+    /// Returns the next revision without passing it.
+    pub(crate) fn peek(&self) -> Option<Revision> {
+        self.current
+    }
+
     fn read(&mut self, before: Revision) -> Option<Revision> {
-        read(&self.keep.packed, &mut self.at, before)
+        read(&self.set.packed, &mut self.at, before)
     }
 }
 
-impl Iterator for KeepCursor {
+impl Iterator for RevisionCursor {
     type Item = Revision;
 
     fn next(&mut self) -> Option<Revision> {
@@ -99,14 +109,14 @@ impl Collector {
     }
 
     /// Makes the set. `len` includes revisions that were not collected.
-    pub(super) fn finish(mut self, len: usize) -> Keep {
+    pub(super) fn finish(mut self, len: usize) -> RevisionSet {
         self.pack();
         let mut packed = match self.packed.len() {
             0 | 1 => self.packed.pop().unwrap_or_default(),
             _ => merge(&self.packed),
         };
         packed.shrink_to_fit();
-        Keep { packed: Arc::new(packed), len }
+        RevisionSet { packed: Arc::new(packed), len }
     }
 
     fn pack(&mut self) {
