@@ -111,6 +111,8 @@ pub(super) struct Compressor {
     /// One of so many values is a sample.
     spacing: usize,
     values: usize,
+    /// Thousandths to which the tested samples shrank after the last training.
+    trained_permille: Option<usize>,
 }
 
 impl fmt::Debug for Compressor {
@@ -132,6 +134,7 @@ impl Compressor {
             training_bytes,
             spacing: 1,
             values: 0,
+            trained_permille: None,
         }
     }
 
@@ -186,18 +189,27 @@ impl Compressor {
         }
         let samples = std::mem::take(&mut self.samples);
         let bytes_max = std::mem::take(&mut self.sampled_bytes) / SAMPLES_PER_DICTIONARY;
+        let is_rare = self.spacing == SPACING_MAX;
         self.spacing = (self.spacing * SPACING_FACTOR).min(SPACING_MAX);
+        let tested: Vec<_> = samples.iter().step_by(TESTED_PART).collect();
+        let tested_bytes: usize = tested.iter().map(|value| value.len()).sum();
+        let mut permille = |dictionary: Option<&CDict<'_>>| {
+            let lengths = tested
+                .iter()
+                .map(|value| compress(&mut self.context, dictionary, value, &mut self.frame));
+            lengths.sum::<usize>() * 1000 / tested_bytes
+        };
+        let old = permille(self.dictionary.as_ref().map(|(dictionary, _)| dictionary));
+        // A training takes as long as compressing 30 MB, and finds nothing new in the same kind of values.
+        if !is_rare && self.trained_permille.is_some_and(|trained| !saves_enough(trained, old)) {
+            return None;
+        }
         let trained: Vec<_> = samples.chunks(TESTED_PART).flat_map(|some| &some[1..]).collect();
         let content =
             zstd::dict::from_samples(&trained, bytes_max.min(DICTIONARY_BYTES_MAX)).ok()?;
         let candidate = CDict::try_create(&content, LEVEL)?;
-        let present = self.dictionary.as_ref().map(|(dictionary, _)| dictionary);
-        let [new, old] = [Some(&candidate), present].map(|dictionary| {
-            let tested = samples.iter().step_by(TESTED_PART);
-            tested
-                .map(|value| compress(&mut self.context, dictionary, value, &mut self.frame))
-                .sum()
-        });
+        let new = permille(Some(&candidate));
+        self.trained_permille = Some(new.min(old));
         saves_enough(new, old).then_some((number, content))
     }
 }
