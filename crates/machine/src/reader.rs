@@ -337,7 +337,11 @@ fn get_resident(
     let record = if query.is_index_only() {
         Some(index_record(key, &item.found))
     } else {
-        resident(shared, query, &item)
+        resident(shared, query, &item).or_else(|| {
+            let record = shared.in_page_cache(item.found.modified)?;
+            shared.cache.insert(item.found.modified, record.clone());
+            query.answered(record).ok()
+        })
     };
     Ok(record.map(|record| RangeReply { kvs: vec![record], more: false, count: 1 }))
 }

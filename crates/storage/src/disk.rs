@@ -76,6 +76,10 @@ pub trait File: Send + Sync + Debug {
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Fills `out` from `offset`; fails with `UnexpectedEof` if the file is too short.
     fn read_exact_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
+    /// Fills `out` from `offset` if the page cache has all of it, and returns whether it did.
+    fn read_resident(&self, _offset: u64, _out: &mut [u8]) -> bool {
+        false
+    }
     /// Writes all of `data` at `offset`.
     fn write_all_at(&self, offset: u64, data: &[u8]) -> io::Result<()>;
     /// Makes written data and the length durable.

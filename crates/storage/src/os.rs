@@ -10,8 +10,8 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use rustix::fs::{FallocateFlags, FlockOperation};
-use rustix::io::Errno;
+use rustix::fs::{FallocateFlags, FlockOperation, OFlags};
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use crate::disk::{Disk, File, Lock, OpenMode};
 
@@ -38,6 +38,8 @@ impl Disk for OsDisk {
             OpenMode::CreateNew => options.write(true).create_new(true),
         };
         let file = with_descriptor(|| options.open(path))?;
+        // A read that updates the time of access may wait for the file system's journal. Only the owner may prevent that.
+        let _refused = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
         Ok(Box::new(OsFile { file, is_writable: mode != OpenMode::Read }))
     }
 
@@ -182,6 +184,13 @@ impl File for OsFile {
 
     fn read_exact_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.file.read_exact_at(out, offset)
+    }
+
+    fn read_resident(&self, offset: u64, out: &mut [u8]) -> bool {
+        let len = out.len();
+        // A file system without this flag returns an error.
+        preadv2(&self.file, &mut [io::IoSliceMut::new(out)], offset, ReadWriteFlags::NOWAIT)
+            == Ok(len)
     }
 
     fn write_all_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {

@@ -62,8 +62,6 @@ type RevisionHashes = BuildHasherDefault<RevisionHasher>;
 
 /// The part of the cache that is reserved for records that were written and not read.
 const WRITTEN_PART: u64 = 8;
-/// The part that records may take whose keys have changed since. Watchers and paged lists read them for a short time.
-const REPLACED_PART: u64 = 8;
 
 /// Caches records that were read recently, newer records of the same keys, and the last ones
 /// written.
@@ -74,8 +72,6 @@ const REPLACED_PART: u64 = 8;
 pub(crate) struct ValueCache {
     records: Cache<Revision, Record, ByBytes, RevisionHashes>,
     written: Mutex<Written>,
-    /// Used by the backend thread only.
-    replaced: Mutex<Replaced>,
     bytes_max: u64,
 }
 
@@ -84,13 +80,6 @@ pub(crate) struct ValueCache {
 struct Written {
     /// In order. One that was read leaves an empty slot.
     records: VecDeque<(Revision, Option<Record>)>,
-    bytes: u64,
-}
-
-/// The revisions and weights of cached records whose keys have changed, oldest first.
-#[derive(Default)]
-struct Replaced {
-    records: VecDeque<(Revision, u64)>,
     bytes: u64,
 }
 
@@ -133,7 +122,7 @@ impl ValueCache {
             .expect("both capacities are given");
         let lifecycle = DefaultLifecycle::default();
         let records = Cache::with_options(options, ByBytes, RevisionHashes::default(), lifecycle);
-        Self { records, written: Mutex::default(), replaced: Mutex::default(), bytes_max }
+        Self { records, written: Mutex::default(), bytes_max }
     }
 
     /// Returns the record of a revision if it is cached.
@@ -191,19 +180,14 @@ impl ValueCache {
         self.written.lock().shrink_to(bytes_max);
     }
 
-    /// Lets a record leave soon, before current ones. Returns whether it is cached because it was read.
+    /// Removes the record of a key that has changed; its watchers have had it since the change was applied. Returns whether it
+    /// was cached because it was read.
     fn replace(&self, revision: Revision) -> bool {
-        let Some(record) = self.records.peek(&revision) else { return false };
-        let (weight, mut replaced) = (ByBytes.weight(&revision, &record), self.replaced.lock());
-        replaced.records.push_back((revision, weight));
-        replaced.bytes += weight;
-        while replaced.bytes > self.bytes_max / REPLACED_PART
-            && let Some((oldest, weight)) = replaced.records.pop_front()
-        {
-            replaced.bytes -= weight;
-            self.records.remove(&oldest);
+        let was_read = self.records.remove(&revision).is_some();
+        if !was_read {
+            self.written.lock().remove(revision);
         }
-        true
+        was_read
     }
 
     /// Returns the room for written records. Takes the locks of all shards.
@@ -241,8 +225,8 @@ mod tests {
         let cache = ValueCache::new(1 << 20);
         cache.insert(Revision::new(1, 0), Record::new());
         cache.insert_committed((2..=2000).map(|main| entry(main, Some(main - 1))).collect());
-        assert!((1990..=2000).all(|main| cache.contains(Revision::new(main, 0))));
-        assert!(cache.bytes() < (1 << 20) / REPLACED_PART + 2048, "{}", cache.bytes());
+        assert!(cache.contains(Revision::new(2000, 0)));
+        assert!(cache.bytes() < 2048, "{}", cache.bytes());
     }
 
     #[test]

@@ -14,9 +14,12 @@ use crate::{Record, Refusal, Revision};
 /// Size of records at which a piece ends, however few keys it has.
 const PAGE_BYTES: usize = 1 << 20;
 
+/// Chunks of keys in a piece of small records that another thread reads. Waiting for that thread takes longer than one chunk.
+const CHUNKS_MAX: usize = 4;
+
 /// Size of a list from which on its records are cached only if there is room: otherwise it would
 /// replace what others read.
-const CACHED_BYTES_MAX: usize = 8 << 20;
+const CACHED_BYTES_MAX: usize = 12 << 20;
 
 /// Answers a range piece by piece, at the revision at which it was opened. If that revision is
 /// compacted, the next piece is refused.
@@ -34,6 +37,8 @@ pub struct RangePager {
     source: Source,
     /// Size of the records answered so far.
     bytes: usize,
+    /// Chunks of keys in the next piece.
+    chunks: usize,
 }
 
 /// The source of the keys.
@@ -105,7 +110,16 @@ impl RangePager {
         let header_revision = shared.current();
         let at = View::of_request(&shared, header_revision, request.revision)?.position();
         let source = Source::Index(Walk::new(request));
-        Ok(Self { shared, request: request.clone(), at, hidden, header_revision, source, bytes: 0 })
+        Ok(Self {
+            shared,
+            request: request.clone(),
+            at,
+            hidden,
+            header_revision,
+            source,
+            bytes: 0,
+            chunks: 1,
+        })
     }
 
     /// Opens a pager in the request's order, and sorts the keys.
@@ -130,7 +144,16 @@ impl RangePager {
         }
         drop(view);
         let source = Source::Sorted(Listing { sorted, next: 0 });
-        Ok(Self { shared, request: request.clone(), at, hidden, header_revision, source, bytes: 0 })
+        Ok(Self {
+            shared,
+            request: request.clone(),
+            at,
+            hidden,
+            header_revision,
+            source,
+            bytes: 0,
+            chunks: 1,
+        })
     }
 
     /// Returns to the first piece.
@@ -163,12 +186,18 @@ impl RangePager {
         Query::new(request).is_natural()
     }
 
-    /// Finds up to `keys_max` next keys, and looks at a few hundred at most.
+    /// Finds up to `keys_max` next keys, and looks at a few hundred at most. A long list gets several such chunks at once.
     pub fn collect(&mut self, keys_max: usize) -> Result<Collected, Refusal> {
         let view = View::new(&self.shared, self.at).hiding(self.hidden);
         let keys_max = keys_max.clamp(1, CHUNK_KEYS);
         let mut collected = match &mut self.source {
-            Source::Index(walk) => walk.collect(&view, &Query::new(&self.request), keys_max)?,
+            Source::Index(walk) => {
+                let (query, mut items, mut is_cut) = (Query::new(&self.request), Vec::new(), false);
+                for _ in 0..self.chunks {
+                    is_cut = walk.collect(&view, &query, keys_max, &mut items)?;
+                }
+                Collected { items, is_cut, is_resident: false }
+            }
             Source::Sorted(listing) => listing.collect(&view, keys_max),
         };
         collected.is_resident = self.fill_from_cache(&mut collected.items);
@@ -198,7 +227,7 @@ impl RangePager {
         let shared = Arc::clone(&self.shared);
         let mut view = View::new(&shared, self.at).hiding(self.hidden);
         let query = Query::new(&self.request);
-        let Collected { items, is_cut, .. } = collected;
+        let Collected { items, is_cut, is_resident } = collected;
         let mut items = items.into_iter();
         let mut kvs = Vec::with_capacity(items.len());
         let mut bytes = 0;
@@ -211,6 +240,11 @@ impl RangePager {
             kvs.push(query.answered(record)?);
         }
         self.bytes += bytes;
+        self.chunks = if is_resident || self.bytes < CACHED_BYTES_MAX {
+            1
+        } else {
+            (kvs.len() * PAGE_BYTES / bytes.max(1) / CHUNK_KEYS).clamp(1, CHUNKS_MAX)
+        };
         let is_whole = items.len() == 0;
         let end = match &mut self.source {
             Source::Index(walk) => walk.advance(&kvs, is_whole, is_cut, (&view, &query))?,
@@ -236,20 +270,20 @@ impl Listing {
 }
 
 impl Walk {
-    /// Looks for keys while the lock is held once.
+    /// Adds keys while the lock is held once. Returns whether it has stopped at a further key.
     fn collect(
         &mut self,
         view: &View<'_>,
         query: &Query<'_>,
         keys_max: usize,
-    ) -> Result<Collected, Refusal> {
-        let mut items = Vec::new();
+        items: &mut Vec<Item>,
+    ) -> Result<bool, Refusal> {
         let Some(from) = self.from.take() else {
-            return Ok(Collected { items, is_cut: false, is_resident: false });
+            return Ok(false);
         };
         let is_index_only = query.is_index_only();
         // 0 if only the question is left whether there are more keys.
-        let items_max = keys_max.min(self.left);
+        let items_max = (items.len() + keys_max).min(self.left);
         let mut next = None;
         let chunk = view.scan_chunk(query.keys, &from, &mut |key, found, record| {
             if !query.admits(&found) {
@@ -271,7 +305,7 @@ impl Walk {
             }
         };
         self.from = next;
-        Ok(Collected { items, is_cut, is_resident: false })
+        Ok(is_cut)
     }
 
     /// Counts the answered records; returns the end of the range if this was the last piece.

@@ -150,6 +150,11 @@ impl SharedStore {
         in_tail.or_else(|| self.cache.get(revision))
     }
 
+    /// Returns a record that has left the tail, if the kernel's page cache has it. That takes some microseconds.
+    pub(crate) fn in_page_cache(&self, revision: Revision) -> Option<Record> {
+        self.backend.reader().ok()?.get_resident(schema::KEY, &schema::revision_bytes(revision))
+    }
+
     /// Returns the position of a read at main revision `revision`; 0 or less means `current`.
     pub(crate) fn position_of(
         &self,

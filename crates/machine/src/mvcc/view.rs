@@ -124,9 +124,9 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Like [`Self::record_of`], but does not cache the record.
+    /// Like [`Self::record_of`], but without the cache, which has little of a list that exceeds it.
     pub(crate) fn record_once(&mut self, item: Item) -> Result<Record, ReadError> {
-        match item.record.or_else(|| self.shared.cache.get(item.found.modified)) {
+        match item.record {
             Some(record) => Ok(record),
             None => self.values.fetch_once(item.found.modified, self.at),
         }

@@ -77,6 +77,37 @@ fn a_page_of_large_records_ends_early_and_none_is_lost() {
 }
 
 #[test]
+fn a_long_list_from_the_disk_has_larger_pages_and_keeps_its_limit() {
+    let mut lab = Lab::new(uncached());
+    for number in 0..16_000 {
+        lab.apply(put(&format!("k{number:05}"), &"v".repeat(1000)));
+    }
+    lab.commit();
+    for (limit, listed) in [(0, 16_000), (15_000, 15_000), (16_000, 16_000)] {
+        let range = pb::RangeRequest {
+            key: "k".into(),
+            range_end: "l".into(),
+            limit,
+            ..Default::default()
+        };
+        let mut pager = lab.machine.reader().pager(&range).unwrap();
+        let (mut keys, mut longest, mut end) = (vec![], 0, None);
+        while end.is_none() {
+            let collected = pager.collect(256).unwrap();
+            let page = pager.read(collected).unwrap();
+            keys.extend(
+                page.kvs.iter().map(|record| KeyValue::decode(record).unwrap().key.to_vec()),
+            );
+            (longest, end) = (longest.max(page.kvs.len()), page.end);
+        }
+        assert!(
+            keys.into_iter().eq((0..listed).map(|number| format!("k{number:05}").into_bytes()))
+        );
+        assert_eq!((longest > 256, end), (true, Some((listed < 16_000, 16_000))));
+    }
+}
+
+#[test]
 fn reads_stop_where_their_room_ends() {
     let mut lab = Lab::new(uncached());
     for number in 0..20 {

@@ -11,6 +11,9 @@ use crate::Record;
 /// Maximum number of events to look through for a watcher that is almost synced.
 const REPLAYED_EVENTS_MAX: usize = 256;
 
+/// Events of a revision up to which the serving thread reads previous records from the page cache.
+const READ_EVENTS_MAX: usize = 4;
+
 /// Buffers that are reused for each batch.
 #[derive(Debug, Default)]
 pub(super) struct Scratch {
@@ -230,6 +233,8 @@ impl<H: History> Occasion<'_, H> {
         if event.kind == EventKind::Create || self.revision - 1 < self.history.compacted() {
             return Previous::None;
         }
-        self.history.resident(at).map_or(Previous::Away, Previous::Known)
+        let read =
+            || (self.events.len() <= READ_EVENTS_MAX).then(|| self.history.in_page_cache(at))?;
+        self.history.resident(at).or_else(read).map_or(Previous::Away, Previous::Known)
     }
 }

@@ -32,4 +32,9 @@ pub trait History {
 
     /// Returns the record at `revision` if it is in memory.
     fn resident(&self, revision: Revision) -> Option<Record>;
+
+    /// Returns the record at `revision` if it can be read without waiting for the disk.
+    fn in_page_cache(&self, _revision: Revision) -> Option<Record> {
+        None
+    }
 }

@@ -63,6 +63,10 @@ impl History for Reader {
     fn resident(&self, revision: Revision) -> Option<Record> {
         self.shared().resident(revision)
     }
+
+    fn in_page_cache(&self, revision: Revision) -> Option<Record> {
+        self.shared().in_page_cache(revision)
+    }
 }
 
 fn event(entry: &Entry) -> Result<Event, ReadError> {

@@ -349,7 +349,7 @@ const SITES: &[Flag] = flags! {
 const MEMORY: &[Flag] = flags! {
     "memory-limit-bytes": Uint = "0", Top,
         "Memory to stay within; 0 for that of the container or machine. Below 2 GiB, the defaults of the next flags shrink with it.";
-    "value-cache-bytes": Uint = "67108864", Top, "Bytes of hot values kept for reads.";
+    "value-cache-bytes": Uint = "25165824", Top, "Bytes of hot values kept for reads.";
     "engine-cache-bytes": Uint = "4194304", Top, "Bytes of pages the engine keeps.";
     "value-compression": Bool = "true", Top, "Compress values in the database.";
     "leader-priority": Uint = "1", Top,

@@ -202,6 +202,10 @@ impl File for OpenFile {
         self.mount.with(|state| state.read(self.inode, offset, out))
     }
 
+    fn read_resident(&self, offset: u64, out: &mut [u8]) -> bool {
+        self.mount.with(|state| state.read_resident(self.inode, offset, out)).is_ok()
+    }
+
     fn write_all_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.change(|state| state.write(self.inode, offset, data))
     }

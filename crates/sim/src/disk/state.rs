@@ -377,6 +377,19 @@ impl State {
         self.inode(number)?.now.read(offset, out)
     }
 
+    /// Reads from a page cache that lacks every third page.
+    pub(super) fn read_resident(
+        &mut self,
+        number: u64,
+        offset: u64,
+        out: &mut [u8],
+    ) -> io::Result<()> {
+        if offset / PAGE_BYTES as u64 % 3 == 2 {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        self.inode(number)?.now.read(offset, out)
+    }
+
     pub(super) fn write(&mut self, number: u64, offset: u64, data: &[u8]) -> io::Result<()> {
         self.add_to_digest(number, offset, data);
         if strikes(&mut self.armed.fail_write) {

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use parking_lot::{Mutex, RwLock};
 
 use super::header::Header;
+use super::pages::Link;
 use super::saved_sums::SavedSums;
 use super::write_buffer::{BLOCK_BYTES, WriteBuffer};
 use crate::disk::{Disk, File};
@@ -69,6 +70,16 @@ impl CheckedFile {
 
     pub(super) fn header(&self) -> io::Result<Header> {
         Header::read(&*self.file)
+    }
+
+    /// Returns the root of the list of tables at the last commit, if the header is in the page cache.
+    pub(super) fn resident_root(&self) -> Option<Link> {
+        Header::read_resident(&*self.file)?.slots()[0].root()
+    }
+
+    /// [`File::read_resident`], for a caller who verifies the bytes.
+    pub(super) fn read_resident(&self, offset: u64, out: &mut [u8]) -> bool {
+        self.file.read_resident(offset, out)
     }
 
     /// Saves the checksums beside `path` with every sync from now on: in the file that they were `loaded` from, or in a

@@ -74,7 +74,7 @@ impl DeferredFile {
         })
     }
 
-    fn is_released(&self) -> bool {
+    pub(super) fn is_released(&self) -> bool {
         self.is_released.load(Ordering::Acquire)
     }
 }

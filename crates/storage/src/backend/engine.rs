@@ -16,7 +16,9 @@ use super::checked::{ChangedBlock, CheckedFile};
 use super::compression::{Compressor, Dictionaries};
 use super::deferred::DeferredFile;
 use super::header::Header;
+use super::pages::Link;
 use super::record::{self, Value};
+use super::resident::Branches;
 use super::saved_sums::{self, SavedSums};
 use super::usage::Usage;
 use super::walk::Walk;
@@ -52,6 +54,7 @@ pub(super) struct Engine {
     /// Of each of them, at the newest commit.
     pub(super) usage: Mutex<Vec<Usage>>,
     pub(super) dictionaries: Dictionaries,
+    pub(super) branches: Branches,
     /// Used by the writing thread only.
     compressor: Mutex<Compressor>,
     /// The numbers in the table of dictionaries.
@@ -104,6 +107,11 @@ impl Engine {
         &self.deferred.file
     }
 
+    /// Returns the root of the list of tables, if the file has the last commit. No commit may run meanwhile.
+    pub(super) fn resident_root(&self) -> Option<Link> {
+        self.deferred.is_released().then(|| self.file().resident_root())?
+    }
+
     /// Saves the checksums with each commit from now on. The file must be at its final path.
     pub(super) fn keep_sums(&self, home: &Home) {
         let loaded = self.loaded_sums.lock().take();
@@ -144,6 +152,7 @@ impl Engine {
             tables: [home.tables, &[DICTIONARIES]].concat(),
             usage: Mutex::default(),
             dictionaries: Dictionaries::default(),
+            branches: Branches::default(),
             compressor: Mutex::new(Compressor::new(home.options.training_bytes)),
             stored_dictionaries: Mutex::default(),
             loaded_sums: Mutex::default(),
@@ -215,12 +224,22 @@ impl Engine {
 
     /// Applies `batch` with one durable commit.
     pub(super) fn carry_out(&self, batch: &WriteBatch, path: &Path) -> Result<(), Fault> {
+        self.carry_out_in(self.begin(path)?, batch)
+    }
+
+    /// Applies `batch` in `write`, and commits that.
+    pub(super) fn carry_out_in(
+        &self,
+        mut write: Write<'_>,
+        batch: &WriteBatch,
+    ) -> Result<(), Fault> {
+        let path = write.path;
         let trained = self.compressor.lock().train();
         if let Some((number, content)) = trained {
             let added = self.add_dictionary(number, &content);
             added.ok_or_else(|| record::mismatch(path, DICTIONARIES, &[number]))?;
         }
-        let mut write = self.begin(path)?;
+
         for (number, ops) in batch.by_table(self.tables.len()).iter().enumerate() {
             if !ops.is_empty() {
                 let (mut table, usage) = write.table(number)?;

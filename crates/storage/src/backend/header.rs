@@ -62,6 +62,12 @@ impl Header {
         Ok(Self(bytes))
     }
 
+    /// Reads the header if that needs no disk.
+    pub(super) fn read_resident(file: &dyn File) -> Option<Self> {
+        let mut bytes = [0; BYTES];
+        file.read_resident(0, &mut bytes).then_some(Self(bytes))
+    }
+
     /// Reads the header. Refuses a bbolt file of etcd with a clear message, and a file with an unexpected page layout:
     /// the engine has no checksum of these numbers and may panic if one is wrong. The engine would also
     /// make a new database of an empty file.

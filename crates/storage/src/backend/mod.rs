@@ -18,6 +18,7 @@ mod header;
 mod pages;
 mod reader;
 mod record;
+mod resident;
 mod salvage;
 mod saved_sums;
 #[cfg(test)]

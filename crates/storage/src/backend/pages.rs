@@ -1,4 +1,5 @@
-//! The engine's pages, by redb's file format 3, for reading a file that the engine refuses. Nothing here trusts a byte.
+//! The engine's pages, by redb's file format 3, for reading a file that the engine refuses, and for reads that must not wait.
+//! Nothing here trusts a byte.
 //! `tests/redb.rs` checks the layout.
 
 use bytes::Buf as _;
@@ -69,6 +70,20 @@ impl<'a> Page<'a> {
     /// Returns a key. That of a branch is not less than the keys of the child with its position.
     pub(super) fn key(self, position: usize) -> Option<&'a [u8]> {
         self.item(position).filter(|_| position < self.keys)
+    }
+
+    /// Returns the position of the first key that is not less than `key`.
+    pub(super) fn search(self, key: &[u8]) -> Option<usize> {
+        let (mut low, mut high) = (0, self.keys);
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.key(middle)? < key {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        Some(low)
     }
 
     /// Returns a value of a leaf.

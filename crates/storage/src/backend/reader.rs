@@ -2,14 +2,15 @@
 
 use std::ops::{ControlFlow, RangeBounds};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadTransaction, ReadableTable};
 
 use super::engine::{Engine, Raw, definition, fault};
+use super::pages::Link;
 use super::record::{self, Value};
-use super::{CopyReader, Home, TableId, Usage};
+use super::{CopyReader, Home, TableId, Usage, resident};
 use crate::fault::Fault;
 
 /// All tables at one commit.
@@ -21,6 +22,9 @@ pub(super) struct View {
     tables: Vec<ReadOnlyTable<Raw, Raw>>,
     transaction: ReadTransaction,
     usage: Vec<Usage>,
+    /// The roots of the list of tables and of each table, for [`Reader::get_resident`].
+    root: Option<Link>,
+    table_roots: Vec<OnceLock<Link>>,
     path: PathBuf,
     engine: Arc<Engine>,
     /// Held only to be counted.
@@ -46,6 +50,8 @@ impl View {
             tables,
             transaction,
             usage,
+            root: engine.resident_root(),
+            table_roots: vec![OnceLock::new(); names.len()],
             path: path.clone(),
             engine,
             _counted: Arc::clone(views),
@@ -81,7 +87,11 @@ impl View {
 
     /// Checks a stored value, and returns a copy of its original bytes.
     pub(super) fn value(&self, table: TableId, key: &[u8], stored: &[u8]) -> Result<Bytes, Fault> {
-        let (value, mut buffer) = (self.check(table, key, stored)?, Vec::new());
+        self.original(table, key, self.check(table, key, stored)?)
+    }
+
+    fn original(&self, table: TableId, key: &[u8], value: Value<'_>) -> Result<Bytes, Fault> {
+        let mut buffer = Vec::new();
         if let Value::Plain(value) = value {
             return Ok(Bytes::copy_from_slice(value));
         }
@@ -110,6 +120,21 @@ impl Reader {
         let found = self.table(table).get(key).map_err(|e| self.view.fault(e))?;
         let Some(stored) = found else { return Ok(None) };
         self.view.value(table, key, stored.value()).map(Some)
+    }
+
+    /// Like [`Self::get`], without waiting for the disk. `None` says nothing about the key.
+    pub fn get_resident(&self, table: TableId, key: &[u8]) -> Option<Bytes> {
+        let View { engine, root, table_roots, .. } = &*self.view;
+        let number = usize::from(table.0);
+        let table_root = table_roots[number].get().or_else(|| {
+            let name = engine.tables[number].as_bytes();
+            let found = engine.branches.find(engine.file(), (*root)?, name, Link::of_table)?;
+            Some(table_roots[number].get_or_init(|| found))
+        })?;
+        engine.branches.find(engine.file(), *table_root, key, |stored| {
+            let value = record::decode(key, stored).filter(|it| it.len() <= resident::BYTES_MAX)?;
+            self.view.original(table, key, value).ok()
+        })
     }
 
     /// Returns the pair with the least key.

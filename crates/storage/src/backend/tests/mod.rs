@@ -4,6 +4,7 @@ mod compression;
 mod crash;
 mod damage;
 mod redb;
+mod resident;
 mod salvage;
 
 use std::collections::BTreeMap;
