@@ -192,8 +192,7 @@ pub struct BackendConfig {
     pub scrub_pause: Duration,
     /// The average pause between two steps of a compaction.
     pub compaction_pause: Duration,
-    /// The average pause between two steps of a defragmentation. The default leaves about half of the time to other
-    /// jobs.
+    /// The average pause between two steps of a defragmentation. The default allows 400 MB/s.
     pub defragment_pause: Duration,
     /// The size of free space in the file from which on a start defragments it, if it ever does.
     pub defragment_at_start: Option<u64>,
@@ -208,8 +207,8 @@ impl Default for BackendConfig {
             checkpoint_interval: Duration::from_mins(1),
             scrub_interval: None,
             scrub_pause: Duration::from_millis(400),
-            compaction_pause: Duration::from_millis(100),
-            defragment_pause: Duration::from_millis(100),
+            compaction_pause: Duration::from_millis(25),
+            defragment_pause: Duration::from_millis(10),
             defragment_at_start: None,
         }
     }

@@ -83,6 +83,8 @@ impl Rewrite {
         let temporary = temporary_path(&home.path);
         remove_if_exists(&*home.disk, &temporary)?;
         let engine = Engine::create(home, &temporary)?;
+        // A crash discards the file anyway.
+        engine.file().set_durable(false);
         let stage = Stage::Copy(Walk::default());
         Ok(Self {
             temporary,
@@ -139,8 +141,12 @@ impl Rewrite {
         match &mut self.stage {
             Stage::Copy(walk) => {
                 let (batch, has_ended) = read(before, home, walk, bytes_max)?;
-                self.engine.carry_out(&batch, &self.temporary)?;
+                let write = self.engine.begin(&self.temporary)?.without_quick_repair();
+                self.engine.carry_out_in(write, &batch)?;
                 if has_ended {
+                    self.engine.file().set_durable(true);
+                    // This empty commit saves the allocator's state, which the earlier ones omit.
+                    self.engine.begin(&self.temporary)?.commit()?;
                     self.stage = Stage::Verify(Walk::default());
                 }
             }
