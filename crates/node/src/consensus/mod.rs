@@ -16,6 +16,7 @@ mod commit_index;
 mod convert;
 mod degradation;
 mod election_timeout;
+mod join;
 mod log;
 mod logger;
 mod proposal_buffer;
@@ -53,6 +54,9 @@ const APPEND_BYTES_MAX: u64 = 1 << 20;
 
 /// The number of unanswered messages with entries per follower, as in etcd.
 const APPENDS_IN_FLIGHT_MAX: usize = 512;
+
+/// The size of the log in memory while no follower needs more. A new leader sends its first entries from there.
+const REPLICATED_BYTES_MAX: usize = 2 << 20;
 
 /// Ticks between heartbeats.
 const HEARTBEAT_TICKS: usize = 1;
@@ -661,7 +665,7 @@ impl Consensus {
             output.restored = Some(position);
             output.persist.get_or_insert_default();
         }
-        let mut messages = self.read_contexts.restore(ready.take_messages());
+        let mut messages = join::appends(self.read_contexts.restore(ready.take_messages()));
         self.commits.record(&messages);
         output.committed.extend(ready.take_committed_entries().into_iter().map(committed));
         for read in ready.take_read_states() {
@@ -810,6 +814,11 @@ impl Consensus {
     pub(crate) fn trim(&mut self, entries_max: u64, bytes_max: usize) {
         let applied = self.raw.raft.raft_log.applied();
         let durable = self.raw.raft.raft_log.persisted;
+        let raft = &self.raw.raft;
+        let members = raft.prs().iter().filter(|_| raft.state == StateRole::Leader);
+        let replicated =
+            members.map(|(_, member)| member.matched).fold(applied.min(durable), u64::min);
+        self.raw.mut_store().trim(replicated, u64::MAX, REPLICATED_BYTES_MAX);
         self.raw.mut_store().trim(applied.min(durable), entries_max, bytes_max);
     }
 

@@ -2,7 +2,7 @@
 //! endless body.
 //!
 //! * `message`: a length and a message.
-//! * `msgapp`: appends only. Most continue where the one before ended: both ends remember the term and index that the
+//! * `msgapp`: appends, and what leaves together with one. Most appends continue where the one before ended: both ends remember the term and index that the
 //!   last append reached, and such an append is sent as its entries and the commit index.
 //!
 //! All integers are big-endian and 64 bits wide. Input is not trusted: memory is allocated only for bytes that have
@@ -91,6 +91,7 @@ impl Encoder {
     fn encode_append(&mut self, message: &raftpb::Message, out: &mut BytesMut) {
         let joins = self.reached == LogPosition { index: message.index, term: message.log_term }
             && message.log_term == message.term
+            && message.r#type() == MessageType::MsgApp
             && message.history == self.history;
         if !joins {
             out.put_u8(APPEND);
@@ -408,6 +409,14 @@ mod tests {
             .zip([0, 0, 5, 5, 6])
             .map(|(index, history)| raftpb::Message { history, ..append(3, (index, 3), 1) })
             .collect();
+        assert_eq!(decoded(Kind::MsgApp, &encoded(Kind::MsgApp, &sent), 100), Ok(sent));
+    }
+
+    #[test]
+    fn other_messages_between_appends_keep_their_type() {
+        let heartbeat =
+            raftpb::Message { r#type: MessageType::MsgHeartbeat.into(), ..append(3, (8, 3), 0) };
+        let sent = vec![append(3, (7, 3), 1), heartbeat, append(3, (8, 3), 1)];
         assert_eq!(decoded(Kind::MsgApp, &encoded(Kind::MsgApp, &sent), 100), Ok(sent));
     }
 

@@ -19,9 +19,12 @@ use port::http::body::ResponseBody;
 use port::http::header_value;
 use port::tls::ClientTls;
 use rpc::budget::{Budget, FREE_BYTES, Reservation};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 
 use crate::config::Url;
+
+/// Bytes that one system call may read. The TLS library asks for 4 KiB at a time, which is a fraction of a batch.
+const TLS_READ_BYTES: usize = 64 << 10;
 
 /// A connection to a member.
 #[derive(Debug)]
@@ -78,7 +81,8 @@ impl Connector {
             }
             // Certificates do not have the zone of an address.
             let host = url.host().split('%').next().unwrap_or_default();
-            let (stream, refusal) = self.tls.connect(host, stream).await?;
+            let (stream, refusal) =
+                self.tls.connect(host, BufReader::with_capacity(TLS_READ_BYTES, stream)).await?;
             connect_http(stream, refusal).await
         };
         let connection = tokio::time::timeout(self.timeout, Box::pin(connected)).await??;

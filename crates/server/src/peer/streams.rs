@@ -1,4 +1,4 @@
-//! The streams to other members, for the threads that run the node: while little is being sent, they write short messages
+//! The streams to other members, for the threads that run the node: unless the load is high, they write short messages
 //! themselves.
 
 use std::collections::BTreeMap;
@@ -12,8 +12,8 @@ use super::stream_writer::Stream;
 use crate::runtime::message_bytes::message_bytes;
 use crate::runtime::outbox::Outbox;
 
-/// Longer messages are written by the peer thread.
-const SHORT_BYTES_MAX: usize = 64 << 10;
+/// The peer thread writes the messages of a turn that has more bytes.
+const SHORT_BYTES_MAX: usize = 256 << 10;
 
 /// The open streams by member and kind.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ impl Streams {
     /// Creates the node's outbox, which writes short messages to these streams.
     pub fn outbox(self: &Arc<Self>) -> Outbox {
         let streams = Arc::clone(self);
-        Outbox::new(move |message| streams.write(message))
+        Outbox::new(move |messages| streams.write(messages))
     }
 
     /// Adds a stream to a member, in place of the former one of its kind.
@@ -38,18 +38,29 @@ impl Streams {
         self.open.lock().retain(|(id, _), _| *id != member);
     }
 
-    /// Writes a short message to a stream of its receiver. Returns false if the peer thread has to send it.
-    fn write(&self, message: &raftpb::Message) -> bool {
-        if !is_frequent(message) || message_bytes(message) > SHORT_BYTES_MAX {
-            return false;
+    /// Writes short messages, with one call for each stream. Leaves those that the peer thread has to send.
+    fn write(&self, messages: &mut Vec<raftpb::Message>) {
+        if messages.iter().map(message_bytes).sum::<usize>() > SHORT_BYTES_MAX {
+            return;
         }
-        let streams = self.open.lock();
-        let mut fitting =
-            Kind::of(message).iter().filter_map(|kind| streams.get(&(message.to, *kind)));
-        let Some(stream) = fitting.find(|stream| stream.is_attached()) else { return false };
-        let is_added = stream.add(message);
-        stream.flush();
-        is_added
+        let appends = messages.iter().filter(|message| message.r#type() == MessageType::MsgApp);
+        let appended: Vec<u64> = appends.map(|message| message.to).collect();
+        let (streams, mut written) = (self.open.lock(), BTreeMap::new());
+        messages.retain(|message| {
+            // The messages of reads share the packet of an append. They need no order.
+            let kinds = if appended.contains(&message.to) { &Kind::ALL } else { Kind::of(message) };
+            let mut fitting =
+                kinds.iter().filter_map(|kind| streams.get_key_value(&(message.to, *kind)));
+            let Some((key, stream)) = fitting.find(|(_, stream)| stream.is_attached()) else {
+                return true;
+            };
+            let is_added = is_frequent(message) && stream.add(message);
+            if is_added {
+                written.insert(key, stream);
+            }
+            !is_added
+        });
+        written.values().for_each(|stream| stream.flush());
     }
 }
 

@@ -35,6 +35,13 @@ struct State {
     takes_events: bool,
 }
 
+impl State {
+    fn is_empty(&self) -> bool {
+        let Delivery { completions, events, has_gap, is_last } = &self.delivery;
+        completions.is_empty() && events.is_empty() && !has_gap && !is_last
+    }
+}
+
 impl Mailbox {
     /// Begins or ends the delivery of events. After it begins, the caller reads the store's revision: events up to there
     /// may have been dropped.
@@ -42,65 +49,47 @@ impl Mailbox {
         self.state.lock().takes_events = takes_events;
     }
 
-    /// Adds completions and wakes the thread; `completions` is left empty.
+    /// Adds completions, and wakes the thread if it has these or events; `completions` is left empty.
     pub fn complete(&self, completions: &mut Vec<Completion>) {
-        if !completions.is_empty() {
-            self.put(|state| {
-                state.delivery.completions.append(completions);
-                true
-            });
-        }
-    }
-
-    /// Adds one batch of events, or notes a gap if too many wait.
-    pub fn publish(&self, batch: &Arc<EventBatch>) {
-        self.put(|state| {
-            let State { delivery, event_bytes, takes_events, .. } = state;
-            let is_full =
-                delivery.events.len() >= EVENT_BATCHES_MAX || *event_bytes >= EVENT_BYTES_MAX;
-            if *takes_events && (delivery.has_gap || is_full) {
-                delivery.has_gap = true;
-            } else if *takes_events {
-                *event_bytes += batch.bytes();
-                delivery.events.push(Arc::clone(batch));
-            }
-            *takes_events
-        });
-    }
-
-    /// Notes that events are missing after the last batch.
-    pub fn mark_gap(&self) {
-        self.put(|state| {
-            state.delivery.has_gap |= state.takes_events;
-            state.takes_events
-        });
-    }
-
-    /// Notes that the node has ended.
-    pub fn close(&self) {
-        self.put(|state| {
-            state.delivery.is_last = true;
-            true
-        });
-    }
-
-    /// Changes the state, and wakes the thread if `change` returns that there is something for it.
-    fn put(&self, change: impl FnOnce(&mut State) -> bool) {
-        let waker = {
-            let mut state = self.state.lock();
-            let has_something = change(&mut state);
-            state.waker.take_if(|_| has_something)
-        };
+        let mut state = self.state.lock();
+        state.delivery.completions.append(completions);
+        let is_empty = state.is_empty();
+        let waker = state.waker.take_if(|_| !is_empty);
+        drop(state);
         if let Some(waker) = waker {
             waker.wake();
         }
     }
 
+    /// Adds one batch of events, or notes a gap if too many wait. [`Self::complete`] has to follow: with one wake-up, events and
+    /// responses leave in the same write.
+    pub fn publish(&self, batch: &Arc<EventBatch>) {
+        let State { delivery, event_bytes, takes_events, .. } = &mut *self.state.lock();
+        let is_full = delivery.events.len() >= EVENT_BATCHES_MAX || *event_bytes >= EVENT_BYTES_MAX;
+        if *takes_events && (delivery.has_gap || is_full) {
+            delivery.has_gap = true;
+        } else if *takes_events {
+            *event_bytes += batch.bytes();
+            delivery.events.push(Arc::clone(batch));
+        }
+    }
+
+    /// Notes that events are missing after the last batch. [`Self::complete`] has to follow.
+    pub fn mark_gap(&self) {
+        let mut state = self.state.lock();
+        state.delivery.has_gap |= state.takes_events;
+    }
+
+    /// Notes that the node has ended.
+    pub fn close(&self) {
+        self.state.lock().delivery.is_last = true;
+        self.complete(&mut Vec::new());
+    }
+
     /// Takes all that there is, or registers `context` to be woken by the next.
     pub fn poll_take(&self, context: &mut Context<'_>) -> Poll<Delivery> {
         let mut state = self.state.lock();
-        let Delivery { completions, events, has_gap, is_last } = &state.delivery;
-        if completions.is_empty() && events.is_empty() && !has_gap && !is_last {
+        if state.is_empty() {
             state.waker = Some(context.waker().clone());
             return Poll::Pending;
         }

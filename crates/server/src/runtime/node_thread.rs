@@ -18,7 +18,9 @@ use super::progress::Progress;
 use crate::metrics::ApplyStats;
 
 /// Requests and entries in one event above which only the node thread handles it.
-const REQUESTS_MAX: usize = 8;
+const REQUESTS_MAX: usize = 256;
+/// A request counts once more for each of so many bytes.
+const REQUEST_BYTES: usize = 1024;
 
 /// The configuration of the node thread.
 #[derive(Debug)]
@@ -99,7 +101,7 @@ impl Runner {
         self.has_more
     }
 
-    /// Returns whether the load is high, so that requests are handled together.
+    /// Returns whether the load is high, so that only the node thread runs the node.
     pub(super) fn is_busy(&self) -> bool {
         self.load.is_high
     }
@@ -181,11 +183,14 @@ impl Runner {
 
 /// Counts the requests or entries in an event. Returns `None` for rare events, which may take long.
 fn requests(event: &Event) -> Option<usize> {
+    let weight = |data: &[u8]| 1 + data.len() / REQUEST_BYTES;
     match event {
-        Event::Propose(proposals) => Some(proposals.len()),
+        Event::Propose(proposals) => Some(proposals.iter().map(|it| weight(&it.data)).sum()),
         Event::Read(tokens) => Some(tokens.len()),
         Event::Lease(requests) => Some(requests.len()),
-        Event::Step(messages) => Some(messages.iter().map(|message| message.entries.len()).sum()),
+        Event::Step(messages) => Some(
+            messages.iter().flat_map(|message| &message.entries).map(|it| weight(&it.data)).sum(),
+        ),
         Event::WalDone { .. } | Event::SendCommit | Event::PeerReport { .. } => Some(0),
         Event::Tick { .. }
         | Event::ProposeConfChange { .. }
@@ -205,42 +210,31 @@ fn requests(event: &Event) -> Option<usize> {
     }
 }
 
-/// Estimates the load from recent turns. Under high load it is cheaper to leave requests to the node thread, which
-/// handles several at once.
+/// Measures the rate of requests. At a high rate the node needs a CPU of its own, so the other threads leave it to the node thread.
 #[derive(Debug)]
 struct Load {
     is_high: bool,
-    /// Decaying sums: each turn counts an eighth less than the next one.
+    since: Instant,
     requests: usize,
-    between_turns: Duration,
-    last_turn: Instant,
 }
 
 impl Load {
-    /// How many turns the sums represent.
-    const TURNS: u32 = 8;
-    /// Requests per turn from which on the load is high.
-    const REQUESTS_HIGH: usize = 4;
-    /// The load becomes high when turns follow each other faster than the first interval, and low when they are slower
-    /// than the second.
-    const INTERVAL_HIGH: Duration = Duration::from_micros(40);
-    const INTERVAL_LOW: Duration = Duration::from_micros(80);
-    /// A longer pause counts as this.
-    const PAUSE_MAX: Duration = Duration::from_millis(10);
+    /// The time over which requests are counted.
+    const INTERVAL: Duration = Duration::from_millis(20);
+    /// At this rate the node takes about a quarter of a CPU.
+    const HIGH_PER_MILLISECOND: u128 = 50;
 
     fn new() -> Self {
-        let between_turns = Self::TURNS * Self::PAUSE_MAX;
-        Self { is_high: false, requests: 0, between_turns, last_turn: Instant::now() }
+        Self { is_high: false, since: Instant::now(), requests: 0 }
     }
 
     fn note(&mut self, requests: usize, now: Instant) {
-        let pause = now.duration_since(std::mem::replace(&mut self.last_turn, now));
-        self.requests = self.requests - self.requests / Self::TURNS as usize + requests;
-        self.between_turns -= self.between_turns / Self::TURNS;
-        self.between_turns += pause.min(Self::PAUSE_MAX);
-        let interval_min = if self.is_high { Self::INTERVAL_LOW } else { Self::INTERVAL_HIGH };
-        self.is_high = self.requests >= Self::TURNS as usize * Self::REQUESTS_HIGH
-            || self.between_turns < Self::TURNS * interval_min;
+        self.requests += requests;
+        let passed = now.duration_since(self.since);
+        if passed >= Self::INTERVAL {
+            let is_high = self.requests as u128 >= Self::HIGH_PER_MILLISECOND * passed.as_millis();
+            *self = Self { is_high, since: now, requests: 0 };
+        }
     }
 }
 
@@ -261,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_load_is_high_while_requests_follow_each_other_closely() {
+    fn the_load_is_high_while_the_rate_of_requests_is() {
         let mut load = Load::new();
         let mut now = Instant::now();
         let mut after = |pause: Duration, requests| {
@@ -271,11 +265,9 @@ mod tests {
             }
             load.is_high
         };
-        assert!(!after(Duration::from_micros(100), 1));
-        assert!(after(Duration::from_micros(30), 1));
-        assert!(after(Duration::from_micros(60), 1), "it does not end at once");
-        assert!(!after(Duration::from_micros(100), 1));
-        assert!(after(Duration::from_millis(1), 10));
+        assert!(!after(Duration::from_millis(1), 40));
+        assert!(after(Duration::from_millis(1), 60));
+        assert!(!after(Duration::from_millis(100), 1000));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Messages from the node to other members.
 //!
-//! While little is being sent, the thread that runs the node writes short messages itself. All others go to the peer thread,
+//! Unless its load is high, the thread that runs the node writes short messages itself. All others go to the peer thread,
 //! which takes them at once and gives them to streams and connections with bounds of their own, so the queue here stays
 //! short. When it is full, further messages are dropped, as on a network, and raft is notified.
 
@@ -43,8 +43,8 @@ impl Outgoing {
     }
 }
 
-/// Writes a message to its receiver at once. Returns false if the peer thread has to send it.
-type WriteNow = Box<dyn Fn(&raftpb::Message) -> bool + Send + Sync>;
+/// Writes messages to their receivers at once, and leaves those that the peer thread has to send.
+type WriteNow = Box<dyn Fn(&mut Vec<raftpb::Message>) + Send + Sync>;
 
 /// The queue between the node and the peer thread.
 pub struct Outbox {
@@ -61,7 +61,7 @@ impl fmt::Debug for Outbox {
 impl Default for Outbox {
     /// Creates an outbox that leaves all messages to the peer thread.
     fn default() -> Self {
-        Self::new(|_message| false)
+        Self::new(|_messages| ())
     }
 }
 
@@ -91,7 +91,7 @@ impl State {
 
 impl Outbox {
     /// Creates an outbox whose short messages `write_now` may write at once.
-    pub fn new(write_now: impl Fn(&raftpb::Message) -> bool + Send + Sync + 'static) -> Self {
+    pub fn new(write_now: impl Fn(&mut Vec<raftpb::Message>) + Send + Sync + 'static) -> Self {
         Self { state: Mutex::default(), write_now: Box::new(write_now) }
     }
 
@@ -99,7 +99,7 @@ impl Outbox {
     /// are queued already.
     pub fn put(&self, messages: &mut Vec<raftpb::Message>, writes: bool) {
         if writes && !messages.is_empty() && self.state.lock().outgoing.messages.is_empty() {
-            messages.retain(|message| !(self.write_now)(message));
+            (self.write_now)(messages);
         }
         if messages.is_empty() {
             return;
