@@ -28,6 +28,8 @@ const TURN_WRITE_BYTES_MAX: usize = 64 << 10;
 /// Bytes after which reading waits for the next turn, so that calls consume them first. The library reads about 8 KiB
 /// at once, so this allows one read per turn.
 const TURN_READ_BYTES_MAX: usize = 4 << 10;
+/// Bytes after which the thread looks at its other sockets. By itself, the runtime does that only after dozens of turns.
+const ROW_READ_BYTES_MAX: usize = 32 << 10;
 
 thread_local! {
     /// The buffer that was emptied last.
@@ -55,12 +57,20 @@ struct Shared<T> {
     is_waiting: bool,
     /// Bytes read in this turn.
     read: usize,
+    /// Bytes read since the socket was empty, or since the thread has looked at its other sockets.
+    read_in_a_row: usize,
 }
 
 /// Splits `io` into both ends. `guard` sees what is read.
 pub fn buffer_writes<T>(io: T, guard: Option<FloodGuard>) -> (BufferedWrites<T>, Flusher<T>) {
-    let shared =
-        Rc::new(RefCell::new(Shared { io, guard, out: Vec::new(), is_waiting: false, read: 0 }));
+    let shared = Rc::new(RefCell::new(Shared {
+        io,
+        guard,
+        out: Vec::new(),
+        is_waiting: false,
+        read: 0,
+        read_in_a_row: 0,
+    }));
     (BufferedWrites { shared: Rc::clone(&shared) }, Flusher { shared })
 }
 
@@ -121,13 +131,20 @@ impl<T: AsyncRead + Unpin> AsyncRead for BufferedWrites<T> {
     ) -> Poll<io::Result<()>> {
         let mut shared = self.shared.borrow_mut();
         if shared.read >= TURN_READ_BYTES_MAX {
-            cx.waker().wake_by_ref();
+            if shared.read_in_a_row < ROW_READ_BYTES_MAX {
+                cx.waker().wake_by_ref();
+            } else {
+                // Wakes the connection after the runtime has polled all sockets.
+                let _pending = std::pin::pin!(tokio::task::yield_now()).poll(cx);
+            }
             return Poll::Pending;
         }
+        let in_a_row = std::mem::take(&mut shared.read_in_a_row) % ROW_READ_BYTES_MAX;
         let before = buf.filled().len();
         ready!(Pin::new(&mut shared.io).poll_read(cx, buf))?;
         let read = &buf.filled()[before..];
         shared.read += read.len();
+        shared.read_in_a_row = in_a_row + read.len();
         Poll::Ready(shared.guard.as_mut().map_or(Ok(()), |guard| guard.inspect(read)))
     }
 }
