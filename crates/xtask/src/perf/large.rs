@@ -44,12 +44,10 @@ async fn rows(mut server: Server, pair: &Pair, store: &str) -> Result<Vec<Row>> 
     let number = |report: &Value, name: &str| report[name].as_f64().context("the report of bench");
     let data = server.cluster.members[0].data.clone();
 
-    let filled = server.bench(Target::Leader, &format!("fill {store}")).await?;
-    add("load, 100 keys per transaction, s", number(&filled, "seconds")?);
+    let (store, seconds) = fill(&server, store).await?;
+    add("load, 100 keys per transaction, s", seconds);
     add("memory that no file backs after the load, MiB", server.anonymous_mib()?);
-    let megabytes = fs::metadata(data.join("member/snap/db"))?.blocks() * 512 / 1_000_000;
-    add("database on disk, MB", u32::try_from(megabytes)?.into());
-    let store = format!("{store} --reuse={}", filled["prefix"].as_str().context("no prefix")?);
+    add("database on disk, MB", database_megabytes(&server)?);
     for (name, load) in
         [("random get", "get --total=100000"), ("compare-and-put", "txn --total=40000")]
     {
@@ -74,6 +72,18 @@ async fn rows(mut server: Server, pair: &Pair, store: &str) -> Result<Vec<Row>> 
         add(&format!("start after {end}, s"), server.start_again().await?.as_secs_f64());
     }
     Ok(rows)
+}
+
+/// Writes the keys of `store`. Returns the arguments with which `bench` uses them, and the seconds.
+pub(super) async fn fill(server: &Server, store: &str) -> Result<(String, f64)> {
+    let report = server.bench(Target::Leader, &format!("fill {store}")).await?;
+    let prefix = report["prefix"].as_str().context("no prefix")?;
+    Ok((format!("{store} --reuse={prefix}"), report["seconds"].as_f64().context("no time")?))
+}
+
+pub(super) fn database_megabytes(server: &Server) -> Result<f64> {
+    let file = fs::metadata(server.cluster.members[0].data.join("member/snap/db"))?;
+    Ok(u32::try_from(file.blocks() * 512 / 1_000_000)?.into())
 }
 
 fn save_snapshot(server: &Server, client: &Path, file: &Path) -> Result<Duration> {
@@ -115,7 +125,7 @@ async fn join(server: &mut Server) -> Result<(Duration, f64)> {
 }
 
 /// Removes all files below `path` from the page cache.
-fn evict(path: &Path) -> Result<()> {
+pub(super) fn evict(path: &Path) -> Result<()> {
     if path.is_dir() {
         return fs::read_dir(path)?.try_for_each(|entry| evict(&entry?.path()));
     }

@@ -25,6 +25,7 @@ pub(super) async fn measure(pair: &Pair) -> Result<Table> {
     let mut table = Table::new(&["figure", ""], pair);
     let start = async |side| Server::start(pair, side, 1, Target::All).await;
     let start_three = async |side| Server::start(pair, side, 3, Target::Certificates).await;
+    table.add(async |side| rewritten(start(side).await?).await).await?;
     table.add(async |side| large(start(side).await?).await).await?;
     table.add(async |side| clients(start(side).await?).await).await?;
     table.add(async |side| cluster(start_three(side).await?).await).await?;
@@ -33,6 +34,14 @@ pub(super) async fn measure(pair: &Pair) -> Result<Table> {
 
 fn row(name: &str, figure: f64) -> Row {
     (name.to_owned(), vec![figure])
+}
+
+async fn rewritten(server: Server) -> Result<Vec<Row>> {
+    server.bench(Target::All, "put --total=120000").await?;
+    Ok(vec![row(
+        "memory that no file backs after 120,000 puts to 10,000 keys, MiB",
+        server.anonymous_mib()?,
+    )])
 }
 
 async fn large(mut server: Server) -> Result<Vec<Row>> {

@@ -8,6 +8,7 @@ mod connections;
 mod deletions;
 mod flood_sender;
 mod floods;
+mod growth;
 mod large;
 mod leases;
 mod memory;
@@ -32,8 +33,8 @@ use crate::workspace;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// All but leases by default.
-    #[arg(value_parser = [&GROUPS[..], &[LEASES]].concat())]
+    /// All but leases, compaction and sustained by default.
+    #[arg(value_parser = [&GROUPS[..], &LONG_GROUPS].concat())]
     groups: Vec<String>,
     /// etcd or another build of Quorate.
     #[arg(long, value_name = "PATH|none")]
@@ -41,7 +42,7 @@ pub(crate) struct Options {
     /// Built with the profile `dist` by default.
     #[arg(long)]
     subject: Option<PathBuf>,
-    /// For large, objects and leases.
+    /// For large, objects, leases and sustained.
     #[arg(long)]
     keys: Option<u64>,
 }
@@ -60,8 +61,8 @@ const GROUPS: [&str; 12] = [
     "deletions",
     "v2",
 ];
-/// A group that has to be named, because etcd needs half an hour for it.
-const LEASES: &str = "leases";
+/// Groups that have to be named, because they take long, above all with etcd.
+const LONG_GROUPS: [&str; 3] = ["leases", "compaction", "sustained"];
 
 /// The reference and the subject, whose `bench` loads both.
 type Pair = [Rc<Software>; 2];
@@ -111,7 +112,11 @@ async fn measure(group: &str, pair: &Pair, options: &Options) -> Result<Table> {
         "large" | "objects" => {
             large::measure(pair, options.keys.unwrap_or(large::KEYS), group == "objects").await
         }
-        LEASES => leases::measure(pair, options.keys.unwrap_or(leases::LEASES)).await,
+        "compaction" => growth::compaction(pair).await,
+        "sustained" => {
+            growth::sustained(pair, options.keys.unwrap_or(growth::SUSTAINED_KEYS)).await
+        }
+        "leases" => leases::measure(pair, options.keys.unwrap_or(leases::LEASES)).await,
         "connections" => connections::measure(pair).await,
         "proxy" => requests::measure(pair, 1, requests::PROXY).await,
         "beside" => beside::measure(pair).await,

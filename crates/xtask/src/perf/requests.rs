@@ -19,6 +19,11 @@ type Load = (&'static str, Target, &'static str);
 pub(super) const ONE_MEMBER: &[Load] = &[
     ("put, 512 in flight", Target::All, "put --clients=512 --connections=32 --total=30000"),
     ("put, 512 in flight, TLS", Target::Tls, "put --clients=512 --connections=32 --total=20000"),
+    (
+        "put of 200 KB, 64 in flight",
+        Target::All,
+        "put --clients=64 --value-bytes=200000 --total=1000",
+    ),
     ("linearizable get, 256 in flight", Target::All, "get --connections=32 --total=50000"),
     ("linearizable get, 256 in flight, TLS", Target::Tls, "get --connections=32 --total=30000"),
     (
