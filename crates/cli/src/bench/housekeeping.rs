@@ -68,7 +68,8 @@ pub(super) async fn clean_up(run: &Arc<Run>) -> Result<(), Error> {
     with_bar("cleaning up", || done.load(Relaxed) * 100 / steps, Box::pin(work)).await
 }
 
-async fn revoke(run: Arc<Run>, done: Arc<AtomicUsize>) -> Result<(), Error> {
+/// Revokes leases of the run until none is left, and counts them in `done`.
+pub(super) async fn revoke(run: Arc<Run>, done: Arc<AtomicUsize>) -> Result<(), Error> {
     loop {
         let Some(id) = run.leases.lock().pop() else { return Ok(()) };
         match run.client.with_timeout(run.timeout).lease_revoke(id).await {

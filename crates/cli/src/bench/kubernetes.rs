@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use client::{RawConnection, prefix_end};
@@ -168,6 +169,13 @@ pub(super) async fn compact(run: Arc<Run>) {
         let probe = RangeRequest { key: run.prefix.clone().into(), ..RangeRequest::default() };
         let current = run.client.with_timeout(run.timeout).range(probe).await;
         tokio::time::sleep(run.options.compaction.interval).await;
+        // The first list needs its revision until its last page.
+        if run.options.reused.is_none()
+            && run.tally.count(Operation::List.name()) == 0
+            && !run.has_failures.load(Relaxed)
+        {
+            continue;
+        }
         if !run.options.compaction.is_forced && !housekeeping::is_alone(&run).await {
             let notice =
                 "The cluster has other keys, so its history is not compacted. --compact does it.\n";

@@ -89,6 +89,9 @@ async fn clean_up(run: &Arc<Run>, mut interruption: Interruption) -> Result<(), 
     // The keys are not this run's, so it must not advise to remove them either.
     if run.options.reused.is_some() {
         run.stop().await;
+        if !run.options.keeps_keys {
+            housekeeping::revoke(Arc::clone(run), Arc::default()).await?;
+        }
         return Ok(());
     }
     let interrupted = async {

@@ -55,6 +55,8 @@ const DIGITS: &[u8] = b"0123456789abcdef";
 pub(super) const SIZE_PERCENTS: [usize; 5] = [35, 73, 98, 121, 173];
 /// A watched value begins with its time.
 const BYTES_MIN: usize = 8;
+/// Larger objects have one size, so that none exceeds a limit that `--value-bytes` stays within.
+const VARIED_BYTES_MAX: usize = 100_000;
 
 /// What a value resembles.
 #[derive(Debug, Clone, Copy)]
@@ -69,7 +71,11 @@ impl Kind {
     /// Returns the size of the object with this number. Sizes repeat with [`SIZE_PERCENTS`].
     pub(super) fn bytes(self, number: usize, mean: usize) -> usize {
         let varied = mean * SIZE_PERCENTS[number % SIZE_PERCENTS.len()] / 100;
-        if matches!(self, Self::Pod) && varied >= BYTES_MIN { varied } else { mean }
+        if matches!(self, Self::Pod) && varied >= BYTES_MIN && mean <= VARIED_BYTES_MAX {
+            varied
+        } else {
+            mean
+        }
     }
 }
 

@@ -115,8 +115,8 @@ fn the_kubernetes_workload_reuses_a_store_without_listing_or_growing_it() {
     let filled: Value =
         serde_json::from_str(&ctl.bench().ok(&format!("fill --objects --keep {store}"))).unwrap();
     let line = format!("kubernetes --reuse {} {store}", filled["prefix"].as_str().unwrap());
-    // The first run creates about 3,600 events.
-    for end in ["--total 20000", "--rate 200 --duration 2s --compaction-interval 100ms"] {
+    // The second run creates about 3,600 events.
+    for end in ["--rate 200 --duration 2s --compaction-interval 100ms", "--total 20000 --keep"] {
         let report = ctl.bench().ok(&format!("{line} {end}"));
         let has = |operation| counts(&report).iter().any(|(name, _)| name == operation);
         assert!(!has("list") && (has("compaction") || !end.contains("interval")), "{report}");
@@ -124,6 +124,20 @@ fn the_kubernetes_workload_reuses_a_store_without_listing_or_growing_it() {
         let count = |folder| keys.iter().filter(|key| key.contains(folder)).count();
         assert_eq!((count("/keys/"), count("/nodes/")), (70, 64));
         assert!(count("/transient/") <= 64 && count("/events/") <= 3000);
+        assert_eq!(ctl.ok("lease list") != "found 0 leases\n", end.contains("keep"));
+    }
+}
+
+#[test]
+fn the_kubernetes_workload_runs_with_large_values_and_with_frequent_compactions() {
+    let server = Setup::new().start();
+    for flags in [
+        "--keys 5 --value-bytes 1000000",
+        "--keys 5000 --value-bytes 100 --compaction-interval 1ms",
+    ] {
+        let line =
+            format!("kubernetes --clients 2 --total 30 --command-timeout 1m -w json {flags}");
+        assert!(counts(&Ctl::at(server.url()).bench().ok(&line)).contains(&("list".to_owned(), 1)));
     }
 }
 
