@@ -334,7 +334,7 @@ fn defaults_are_those_of_etcd() {
     assert_eq!(config.http.cors, AllowList::Any);
     assert_eq!(config.auth.token, TokenKind::Simple);
     assert_eq!(config.monitoring.warning_unary_request_duration, Duration::from_millis(300));
-    assert_eq!(config.memory.value_cache_bytes, 64 << 20);
+    assert_eq!(config.memory.value_cache_bytes, 24 << 20);
     assert!(config.memory.serving_threads > 0);
 }
 

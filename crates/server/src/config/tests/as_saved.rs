@@ -127,7 +127,7 @@ fn a_log_output_may_be_a_file_url() {
 fn defaults_shrink_with_the_memory_limit_and_flags_do_not() {
     let memory =
         config(&["--memory-limit-bytes=134217728", "--catchup-memory-bytes=9000000"]).memory;
-    assert_eq!((memory.value_cache_bytes, memory.answer_memory_bytes), (4 << 20, 16 << 20));
+    assert_eq!((memory.value_cache_bytes, memory.answer_memory_bytes), (1_572_864, 16 << 20));
     assert_eq!((memory.write_behind_bytes, memory.catchup_memory_bytes), (1_572_864, 9_000_000));
     assert!(memory.serving_threads <= 2);
 }
