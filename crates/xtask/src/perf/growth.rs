@@ -71,7 +71,10 @@ async fn sustain(mut server: Server, keys: u64) -> Result<Vec<Row>> {
     let bench = tokio::task::spawn_blocking(move || workspace::output(&mut bench));
     let mut memory = Vec::new();
     while !bench.is_finished() {
-        memory.push(server.anonymous_mib()?);
+        let sample = server.anonymous_mib();
+        // The end of its log says why a member has exited.
+        server.cluster.check_processes()?;
+        memory.push(sample?);
         tokio::time::sleep(SAMPLE_INTERVAL).await;
     }
     let report: Value = serde_json::from_str(&bench.await??)?;
