@@ -36,13 +36,16 @@ impl ChangedBlock {
     }
 }
 
-/// A database file. One thread at a time writes to it.
+/// A database file.
 #[derive(Debug)]
 pub(super) struct CheckedFile {
     /// Locked.
     file: Box<dyn File>,
     buffer: WriteBuffer,
     /// The first block and the length of each page that was written since the last sync.
+    ///
+    /// Its lock makes a thread the writing one. The engine's readers write too, when they need room in its cache, and a flush of
+    /// the buffer would drop their blocks.
     unsynced: Mutex<BTreeSet<(usize, usize)>>,
     len: AtomicU64,
     /// One checksum per block. Only the writing thread locks it for writing, so no thread waits while that one saves it.
@@ -145,8 +148,9 @@ impl CheckedFile {
         let Some(first) = first_block(offset, data)? else {
             return self.file.write_all_at(offset, data);
         };
+        let mut unsynced = self.unsynced.lock();
         // The engine writes each page again when it computes its checksum, if the commit has exceeded its cache.
-        let is_new = self.unsynced.lock().insert((first, data.len()));
+        let is_new = unsynced.insert((first, data.len()));
         if !is_new && self.has(first, data)? {
             return Ok(());
         }
@@ -176,6 +180,7 @@ impl CheckedFile {
     }
 
     pub(super) fn set_len(&self, len: u64) -> io::Result<()> {
+        let _writing = self.unsynced.lock();
         self.buffer.flush(&*self.file)?;
         self.file.set_len(len)?;
         self.resize(len);
@@ -183,8 +188,10 @@ impl CheckedFile {
     }
 
     pub(super) fn sync_data(&self) -> io::Result<()> {
+        let mut unsynced = self.unsynced.lock();
         self.buffer.flush(&*self.file)?;
-        self.unsynced.lock().clear();
+        unsynced.clear();
+        drop(unsynced);
         if !self.is_durable.load(Ordering::Relaxed) {
             self.file.start_writeback();
             return Ok(());
@@ -213,4 +220,37 @@ fn first_block(offset: u64, data: &[u8]) -> io::Result<Option<usize>> {
 
 fn sum_of(block: &[u8]) -> u32 {
     crc32c::crc32c(block).max(UNKNOWN + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::OpenMode;
+    use crate::mem::MemDisk;
+
+    #[test]
+    fn no_write_is_lost_while_another_thread_flushes() {
+        const BLOCKS: usize = 20_000;
+        let file = MemDisk::new().open(Path::new("db"), OpenMode::Create).unwrap();
+        let file = &CheckedFile::new(file, Vec::new()).unwrap();
+        let offset = |block| (block * BLOCK_BYTES) as u64;
+        file.set_len(offset(BLOCKS)).unwrap();
+        std::thread::scope(|scope| {
+            for first in 1..=4 {
+                scope.spawn(move || {
+                    for block in (first..BLOCKS).step_by(4) {
+                        file.write(offset(block), &[7; BLOCK_BYTES]).unwrap();
+                        if block % 100 == 1 {
+                            file.sync_data().unwrap();
+                        }
+                    }
+                });
+            }
+        });
+        for block in 1..BLOCKS {
+            let mut read = [0; BLOCK_BYTES];
+            file.read(offset(block), &mut read).unwrap();
+            assert!(read == [7; BLOCK_BYTES]);
+        }
+    }
 }

@@ -15,7 +15,7 @@ const BLOCKS_MAX: usize = 1024;
 /// Linux caches a file in units as large as its writes, and a later write of one block costs more in a larger unit.
 const WRITE_BYTES_MAX: usize = 128 << 10;
 
-/// The blocks that have not reached the file.
+/// The blocks that have not reached the file. The caller lets one thread at a time write or flush.
 #[derive(Debug, Default)]
 pub(super) struct WriteBuffer {
     /// Only the writing thread locks it for writing, so no thread waits during a flush.
