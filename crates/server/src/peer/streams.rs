@@ -60,7 +60,9 @@ impl Streams {
             }
             !is_added
         });
-        written.values().for_each(|stream| stream.flush());
+        for stream in written.values() {
+            stream.flush();
+        }
     }
 }
 

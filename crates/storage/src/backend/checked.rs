@@ -235,16 +235,17 @@ mod tests {
         let file = &CheckedFile::new(file, Vec::new()).unwrap();
         let offset = |block| (block * BLOCK_BYTES) as u64;
         file.set_len(offset(BLOCKS)).unwrap();
+        let write = |first| {
+            for block in (first..BLOCKS).step_by(4) {
+                file.write(offset(block), &[7; BLOCK_BYTES]).unwrap();
+                if block % 100 == 1 {
+                    file.sync_data().unwrap();
+                }
+            }
+        };
         std::thread::scope(|scope| {
             for first in 1..=4 {
-                scope.spawn(move || {
-                    for block in (first..BLOCKS).step_by(4) {
-                        file.write(offset(block), &[7; BLOCK_BYTES]).unwrap();
-                        if block % 100 == 1 {
-                            file.sync_data().unwrap();
-                        }
-                    }
-                });
+                scope.spawn(move || write(first));
             }
         });
         for block in 1..BLOCKS {
