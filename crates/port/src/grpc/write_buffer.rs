@@ -29,7 +29,7 @@ const TURN_WRITE_BYTES_MAX: usize = 64 << 10;
 /// at once, so this allows one read per turn.
 const TURN_READ_BYTES_MAX: usize = 4 << 10;
 /// Bytes after which the thread looks at its other sockets. By itself, the runtime does that only after dozens of turns.
-const ROW_READ_BYTES_MAX: usize = 32 << 10;
+const BURST_BYTES_MAX: usize = 32 << 10;
 
 thread_local! {
     /// The buffer that was emptied last.
@@ -58,7 +58,7 @@ struct Shared<T> {
     /// Bytes read in this turn.
     read: usize,
     /// Bytes read since the socket was empty, or since the thread has looked at its other sockets.
-    read_in_a_row: usize,
+    burst_bytes: usize,
 }
 
 /// Splits `io` into both ends. `guard` sees what is read.
@@ -69,9 +69,14 @@ pub fn buffer_writes<T>(io: T, guard: Option<FloodGuard>) -> (BufferedWrites<T>,
         out: Vec::new(),
         is_waiting: false,
         read: 0,
-        read_in_a_row: 0,
+        burst_bytes: 0,
     }));
     (BufferedWrites { shared: Rc::clone(&shared) }, Flusher { shared })
+}
+
+/// Wakes the task after the runtime has polled all sockets.
+fn wake_after_other_sockets(cx: &mut Context<'_>) {
+    let _pending = std::pin::pin!(tokio::task::yield_now()).poll(cx);
 }
 
 impl<T> Flusher<T> {
@@ -106,8 +111,7 @@ impl<T: AsyncWrite + Unpin> Shared<T> {
             SPARE.set(std::mem::take(&mut self.out));
         }
         if std::mem::take(&mut self.is_waiting) {
-            // Wakes the connection after the runtime has polled all sockets.
-            let _pending = std::pin::pin!(tokio::task::yield_now()).poll(cx);
+            wake_after_other_sockets(cx);
         }
         // TLS accepts more than a full socket does.
         Pin::new(&mut self.io).poll_flush(cx)
@@ -131,20 +135,19 @@ impl<T: AsyncRead + Unpin> AsyncRead for BufferedWrites<T> {
     ) -> Poll<io::Result<()>> {
         let mut shared = self.shared.borrow_mut();
         if shared.read >= TURN_READ_BYTES_MAX {
-            if shared.read_in_a_row < ROW_READ_BYTES_MAX {
+            if shared.burst_bytes < BURST_BYTES_MAX {
                 cx.waker().wake_by_ref();
             } else {
-                // Wakes the connection after the runtime has polled all sockets.
-                let _pending = std::pin::pin!(tokio::task::yield_now()).poll(cx);
+                wake_after_other_sockets(cx);
             }
             return Poll::Pending;
         }
-        let in_a_row = std::mem::take(&mut shared.read_in_a_row) % ROW_READ_BYTES_MAX;
+        let burst_bytes = std::mem::take(&mut shared.burst_bytes) % BURST_BYTES_MAX;
         let before = buf.filled().len();
         ready!(Pin::new(&mut shared.io).poll_read(cx, buf))?;
         let read = &buf.filled()[before..];
         shared.read += read.len();
-        shared.read_in_a_row = in_a_row + read.len();
+        shared.burst_bytes = burst_bytes + read.len();
         Poll::Ready(shared.guard.as_mut().map_or(Ok(()), |guard| guard.inspect(read)))
     }
 }
