@@ -180,7 +180,7 @@ impl ValueCache {
         self.written.lock().shrink_to(bytes_max);
     }
 
-    /// Removes the record of a key that has changed; its watchers have had it since the change was applied. Returns whether it
+    /// Removes the record of a key that has changed; a watcher that lags reads it from the file. Returns whether it
     /// was cached because it was read.
     fn replace(&self, revision: Revision) -> bool {
         let was_read = self.records.remove(&revision).is_some();

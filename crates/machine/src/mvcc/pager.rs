@@ -14,7 +14,7 @@ use crate::{Record, Refusal, Revision};
 /// Size of records at which a piece ends, however few keys it has.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// Chunks of keys in a piece of small records that another thread reads. Waiting for that thread takes longer than one chunk.
+/// Maximum number of chunks in a piece. With small records, the switch to another thread takes longer than reading one chunk.
 const CHUNKS_MAX: usize = 4;
 
 /// Size of a list from which on its records are cached only if there is room: otherwise it would

@@ -30,7 +30,7 @@ const TOKEN_SECONDS_DEFAULT: u64 = 300;
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const QUOTA_BYTES_DEFAULT: u64 = 2 << 30;
 const COMPACTION_BATCH_DEFAULT: usize = 8192;
-/// Pause per compacted revision: 25 ms for a step of the default size, so that compactions outrun the fastest writers.
+/// Pause per compacted revision: 25 ms for a step of the default size, which allows 330,000 revisions per second.
 const COMPACTION_SLEEP_PER_REVISION: Duration = Duration::from_nanos(3_050);
 const WATCH_PROGRESS_DEFAULT: Duration = Duration::from_mins(10);
 const WATCH_PROGRESS_MIN: Duration = Duration::from_millis(100);
