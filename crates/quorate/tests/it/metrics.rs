@@ -335,7 +335,9 @@ async fn traffic_between_members_is_counted() {
     let server = cluster.places[away].server.as_ref().expect("it runs");
     server.wait_for_line("applied snapshot");
     cluster.check_equal().await;
-    let (sender, receiver) = (shown_by(&cluster, leader).await, shown_by(&cluster, away).await);
+    // Both count a snapshot when its file is installed, which is after its state is served.
+    let sender = with_family(&cluster, leader, "etcd_network_snapshot_send_success").await;
+    let receiver = with_family(&cluster, away, "etcd_network_snapshot_receive_success").await;
     for shown in [&sender, &receiver] {
         assert_eq!(differences(shown, &["start"]), Vec::<String>::new());
     }
@@ -358,6 +360,17 @@ async fn traffic_between_members_is_counted() {
 
 async fn shown_by(cluster: &Cluster, number: usize) -> BTreeMap<String, Family> {
     scrape_settled(cluster.places[number].server.as_ref().expect("it runs").address()).await
+}
+
+/// Waits until a member shows a family that appears with its first event.
+async fn with_family(cluster: &Cluster, number: usize, name: &str) -> BTreeMap<String, Family> {
+    let started = Instant::now();
+    while !shown_by(cluster, number).await.contains_key(name) {
+        assert!(started.elapsed() < TIMEOUT, "{name} is missing");
+        tokio::time::sleep(PAUSE).await;
+    }
+    // That page may have been written between two counters of the event.
+    shown_by(cluster, number).await
 }
 
 /// Waits until a member of three has probed the others.
