@@ -30,6 +30,7 @@ use crate::http::timeout;
 use crate::metrics::GrpcMetrics;
 use crate::spans::CallSpan;
 
+static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const CONTENT_TYPE_GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
@@ -329,7 +330,7 @@ struct Open {
 impl Open {
     fn read(headers: &HeaderMap, connection: &Connection) -> Result<Self, Status> {
         let encoding = Encoding::of(headers)?;
-        let timeout = headers.get("grpc-timeout").map(timeout::parse).transpose()?;
+        let timeout = headers.get(&GRPC_TIMEOUT).map(timeout::parse).transpose()?;
         Ok(Self { encoding, timeout, caller: connection::caller(headers, connection.client())? })
     }
 }

@@ -19,13 +19,15 @@ pub enum Encoding {
     Gzip,
 }
 
+static GRPC_ENCODING: http::HeaderName = http::HeaderName::from_static("grpc-encoding");
+
 /// The first bytes of every gzip stream.
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 impl Encoding {
     /// Parses the encoding in a call's headers.
     pub fn of(headers: &HeaderMap) -> Result<Self, Status> {
-        match headers.get("grpc-encoding").map(http::HeaderValue::as_bytes) {
+        match headers.get(&GRPC_ENCODING).map(http::HeaderValue::as_bytes) {
             None | Some(b"" | b"identity") => Ok(Self::Identity),
             Some(b"gzip") => Ok(Self::Gzip),
             Some(other) => Err(Status::new(

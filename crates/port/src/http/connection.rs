@@ -65,24 +65,27 @@ impl Default for Connection {
 
 /// Reads the sender of a call from gRPC metadata.
 pub fn caller(metadata: &HeaderMap, client: &Client) -> Result<Caller, Status> {
-    let requires_leader = metadata.get("hasleader").is_some_and(|value| value == "true");
-    let api_version = match metadata.get("client-api-version") {
-        None => None,
-        Some(value) => {
-            let text = std::str::from_utf8(value.as_bytes())
-                .map_err(|_not_utf8| errors::INVALID_CLIENT_API_VERSION)?;
-            Some(text.into())
+    let (mut has_leader, mut api_version, mut is_forwarded) = (None, None, false);
+    let (mut token, mut authorization) = (None, None);
+    // A call has few headers, so one pass costs less than a lookup for each name.
+    for (name, value) in metadata {
+        let value = Some(value.as_bytes());
+        match name.as_str() {
+            "hasleader" => has_leader = has_leader.or(value),
+            "client-api-version" => api_version = api_version.or(value),
+            "token" => token = token.or(value),
+            // Proxies and browsers send the token this way.
+            "authorization" => authorization = authorization.or(value),
+            "grpcgateway-accept" => is_forwarded = true,
+            _ => {}
         }
-    };
+    }
+    let api_version = api_version.map(std::str::from_utf8).transpose();
+    let api_version = api_version.map_err(|_not_utf8| errors::INVALID_CLIENT_API_VERSION)?;
+    let token = token.or(authorization).map(String::from_utf8_lossy);
+    let token = token.map(|text| text.strip_prefix("Bearer ").unwrap_or(&text).into());
     let caller =
-        Caller::new(client.clone(), requires_leader, api_version).with_token(token(metadata));
-    let is_forwarded = metadata.contains_key("grpcgateway-accept");
+        Caller::new(client.clone(), has_leader == Some(b"true"), api_version.map(Into::into))
+            .with_token(token);
     Ok(if is_forwarded { caller.forwarded() } else { caller })
-}
-
-/// Reads the auth token. Proxies and browsers send it as `authorization`.
-fn token(metadata: &HeaderMap) -> Option<Box<str>> {
-    let value = metadata.get("token").or_else(|| metadata.get("authorization"))?;
-    let text = String::from_utf8_lossy(value.as_bytes());
-    Some(text.strip_prefix("Bearer ").unwrap_or(&text).into())
 }

@@ -93,7 +93,8 @@ impl Entry {
         };
         let username = String::from_utf8_lossy(&username).into_owned();
         request.header = Some(RequestHeader { id, username, auth_revision: revision });
-        if request.encoded_len() > context.options.request_bytes_max {
+        let bytes = request.encoded_len();
+        if bytes > context.options.request_bytes_max {
             return Err(errors::REQUEST_TOO_LARGE);
         }
         if let Some(status) = refusal {
@@ -107,7 +108,9 @@ impl Entry {
             ReadRight::to_execute(context, permit, txn)?.confirm(context)?;
         }
         let ops = request.txn.as_ref().map_or(0, ops);
-        Ok(Self { kind: kind(&request), id, data: request.encode_to_vec().into(), reads_v2, ops })
+        let mut data = Vec::with_capacity(bytes);
+        request.encode_raw(&mut data);
+        Ok(Self { kind: kind(&request), id, data: data.into(), reads_v2, ops })
     }
 
     /// Waits until the entry is applied here. Returns the revision, the reply, and the memory that is reserved for it.
