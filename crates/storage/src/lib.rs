@@ -10,6 +10,7 @@ pub mod mem;
 pub mod os;
 pub mod remedy;
 
+mod checksum;
 mod fault;
 
 pub mod datadir;

@@ -151,7 +151,7 @@ impl CheckedFile {
         let mut unsynced = self.unsynced.lock();
         // The engine writes each page again when it computes its checksum, if the commit has exceeded its cache.
         let is_new = unsynced.insert((first, data.len()));
-        if !is_new && self.has(first, data)? {
+        if !is_new && self.buffer.has(&*self.file, first, data)? {
             return Ok(());
         }
         for (number, block) in (first..).zip(data.chunks(BLOCK_BYTES)) {
@@ -163,20 +163,6 @@ impl CheckedFile {
             }
         }
         self.buffer.write(&*self.file, first, data)
-    }
-
-    /// Returns whether the blocks from `first` on are `data` already.
-    fn has(&self, first: usize, data: &[u8]) -> io::Result<bool> {
-        let mut present = [0; BLOCK_BYTES];
-        // One by one, because a smaller page may have replaced a part of this one.
-        for (number, block) in (first..).zip(data.chunks(BLOCK_BYTES)) {
-            self.buffer.read(&*self.file, number, &mut present)?;
-            // In words, because musl compares slices byte by byte.
-            if present.as_chunks::<16>().0.iter().ne(block.as_chunks::<16>().0) {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 
     pub(super) fn set_len(&self, len: u64) -> io::Result<()> {
@@ -219,7 +205,7 @@ fn first_block(offset: u64, data: &[u8]) -> io::Result<Option<usize>> {
 }
 
 fn sum_of(block: &[u8]) -> u32 {
-    crc32c::crc32c(block).max(UNKNOWN + 1)
+    crate::checksum::append(0, block).max(UNKNOWN + 1)
 }
 
 #[cfg(test)]

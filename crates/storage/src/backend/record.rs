@@ -50,7 +50,7 @@ impl<'a> Value<'a> {
 }
 
 fn sum(key: &[u8], value: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(key), value)
+    crate::checksum::append(crc32c::crc32c(key), value)
 }
 
 /// Replaces `stored` by the stored form of `value`, without compression.

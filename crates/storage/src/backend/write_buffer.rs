@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::RwLock;
 
@@ -20,6 +21,8 @@ const WRITE_BYTES_MAX: usize = 128 << 10;
 pub(super) struct WriteBuffer {
     /// Only the writing thread locks it for writing, so no thread waits during a flush.
     blocks: RwLock<BTreeMap<usize, Box<[u8]>>>,
+    /// Blocks since the last flush, also those that went past the buffer.
+    written: AtomicUsize,
 }
 
 impl WriteBuffer {
@@ -31,12 +34,43 @@ impl WriteBuffer {
         if is_buffered { Ok(()) } else { file.read_exact_at((first * BLOCK_BYTES) as u64, out) }
     }
 
+    /// Returns whether the blocks from `first` on are `data` already.
+    pub(super) fn has(&self, file: &dyn File, first: usize, data: &[u8]) -> io::Result<bool> {
+        // A smaller page may have replaced a part of this one, so buffered blocks are compared one by one.
+        let piece_bytes = if self.overlaps(first, data) { BLOCK_BYTES } else { 8 * BLOCK_BYTES };
+        let mut present = vec![0; piece_bytes.min(data.len())];
+        for (number, piece) in
+            (first..).step_by(piece_bytes / BLOCK_BYTES).zip(data.chunks(piece_bytes))
+        {
+            let present = &mut present[..piece.len()];
+            self.read(file, number, present)?;
+            // In words, because musl compares slices byte by byte.
+            if present.as_chunks::<16>().0.iter().ne(piece.as_chunks::<16>().0) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn overlaps(&self, first: usize, data: &[u8]) -> bool {
+        self.blocks.read().range(first..first + data.len() / BLOCK_BYTES).next().is_some()
+    }
+
     /// Writes the page that begins with block `first`.
     pub(super) fn write(&self, file: &dyn File, first: usize, data: &[u8]) -> io::Result<()> {
-        for (number, block) in (first..).zip(data.chunks(BLOCK_BYTES).map(Box::from)) {
-            self.blocks.write().insert(number, block);
+        if data.len() >= WRITE_BYTES_MAX && !self.overlaps(first, data) {
+            // Such a page has nothing to gain from two more copies.
+            let offsets = (first * BLOCK_BYTES..).step_by(WRITE_BYTES_MAX);
+            for (offset, piece) in offsets.zip(data.chunks(WRITE_BYTES_MAX)) {
+                file.write_all_at(offset as u64, piece)?;
+            }
+        } else {
+            for (number, block) in (first..).zip(data.chunks(BLOCK_BYTES).map(Box::from)) {
+                self.blocks.write().insert(number, block);
+            }
         }
-        if self.blocks.read().len() >= BLOCKS_MAX {
+        let blocks = data.len() / BLOCK_BYTES;
+        if self.written.fetch_add(blocks, Ordering::Relaxed) + blocks >= BLOCKS_MAX {
             self.flush(file)?;
             file.start_writeback();
         }
@@ -44,6 +78,7 @@ impl WriteBuffer {
     }
 
     pub(super) fn flush(&self, file: &dyn File) -> io::Result<()> {
+        self.written.store(0, Ordering::Relaxed);
         let (locked, mut run) = (self.blocks.read(), Vec::new());
         let mut blocks = locked.iter().peekable();
         while let Some((number, block)) = blocks.next() {

@@ -145,7 +145,7 @@ impl<'a> Reader<'a> {
         if stored.r#type == Kind::Checksum as i64 {
             self.continue_chain(stored.crc)?;
         } else {
-            let computed = crc32c::crc32c_append(self.chain, &stored.data);
+            let computed = crate::checksum::append(self.chain, &stored.data);
             let is_wrong = computed != stored.crc;
             #[cfg(feature = "planted-faults")]
             let is_wrong = is_wrong

@@ -214,7 +214,7 @@ impl Encoder {
         let data_at = self.buffer.len();
         write(&mut self.buffer);
         debug_assert_eq!(self.buffer.len() - data_at, data_len, "data is as long as announced");
-        self.chain = crc32c::crc32c_append(self.chain, &self.buffer[data_at..]);
+        self.chain = crate::checksum::append(self.chain, &self.buffer[data_at..]);
 
         let checksum = u64::from(self.chain);
         let checksum_len = encoded_len_varint(checksum);
