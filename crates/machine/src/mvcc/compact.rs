@@ -35,6 +35,9 @@ const STEP_BYTES_MAX: usize = 16 << 20;
 /// Deleting an old record may read and write a page of its own, so it counts as so many visited records.
 const OLD_RECORD_COST: usize = 8;
 
+/// The most steps' worth of work that one step does while further compactions wait.
+const EFFORT_MAX: usize = 8;
+
 /// A compaction in progress.
 #[derive(Debug)]
 pub(crate) struct Compaction {
@@ -46,6 +49,8 @@ pub(crate) struct Compaction {
     /// Whether the hash covers everything since the previous compaction.
     stores_hash: bool,
     stage: Stage,
+    /// By how much its next step is larger than usual.
+    effort: usize,
 }
 
 /// The compactions that were applied, and how far they are carried out.
@@ -97,6 +102,7 @@ impl Compactions {
             index: 0,
             stores_hash: false,
             stage,
+            effort: 1,
         });
         Self { waiting: waiting.into_iter().collect(), scheduled, finished, is_running: false }
     }
@@ -109,7 +115,14 @@ impl Compactions {
         let sweep =
             if is_full { Sweep::for_compaction(revision) } else { Sweep::for_removal(revision) };
         let stage = Stage::Index(sweep);
-        self.waiting.push_back(Compaction { revision, previous, index, stores_hash, stage });
+        self.waiting.push_back(Compaction {
+            revision,
+            previous,
+            index,
+            stores_hash,
+            stage,
+            effort: 1,
+        });
     }
 
     /// Takes the next compaction for one step; `None` if its entry is not durable, or while another step is being done.
@@ -118,7 +131,9 @@ impl Compactions {
             return None;
         }
         self.is_running = true;
-        self.waiting.pop_front()
+        // Steps take turns with commits. If writes outpace them, larger steps make the writes wait instead.
+        let effort = self.waiting.len().min(EFFORT_MAX);
+        self.waiting.pop_front().map(|next| Compaction { effort, ..next })
     }
 
     /// Takes a compaction back after a step.
@@ -181,12 +196,12 @@ impl Compaction {
         matches!(self.stage, Stage::Index(_))
     }
 
-    /// Does the next step, which visits at most `batch_max` records.
+    /// Does the next step, which visits at most `batch_max` records unless further compactions wait.
     pub(crate) fn step(&mut self, shared: &SharedStore, batch_max: usize) -> Result<Step, Fault> {
         let scan = match &mut self.stage {
             Stage::Records(scan) => scan,
             Stage::Index(sweep) => {
-                if thin_out(shared, sweep) {
+                if thin_out(shared, sweep, self.effort * HOLDS_PER_STEP) {
                     let sweep = std::mem::replace(sweep, Sweep::for_compaction(self.revision));
                     self.stage = Stage::Records(Scan::new(sweep, self.previous, self.revision));
                 }
@@ -194,9 +209,14 @@ impl Compaction {
             }
         };
         let backend = &shared.backend;
+        let (batch_max, bytes_max) =
+            (batch_max.saturating_mul(self.effort), STEP_BYTES_MAX * self.effort);
         let old = scan.take_old(batch_max.div_ceil(OLD_RECORD_COST));
-        let (batch, is_last) =
-            if old.ops.is_empty() { scan.read(backend, batch_max)? } else { (old, false) };
+        let (batch, is_last) = if old.ops.is_empty() {
+            scan.read(backend, batch_max, bytes_max)?
+        } else {
+            (old, false)
+        };
         let before = backend.usage(schema::KEY);
         backend.commit(&batch)?;
         let after = backend.usage(schema::KEY);
@@ -212,8 +232,8 @@ impl Compaction {
 }
 
 /// Continues in the key index; returns whether that part is done.
-fn thin_out(shared: &SharedStore, sweep: &mut Sweep) -> bool {
-    for _ in 0..HOLDS_PER_STEP {
+fn thin_out(shared: &SharedStore, sweep: &mut Sweep, holds: usize) -> bool {
+    for _ in 0..holds {
         if shared.state.write().index.compact(sweep, CHUNK_KEYS) {
             return true;
         }
@@ -259,7 +279,12 @@ impl Scan {
     }
 
     /// Reads the next records. Returns the changes to commit, and whether they finish the compaction.
-    fn read(&mut self, backend: &Backend, count_max: usize) -> Result<(WriteBatch, bool), Fault> {
+    fn read(
+        &mut self,
+        backend: &Backend,
+        count_max: usize,
+        bytes_max: usize,
+    ) -> Result<(WriteBatch, bool), Fault> {
         let start = schema::revision_bytes(self.from);
         let end = schema::revision_bytes(Revision::new(self.revision.saturating_add(1), 0));
         let (mut visited, mut visited_bytes) = (0, 0);
@@ -279,7 +304,7 @@ impl Scan {
             self.from = Revision::new(revision.main, revision.sub + 1);
             visited += 1;
             visited_bytes += record.len();
-            is_last = visited < count_max && visited_bytes < STEP_BYTES_MAX;
+            is_last = visited < count_max && visited_bytes < bytes_max;
             if is_last { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         result?;
