@@ -454,7 +454,7 @@ impl Member {
         let is_at_terminal = config.logging.format == Format::Terminal;
         if is_at_terminal {
             tracing::info!("stopping");
-            // Watches end only with their clients, and a person waits.
+            // Locks and watches over HTTP end only with their clients, and a person waits.
             timeout = timeout.min(TERMINAL_TIMEOUT);
         }
         if !joined(serving_threads, timeout).await {

@@ -22,6 +22,7 @@ use rpc::api::streams::{Disconnected, ResponseStream};
 
 use super::body::Body;
 use super::encoding::Encoding;
+use super::endless::Ending;
 use super::message::{Ended, MessageReader, MessageWriter};
 use super::output::{Output, Piece, Respond};
 use crate::http::connection::{self, Connection};
@@ -68,7 +69,8 @@ pub fn begin(
     handler.grpc_metrics().started(method);
     let open = Open::read(&head.headers, &connection);
     let span = handler.spans().and_then(|spans| spans.begin(method, &head.headers));
-    let mut call = Call { handler, method, respond, output, started, span };
+    let ending = output.endless_calls().ending(method);
+    let mut call = Call { handler, method, respond, output, started, span, ending };
     let Open { encoding, timeout, caller } = match open {
         Ok(open) => open,
         Err(status) => {
@@ -114,6 +116,7 @@ struct Call<H> {
     output: Output,
     started: Instant,
     span: Option<Box<CallSpan>>,
+    ending: Ending,
 }
 
 // Futures are pinned where they are created and passed by reference: each move into an `async fn` would double their
@@ -200,9 +203,10 @@ impl<H: Handler> Call<H> {
     ) -> Result<Code, Status> {
         let (message, _) = reader.only_message(false).await?;
         self.received(&message);
-        let Self { handler, method, respond, output, .. } = self;
+        let Self { handler, method, respond, output, ending, .. } = self;
         let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
-        let result = handler.server_stream(*method, caller, message, &mut writer).await;
+        let result =
+            ending.run(pin!(handler.server_stream(*method, caller, message, &mut writer))).await;
         writer.end(result)
     }
 
@@ -211,9 +215,10 @@ impl<H: Handler> Call<H> {
         caller: &Caller,
         reader: &mut MessageReader,
     ) -> Result<Code, Status> {
-        let Self { handler, method, respond, output, .. } = self;
+        let Self { handler, method, respond, output, ending, .. } = self;
         let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
-        let result = handler.bidi_stream(*method, caller, reader, &mut writer).await;
+        let result =
+            ending.run(pin!(handler.bidi_stream(*method, caller, reader, &mut writer))).await;
         writer.end(result)
     }
 }

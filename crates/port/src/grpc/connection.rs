@@ -102,7 +102,7 @@ pub async fn serve<T>(
     let turns = poll_fn(|context| {
         // This runs only when the connection is used, so idle clients do not all connect again at the same time.
         let is_shed = handler.is_shedding() && opened.elapsed() >= SHED_AGE_MIN;
-        if !is_draining && (is_shed || drained.as_mut().poll(context).is_ready()) {
+        if (output.endless_calls().end_on(drained.as_mut(), context) || is_shed) && !is_draining {
             is_draining = true;
             connection.graceful_shutdown();
         }

@@ -8,6 +8,7 @@ pub mod body;
 pub mod call;
 pub mod connection;
 pub mod encoding;
+mod endless;
 pub mod flood_guard;
 pub mod http_fallback;
 pub mod message;

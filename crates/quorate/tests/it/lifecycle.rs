@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use proto::etcdserverpb::{
-    CompactionRequest, StatusRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
-    watch_request,
+    CompactionRequest, LeaseGrantRequest, StatusRequest, WatchCreateRequest,
 };
+use proto::v3lockpb::LockRequest;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -139,34 +139,48 @@ async fn the_second_signal_ends_a_stop_that_waits_for_clients() {
     for (second, code) in [(Signal::TERM, 143), (Signal::INT, 130)] {
         let mut server = with_flags(&LONG_REQUESTS).start();
         let client = Client::connect(&server).await;
-        let _stream =
-            open_watch(&client, WatchCreateRequest { key: "a".into(), ..Default::default() }).await;
+        let _waiter = wait_for_lock(&client, 600).await;
         server.signal(Signal::TERM);
         server.wait_for_line("closing etcd server");
-        assert!(server.is_running(), "it waits for its watcher");
+        assert!(server.is_running(), "it waits for the call");
         server.signal(second);
         assert_eq!(server.wait_code(), code);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_connections_are_refused_while_a_member_stops() {
-    let server = with_flags(&LONG_REQUESTS).start();
+async fn a_stop_refuses_connections_ends_watches_and_lets_other_calls_finish() {
+    let mut server = Setup::new().flag("--election-timeout=3000").start();
     let client = Client::connect(&server).await;
     let mut stream =
         open_watch(&client, WatchCreateRequest { key: "a".into(), ..Default::default() }).await;
+    let waiter = wait_for_lock(&client, 5).await;
     server.signal(Signal::TERM);
     server.wait_for_line("closing etcd server");
     assert!(tokio::net::TcpStream::connect(server.address()).await.is_err());
-    // The open stream is still served.
-    let progress = WatchRequest {
-        request_union: Some(watch_request::RequestUnion::ProgressRequest(
-            WatchProgressRequest::default(),
-        )),
-    };
-    stream.send(progress).await;
-    let answer = in_time("progress", stream.message()).await.expect("open").expect("open");
-    assert!(answer.events.is_empty() && answer.header.is_some());
+    let status = in_time("the end of the watch", stream.message()).await.expect_err("it ends");
+    assert_eq!(
+        (status.code(), status.message()),
+        (tonic::Code::Unavailable, "etcdserver: server stopped")
+    );
+    assert!(waiter.await.expect("no panic"), "the lock is granted when the lease expires");
+    server.wait();
+    assert!(!server.log().contains("clients did not finish in time"));
+}
+
+/// Starts a call that waits for a lock whose holder's lease has this TTL. The task returns whether it succeeded.
+async fn wait_for_lock(client: &Client, ttl: i64) -> tokio::task::JoinHandle<bool> {
+    for (id, ttl) in [(1, ttl), (2, 600)] {
+        client.lease().lease_grant(LeaseGrantRequest { ttl, id }).await.expect("granted");
+    }
+    let (mut locks, request) = (client.lock(), |lease| LockRequest { name: "lock".into(), lease });
+    locks.lock(request(1)).await.expect("it is free");
+    let waiter = tokio::spawn(async move { locks.lock(request(2)).await.is_ok() });
+    in_time("the waiter's key", async {
+        while client.get("lock/2").await.expect("it serves").is_none() {}
+    })
+    .await;
+    waiter
 }
 
 #[test]
