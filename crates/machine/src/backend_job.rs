@@ -208,7 +208,12 @@ impl BackendJob {
                 backend.finish();
                 Done::Saved
             }
-            Self::InstallFile(backend) => Done::InstallFile(backend.install_file()),
+            Self::InstallFile(backend) => {
+                gofail::reach("applyBeforeOpenSnapshot");
+                let installed = backend.install_file();
+                gofail::reach("applyAfterOpenSnapshot");
+                Done::InstallFile(installed)
+            }
             Self::RemoveFile(backend) => Done::RemoveFile(backend.remove_file()),
         })
     }
@@ -238,11 +243,19 @@ impl Commit {
             (schema::KEY, Op::Put(key, entry.record.clone()))
         }));
         let batch = WriteBatch::new(ops);
+        let schedules_compaction = || {
+            batch
+                .ops
+                .iter()
+                .any(|(_, op)| matches!(op, Op::Put(key, _) if key == schema::SCHEDULED_COMPACT))
+        };
+        gofail::reach_if("compactBeforeCommitScheduledCompact", schedules_compaction);
         let result = backend.commit(&batch).map_err(Fault::from);
         let records = entries.len();
         if result.is_err() {
             return Done::Commit { shared, applied, records, result };
         }
+        gofail::reach_if("compactAfterCommitScheduledCompact", schedules_compaction);
         checkpoint.append(backend, &revisions, &entries);
         committed(Committed { ops: batch.ops, ..content });
         shared.cache.insert_committed(entries);

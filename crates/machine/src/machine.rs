@@ -291,11 +291,13 @@ impl Machine {
         let previous_index = std::mem::replace(&mut self.committed, applied).index;
         let mut ops = std::mem::take(&mut self.applier.pending);
         let meta = |key, value| (schema::META, Op::Put(Bytes::from_static(key), value));
+        gofail::reach("commitBeforePreCommitHook");
         ops.push(meta(schema::CONSISTENT_INDEX, schema::number_value(applied.index)));
         if applied.term > 0 {
             ops.push(meta(schema::TERM, schema::number_value(applied.term)));
         }
         ops.push(meta(schema::CONF_STATE, schema::conf_state_value(self.conf_state())));
+        gofail::reach("commitAfterPreCommitHook");
         if let Some((label, (at, data))) = self.label.as_mut().zip(self.last_request.take()) {
             label.last_request = Some(EntrySum::of(at, &data));
             ops.push(label_op(label));

@@ -9,6 +9,7 @@
 
 mod health;
 mod peers;
+mod stop;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -647,7 +648,9 @@ impl Node {
             tracing::info!("snapshot-index" = index, "saved snapshot to disk");
         }
         if let Some(snapshot) = self.snapshots.install.ready(job) {
+            gofail::reach("raftBeforeApplySnap");
             self.install_snapshot(snapshot, effects);
+            gofail::reach("raftAfterApplySnap");
         }
     }
 
@@ -754,6 +757,7 @@ impl Node {
         let is_first_of_term = at.term != self.machine.applied().term;
         #[cfg(feature = "planted-faults")]
         let is_first_of_term = is_first_of_term || is_planted(Planted::LeasesBeginAgain);
+        gofail::reach("beforeApplyOneEntryNormal");
         let Progress::Applied(applied) = self.machine.apply(at, data, slice)? else {
             return Ok(false);
         };
@@ -803,6 +807,7 @@ impl Node {
         data: Bytes,
         effects: &mut Effects,
     ) -> Result<(), machine::Fault> {
+        gofail::reach("beforeApplyOneConfChange");
         let index = at.index;
         let change = raftpb::ConfChange::decode(data).map_err(|error| machine::Fault::Entry {
             index,
@@ -919,73 +924,6 @@ impl Node {
             finished_compaction: self.machine.finished_compaction(),
             pending_proposals: self.requests.proposals.len() as u64,
         });
-    }
-
-    /// Stops after handing over the leadership.
-    fn stop(&mut self, why: Stop) {
-        let status = self.consensus.status();
-        let has_successor = status.is_leader() && !status.is_lone;
-        if has_successor {
-            self.consensus.transfer_leadership();
-        }
-        let grace =
-            if has_successor { self.config.raft.election_timeout() } else { Duration::ZERO };
-        self.stop_by(why, grace);
-    }
-
-    fn stop_by(&mut self, why: Stop, grace: Duration) {
-        let deadline = self.clock.now() + grace;
-        self.lifecycle = Lifecycle::Stopping { why, deadline, awaits_outcomes: false };
-    }
-
-    fn removed_from_cluster(&mut self, by: u64) {
-        tracing::error!(
-            reported_by = format!("{by:x}"),
-            "the member has been permanently removed from the cluster; its data directory is no longer usable"
-        );
-        if !matches!(self.lifecycle, Lifecycle::Running) {
-            return;
-        }
-        // The removal may have been requested here. Its caller waits for the outcome, which may be on its way on
-        // another stream.
-        let ticks = if self.requests.proposals.len() == 0 { 0 } else { REMOVAL_TICKS };
-        let deadline = self.clock.now() + ticks * self.config.raft.tick;
-        self.lifecycle =
-            Lifecycle::Stopping { why: Stop::Removed, deadline, awaits_outcomes: true };
-    }
-
-    /// Stops once no other member needs this one, or at the deadline.
-    fn finish_stop(&mut self, effects: &mut Effects) {
-        let Lifecycle::Stopping { deadline, awaits_outcomes, .. } = self.lifecycle else { return };
-        let is_needed = self.consensus.status().is_leader()
-            || self.consensus.is_stepping_down()
-            || self.consensus.has_unsent()
-            || (awaits_outcomes && self.requests.proposals.len() > 0);
-        if is_needed && self.clock.now() < deadline {
-            return;
-        }
-        self.write_lazy_commit(effects);
-        effects.backend.extend(self.machine.finish());
-        if let Lifecycle::Stopping { why, .. } =
-            std::mem::replace(&mut self.lifecycle, Lifecycle::Stopped)
-        {
-            self.end(why, effects);
-        }
-    }
-
-    /// Stops because of a fault, without any other effect of this call.
-    fn fail(&mut self, fault: machine::Fault, effects: &mut Effects) {
-        tracing::error!(error = %fault, "the member stops");
-        *effects = Effects::default();
-        self.end(Stop::Fault(fault), effects);
-    }
-
-    fn end(&mut self, why: Stop, effects: &mut Effects) {
-        self.requests.stop(effects);
-        effects.fail(self.backend.drain(), Failure::Stopped);
-        effects.fail(self.snapshots.install.drain(), Failure::Stopped);
-        effects.stop = Some(why);
-        self.lifecycle = Lifecycle::Stopped;
     }
 }
 

@@ -93,6 +93,9 @@ fn refuse(text: &str) -> ExitCode {
 }
 
 fn serve(arguments: &[OsString]) -> ExitCode {
+    if let Err(error) = gofail::start() {
+        return refuse(&format!("{error}."));
+    }
     let text = |value: &OsString| value.to_string_lossy().into_owned();
     let arguments: Vec<String> = arguments.iter().map(text).collect();
     let environment =

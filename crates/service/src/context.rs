@@ -248,6 +248,9 @@ impl Context {
 
     /// Waits until a local read is linearizable.
     pub(crate) async fn read_index(&self) -> Result<(), Status> {
+        if gofail::returns("plantedStaleRead") {
+            return Ok(());
+        }
         self.node.read_index().await.map_err(|failure| {
             self.thread_stats().read_index_failed(failure);
             failure.into_status()

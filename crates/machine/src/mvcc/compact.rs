@@ -218,7 +218,11 @@ impl Compaction {
             (old, false)
         };
         let before = backend.usage(schema::KEY);
+        gofail::reach("compactBeforeCommitBatch");
+        gofail::reach_if("compactBeforeSetFinishedCompact", || is_last);
         backend.commit(&batch)?;
+        gofail::reach_if("compactAfterSetFinishedCompact", || is_last);
+        gofail::reach("compactAfterCommitBatch");
         let after = backend.usage(schema::KEY);
         if is_last && self.stores_hash {
             scan.store_hash(shared)?;

@@ -130,7 +130,9 @@ impl SharedStore {
 
     /// Makes all changes up to `revision` visible.
     pub(crate) fn set_current(&self, revision: i64) {
+        gofail::reach("beforeWritebackBuf");
         self.current.store(revision, Ordering::Release);
+        gofail::reach("afterWritebackBuf");
     }
 
     /// Returns the lowest readable revision, or −1.

@@ -152,6 +152,12 @@ impl Runner {
 
     /// Carries out effects. Returns the reason if the member has to stop.
     fn carry_out(&mut self, mut effects: Effects) -> Option<Stop> {
+        let leads = || {
+            let status = self.thread.node.status();
+            status.leader() == status.member()
+        };
+        gofail::reach_if("raftBeforeLeaderSend", leads);
+        gofail::reach_if("raftBeforeFollowerSend", || !leads());
         // Messages go first because they take longest: the other members write to their disks while this one does.
         self.thread.outbox.put(&mut effects.messages, !self.is_busy());
         if let Some(report) = effects.report.take() {

@@ -77,15 +77,17 @@ impl WalThread {
                 Err(RecvTimeoutError::Timeout) => continue,
                 Err(RecvTimeoutError::Disconnected) => return,
             };
+            gofail::reach("raftBeforeSave");
             let mut last = first.job;
             let mut result = Ok(());
             let mut must_sync = false;
-            let mut has_mark = false;
+            let (mut has_mark, mut installs) = (false, false);
             let mut next = Some(first);
             while let Some(job) = next {
                 last = job.job;
                 must_sync |= job.must_sync;
                 has_mark |= job.snapshot.is_some();
+                installs |= installs_snapshot(&job);
                 result = self.append(&job);
                 if result.is_err() {
                     break;
@@ -93,6 +95,8 @@ impl WalThread {
                 next = self.jobs.try_recv().ok();
             }
             let result = result.and_then(|()| self.finish(must_sync, has_mark));
+            gofail::reach_if("raftAfterWALRelease", || installs);
+            gofail::reach("raftAfterSave");
             let failed = result.is_err();
             // Does nothing after the node has ended. Jobs that it left in the queue are still carried out.
             self.inbox.send(Event::WalDone { job: last, result });
@@ -119,7 +123,9 @@ impl WalThread {
 
     fn append(&mut self, job: &WalJob) -> Result<(), Fault> {
         if let Some((snapshot, _)) = &job.snapshot {
+            gofail::reach_if("raftBeforeSaveSnap", || installs_snapshot(job));
             self.save(snapshot)?;
+            gofail::reach_if("raftAfterSaveSnap", || installs_snapshot(job));
         }
         job.append_to(&mut self.wal)
     }
@@ -143,7 +149,9 @@ impl WalThread {
         self.work.wal_write.observe(started.elapsed());
         if must_sync && self.sync {
             let started = Instant::now();
+            gofail::reach("walBeforeSync");
             self.wal.sync()?;
+            gofail::reach("walAfterSync");
             let took = started.elapsed();
             self.work.wal_fsync.observe(took);
             if took > FSYNC_TIME_EXPECTED {
@@ -162,6 +170,11 @@ impl WalThread {
         }
         Ok(sync_time)
     }
+}
+
+/// Returns whether `job` records a leader's snapshot. The member's own ones release a part of the log.
+fn installs_snapshot(job: &WalJob) -> bool {
+    job.snapshot.is_some() && job.release_to.is_none()
 }
 
 /// Frees the space of removed segments in small steps, on a separate thread. On a file system that is mounted with

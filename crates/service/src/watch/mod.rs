@@ -393,6 +393,7 @@ impl OpenStream {
                 pump(&self.context);
                 return Ok(());
             }
+            gofail::reach("beforeSendWatchResponse");
             out.send_all(&mut turn).await.map_err(|Disconnected| errors::WATCH_CANCELED)?;
             // etcd observes each response, we those that are sent together.
             self.context.thread_stats().watch.sent(events, self.context.since(started));

@@ -85,6 +85,7 @@ impl Rewrite {
         let engine = Engine::create(home, &temporary)?;
         // A crash discards the file anyway.
         engine.file().set_durable(false);
+        gofail::reach("defragBeforeCopy");
         let stage = Stage::Copy(Walk::default());
         Ok(Self {
             temporary,
@@ -174,6 +175,7 @@ impl Rewrite {
         let Self { temporary, engine, .. } = self;
         let engine = engine.reopen(home, &temporary)?;
         let view = View::open(Arc::new(engine), home)?;
+        gofail::reach("defragBeforeRename");
         // After a fault from here on it is unknown which file has the name. Even a failed rename
         // may have reached the disk in part.
         rename(&*home.disk, &temporary, &home.path).map_err(DefragmentFault::Unknown)?;

@@ -215,7 +215,9 @@ impl Engine {
     }
 
     pub(super) fn begin<'a>(&'a self, path: &'a Path) -> Result<Write<'a>, Fault> {
+        gofail::reach("beforeStartDBTxn");
         let mut transaction = self.database.begin_write().map_err(fault("write", path))?;
+        gofail::reach("afterStartDBTxn");
         // Costs two syncs instead of one, and writes the allocator's state with each commit. In
         // return, opening after a crash need not read the whole file to find the free pages.
         transaction.set_quick_repair(true);
@@ -356,7 +358,9 @@ impl Write<'_> {
                 self.put(OWN_TABLE, &usage_key(name), &usage.encode())?;
             }
         }
+        gofail::reach("beforeCommit");
         self.transaction.commit().map_err(fault("commit", self.path))?;
+        gofail::reach("afterCommit");
         *self.engine.usage.lock() = self.usage;
         Ok(())
     }

@@ -8,17 +8,21 @@ use serde_json::Value;
 use crate::workspace;
 
 /// Our crates, without `quorate-`, and which of them each may use.
-const EDGES: [(&str, &[&str]); 16] = [
+const EDGES: [(&str, &[&str]); 17] = [
     ("proto", &[]),
-    ("storage", &["proto"]),
-    ("machine", &["proto", "storage"]),
-    ("node", &["proto", "storage", "machine"]),
+    ("gofail", &[]),
+    ("storage", &["gofail", "proto"]),
+    ("machine", &["gofail", "proto", "storage"]),
+    ("node", &["gofail", "proto", "storage", "machine"]),
     ("rpc", &[]),
-    ("service", &["proto", "storage", "machine", "node", "rpc"]),
+    ("service", &["gofail", "proto", "storage", "machine", "node", "rpc"]),
     (
         "server",
         // The client for discovery: a new member asks another cluster for the addresses of its own.
-        &["proto", "storage", "machine", "node", "rpc", "service", "client", "port", "backup"],
+        &[
+            "gofail", "proto", "storage", "machine", "node", "rpc", "service", "client", "port",
+            "backup",
+        ],
     ),
     ("client", &["proto"]),
     // The client for names and certificates.
@@ -43,7 +47,7 @@ const EDGES: [(&str, &[&str]); 16] = [
             "backup",
         ],
     ),
-    ("quorate", &["server", "cli"]),
+    ("quorate", &["gofail", "server", "cli"]),
     ("xtask", &["proto", "storage", "client"]),
 ];
 
