@@ -11,6 +11,7 @@
 mod brief;
 mod client;
 mod damage;
+mod failpoints;
 mod go_client;
 mod lasting;
 mod locks;
@@ -84,6 +85,8 @@ enum Kind {
     Lasting,
     /// Members repair damaged files and empty disks.
     Damage,
+    /// Each failpoint delays and crashes a member. The server needs the feature `failpoints`.
+    Failpoints,
 }
 
 const MEMBERS: usize = 3;
@@ -131,10 +134,11 @@ async fn check(
 ) -> Result<Table> {
     let &Options { duration, seed, users: has_users, ref through, .. } = options;
     let proxy = options.proxy.as_deref().unwrap_or_else(|| software.binary());
-    let rounds = Round::all(options, !Rc::ptr_eq(software, beside));
     let go_client = options.go_client.then(GoClient::build).transpose()?;
     ensure!(go_client.is_none() || !has_users, "the Go client has no user");
-    let mut cluster = Cluster::new(Network::switched(MEMBERS)?, directory, None);
+    let has_failpoints = options.only == Some(Kind::Failpoints);
+    let entries = has_failpoints.then_some(failpoints::LOG_ENTRIES);
+    let mut cluster = Cluster::new(Network::switched(MEMBERS)?, directory, entries);
     // A repair needs a peer of this release.
     let has_damage = options.only == Some(Kind::Damage);
     for software in
@@ -146,33 +150,24 @@ async fn check(
         cluster.own_flags.extend(damage::FLAGS.map(str::to_owned));
     }
     cluster.flags.extend(has_users.then(|| users::flag(directory)).transpose()?);
+    if has_failpoints {
+        failpoints::listen(&mut cluster);
+    }
     cluster.start().await?;
+    let rounds = Round::all(options, &cluster, !Rc::ptr_eq(software, beside)).await?;
     let mut proxies = Vec::new();
     if let Some(through) = through {
         proxies = through.start(proxy, &cluster.addresses(), directory).await?;
     }
-    if has_users {
-        let token = users::enable(&cluster.endpoints(&proxies)[0]).await?;
-        let members = cluster.members.iter_mut().map(|member| &mut member.api);
-        for api in members.chain(proxies.iter_mut().map(|proxy| &mut proxy.api)) {
-            api.token.0 = Some(token.clone());
-        }
-    }
     let mut run = Run {
-        proxies,
         is_shared: !has_users && through.as_ref().is_some_and(|through| through.is_shared),
         namespace: through.clone().map(|through| through.namespace).unwrap_or_default(),
-        cluster,
-        directory: directory.to_path_buf(),
-        random: Random::new(seed),
         go_client,
-        table: Table::new(),
-        rounds: 0,
-        operations: 0,
-        unknown: 0,
-        events: 0,
-        holds: 0,
+        ..Run::new(cluster, proxies, directory, seed)
     };
+    if has_users {
+        run.enable_users().await?;
+    }
     let started = Instant::now();
     let mut outcome = Ok(());
     while outcome.is_ok() && (run.rounds == 0 || started.elapsed() < duration) {
@@ -186,8 +181,9 @@ async fn check(
 }
 
 /// The fault of a round.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 enum Round {
+    Failpoint(String),
     Brief(Fault),
     /// With the member that it strikes.
     Lasting(Lasting, usize),
@@ -196,7 +192,7 @@ enum Round {
 }
 
 impl Round {
-    fn all(options: &Options, is_mixed: bool) -> Vec<Self> {
+    async fn all(options: &Options, cluster: &Cluster, is_mixed: bool) -> Result<Vec<Self>> {
         let mut brief = Fault::OF_MEMBERS.map(Self::Brief).to_vec();
         if options.through.is_some() {
             brief.extend(Fault::OF_PROXIES.map(Self::Brief));
@@ -206,7 +202,7 @@ impl Round {
             let of_one = Lasting::ALL.into_iter().filter(|fault| fault.role().is_some());
             lasting.extend(of_one.map(|fault| Self::Lasting(fault, MEMBERS - 1)));
         }
-        match options.only {
+        Ok(match options.only {
             None => [brief, lasting].concat(),
             Some(Kind::Brief) => brief,
             Some(Kind::Lasting) => lasting,
@@ -214,7 +210,10 @@ impl Round {
                 .into_iter()
                 .map(|(damage, role, victim)| Self::Damage(damage, role, victim))
                 .collect(),
-        }
+            Some(Kind::Failpoints) => {
+                failpoints::names(cluster).await?.into_iter().map(Self::Failpoint).collect()
+            }
+        })
     }
 }
 
@@ -248,11 +247,40 @@ struct Load {
 }
 
 impl Run {
+    fn new(cluster: Cluster, proxies: Vec<Proxy>, directory: &Path, seed: u64) -> Self {
+        Self {
+            proxies,
+            is_shared: false,
+            namespace: String::new(),
+            cluster,
+            directory: directory.to_path_buf(),
+            random: Random::new(seed),
+            go_client: None,
+            table: Table::new(),
+            rounds: 0,
+            operations: 0,
+            unknown: 0,
+            events: 0,
+            holds: 0,
+        }
+    }
+
+    /// Enables authentication, and makes all clients `root`.
+    async fn enable_users(&mut self) -> Result<()> {
+        let token = users::enable(&self.cluster.endpoints(&self.proxies)[0]).await?;
+        let members = self.cluster.members.iter_mut().map(|member| &mut member.api);
+        for api in members.chain(self.proxies.iter_mut().map(|proxy| &mut proxy.api)) {
+            api.token.0 = Some(token.clone());
+        }
+        Ok(())
+    }
+
     /// Runs one round of each of `rounds`, in random order.
     async fn cycle(&mut self, mut rounds: Vec<Round>, started: Instant) -> Result<()> {
         while !rounds.is_empty() {
             let round = rounds.swap_remove(self.random.below(rounds.len()));
             let (name, figures) = match round {
+                Round::Failpoint(name) => (name.clone(), self.failpoint_round(&name).await),
                 Round::Brief(fault) => (fault.to_string(), self.brief_round(fault).await),
                 Round::Damage(damage, role, victim) => {
                     let member = if role == Role::Leader { "the leader" } else { "a follower" };

@@ -10,9 +10,9 @@ use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
-    HashKvRequest, HashKvResponse, LeaseGrantRequest, LeaseKeepAliveRequest, MemberAddRequest,
-    MemberAddResponse, MoveLeaderRequest, PutRequest, RangeRequest, RangeResponse, StatusRequest,
-    StatusResponse,
+    CompactionRequest, DefragmentRequest, HashKvRequest, HashKvResponse, LeaseGrantRequest,
+    LeaseKeepAliveRequest, MemberAddRequest, MemberAddResponse, MoveLeaderRequest, PutRequest,
+    RangeRequest, RangeResponse, StatusRequest, StatusResponse,
 };
 use proto::v3lockpb::lock_client::LockClient;
 use tokio_stream::StreamExt as _;
@@ -28,7 +28,7 @@ const LIST_BYTES_MAX: usize = 64 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct Api {
     pub(crate) address: SocketAddr,
-    /// For the services KV, Lease, Lock and Maintenance.
+    /// For all services but Auth.
     pub(crate) token: Token,
     channel: Channel,
     timeout: Duration,
@@ -73,8 +73,8 @@ impl Api {
         LockClient::with_interceptor(self.channel.clone(), self.token.clone())
     }
 
-    pub(crate) fn cluster(&self) -> ClusterClient<Channel> {
-        ClusterClient::new(self.channel.clone())
+    pub(crate) fn cluster(&self) -> ClusterClient<InterceptedService<Channel, Token>> {
+        ClusterClient::with_interceptor(self.channel.clone(), self.token.clone())
     }
 
     pub(crate) fn auth(&self) -> AuthClient<Channel> {
@@ -139,6 +139,16 @@ impl Api {
 
     pub(crate) async fn hash(&self, revision: i64) -> Result<HashKvResponse, Status> {
         self.call(self.maintenance().hash_kv(HashKvRequest { revision })).await
+    }
+
+    pub(crate) async fn compact(&self, revision: i64) -> Result<(), Status> {
+        self.call(self.kv().compact(CompactionRequest { revision, physical: false }))
+            .await
+            .map(drop)
+    }
+
+    pub(crate) async fn defragment(&self) -> Result<(), Status> {
+        self.call(self.maintenance().defragment(DefragmentRequest::default())).await.map(drop)
     }
 
     pub(crate) async fn move_leader(&self, target_id: u64) -> Result<(), Status> {

@@ -104,6 +104,8 @@ pub(crate) struct Member {
     pub(crate) data: PathBuf,
     /// Further flags of this member.
     pub(crate) flags: Vec<String>,
+    /// Its further environment.
+    pub(crate) variables: Vec<(&'static str, String)>,
     child: Option<Child>,
 }
 
@@ -123,7 +125,7 @@ pub(crate) struct Cluster {
     /// Further flags of the members of this release.
     pub(crate) own_flags: Vec<String>,
     /// Where the certificates for TLS between members are, if there is TLS.
-    certificates: Option<PathBuf>,
+    pub(crate) certificates: Option<PathBuf>,
     directory: PathBuf,
     /// How many entries of the log members keep; etcd's own default if none.
     entries: Option<u64>,
@@ -163,6 +165,7 @@ impl Cluster {
             software: Rc::clone(software),
             name,
             flags: Vec::new(),
+            variables: Vec::new(),
             child: None,
         });
         Ok(number)
@@ -198,7 +201,7 @@ impl Cluster {
         if let Some(entries) = self.entries {
             command.args(member.software.forgetful(entries));
         }
-        command.args(&self.flags).args(&member.flags);
+        command.args(&self.flags).args(&member.flags).envs(member.variables.clone());
         if member.software.is_subject() {
             command.args(&self.own_flags);
         }

@@ -51,14 +51,29 @@ fn read(pid: u32, file: &str, parse: impl Fn(&str) -> Option<f64>) -> Result<f64
     parse(&std::fs::read_to_string(&path)?).with_context(|| format!("reading {path}"))
 }
 
-/// Returns the response to a GET, with its head. Fails unless the status is 200.
+/// Returns the response to a GET, like [`request`].
 pub(crate) async fn page(address: SocketAddr, path: &str) -> Result<String> {
+    request(address, "GET", path, "").await
+}
+
+/// Returns the response to a request, with its head. Fails unless the status is 200 or 204.
+pub(crate) async fn request(
+    address: SocketAddr,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> Result<String> {
     let mut socket = TcpStream::connect(address).await?;
     // HTTP/1.0 has no chunks.
-    socket.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
+    let head =
+        format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {}", body.len());
+    socket.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await?;
     let mut response = String::new();
     tokio::time::timeout(TIMEOUT, socket.read_to_string(&mut response)).await??;
-    ensure!(response.split(' ').nth(1) == Some("200"), "{address}{path}: {response}");
+    ensure!(
+        matches!(response.split(' ').nth(1), Some("200" | "204")),
+        "{address}{path}: {response}"
+    );
     Ok(response)
 }
 
