@@ -56,6 +56,8 @@ enum Task {
     Perf(perf::Options),
     /// Write a snapshot of any size.
     Snapshot(snapshot::Options),
+    /// Run a cluster with all features under load and faults for hours, and report its resources.
+    Soak(faults::soak::Options),
     /// Check the rules of the project that the compiler does not know.
     Tidy,
     /// Watch with 100,000 connections through proxies, while the leader and a proxy are killed.
@@ -79,6 +81,7 @@ fn main() -> ExitCode {
         Task::Package(options) => package::run(&options),
         Task::Perf(options) => perf::run(&options),
         Task::Snapshot(options) => snapshot::run(&options),
+        Task::Soak(options) => faults::soak::run(&options),
         Task::Tidy => tidy::run(),
         Task::Watchers(options) => watchers::run(&options),
         Task::Clients { arguments } => watchers::run_clients(&arguments),

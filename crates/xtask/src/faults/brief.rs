@@ -90,7 +90,12 @@ impl Run {
     }
 
     /// Begins a fault. A proxy that fails has the number of `follower`, which is random.
-    async fn begin(&mut self, fault: Fault, leader: usize, follower: usize) -> Result<()> {
+    pub(super) async fn begin(
+        &mut self,
+        fault: Fault,
+        leader: usize,
+        follower: usize,
+    ) -> Result<()> {
         let others = (0..MEMBERS).filter(|number| *number != leader);
         let network = &self.cluster.network;
         match fault {
@@ -115,7 +120,7 @@ impl Run {
         Ok(())
     }
 
-    fn end(&mut self, fault: Fault, leader: usize, follower: usize) -> Result<()> {
+    pub(super) fn end(&mut self, fault: Fault, leader: usize, follower: usize) -> Result<()> {
         self.cluster.network.heal();
         match fault {
             Fault::LeaderKilled => self.cluster.rerun(leader)?,

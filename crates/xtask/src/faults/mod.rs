@@ -16,6 +16,7 @@ mod go_client;
 mod lasting;
 mod locks;
 mod probe;
+pub(crate) mod soak;
 mod table;
 mod users;
 mod watchers;
@@ -37,6 +38,7 @@ use self::locks::Locks;
 use self::probe::Probe;
 use self::table::{Table, seconds};
 use self::watchers::Watchers;
+use crate::harness::api::Api;
 use crate::harness::cluster::{Cluster, Directory, Software};
 use crate::harness::hashes::{self, Named};
 use crate::harness::network::Network;
@@ -116,10 +118,14 @@ fn other_software(binary: &Path) -> Result<Rc<Software>> {
 
 /// Runs a cluster of one member of `software` and two of `beside`.
 fn measure(options: &Options, software: &Rc<Software>, beside: &Rc<Software>) -> Result<Table> {
-    let directory = Directory::new("faults")?;
+    in_directory("faults", async |directory| check(options, software, beside, directory).await)
+}
+
+/// Runs `work` with a directory that stays if it fails.
+fn in_directory<T>(purpose: &str, work: impl AsyncFnOnce(&Path) -> Result<T>) -> Result<T> {
+    let directory = Directory::new(purpose)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let result =
-        LocalSet::new().block_on(&runtime, check(options, software, beside, directory.path()));
+    let result = LocalSet::new().block_on(&runtime, work(directory.path()));
     if result.is_err() && directory.path().read_dir()?.next().is_some() {
         directory.keep();
     }
@@ -219,7 +225,7 @@ impl Round {
 
 /// One run and its measurements.
 struct Run {
-    /// One for each member, or none.
+    /// For `faults`, one for each member or none.
     proxies: Vec<Proxy>,
     /// Whether the proxies must share all watch streams, or none.
     is_shared: bool,
@@ -305,13 +311,17 @@ impl Run {
     }
 
     async fn start_load(&mut self) -> Result<Load> {
+        self.start_load_at(&self.cluster.endpoints(&self.proxies)).await
+    }
+
+    async fn start_load_at(&mut self, apis: &[Api]) -> Result<Load> {
         self.rounds += 1;
-        let (apis, members) = (self.cluster.endpoints(&self.proxies), self.cluster.endpoints(&[]));
+        let members = self.cluster.endpoints(&[]);
         Ok(Load {
-            watchers: Watchers::start(&apis, &members[0]).await?,
+            watchers: Watchers::start(apis, &members[0]).await?,
             outside: (!self.namespace.is_empty()).then(|| Probe::start(&members, self.rounds)),
-            clients: Clients::start(&apis, self.rounds, self.random.next()),
-            locks: Locks::start(&apis, self.random.next()),
+            clients: Clients::start(apis, self.rounds, self.random.next()),
+            locks: Locks::start(apis, self.random.next()),
         })
     }
 
@@ -353,7 +363,7 @@ impl Run {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
             let equal = hashes::compare(&named, None).await?.unwrap_or_default();
-            if equal.members == MEMBERS {
+            if equal.members == named.len() {
                 return Ok(());
             }
             ensure!(Instant::now() < deadline, "no revision in common");

@@ -1,5 +1,6 @@
 //! Watchers that resume elsewhere when their stream breaks. Each must get exactly its part of a member's history.
 
+use std::collections::HashSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -54,9 +55,13 @@ impl Watchers {
         let last_revision = self.member.put(&format!("{namespace}{LAST_KEY}"), "").await?;
         let reader = Watcher::new(KINDS[0], self.first_revision).work([self.member].into(), 0);
         let history = tokio::time::timeout(TIMEOUT, reader).await.context("no history")??.events;
-        // Each write of a run changes one key.
-        let is_complete = history.iter().map(revision).eq(self.first_revision..=last_revision);
-        ensure!(is_complete, "the member's history does not have one event per revision");
+        let mut revisions: Vec<i64> = history.iter().map(revision).collect();
+        revisions.dedup();
+        let is_complete = revisions.into_iter().eq(self.first_revision..=last_revision);
+        ensure!(is_complete, "the member's history does not have each revision in order");
+        let changes: HashSet<_> =
+            history.iter().map(|event| (revision(event), key(event))).collect();
+        ensure!(changes.len() == history.len(), "the member's history has an event twice");
         let history: Vec<Event> =
             history.into_iter().filter_map(|event| within(namespace, event)).collect();
         let mut seen = Seen::default();
@@ -127,8 +132,10 @@ impl Watcher {
                 let progress = response.header.unwrap_or_default().revision;
                 self.next_revision = self.next_revision.max(progress + 1);
             }
+            // The events of a revision come in one response.
+            let next = self.next_revision;
             for event in response.events {
-                let next = std::mem::replace(&mut self.next_revision, revision(&event) + 1);
+                self.next_revision = revision(&event) + 1;
                 ensure!(revision(&event) >= next, "{event:?} after everything before {next}");
                 let is_last = key(&event).ends_with(LAST_KEY.as_bytes());
                 self.events.push(event);

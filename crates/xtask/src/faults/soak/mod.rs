@@ -1,0 +1,227 @@
+//! `cargo xtask soak`: the checks of `faults` for hours, with all features combined and under the load of Kubernetes.
+//!
+//! Each minute has a compaction and a fault. The first voter, the replica and the proxy are never restarted, so that a leak
+//! shows in them.
+
+mod backup;
+mod kubernetes;
+mod resources;
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use proto::etcdserverpb::{DeleteRangeRequest, MemberAddRequest};
+use rustix::process::Signal;
+use tokio::time::{sleep, sleep_until};
+
+use self::backup::Backup;
+use self::kubernetes::Kubernetes;
+use self::resources::Resources;
+use super::brief::Fault;
+use super::{CALM, MEMBERS, Run, SETTLE_TIMEOUT, in_directory, users};
+use crate::harness::certificates;
+use crate::harness::cluster::{Cluster, Software};
+use crate::harness::disk::delay_syncs;
+use crate::harness::network::Network;
+use crate::harness::proxy::Proxy;
+use crate::workspace;
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    #[arg(long, value_name = "BINARY")]
+    server: PathBuf,
+    #[arg(long, default_value = "2h", value_parser = workspace::duration)]
+    duration: Duration,
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Kubernetes' requests per second. The checked clients add several hundred.
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..))]
+    rate: u32,
+}
+
+const ROUND: Duration = Duration::from_mins(1);
+/// The part of a round with load. The checks take the rest.
+const LOAD_TIME: Duration = Duration::from_secs(50);
+/// Late in the load, because `bench` does not connect again.
+const FAULT_START: Duration = Duration::from_secs(35);
+const FAULT_TIME: Duration = Duration::from_secs(8);
+const REPLICA: usize = MEMBERS;
+/// Where members require client certificates. Each has a network namespace of its own.
+const TLS_PORT: u16 = 2443;
+
+/// The fault of a round.
+#[derive(Clone, Copy, Debug)]
+enum Disruption {
+    Brief(Fault),
+    Restart,
+    HungDisk,
+    ReplicaIsolated,
+    Defragmentation,
+}
+
+impl Disruption {
+    fn all() -> Vec<Self> {
+        let own = [Self::Restart, Self::HungDisk, Self::ReplicaIsolated, Self::Defragmentation];
+        Fault::OF_MEMBERS.map(Self::Brief).into_iter().chain(own).collect()
+    }
+
+    fn name(self) -> String {
+        match self {
+            Self::Brief(fault) => return fault.to_string(),
+            Self::Restart => "voter stopped",
+            Self::HungDisk => "syncs of the leader hang",
+            Self::ReplicaIsolated => "replica isolated",
+            Self::Defragmentation => "voter defragmented",
+        }
+        .to_owned()
+    }
+}
+
+pub(crate) fn run(options: &Options) -> Result<()> {
+    in_directory("soak", async |directory| soak(options, directory).await)
+}
+
+async fn soak(options: &Options, directory: &Path) -> Result<()> {
+    let backup = Backup::new(directory)?;
+    let mut run = start(options, &backup, directory).await?;
+    let kubernetes = Kubernetes::fill(&run.cluster, options.rate).await?;
+    let (started, mut resources, mut left) = (Instant::now(), Resources::default(), Vec::new());
+    let mut outcome = Ok(());
+    while outcome.is_ok() && (run.rounds == 0 || started.elapsed() < options.duration) {
+        if left.is_empty() {
+            left = Disruption::all();
+        }
+        let disruption = left.swap_remove(run.random.below(left.len()));
+        let round =
+            run.soak_round(disruption, &kubernetes).await.with_context(|| disruption.name());
+        outcome = round.and_then(|()| resources.sample(&run));
+    }
+    run.print(started.elapsed(), options.seed);
+    workspace::say(&resources.markdown());
+    outcome?;
+    ensure!(run.holds > 0, "no client has got the lock");
+    run.check_logs()?;
+    backup.restore(&run.cluster, directory).await?;
+    resources.check()
+}
+
+/// Starts three voters, a replica and a proxy, and enables authentication.
+async fn start(options: &Options, backup: &Backup, directory: &Path) -> Result<Run> {
+    let software = Software::of(&options.server)?;
+    let mut cluster = Cluster::new(Network::switched(MEMBERS + 1)?, directory, None);
+    cluster.use_peer_tls(MEMBERS + 1)?;
+    let files = cluster.certificates.clone().context("no certificates")?;
+    cluster.flags.extend(certificates::flags(&files, "--"));
+    cluster.flags.extend(["--client-cert-auth".to_owned(), users::flag(directory)?]);
+    for number in 0..=REPLICA {
+        cluster.add(&software)?;
+        let member = &mut cluster.members[number];
+        let plain = member.api.address;
+        member
+            .flags
+            .push(format!("--listen-client-urls=http://{plain},https://{}", secured(plain)));
+    }
+    let all: Vec<usize> = (0..=REPLICA).collect();
+    for voter in 0..MEMBERS {
+        cluster.members[voter].flags.extend(backup.flags());
+        cluster.run(voter, &all[..MEMBERS], "new")?;
+    }
+    cluster.wait_until_healthy().await?;
+
+    let (api, began) = (&cluster.members[0].api, Instant::now());
+    let add = MemberAddRequest { peer_urls: vec![cluster.peer_url(REPLICA)], is_learner: true };
+    // A cluster refuses changes until its members have been connected for some seconds.
+    while let Err(status) = api.call(api.cluster().member_add(add.clone())).await {
+        ensure!(began.elapsed() < SETTLE_TIMEOUT, "adding the replica: {status}");
+        sleep(CALM).await;
+    }
+    cluster.members[REPLICA].flags.push("--replica".to_owned());
+    cluster.run(REPLICA, &all, "existing")?;
+
+    let voters: Vec<SocketAddr> =
+        cluster.addresses().into_iter().take(MEMBERS).map(secured).collect();
+    let proxy =
+        Proxy::start(&options.server, &voters, &certificates::client_flags(&files), directory)
+            .await?;
+    let mut run = Run::new(cluster, vec![proxy], directory, options.seed);
+    run.wait_until_healthy().await?;
+    run.enable_users().await?;
+    Ok(run)
+}
+
+fn secured(plain: SocketAddr) -> SocketAddr {
+    SocketAddr::new(plain.ip(), TLS_PORT)
+}
+
+impl Run {
+    async fn soak_round(&mut self, disruption: Disruption, kubernetes: &Kubernetes) -> Result<()> {
+        let began = tokio::time::Instant::now();
+        // Each round has its own registers, and the live data must not grow.
+        let api = self.cluster.members[0].api.clone();
+        let old = DeleteRangeRequest {
+            key: "register/".into(),
+            range_end: "register0".into(),
+            prev_kv: false,
+        };
+        let revision =
+            api.call(api.kv().delete_range(old)).await?.header.unwrap_or_default().revision;
+        let apis = [self.cluster.endpoints(&[]), self.cluster.endpoints(&self.proxies)].concat();
+        let load = self.start_load_at(&apis).await?;
+        let fault = async {
+            sleep(FAULT_START).await;
+            api.compact(revision).await?;
+            self.disrupt(disruption).await?;
+            self.wait_until_healthy().await
+        };
+        let (requests, ()) = tokio::try_join!(kubernetes.load(LOAD_TIME), fault)?;
+        self.check_load(load, false).await?;
+        workspace::say(&format!(
+            "round {}: {}; {} of Kubernetes' requests succeeded, {} failed",
+            self.rounds,
+            disruption.name(),
+            requests.succeeded,
+            requests.failed
+        ));
+        sleep_until(began + ROUND).await;
+        Ok(())
+    }
+
+    async fn disrupt(&mut self, disruption: Disruption) -> Result<()> {
+        let restarted = 1 + self.random.below(MEMBERS - 1);
+        if matches!(disruption, Disruption::Brief(Fault::LeaderKilled)) {
+            self.cluster.lead(restarted).await?;
+        }
+        let leader = self.cluster.wait_for_leader().await?;
+        match disruption {
+            Disruption::Brief(fault) => {
+                let follower = (leader + 1 + self.random.below(MEMBERS - 1)) % MEMBERS;
+                self.begin(fault, leader, follower).await?;
+                sleep(FAULT_TIME).await;
+                self.end(fault, leader, follower)?;
+            }
+            Disruption::Restart => {
+                self.cluster.signal(restarted, Signal::TERM)?;
+                self.cluster.wait_for_end(restarted).await?;
+                sleep(FAULT_TIME).await;
+                self.cluster.rerun(restarted)?;
+            }
+            Disruption::HungDisk => {
+                let pid = self.cluster.pids().nth(leader).context("a member does not run")?;
+                let _tracers = delay_syncs(&[pid], ROUND).await?;
+                sleep(FAULT_TIME).await;
+            }
+            Disruption::ReplicaIsolated => {
+                self.cluster.isolate(REPLICA);
+                sleep(FAULT_TIME).await;
+                self.cluster.network.heal();
+            }
+            // A file that keeps growing would not show if all members did this.
+            Disruption::Defragmentation => {
+                self.cluster.members[restarted].api.within(ROUND).defragment().await?
+            }
+        }
+        Ok(())
+    }
+}
