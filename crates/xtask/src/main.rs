@@ -54,6 +54,8 @@ enum Task {
     Package(package::Options),
     /// Measure Quorate beside etcd; without arguments, or with only --subject, update docs/performance.md.
     Perf(perf::Options),
+    /// Build and sign the packages of this commit, and record the data that later releases must open.
+    Release(package::release::Options),
     /// Write a snapshot of any size.
     Snapshot(snapshot::Options),
     /// Run a cluster with all features under load and faults for hours, and report its resources.
@@ -78,8 +80,9 @@ fn main() -> ExitCode {
         Task::Faults(options) => faults::run(&options),
         Task::Migrate(options) => migrate::run(&options),
         Task::Mixed(plan) => mixed::run(&plan),
-        Task::Package(options) => package::run(&options),
+        Task::Package(options) => package::run(&options).map(drop),
         Task::Perf(options) => perf::run(&options),
+        Task::Release(options) => package::release::run(&options),
         Task::Snapshot(options) => snapshot::run(&options),
         Task::Soak(options) => faults::soak::run(&options),
         Task::Tidy => tidy::run(),

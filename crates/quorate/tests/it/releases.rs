@@ -1,6 +1,6 @@
 //! Data directories of earlier releases: today's server starts on each and reads from it what its own release did.
 //!
-//! Each is in `testdata/releases/`: the files of a member that was killed (`<commit>`) or stopped (`<commit>-stopped`), compressed, and
+//! Each is in `testdata/releases/`: the files of a member that was killed (`<release>`) or stopped (`<release>-stopped`, with its backup), compressed, and
 //! `expected`, what that release answered before. `docs/internals/releases.md` says how a release adds its own.
 
 use std::fmt::Write as _;
@@ -50,6 +50,9 @@ async fn the_data_of_earlier_releases_is_upgraded() {
         let release = entry.expect("readable").path();
         let expected = std::fs::read_to_string(release.join("expected")).expect("readable");
         let copy = unpack_directory(&release);
+        if copy.path().join("backup").exists() {
+            check_backup(&copy.path().join("backup"), &expected).await;
+        }
         let mut server = setup(copy.path()).start();
         let client = Client::connect(&server).await;
         if expected.contains("\nuser root") {
@@ -67,10 +70,31 @@ async fn the_data_of_earlier_releases_is_upgraded() {
     assert!(releases > 0, "no data in {DIRECTORY}");
 }
 
+/// Restores a backup, which has the last keys, leases, users and v2 nodes, but no history, members or alarms.
+async fn check_backup(store: &Path, expected: &str) {
+    let data = TempDir::new().expect("a temporary directory");
+    let url = format!("--restore-from-url=file://{}", store.display());
+    let server = setup(data.path()).flag(url).flag("--restore-from-backup=latest").start();
+    disable_authentication(&Client::connect(&server).await).await;
+    let restored = |text: &str| -> Vec<String> {
+        let is_kept =
+            |line: &&str| ["lease ", "user ", "role ", "v2 "].iter().any(|it| line.starts_with(it));
+        let last_keys = text.lines().rev().take_while(|line| line.starts_with("  "));
+        text.lines().filter(is_kept).chain(last_keys).map(str::to_owned).collect()
+    };
+    assert_eq!(restored(&describe(&server).await), restored(expected));
+}
+
 /// Makes a data directory with all that a release may leave behind, and writes it to `release`. The member ends by `signal`.
 async fn record(release: &Path, signal: Signal) {
+    // What a release has written is never replaced.
+    if release.join("expected").exists() {
+        return;
+    }
     let data = TempDir::new().expect("a temporary directory");
-    let mut server = setup(data.path()).start();
+    let store = TempDir::new().expect("a temporary directory");
+    let backup = format!("--backup-url=file://{}", store.path().display());
+    let mut server = setup(data.path()).flag(&backup).start();
     let client = Client::connect(&server).await;
     write_history(&client).await;
     write_v2_nodes(&server).await;
@@ -79,7 +103,7 @@ async fn record(release: &Path, signal: Signal) {
     server.signal(Signal::TERM);
     server.wait();
 
-    let mut server = setup(data.path()).flag(NO_COMMITS).start();
+    let mut server = setup(data.path()).flag(NO_COMMITS).flag(backup).start();
     let client = Client::connect(&server).await;
     for number in 0..5 {
         put(&client, &format!("late/{number}"), LAST_VALUE, 7).await;
@@ -100,6 +124,13 @@ async fn record(release: &Path, signal: Signal) {
     for file in files(&data.path().join("member")) {
         let path = file.strip_prefix(data.path()).expect("it is below");
         pack(&file, &release.join(format!("{}.gz", path.display())));
+    }
+    // The backup of a killed member lacks its last writes.
+    if signal == Signal::TERM {
+        for file in files(store.path()) {
+            let path = file.strip_prefix(store.path()).expect("it is below");
+            pack(&file, &release.join(format!("backup/{}.gz", path.display())));
+        }
     }
     std::fs::write(release.join("expected"), expected).expect("written");
 }
@@ -309,7 +340,7 @@ fn pack(from: &Path, to: &Path) {
 /// Returns a data directory with the compressed files below `recorded`.
 pub(crate) fn unpack_directory(recorded: &Path) -> TempDir {
     let copy = TempDir::new().expect("a temporary directory");
-    for file in files(&recorded.join("member")) {
+    for file in files(recorded).into_iter().filter(|file| file.extension() == Some("gz".as_ref())) {
         let path = file.strip_prefix(recorded).expect("it is below").with_extension("");
         unpack(&file, &copy.path().join(path));
     }

@@ -6,13 +6,13 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{licenses, training};
+use super::{dependencies, licenses, training};
 use crate::workspace;
 
 /// What a binary is built for. musl, since a static glibc still loads libraries of its own release to resolve names.
 pub(crate) struct Platform {
     /// Rust's name.
-    target: &'static str,
+    pub(super) target: &'static str,
     /// Its name in Debian and in container images.
     pub(super) architecture: &'static str,
     pub(super) rpm_architecture: &'static str,
@@ -72,7 +72,7 @@ impl Platform {
 
     /// Returns the licenses that have to go with the binary.
     pub(super) fn licenses(&self) -> Result<String> {
-        licenses::texts(self.target)
+        licenses::texts(&dependencies::of(self.target)?)
     }
 
     /// Returns whether its binaries run on this machine.
@@ -105,10 +105,13 @@ impl Platform {
         // Paths of this machine would be in the texts of panics.
         let home = env::var_os("CARGO_HOME").map(PathBuf::from);
         let home = home.or_else(|| Some(env::home_dir()?.join(".cargo"))).context("no home")?;
-        let mut flags = vec![
-            format!("--remap-path-prefix={}=cargo", home.display()),
-            format!("--remap-path-prefix={}=quorate", workspace::root().display()),
-        ];
+        let (mut flags, mut c_flags) = (Vec::new(), vec![self.c_flags.to_owned()]);
+        for (path, name) in
+            [(&*home, "cargo"), (&workspace::root(), "quorate"), (target_dir, "target")]
+        {
+            flags.push(format!("--remap-path-prefix={}={name}", path.display()));
+            c_flags.push(format!("-ffile-prefix-map={}={name}", path.display()));
+        }
         let records = more_flags.iter().any(|flag| flag.starts_with("-Cprofile-generate"));
         flags.extend(more_flags);
         let mut cargo = workspace::cargo();
@@ -126,7 +129,7 @@ impl Platform {
             .env("CARGO_PROFILE_DIST_STRIP", "debuginfo")
             .env(format!("CARGO_TARGET_{}_LINKER", suffix.to_uppercase()), self.linker)
             .env(format!("CC_{suffix}"), self.c_compiler)
-            .env(format!("CFLAGS_{suffix}"), self.c_flags)
+            .env(format!("CFLAGS_{suffix}"), c_flags.join(" "))
             .env("JEMALLOC_SYS_WITH_LG_PAGE", self.lg_page);
         let status = cargo.status().context("starting cargo")?;
         ensure!(status.success(), "building for {} failed", self.target);

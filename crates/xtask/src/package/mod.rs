@@ -1,12 +1,14 @@
 //! `cargo xtask package`: all that users install, as files in `target/package`.
 //!
-//! For each architecture an archive, a `.deb` and a `.rpm`; one container image for all of them; the Helm chart; checksums.
+//! For each architecture an archive, a `.deb`, a `.rpm`, licenses and a bill of materials; one container image for all of them; the Helm chart; checksums.
 //! The static parts are in `packaging/`. `dpkg-deb`, `rpmbuild` and GNU tar write the formats that are theirs. The same commit
 //! and profile give the same files: times are the commit's, owners are root, entries are sorted.
 
 mod binary;
+mod dependencies;
 mod image;
 mod licenses;
+pub(crate) mod release;
 mod training;
 
 use std::fs;
@@ -39,6 +41,7 @@ const ETCD_NAMES: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
 /// What all packages of one commit have in common.
 struct Release {
     version: String,
+    commit: String,
     /// When it was committed, in seconds since 1970.
     epoch: String,
     /// The same as a date and time.
@@ -49,8 +52,17 @@ struct Release {
     scratch: tempfile::TempDir,
 }
 
+/// The result of a build.
+pub(crate) struct Built {
+    checksums: PathBuf,
+    /// The binary that runs on this machine, if there is one.
+    native: Option<PathBuf>,
+}
+
 /// Builds the packages.
-pub(crate) fn run(options: &Options) -> Result<()> {
+pub(crate) fn run(options: &Options) -> Result<Built> {
+    // The modes of directories end up in the packages.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let platforms = match options.target {
         Some(platform) => vec![platform],
         None => binary::PLATFORMS.iter().collect(),
@@ -72,6 +84,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     };
     let release = Release::new(&target_dir)?;
     for (platform, binary) in platforms.iter().zip(&binaries) {
+        release.describe(platform, binary)?;
         release.archive(platform, binary)?;
         let tree = release.system_tree(platform, binary)?;
         release.rpm(platform, &tree)?;
@@ -83,7 +96,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         let name = format!("quorate-{}-{}.profdata", release.version, std::env::consts::ARCH);
         install(&profile, &release.output.join(name), 0o644)?;
     }
-    release.checksums()
+    let native = platforms.iter().position(|platform| platform.is_native());
+    Ok(Built {
+        checksums: release.checksums()?,
+        native: native.map(|number| binaries[number].clone()),
+    })
 }
 
 /// Returns the profile for the platform of this machine.
@@ -102,13 +119,18 @@ fn profile(
         }
         (None, Some(platform)) => platform.train(target_dir, &path)?,
     }
-    Ok(Some(path))
+    // Cargo builds the dependencies again only if the name differs.
+    let named = target_dir.join(format!("quorate-{:.16}.profdata", sha256(&fs::read(&path)?)));
+    if !named.exists() {
+        fs::rename(path, &named)?;
+    }
+    Ok(Some(named))
 }
 
 impl Release {
     /// Empties the output directory.
     fn new(target_dir: &Path) -> Result<Self> {
-        let commit_time = |format: &str| -> Result<String> {
+        let of_commit = |format: &str| -> Result<String> {
             let mut git = Command::new("git");
             git.current_dir(workspace::root()).args(["log", "-1", format]);
             Ok(workspace::output(&mut git)?.trim().to_owned())
@@ -120,11 +142,28 @@ impl Release {
         fs::create_dir_all(&output)?;
         Ok(Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            epoch: commit_time("--format=%ct")?,
-            created: commit_time("--format=%cI")?,
+            commit: of_commit("--format=%H")?,
+            epoch: of_commit("--format=%ct")?,
+            created: of_commit("--format=%cI")?,
             scratch: tempfile::tempdir_in(target_dir)?,
             output,
         })
+    }
+
+    /// Writes what is in a binary, and refuses one with failpoints.
+    fn describe(&self, platform: &Platform, binary: &Path) -> Result<()> {
+        let content = fs::read(binary).with_context(|| format!("reading {}", binary.display()))?;
+        let has_failpoints = String::from_utf8_lossy(&content).contains("GOFAIL_HTTP");
+        ensure!(!has_failpoints, "{} has failpoints, which are for tests only", binary.display());
+        let name = format!("quorate-{}-linux-{}", self.version, platform.architecture);
+        let crates = dependencies::of(platform.target)?;
+        let bill = dependencies::bill_of_materials(self, &crates, &sha256(&content))?;
+        write(&self.output.join(format!("{name}.cdx.json")), bill.as_bytes(), 0o644)?;
+        write(
+            &self.output.join(format!("{name}.licenses.txt")),
+            licenses::texts(&crates)?.as_bytes(),
+            0o644,
+        )
     }
 
     /// An archive for every system: unpack it anywhere.
@@ -207,13 +246,19 @@ impl Release {
     /// Writes `entry` of `folder`, and what is below it, to `archive`, compressed if its name says so.
     fn tar(&self, folder: &Path, entry: &str, archive: &Path) -> Result<()> {
         let mut tar = Command::new("tar");
-        tar.args(["--create", "--auto-compress", "--format=ustar", "--sort=name"]);
+        tar.args([
+            "--create",
+            "--auto-compress",
+            "--format=ustar",
+            "--sort=name",
+            "--mode=u+w,go=rX",
+        ]);
         tar.args(["--owner=root:0", "--group=root:0", &format!("--mtime=@{}", self.epoch)]);
         tar.arg("--directory").arg(folder).arg("--file").arg(archive).arg(entry);
         run_tool(&mut tar, "tar")
     }
 
-    fn checksums(&self) -> Result<()> {
+    fn checksums(&self) -> Result<PathBuf> {
         let mut names: Vec<String> = Vec::new();
         for entry in fs::read_dir(&self.output)? {
             names.push(entry?.file_name().to_string_lossy().into_owned());
@@ -225,7 +270,9 @@ impl Release {
             lines.push(format!("{}  {name}\n", sha256(&fs::read(&path)?)));
             workspace::say(&path.display().to_string());
         }
-        fs::write(self.output.join("SHA256SUMS"), lines.concat()).context("writing SHA256SUMS")
+        let path = self.output.join("SHA256SUMS");
+        write(&path, lines.concat().as_bytes(), 0o644)?;
+        Ok(path)
     }
 }
 

@@ -13,8 +13,9 @@ use crate::workspace;
 
 /// The compiler optimizes code that never runs for size, so these cover more than the most frequent requests. Their keys
 /// together exceed the value cache.
-const LOADS: [&str; 10] = [
+const LOADS: [&str; 11] = [
     "put --total=40000",
+    "put --total=300 --value-bytes=200000 --clients=16",
     "get --total=80000",
     "get --total=30000 --clients=32 --connections=32",
     "txn --total=60000 --get-percent=60",
@@ -65,6 +66,9 @@ async fn load(binary: &Path, members: usize) -> Result<()> {
             .flags
             .extend([format!("--listen-client-urls={url},{secured}"), "--auto-tls".to_owned()]);
         *url = secured;
+    }
+    if members > 1 {
+        cluster.use_peer_tls(members)?;
     }
     cluster.start().await?;
     let run = |words: &str, endpoints: &str| {
