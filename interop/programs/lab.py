@@ -12,9 +12,9 @@ import urllib.request
 from collections.abc import Iterator
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
-from clusters import OURS, REFERENCE, WORK, Cluster, eventually, run
+from clusters import ETCD, OURS, REFERENCE, WORK, Cluster, eventually, run
 
-__all__ = ["OPENER", "OURS", "PROGRAMS", "WORK", "Cluster", "Lab", "eventually", "http", "run"]
+__all__ = ["ETCD", "OPENER", "OURS", "PROGRAMS", "WORK", "Cluster", "Lab", "eventually", "http", "run"]
 
 PROGRAMS = REFERENCE.parent / "programs"
 PROXY = "127.0.0.1:23790"

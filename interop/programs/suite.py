@@ -15,12 +15,13 @@ from typing import Any
 import test_kubernetes
 import test_promotion
 import test_services
+import test_upgrade
 from lab import Lab
 
 
 def main() -> int:
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    tests: dict[str, Any] = {**test_services.TESTS, **test_kubernetes.TESTS, **test_promotion.TESTS}
+    tests: dict[str, Any] = {**test_services.TESTS, **test_kubernetes.TESTS, **test_promotion.TESTS, **test_upgrade.TESTS}
     chosen = [name for name in tests if any(part in name for part in sys.argv[3:] or [""])]
     failed = 0
     for name in chosen:
