@@ -107,9 +107,12 @@ pub(super) fn position<T>(
     revision: impl Fn(&T) -> Revision,
 ) -> Option<usize> {
     // Most revisions have one change. A search would miss the CPU's cache a dozen times.
-    let guess = usize::try_from(wanted.main - revision(items.front()?).main).ok()?;
-    if items.get(guess).is_some_and(|item| revision(item) == wanted) {
-        return Some(guess);
+    let from_front = usize::try_from(wanted.main - revision(items.front()?).main).ok()?;
+    let from_back = usize::try_from(revision(items.back()?).main - wanted.main).ok()?;
+    for guess in [from_front, (items.len() - 1).saturating_sub(from_back)] {
+        if items.get(guess).is_some_and(|item| revision(item) == wanted) {
+            return Some(guess);
+        }
     }
     items.binary_search_by_key(&wanted, revision).ok()
 }

@@ -180,11 +180,13 @@ pub fn put_frame(buffer: &mut BytesMut, len: usize) {
 }
 
 /// Length of a length-delimited field.
+#[inline]
 pub fn field_len(tag: u32, len: usize) -> usize {
     key_len(tag) + encoded_len_varint(len as u64) + len
 }
 
 /// Writes the key and length of a length-delimited field whose content follows.
+#[inline]
 pub fn put_field(tag: u32, len: usize, buffer: &mut BytesMut) {
     encode_key(tag, WireType::LengthDelimited, buffer);
     encode_varint(len as u64, buffer);

@@ -236,10 +236,11 @@ fn saves_enough(new: usize, old: usize) -> bool {
 
 /// Recognizes encrypted and compressed data in a fraction of the time of an attempt to compress it.
 fn looks_random(value: &[u8]) -> bool {
-    let mut seen = [false; 256];
+    let mut seen = [0_u8; 256];
     // From the end, because such data often follows a header of text.
-    for byte in value.iter().rev().step_by(value.len() / PROBES).take(PROBES) {
-        seen[usize::from(*byte)] = true;
+    let step = value.len() / PROBES;
+    for probe in 0..PROBES {
+        seen[usize::from(value[value.len() - 1 - probe * step])] = 1;
     }
-    seen.iter().filter(|is_seen| **is_seen).count() > DIFFERENT_PROBES_MAX
+    usize::from(seen.iter().sum::<u8>()) > DIFFERENT_PROBES_MAX
 }
