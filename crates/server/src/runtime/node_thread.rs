@@ -140,6 +140,7 @@ impl Runner {
         }
         effects.append(self.thread.node.advance());
         self.has_more = effects.has_more;
+        self.load.has_peers |= !effects.messages.is_empty();
         self.load.note(count, now);
         self.thread.stats.set_leases(&self.thread.node.machine().lessor().stats());
         if let Some(stop) = self.carry_out(effects) {
@@ -222,6 +223,8 @@ struct Load {
     is_high: bool,
     since: Instant,
     requests: usize,
+    /// Whether the node has sent a message since then.
+    has_peers: bool,
 }
 
 impl Load {
@@ -229,17 +232,24 @@ impl Load {
     const INTERVAL: Duration = Duration::from_millis(20);
     /// At this rate the node takes about a quarter of a CPU.
     const HIGH_PER_MILLISECOND: u128 = 50;
+    /// A single member saves no wake-ups of its peer thread, and its WAL thread should not apply entries between two syncs.
+    const HIGH_PER_MILLISECOND_ALONE: u128 = 8;
 
     fn new() -> Self {
-        Self { is_high: false, since: Instant::now(), requests: 0 }
+        Self { is_high: false, since: Instant::now(), requests: 0, has_peers: false }
     }
 
     fn note(&mut self, requests: usize, now: Instant) {
         self.requests += requests;
         let passed = now.duration_since(self.since);
         if passed >= Self::INTERVAL {
-            let is_high = self.requests as u128 >= Self::HIGH_PER_MILLISECOND * passed.as_millis();
-            *self = Self { is_high, since: now, requests: 0 };
+            let high = if self.has_peers {
+                Self::HIGH_PER_MILLISECOND
+            } else {
+                Self::HIGH_PER_MILLISECOND_ALONE
+            };
+            let is_high = self.requests as u128 >= high * passed.as_millis();
+            *self = Self { is_high, since: now, requests: 0, has_peers: false };
         }
     }
 }
@@ -264,16 +274,18 @@ mod tests {
     fn the_load_is_high_while_the_rate_of_requests_is() {
         let mut load = Load::new();
         let mut now = Instant::now();
-        let mut after = |pause: Duration, requests| {
+        let mut after = |pause: Duration, requests, has_peers| {
             for _ in 0..50 {
                 now += pause;
+                load.has_peers = has_peers;
                 load.note(requests, now);
             }
             load.is_high
         };
-        assert!(!after(Duration::from_millis(1), 40));
-        assert!(after(Duration::from_millis(1), 60));
-        assert!(!after(Duration::from_millis(100), 1000));
+        assert!(!after(Duration::from_millis(1), 40, true));
+        assert!(after(Duration::from_millis(1), 40, false));
+        assert!(after(Duration::from_millis(1), 60, true));
+        assert!(!after(Duration::from_millis(100), 1000, true));
     }
 
     #[test]
