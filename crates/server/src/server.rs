@@ -454,10 +454,14 @@ impl Member {
         let is_at_terminal = config.logging.format == Format::Terminal;
         if is_at_terminal {
             tracing::info!("stopping");
-            // Locks and watches over HTTP end only with their clients, and a person waits.
+            // Watches over HTTP end only with their clients, and a person waits.
             timeout = timeout.min(TERMINAL_TIMEOUT);
         }
-        if !joined(serving_threads, timeout).await {
+        let have_finished = tokio::select! {
+            is_in_time = joined(serving_threads, timeout) => is_in_time,
+            () = self.drain.settled() => true,
+        };
+        if !have_finished {
             tracing::warn!(?timeout, "clients did not finish in time; their connections are cut");
         }
         let (signal, stop) = match outcome {

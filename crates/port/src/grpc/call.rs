@@ -20,9 +20,9 @@ use rpc::api::payload::Payload;
 use rpc::api::status::{Code, Status};
 use rpc::api::streams::{Disconnected, ResponseStream};
 
+use super::Work;
 use super::body::Body;
 use super::encoding::Encoding;
-use super::endless::Ending;
 use super::message::{Ended, MessageReader, MessageWriter};
 use super::output::{Output, Piece, Respond};
 use crate::http::connection::{self, Connection};
@@ -36,7 +36,7 @@ const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const CONTENT_TYPE_GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
-/// Starts a call. Returns its future, or `None` if the request is refused immediately.
+/// Starts a call. Returns its method and its future, or `None` if the request is refused immediately.
 ///
 /// Keeps only the parts of the request that the call needs. Each kind of call has its own future type, so that
 /// long-lived calls do not use the memory of more complex ones.
@@ -46,7 +46,7 @@ pub fn begin(
     request: Request<RecvStream>,
     mut respond: Respond,
     output: Output,
-) -> Option<Pin<Box<dyn Future<Output = ()>>>> {
+) -> Option<(Method, Work)> {
     let started = Instant::now();
     let (head, body) = request.into_parts();
     let body = Body::new(body);
@@ -69,8 +69,7 @@ pub fn begin(
     handler.grpc_metrics().started(method);
     let open = Open::read(&head.headers, &connection);
     let span = handler.spans().and_then(|spans| spans.begin(method, &head.headers));
-    let ending = output.endless_calls().ending(method);
-    let mut call = Call { handler, method, respond, output, started, span, ending };
+    let mut call = Call { handler, method, respond, output, started, span };
     let Open { encoding, timeout, caller } = match open {
         Ok(open) => open,
         Err(status) => {
@@ -82,11 +81,12 @@ pub fn begin(
     let deadline = timeout.map(|timeout| started + timeout);
     let bytes_max = call.handler.limits().message_bytes_max;
     let reader = MessageReader::new(body, encoding, bytes_max, connection);
-    Some(match method.kind() {
+    let work: Work = match method.kind() {
         Kind::Unary => Box::pin(call.unary(deadline, caller, reader)),
         Kind::ServerStream => Box::pin(call.server_stream(deadline, caller, reader)),
         Kind::BidiStream => Box::pin(call.bidi_stream(deadline, caller, reader)),
-    })
+    };
+    Some((method, work))
 }
 
 /// Logs a call that its headers keep from every service. No other line or metric names its client.
@@ -116,7 +116,6 @@ struct Call<H> {
     output: Output,
     started: Instant,
     span: Option<Box<CallSpan>>,
-    ending: Ending,
 }
 
 // Futures are pinned where they are created and passed by reference: each move into an `async fn` would double their
@@ -203,10 +202,9 @@ impl<H: Handler> Call<H> {
     ) -> Result<Code, Status> {
         let (message, _) = reader.only_message(false).await?;
         self.received(&message);
-        let Self { handler, method, respond, output, ending, .. } = self;
+        let Self { handler, method, respond, output, .. } = self;
         let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
-        let result =
-            ending.run(pin!(handler.server_stream(*method, caller, message, &mut writer))).await;
+        let result = handler.server_stream(*method, caller, message, &mut writer).await;
         writer.end(result)
     }
 
@@ -215,10 +213,9 @@ impl<H: Handler> Call<H> {
         caller: &Caller,
         reader: &mut MessageReader,
     ) -> Result<Code, Status> {
-        let Self { handler, method, respond, output, ending, .. } = self;
+        let Self { handler, method, respond, output, .. } = self;
         let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
-        let result =
-            ending.run(pin!(handler.bidi_stream(*method, caller, reader, &mut writer))).await;
+        let result = handler.bidi_stream(*method, caller, reader, &mut writer).await;
         writer.end(result)
     }
 }

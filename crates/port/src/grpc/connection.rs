@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -15,13 +15,14 @@ use futures_util::TryFutureExt as _;
 use h2::server::Builder;
 use h2::{Ping, PingPong, Reason};
 use rpc::Remote;
+use rpc::api::method::Kind;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::body::FIRST_WINDOW_BYTES;
 use super::flood_guard::{FloodGuard, RESETS_PER_SECOND_MAX};
 use super::output::{AcceptedRequest, Output, Piece, RequestAcceptor};
 use super::write_buffer::buffer_writes;
-use super::{call, http_fallback};
+use super::{Work, call, http_fallback};
 use crate::http::HttpOptions;
 use crate::http::connection::Connection;
 use crate::http::handler::Handler;
@@ -49,8 +50,6 @@ const LAST_FRAMES_TIMEOUT: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Age from which a connection is closed when a member sheds its clients. Clients without another member come back at once.
 const SHED_AGE_MIN: Duration = Duration::from_secs(2);
-
-type Work = Pin<Box<dyn Future<Output = ()>>>;
 
 /// The protocols of a connection, and its client.
 #[derive(Debug)]
@@ -93,7 +92,7 @@ pub async fn serve<T>(
     let pings = connection.ping_pong();
     let mut keepalive =
         pin!(keep_alive(pings, limits.keepalive_interval, limits.keepalive_timeout));
-    let mut drained = pin!(draining.wait());
+    let mut drained = pin!(draining.clone().wait());
     let (mut is_draining, opened) = (false, Instant::now());
     let mut makes_room = false;
     let client = limits.connection(options.remote.clone());
@@ -102,7 +101,7 @@ pub async fn serve<T>(
     let turns = poll_fn(|context| {
         // This runs only when the connection is used, so idle clients do not all connect again at the same time.
         let is_shed = handler.is_shedding() && opened.elapsed() >= SHED_AGE_MIN;
-        if (output.endless_calls().end_on(drained.as_mut(), context) || is_shed) && !is_draining {
+        if !is_draining && (is_shed || drained.as_mut().poll(context).is_ready()) {
             is_draining = true;
             connection.graceful_shutdown();
         }
@@ -113,7 +112,8 @@ pub async fn serve<T>(
             match accepted {
                 Some(Ok(request)) => {
                     has_requests = true;
-                    dispatch(&handler, &options, request, &client, &output, slot.activity());
+                    let counts = (slot.activity(), &draining);
+                    dispatch(&handler, &options, request, &client, &output, counts);
                 }
                 Some(Err(error)) => {
                     log_break(&options.remote, &error);
@@ -160,7 +160,7 @@ fn dispatch(
     (mut request, respond): AcceptedRequest,
     client: &Connection,
     output: &Output,
-    activity: &Arc<Activity>,
+    (activity, draining): (&Arc<Activity>, &Draining),
 ) {
     let handler = Rc::clone(handler);
     let is_http = |_: &&Arc<HttpOptions>| !options.grpc || !call::is_grpc(request.headers());
@@ -172,13 +172,14 @@ fn dispatch(
             let answer = async move {
                 http_fallback::serve(handler, &served, request, respond, output).await
             };
-            start_request(Box::pin(answer), activity);
+            start_request(Box::pin(answer), activity, Some(draining));
         }
         None => {
-            if let Some(call) =
+            if let Some((method, call)) =
                 call::begin(handler, client.clone(), request, respond, output.clone())
             {
-                start_request(call, activity);
+                let is_endless = method.kind() == Kind::BidiStream || method.waits_for_clients();
+                start_request(call, activity, (!is_endless).then_some(draining));
             }
         }
     }
@@ -200,10 +201,10 @@ fn builder(handler: &impl Handler) -> Builder {
 }
 
 /// Polls `call` once and spawns a task only if it has to wait. Counts it as an open request of the connection while it
-/// runs.
-fn start_request(mut call: Work, activity: &Arc<Activity>) {
+/// runs, and as one that a stop waits for if `draining` is given.
+fn start_request(mut call: Work, activity: &Arc<Activity>, draining: Option<&Draining>) {
     if !is_done_at_once(&mut call) {
-        let request = activity.open_request();
+        let request = (activity.open_request(), draining.map(Draining::await_request));
         tokio::task::spawn_local(async move {
             call.await;
             drop(request);

@@ -8,9 +8,11 @@ pub mod body;
 pub mod call;
 pub mod connection;
 pub mod encoding;
-mod endless;
 pub mod flood_guard;
 pub mod http_fallback;
 pub mod message;
 pub mod output;
 pub mod write_buffer;
+
+/// The future of a request.
+type Work = std::pin::Pin<Box<dyn Future<Output = ()>>>;

@@ -4,7 +4,7 @@
 //! client that reads nothing would let them accumulate. So they are counted per connection, and above a limit no
 //! further requests are accepted until the client has read some.
 
-use std::cell::{Cell, RefCell, RefMut};
+use std::cell::Cell;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
@@ -14,7 +14,6 @@ use h2::server::{Connection, SendResponse};
 use http::Request;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::endless::EndlessCalls;
 use crate::http::UNREAD_TIMEOUT;
 use crate::system::stall_timer::StallTimer;
 
@@ -37,18 +36,12 @@ struct Counts {
     unsent: Cell<usize>,
     /// Bytes written so far; wraps around.
     written: Cell<usize>,
-    endless: RefCell<EndlessCalls>,
 }
 
 impl Output {
     /// Creates the output of a connection. Sets `answered` when something is sent.
     pub fn new(answered: Rc<Cell<bool>>) -> Self {
-        Self(Rc::new(Counts {
-            answered,
-            unsent: Cell::new(0),
-            written: Cell::new(0),
-            endless: RefCell::default(),
-        }))
+        Self(Rc::new(Counts { answered, unsent: Cell::new(0), written: Cell::new(0) }))
     }
 
     /// Records that a call is answered.
@@ -61,10 +54,6 @@ impl Output {
         let len = bytes.len();
         self.0.unsent.set(self.0.unsent.get() + len);
         Piece { bytes, len, output: self.clone() }
-    }
-
-    pub(super) fn endless_calls(&self) -> RefMut<'_, EndlessCalls> {
-        self.0.endless.borrow_mut()
     }
 
     fn is_full(&self) -> bool {

@@ -84,9 +84,10 @@ where
         .serve_connection(TokioIo::new(Transport::new(io, owed)), service);
     let served = tokio::select! {
         served = &mut connection => Some(served),
-        () = draining.wait() => None,
+        () = draining.clone().wait() => None,
     };
     let Some(served) = served else {
+        let _awaited = draining.await_request();
         Pin::new(&mut connection).graceful_shutdown();
         return connection.await.map_err(io::Error::other);
     };

@@ -1,23 +1,40 @@
 //! The signal to stop serving: connections finish their requests and accept no new ones.
 
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
 use tokio::sync::watch;
+
+/// Time in which requests that are on their way arrive, and the last responses leave.
+const QUIET_TIME: Duration = Duration::from_millis(100);
+const POLL: Duration = Duration::from_millis(5);
 
 /// Sends the signal. Dropping it has the same effect.
 #[derive(Debug)]
 pub struct Drain {
     sender: watch::Sender<bool>,
+    /// Has a weak reference for each [`Awaited`].
+    awaited: Arc<()>,
 }
 
 /// Receives the signal.
 #[derive(Debug, Clone)]
 pub struct Draining {
     receiver: watch::Receiver<bool>,
+    awaited: Arc<()>,
+}
+
+/// Stands for a request that a stop waits for, until it is dropped.
+#[derive(Debug)]
+pub struct Awaited {
+    _counted: Weak<()>,
 }
 
 /// Creates a signal and its first receiver.
 pub fn channel() -> (Drain, Draining) {
     let (sender, receiver) = watch::channel(false);
-    (Drain { sender }, Draining { receiver })
+    let awaited = Arc::default();
+    (Drain { sender, awaited: Arc::clone(&awaited) }, Draining { receiver, awaited })
 }
 
 impl Drain {
@@ -25,9 +42,25 @@ impl Drain {
     pub fn begin(&self) {
         self.sender.send_replace(true);
     }
+
+    /// Waits until only calls are left that never finish by themselves, such as watches.
+    ///
+    /// Those are served meanwhile, so that a lease does not expire because another client delays the stop.
+    pub async fn settled(&self) {
+        let mut quiet = Duration::ZERO;
+        while quiet < QUIET_TIME {
+            tokio::time::sleep(POLL).await;
+            quiet = if Arc::weak_count(&self.awaited) == 0 { quiet + POLL } else { Duration::ZERO };
+        }
+    }
 }
 
 impl Draining {
+    /// Makes a stop wait for a request.
+    pub fn await_request(&self) -> Awaited {
+        Awaited { _counted: Arc::downgrade(&self.awaited) }
+    }
+
     /// Waits for the signal.
     pub async fn wait(mut self) {
         // An error means that the sender was dropped, which counts as the signal.

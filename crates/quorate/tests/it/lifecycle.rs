@@ -7,14 +7,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use proto::etcdserverpb::{
-    CompactionRequest, LeaseGrantRequest, StatusRequest, WatchCreateRequest,
+    CompactionRequest, StatusRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
+    watch_request,
 };
-use proto::v3lockpb::LockRequest;
 use rustix::process::Signal;
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::client::{Client, in_time, is_lost};
-use crate::harness::{Setup, eventually, run_to_end};
+use crate::harness::{Server, Setup, eventually, run_to_end};
 use crate::watch::open_watch;
 
 /// Flags with which a member waits a minute for its clients at the end.
@@ -138,49 +139,47 @@ async fn a_stop_under_load_answers_or_refuses_and_loses_nothing() {
 async fn the_second_signal_ends_a_stop_that_waits_for_clients() {
     for (second, code) in [(Signal::TERM, 143), (Signal::INT, 130)] {
         let mut server = with_flags(&LONG_REQUESTS).start();
-        let client = Client::connect(&server).await;
-        let _waiter = wait_for_lock(&client, 600).await;
+        let _request = unfinished_request(&server).await;
         server.signal(Signal::TERM);
         server.wait_for_line("closing etcd server");
-        assert!(server.is_running(), "it waits for the call");
+        assert!(server.is_running(), "it waits for its client");
         server.signal(second);
         assert_eq!(server.wait_code(), code);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_refuses_connections_ends_watches_and_lets_other_calls_finish() {
-    let mut server = Setup::new().flag("--election-timeout=3000").start();
+async fn a_stop_refuses_connections_and_serves_watches_but_does_not_wait_for_them() {
+    let mut server = with_flags(&LONG_REQUESTS).start();
+    let request = unfinished_request(&server).await;
     let client = Client::connect(&server).await;
     let mut stream =
         open_watch(&client, WatchCreateRequest { key: "a".into(), ..Default::default() }).await;
-    let waiter = wait_for_lock(&client, 5).await;
     server.signal(Signal::TERM);
     server.wait_for_line("closing etcd server");
     assert!(tokio::net::TcpStream::connect(server.address()).await.is_err());
-    let status = in_time("the end of the watch", stream.message()).await.expect_err("it ends");
-    assert_eq!(
-        (status.code(), status.message()),
-        (tonic::Code::Unavailable, "etcdserver: server stopped")
-    );
-    assert!(waiter.await.expect("no panic"), "the lock is granted when the lease expires");
+    // The open stream is still served, also after the time that a stop always takes.
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    let progress = WatchRequest {
+        request_union: Some(watch_request::RequestUnion::ProgressRequest(
+            WatchProgressRequest::default(),
+        )),
+    };
+    stream.send(progress).await;
+    let answer = in_time("progress", stream.message()).await.expect("open").expect("open");
+    assert!(answer.events.is_empty() && answer.header.is_some());
+    drop(request);
     server.wait();
     assert!(!server.log().contains("clients did not finish in time"));
 }
 
-/// Starts a call that waits for a lock whose holder's lease has this TTL. The task returns whether it succeeded.
-async fn wait_for_lock(client: &Client, ttl: i64) -> tokio::task::JoinHandle<bool> {
-    for (id, ttl) in [(1, ttl), (2, 600)] {
-        client.lease().lease_grant(LeaseGrantRequest { ttl, id }).await.expect("granted");
-    }
-    let (mut locks, request) = (client.lock(), |lease| LockRequest { name: "lock".into(), lease });
-    locks.lock(request(1)).await.expect("it is free");
-    let waiter = tokio::spawn(async move { locks.lock(request(2)).await.is_ok() });
-    in_time("the waiter's key", async {
-        while client.get("lock/2").await.expect("it serves").is_none() {}
-    })
-    .await;
-    waiter
+/// Returns a connection on which the server waits for the body of a request.
+async fn unfinished_request(server: &Server) -> tokio::net::TcpStream {
+    let mut socket = tokio::net::TcpStream::connect(server.address()).await.expect("it listens");
+    let head = "POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n";
+    socket.write_all(head.as_bytes()).await.expect("open");
+    in_time("100 Continue", socket.read_u8()).await.expect("open");
+    socket
 }
 
 #[test]
