@@ -130,9 +130,9 @@ impl Run {
             }
             Trigger::LeaderSnapshot => {
                 self.cluster.isolate(0);
-                for _ in 0..10 * LOG_ENTRIES {
-                    other.put("missed", "").await?;
-                }
+                let first = other.put("missed", "").await?;
+                // The load adds revisions too.
+                while other.put("missed", "").await?.abs_diff(first) < 4 * LOG_ENTRIES {}
                 self.cluster.network.heal();
                 // It answers when it has caught up.
                 victim.get("missed").await?;

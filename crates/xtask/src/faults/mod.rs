@@ -371,12 +371,14 @@ impl Run {
         }
     }
 
-    /// Fails if a member of ours has panicked; problems are shown.
+    /// Fails if a member or a proxy has panicked; problems are shown.
     fn check_logs(&self) -> Result<()> {
         let mut panics = 0;
-        for member in &self.cluster.members {
-            for (problem, times) in logs::problems(&member.log)? {
-                workspace::say(&format!("{} logs {times} ×: {problem}", member.title()));
+        let members = self.cluster.members.iter().map(|member| (member.title(), &member.log));
+        let proxies = self.proxies.iter().map(|proxy| ("a proxy".to_owned(), &proxy.log));
+        for (title, log) in members.chain(proxies) {
+            for (problem, times) in logs::problems(log)? {
+                workspace::say(&format!("{title} logs {times} ×: {problem}"));
                 panics += usize::from(!problem.starts_with("error:"));
             }
         }

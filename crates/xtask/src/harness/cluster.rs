@@ -3,7 +3,7 @@
 use std::fs::OpenOptions;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -255,19 +255,19 @@ impl Cluster {
         child.with_context(|| format!("m{} does not run", number + 1))
     }
 
-    /// Waits until a member has exited.
-    pub(crate) async fn wait_for_end(&mut self, number: usize) -> Result<()> {
+    /// Waits until a member has exited. Returns how, unless it did not run.
+    pub(crate) async fn wait_for_end(&mut self, number: usize) -> Result<Option<ExitStatus>> {
         let deadline = Instant::now() + HEAL_TIMEOUT;
         let member = &mut self.members[number];
         while let Some(child) = &mut member.child {
-            if child.try_wait()?.is_some() {
+            if let Some(status) = child.try_wait()? {
                 member.child = None;
-                break;
+                return Ok(Some(status));
             }
             ensure!(Instant::now() < deadline, "{} does not end", member.name);
             tokio::time::sleep(PAUSE).await;
         }
-        Ok(())
+        Ok(None)
     }
 
     pub(crate) fn signal(&self, number: usize, signal: Signal) -> Result<()> {

@@ -56,7 +56,7 @@ impl Through {
 pub(crate) struct Proxy {
     pub(crate) address: SocketAddr,
     pub(crate) api: Api,
-    log: PathBuf,
+    pub(crate) log: PathBuf,
     command: Command,
     process: Process,
 }

@@ -157,7 +157,7 @@ impl Server {
     /// Ends the only member with `signal`.
     pub(super) async fn stop(&mut self, signal: Signal) -> Result<()> {
         self.cluster.signal(0, signal)?;
-        self.cluster.wait_for_end(0).await
+        self.cluster.wait_for_end(0).await.map(drop)
     }
 
     /// Starts it again. Returns the time from the start to a linearizable read.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::secured;
@@ -19,11 +19,13 @@ pub(super) struct Kubernetes {
     flags: Vec<String>,
 }
 
-/// The requests of one round.
+/// The requests of one load.
 #[derive(Default)]
 pub(super) struct Requests {
     pub(super) succeeded: u64,
     pub(super) failed: u64,
+    /// The first error of each kind of request, and of the watchers.
+    pub(super) errors: Vec<String>,
 }
 
 impl Kubernetes {
@@ -48,15 +50,12 @@ impl Kubernetes {
         let report = self.bench(&["kubernetes", "--compaction-interval=1h", &duration]).await?;
         let mut requests = Requests::default();
         for operation in workspace::list(&report["operations"]) {
+            requests.errors.extend(operation["first_error"].as_str().map(str::to_owned));
             if operation["name"] != "event" {
                 requests.succeeded += operation["count"].as_u64().context("no count")?;
                 requests.failed += operation["errors"].as_u64().context("no errors")?;
             }
         }
-        ensure!(
-            requests.succeeded > requests.failed,
-            "most of Kubernetes' requests failed: {report}"
-        );
         Ok(requests)
     }
 

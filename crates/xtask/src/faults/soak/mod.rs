@@ -8,6 +8,7 @@ mod kubernetes;
 mod resources;
 
 use std::net::SocketAddr;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -42,10 +43,11 @@ pub(crate) struct Options {
 }
 
 const ROUND: Duration = Duration::from_mins(1);
-/// The part of a round with load. The checks take the rest.
-const LOAD_TIME: Duration = Duration::from_secs(50);
-/// Late in the load, because `bench` does not connect again.
-const FAULT_START: Duration = Duration::from_secs(35);
+/// The load in which nothing may fail, and the one around the fault. The checks take the rest of a round.
+const CALM_TIME: Duration = Duration::from_secs(32);
+const DISRUPTED_TIME: Duration = Duration::from_secs(16);
+/// `bench` has created its watchers by then.
+const FAULT_START: Duration = Duration::from_secs(6);
 const FAULT_TIME: Duration = Duration::from_secs(8);
 const REPLICA: usize = MEMBERS;
 /// Where members require client certificates. Each has a network namespace of its own.
@@ -175,13 +177,16 @@ impl Run {
             self.disrupt(disruption).await?;
             self.wait_until_healthy().await
         };
-        let (requests, ()) = tokio::try_join!(kubernetes.load(LOAD_TIME), fault)?;
+        let calm = kubernetes.load(CALM_TIME).await?;
+        ensure!(calm.errors.is_empty(), "without a fault: {}", calm.errors.join("; "));
+        let (requests, ()) = tokio::try_join!(kubernetes.load(DISRUPTED_TIME), fault)?;
+        ensure!(requests.succeeded > 0, "no request succeeded: {}", requests.errors.join("; "));
         self.check_load(load, false).await?;
         workspace::say(&format!(
             "round {}: {}; {} of Kubernetes' requests succeeded, {} failed",
             self.rounds,
             disruption.name(),
-            requests.succeeded,
+            calm.succeeded + requests.succeeded,
             requests.failed
         ));
         sleep_until(began + ROUND).await;
@@ -203,7 +208,11 @@ impl Run {
             }
             Disruption::Restart => {
                 self.cluster.signal(restarted, Signal::TERM)?;
-                self.cluster.wait_for_end(restarted).await?;
+                let status = self.cluster.wait_for_end(restarted).await?;
+                ensure!(
+                    status.and_then(|status| status.signal()) == Some(Signal::TERM.as_raw()),
+                    "it ended with {status:?}"
+                );
                 sleep(FAULT_TIME).await;
                 self.cluster.rerun(restarted)?;
             }
