@@ -246,14 +246,12 @@ impl Release {
     /// Writes `entry` of `folder`, and what is below it, to `archive`, compressed if its name says so.
     fn tar(&self, folder: &Path, entry: &str, archive: &Path) -> Result<()> {
         let mut tar = Command::new("tar");
-        tar.args([
-            "--create",
-            "--auto-compress",
-            "--format=ustar",
-            "--sort=name",
-            "--mode=u+w,go=rX",
-        ]);
+        tar.args(["--create", "--auto-compress", "--format=ustar", "--sort=name"]);
         tar.args(["--owner=root:0", "--group=root:0", &format!("--mtime=@{}", self.epoch)]);
+        if folder.starts_with(workspace::root().join("packaging")) {
+            // The modes of these files depend on the umask of the checkout.
+            tar.arg("--mode=u+w,go=rX");
+        }
         tar.arg("--directory").arg(folder).arg("--file").arg(archive).arg(entry);
         run_tool(&mut tar, "tar")
     }

@@ -22,7 +22,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const RECORDED: &str = "crates/quorate/testdata/releases";
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    check_sources()?;
+    let commit = check_sources()?;
     if let Some(key) = &options.key {
         // A wrong key must not cost a build.
         let folder = tempfile::tempdir()?;
@@ -35,9 +35,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         binary: None,
         profile: options.profile.clone(),
     })?;
-    record(&built.native.context("no binary of the release runs on this machine")?)?;
     // The build takes long enough for a file to be edited meanwhile.
-    check_sources()?;
+    ensure!(check_sources()? == commit, "the commit has changed during the build; run it again");
+    record(&built.native.context("no binary of the release runs on this machine")?)?;
     match &options.key {
         Some(key) => sign(&built.checksums, key)?,
         None => workspace::warn("The release is not signed; --key does that."),
@@ -46,17 +46,12 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Fails unless the files are those of the commit, and describe this version.
-fn check_sources() -> Result<()> {
-    let mut git = Command::new("git");
-    git.current_dir(workspace::root()).args([
-        "status",
-        "--porcelain",
-        "--untracked-files=normal",
-        "--",
-        ".",
-    ]);
-    let changes = workspace::output(git.arg(format!(":!{RECORDED}")))?;
+/// Fails unless the files are those of the commit, and describe this version. Returns the commit.
+fn check_sources() -> Result<String> {
+    let git = |words: &[&str]| {
+        workspace::output(Command::new("git").current_dir(workspace::root()).args(words))
+    };
+    let changes = git(&["status", "--porcelain", "--untracked-files=normal"])?;
     ensure!(
         changes.is_empty(),
         "a release is built from a commit; commit or remove these changes:\n{changes}"
@@ -64,7 +59,7 @@ fn check_sources() -> Result<()> {
     let changelog = std::fs::read_to_string(workspace::root().join("CHANGELOG.md"))?;
     let newest = changelog.lines().find_map(|line| line.strip_prefix("## "));
     ensure!(newest == Some(VERSION), "the first section of CHANGELOG.md has to be `## {VERSION}`");
-    Ok(())
+    git(&["rev-parse", "HEAD"])
 }
 
 /// Writes the signature of `file` beside it.
