@@ -76,6 +76,12 @@ impl Run {
             _ if trigger == Trigger::LeaderSnapshot || name == "raftBeforeFollowerSend" => 1,
             _ => self.random.below(2),
         };
+        if trigger == Trigger::LeaderSnapshot {
+            // After the snapshot of an earlier round, it would keep its whole log for 30 s.
+            self.cluster.kill(leader).await?;
+            self.cluster.rerun(leader)?;
+            self.wait_until_healthy().await?;
+        }
         self.cluster.lead(leader).await?;
         // Revisions to compact, because the watchers need all that come later.
         let mut revisions = Vec::new();
@@ -86,7 +92,11 @@ impl Run {
         let probe = Probe::start(&self.cluster.endpoints(&self.proxies), self.rounds);
         sleep(CALM).await;
         let (began, crashes_before) = (Instant::now(), self.crashes_at(name)?);
-        process::request(address(&self.cluster, 0), "PUT", &format!("/{name}"), TERMS).await?;
+        if trigger == Trigger::LeaderSnapshot {
+            self.fall_behind(name).await?;
+        } else {
+            process::request(address(&self.cluster, 0), "PUT", &format!("/{name}"), TERMS).await?;
+        }
         let (mut revisions, mut outcome) = (revisions.into_iter(), Ok(()));
         while self.crashes_at(name)? == crashes_before {
             let revision = revisions
@@ -94,7 +104,6 @@ impl Run {
                 .with_context(|| format!("it was not reached; its trigger: {outcome:?}"))?;
             // The call fails if it crashes the member.
             outcome = self.trigger(trigger, revision).await;
-            self.cluster.network.heal();
             sleep(TRIGGER_PAUSE).await;
         }
         self.cluster.wait_for_end(0).await?;
@@ -114,7 +123,7 @@ impl Run {
     async fn trigger(&self, trigger: Trigger, revision: i64) -> Result<()> {
         let [victim, other] = [0, MEMBERS - 1].map(|number| &self.cluster.members[number].api);
         match trigger {
-            Trigger::Load => {}
+            Trigger::Load | Trigger::LeaderSnapshot => {}
             Trigger::Compaction => other.compact(revision).await?,
             Trigger::Defragmentation => victim.defragment().await?,
             Trigger::MembershipChange => {
@@ -128,16 +137,21 @@ impl Run {
                     )
                     .await?;
             }
-            Trigger::LeaderSnapshot => {
-                self.cluster.isolate(0);
-                let first = other.put("missed", "").await?;
-                // The load adds revisions too.
-                while other.put("missed", "").await?.abs_diff(first) < 4 * LOG_ENTRIES {}
-                self.cluster.network.heal();
-                // It answers when it has caught up.
-                victim.get("missed").await?;
-            }
         }
         Ok(())
+    }
+
+    /// Restarts the first member when it needs a snapshot. After a short partition, TCP would still deliver the entries.
+    async fn fall_behind(&mut self, name: &str) -> Result<()> {
+        self.cluster.kill(0).await?;
+        let other = &self.cluster.members[MEMBERS - 1].api;
+        let first = other.put("missed", "").await?;
+        // The load adds revisions too.
+        while other.put("missed", "").await?.abs_diff(first) < 4 * LOG_ENTRIES {}
+        // The snapshot comes once, and before a request could set the failpoint.
+        self.cluster.members[0].variables.push(("GOFAIL_FAILPOINTS", format!("{name}=panic")));
+        self.cluster.rerun(0)?;
+        self.cluster.members[0].variables.pop();
+        self.cluster.wait_for_end(0).await.map(drop)
     }
 }
