@@ -126,6 +126,7 @@ impl Platform {
             ])
             .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"))
             .envs(records.then_some(("QUORATE_BUILD_RECORDS_PROFILE", "1")))
+            .env("CARGO_PROFILE_DIST_DEBUG", "false")
             .env("CARGO_PROFILE_DIST_STRIP", "debuginfo")
             .env(format!("CARGO_TARGET_{}_LINKER", suffix.to_uppercase()), self.linker)
             .env(format!("CC_{suffix}"), self.c_compiler)
