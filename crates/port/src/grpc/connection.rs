@@ -12,8 +12,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use futures_util::TryFutureExt as _;
+use h2::Reason;
 use h2::server::Builder;
-use h2::{Ping, PingPong, Reason};
 use rpc::Remote;
 use rpc::api::method::Kind;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -21,8 +21,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::body::FIRST_WINDOW_BYTES;
 use super::flood_guard::{FloodGuard, RESETS_PER_SECOND_MAX};
 use super::output::{AcceptedRequest, Output, Piece, RequestAcceptor};
-use super::write_buffer::buffer_writes;
-use super::{Work, call, http_fallback};
+use super::write_buffer::{BufferedWrites, Flusher, buffer_writes};
+use super::{Work, call, http_fallback, pings};
 use crate::http::HttpOptions;
 use crate::http::connection::Connection;
 use crate::http::handler::Handler;
@@ -46,6 +46,8 @@ const RESET_STREAMS_MAX: usize = 1000;
 const UNSEEN_RESETS_MAX: usize = 2 * RESETS_PER_SECOND_MAX as usize;
 /// Time in which a client has to read the last frames.
 const LAST_FRAMES_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same after a graceful shutdown, when megabytes of responses may be on their way.
+const LAST_RESPONSES_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for the client's preface and first SETTINGS.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Age from which a connection is closed when a member sheds its clients. Clients without another member come back at once.
@@ -89,19 +91,21 @@ pub async fn serve<T>(
         return;
     };
     let limits = handler.limits();
-    let pings = connection.ping_pong();
-    let mut keepalive =
-        pin!(keep_alive(pings, limits.keepalive_interval, limits.keepalive_timeout));
-    let mut drained = pin!(draining.clone().wait());
+    let Some(pings) = connection.ping_pong() else { return };
+    let is_stopping = Cell::new(false);
+    let mut pings = pin!(pings::run(pings, limits, &flusher, &draining, &is_stopping));
     let (mut is_draining, opened) = (false, Instant::now());
     let mut makes_room = false;
     let client = limits.connection(options.remote.clone());
     let output = Output::new(answered);
     let mut acceptor = RequestAcceptor::new(output.clone());
     let turns = poll_fn(|context| {
+        if pings.as_mut().poll(context).is_ready() {
+            return Poll::Ready(());
+        }
         // This runs only when the connection is used, so idle clients do not all connect again at the same time.
         let is_shed = handler.is_shedding() && opened.elapsed() >= SHED_AGE_MIN;
-        if !is_draining && (is_shed || drained.as_mut().poll(context).is_ready()) {
+        if !is_draining && (is_shed || is_stopping.get()) {
             is_draining = true;
             connection.graceful_shutdown();
         }
@@ -125,13 +129,28 @@ pub async fn serve<T>(
         if has_requests {
             slot.activity().note_request();
         }
-        let flushed = flusher.poll_flush(context);
-        if ended || matches!(flushed, Poll::Ready(Err(_))) {
-            return Poll::Ready(());
-        }
-        keepalive.as_mut().poll(context)
+        ended |= matches!(flusher.poll_flush(context), Poll::Ready(Err(_)));
+        if ended { Poll::Ready(()) } else { Poll::Pending }
     });
     turns.await;
+    // Another client waits for this slot, so data that cannot be sent immediately is lost.
+    let timeout = match (makes_room, is_draining) {
+        (true, _) => Duration::ZERO,
+        (false, true) => LAST_RESPONSES_TIMEOUT,
+        (false, false) => LAST_FRAMES_TIMEOUT,
+    };
+    // The connection is dropped in any case.
+    drop(
+        Box::pin(tokio::time::timeout(timeout, close(&mut connection, &flusher, is_draining)))
+            .await,
+    );
+}
+
+async fn close<T: AsyncRead + AsyncWrite + Unpin>(
+    connection: &mut h2::server::Connection<BufferedWrites<T>, Piece>,
+    flusher: &Flusher<T>,
+    is_draining: bool,
+) {
     if !flusher.push_last_frame() {
         connection.abrupt_shutdown(Reason::NO_ERROR);
     }
@@ -140,10 +159,11 @@ pub async fn serve<T>(
         flusher.poll_flush(context).is_ready();
         closed
     });
-    // Another client waits for this slot, so data that cannot be sent immediately is lost.
-    let timeout = if makes_room { Duration::ZERO } else { LAST_FRAMES_TIMEOUT };
-    // The connection is dropped in any case.
-    drop(Box::pin(tokio::time::timeout(timeout, closed)).await);
+    closed.await;
+    if is_draining {
+        // A frame that reaches a closed socket resets the connection, which discards the responses in the kernel.
+        poll_fn(|context| flusher.poll_end_of_input(context)).await;
+    }
 }
 
 fn log_break(remote: &Remote, error: &h2::Error) {
@@ -222,18 +242,4 @@ pub(super) fn start(mut work: Work) {
 /// Polls `work` without a waker: if it has to wait, the task polls again and registers its own.
 fn is_done_at_once(work: &mut Work) -> bool {
     work.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()
-}
-
-/// Pings an idle client. Returns when it does not respond in time.
-async fn keep_alive(pings: Option<PingPong>, interval: Duration, timeout: Duration) {
-    let Some(mut pings) = pings.filter(|_| !interval.is_zero()) else {
-        return std::future::pending().await;
-    };
-    loop {
-        tokio::time::sleep(interval).await;
-        match tokio::time::timeout(timeout, pings.ping(Ping::opaque())).await {
-            Ok(Ok(_pong)) => {}
-            Ok(Err(_)) | Err(_) => return,
-        }
-    }
 }

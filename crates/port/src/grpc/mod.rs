@@ -12,6 +12,7 @@ pub mod flood_guard;
 pub mod http_fallback;
 pub mod message;
 pub mod output;
+mod pings;
 pub mod write_buffer;
 
 /// The future of a request.

@@ -55,6 +55,8 @@ struct Shared<T> {
     out: Vec<u8>,
     /// Whether the library waits for room in `out`.
     is_waiting: bool,
+    /// Whether it has waited since [`Flusher::take_was_full`].
+    was_full: bool,
     /// Bytes read in this turn.
     read: usize,
     /// Bytes read since the socket was empty, or since the thread has looked at its other sockets.
@@ -68,6 +70,7 @@ pub fn buffer_writes<T>(io: T, guard: Option<FloodGuard>) -> (BufferedWrites<T>,
         guard,
         out: Vec::new(),
         is_waiting: false,
+        was_full: false,
         read: 0,
         burst_bytes: 0,
     }));
@@ -86,6 +89,25 @@ impl<T> Flusher<T> {
         let last_frame = shared.guard.as_ref().and_then(FloodGuard::last_frame);
         shared.out.extend_from_slice(last_frame.unwrap_or_default());
         last_frame.is_some()
+    }
+
+    /// Returns whether the library has waited for room since the last call.
+    pub fn take_was_full(&self) -> bool {
+        std::mem::take(&mut self.shared.borrow_mut().was_full)
+    }
+}
+
+impl<T: AsyncRead + Unpin> Flusher<T> {
+    /// Discards what the client sends until it closes the connection.
+    pub fn poll_end_of_input(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut bytes = [0; TURN_READ_BYTES_MAX];
+        loop {
+            let mut buf = ReadBuf::new(&mut bytes);
+            let read = ready!(Pin::new(&mut self.shared.borrow_mut().io).poll_read(cx, &mut buf));
+            if read.is_err() || buf.filled().is_empty() {
+                return Poll::Ready(());
+            }
+        }
     }
 }
 
@@ -123,6 +145,7 @@ impl<T: AsyncWrite + Unpin> Shared<T> {
             self.out = SPARE.take();
         }
         self.is_waiting = self.out.len() >= TURN_WRITE_BYTES_MAX;
+        self.was_full |= self.is_waiting;
         if self.is_waiting { Poll::Pending } else { Poll::Ready(()) }
     }
 }

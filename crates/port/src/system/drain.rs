@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// Time in which requests that are on their way arrive, and the last responses leave.
+/// Time in which requests that are on their way arrive.
 const QUIET_TIME: Duration = Duration::from_millis(100);
 const POLL: Duration = Duration::from_millis(5);
 
@@ -13,21 +13,32 @@ const POLL: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub struct Drain {
     sender: watch::Sender<bool>,
-    /// Has a weak reference for each [`Awaited`].
-    awaited: Arc<()>,
+    /// Has a weak reference for each [`Awaited`], and a receiver for each [`Delivery`]. Is true when all requests are answered.
+    awaited: Arc<watch::Sender<bool>>,
 }
 
 /// Receives the signal.
 #[derive(Debug, Clone)]
 pub struct Draining {
     receiver: watch::Receiver<bool>,
-    awaited: Arc<()>,
+    awaited: Arc<watch::Sender<bool>>,
 }
 
 /// Stands for a request that a stop waits for, until it is dropped.
 #[derive(Debug)]
 pub struct Awaited {
-    _counted: Weak<()>,
+    _counted: Weak<watch::Sender<bool>>,
+}
+
+/// Stands for a connection whose client may not have all responses yet. A stop waits until it is dropped.
+#[derive(Debug)]
+pub struct Delivery(watch::Receiver<bool>);
+
+impl Delivery {
+    /// Waits until the last response of the process is queued.
+    pub async fn all_answered(&mut self) {
+        drop(self.0.wait_for(|answered| *answered).await);
+    }
 }
 
 /// Creates a signal and its first receiver.
@@ -52,6 +63,8 @@ impl Drain {
             tokio::time::sleep(POLL).await;
             quiet = if Arc::weak_count(&self.awaited) == 0 { quiet + POLL } else { Duration::ZERO };
         }
+        self.awaited.send_replace(true);
+        self.awaited.closed().await;
     }
 }
 
@@ -59,6 +72,11 @@ impl Draining {
     /// Makes a stop wait for a request.
     pub fn await_request(&self) -> Awaited {
         Awaited { _counted: Arc::downgrade(&self.awaited) }
+    }
+
+    /// Makes a stop wait for the responses of a connection to arrive.
+    pub fn await_delivery(&self) -> Delivery {
+        Delivery(self.awaited.subscribe())
     }
 
     /// Waits for the signal.

@@ -173,6 +173,56 @@ async fn a_stop_refuses_connections_and_serves_watches_but_does_not_wait_for_the
     assert!(!server.log().contains("clients did not finish in time"));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_delivers_a_response_over_a_slow_link() {
+    for has_watch in [false, true] {
+        let mut server = with_flags(&LONG_REQUESTS).start();
+        let (url, mut delivered) = slow_link(&server).await;
+        let client = Client::connect_to(&url).await;
+        client.put("large", vec![7; 1 << 20]).await.expect("acknowledged");
+        let watch = WatchCreateRequest { key: "a".into(), ..Default::default() };
+        let _stream = if has_watch { Some(open_watch(&client, watch).await) } else { None };
+        let stop = async {
+            delivered.wait_for(|bytes| *bytes > 50_000).await.expect("open");
+            server.signal(Signal::TERM);
+        };
+        let (value, ()) = tokio::join!(client.get("large"), stop);
+        assert_eq!(value.expect("complete").expect("it exists").len(), 1 << 20);
+        server.wait();
+        assert!(!server.log().contains("clients did not finish in time"));
+    }
+}
+
+/// Relays one connection, with 1 MB/s to the client. Returns its URL, and the bytes that the client has received.
+async fn slow_link(server: &Server) -> (String, tokio::sync::watch::Receiver<usize>) {
+    const WINDOW_UPDATE: [u8; 13] = [0, 0, 4, 8, 0, 0, 0, 0, 0, 0, 0, 0, 1];
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let url = format!("http://{}", listener.local_addr().expect("bound"));
+    let mut member = tokio::net::TcpStream::connect(server.address()).await.expect("it listens");
+    let (count, delivered) = tokio::sync::watch::channel(0);
+    tokio::spawn(async move {
+        let (mut client, _) = listener.accept().await?;
+        let (mut up, mut down) = (vec![0; 1 << 16], vec![0; 10_000]);
+        loop {
+            tokio::select! {
+                biased;
+                Ok(length @ 1..) = client.read(&mut up) => member.write_all(&up[..length]).await?,
+                length = member.read(&mut down) => {
+                    let length @ 1.. = length? else { return std::io::Result::Ok(()) };
+                    client.write_all(&down[..length]).await?;
+                    count.send_modify(|bytes| *bytes += length);
+                    // Go's client sends frames while it reads a response. This one has larger windows.
+                    if *count.borrow() > 50_000 {
+                        member.write_all(&WINDOW_UPDATE).await?;
+                    }
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+            }
+        }
+    });
+    (url, delivered)
+}
+
 /// Returns a connection on which the server waits for the body of a request.
 async fn unfinished_request(server: &Server) -> tokio::net::TcpStream {
     let mut socket = tokio::net::TcpStream::connect(server.address()).await.expect("it listens");

@@ -1,0 +1,44 @@
+//! The server's pings: they show that a client is still there, and that it has received its last responses.
+
+use std::cell::Cell;
+use std::future::pending;
+
+use h2::{Ping, PingPong};
+
+use super::write_buffer::Flusher;
+use crate::http::limits::Limits;
+use crate::system::drain::Draining;
+
+/// Returns when the client does not respond in time. Sets `is_stopping` when the process begins to stop.
+pub(super) async fn run<T>(
+    mut pings: PingPong,
+    limits: &Limits,
+    flusher: &Flusher<T>,
+    draining: &Draining,
+    is_stopping: &Cell<bool>,
+) {
+    tokio::select! {
+        biased;
+        () = draining.clone().wait() => is_stopping.set(true),
+        () = keep_alive(&mut pings, limits) => return,
+    }
+    let mut delivery = draining.await_delivery();
+    delivery.all_answered().await;
+    // A ping overtakes the responses that wait for room in the buffer.
+    while pings.ping(Ping::opaque()).await.is_ok() && flusher.take_was_full() {}
+    drop(delivery);
+    pending().await
+}
+
+async fn keep_alive(pings: &mut PingPong, limits: &Limits) {
+    if limits.keepalive_interval.is_zero() {
+        return pending().await;
+    }
+    loop {
+        tokio::time::sleep(limits.keepalive_interval).await;
+        match tokio::time::timeout(limits.keepalive_timeout, pings.ping(Ping::opaque())).await {
+            Ok(Ok(_pong)) => {}
+            Ok(Err(_)) | Err(_) => return,
+        }
+    }
+}
