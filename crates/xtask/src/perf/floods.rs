@@ -54,13 +54,14 @@ pub(super) async fn measure(pair: &Pair) -> Result<Table> {
     Ok(table)
 }
 
-/// Returns the part that the manual shows: puts, and the floods in which etcd comes closest.
+/// Returns the part that the manual shows: puts, and the floods in which etcd is ahead or comes closest.
 pub(super) fn excerpt(table: &Table) -> Table {
     let rows = [
         "16,384 puts, from another address",
         "512 puts of 200 KB, from another address",
         "512 puts of 200 KB, from the same address",
         "64 lists of 10,000 keys, from another address",
+        "64 lists of 10,000 keys, from the same address",
         "16,384 creations of watchers, from another address",
     ];
     table.excerpt(&["in flight", "p99 of a put, ms", "noisy calls per second"], &rows)
