@@ -133,8 +133,8 @@ pub async fn serve<T>(
         if ended { Poll::Ready(()) } else { Poll::Pending }
     });
     turns.await;
-    // Another client waits for this slot, so data that cannot be sent immediately is lost.
     let timeout = match (makes_room, is_draining) {
+        // Another client waits for this slot, so data that cannot be sent immediately is lost.
         (true, _) => Duration::ZERO,
         (false, true) => LAST_RESPONSES_TIMEOUT,
         (false, false) => LAST_FRAMES_TIMEOUT,

@@ -54,8 +54,9 @@ impl Drain {
         self.sender.send_replace(true);
     }
 
-    /// Waits until only calls are left that never finish by themselves, such as watches.
+    /// Waits until all requests are answered and the clients have received the responses.
     ///
+    /// It does not wait for calls that never finish by themselves, such as watches.
     /// Those are served meanwhile, so that a lease does not expire because another client delays the stop.
     pub async fn settled(&self) {
         let mut quiet = Duration::ZERO;
