@@ -56,8 +56,7 @@ impl Drain {
 
     /// Waits until all requests are answered and the clients have received the responses.
     ///
-    /// It does not wait for calls that never finish by themselves, such as watches.
-    /// Those are served meanwhile, so that a lease does not expire because another client delays the stop.
+    /// Endless calls, such as watches, do not count. They are served meanwhile, so that no lease expires during a slow stop.
     pub async fn settled(&self) {
         let mut quiet = Duration::ZERO;
         while quiet < QUIET_TIME {
