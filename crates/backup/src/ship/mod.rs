@@ -182,8 +182,21 @@ impl Chains {
             // Uploads go on while commits are waiting.
             tokio::task::yield_now().await;
         }
+        self.finish().await;
+    }
+
+    async fn finish(mut self) {
+        // A member acknowledges writes before its first interval ends.
+        if matches!(self.current, Err(Reason::Start)) {
+            let confirmation = *self.context.confirmation.borrow();
+            self.tick(confirmation);
+        }
         if let Ok(chain) = self.current {
             chain.finish().await;
+        } else {
+            tracing::warn!(
+                "no backup chain is open, so the backup may lack this member's last changes until it starts again"
+            );
         }
     }
 

@@ -59,6 +59,12 @@ pub(super) struct Lab {
 impl Lab {
     /// Begins a chain. A file ends at 4 KiB.
     pub(super) async fn new(key: &str, snapshot_seconds: u64) -> Self {
+        let mut lab = Self::without_chain(key, snapshot_seconds);
+        lab.intervals(1).await;
+        lab
+    }
+
+    pub(super) fn without_chain(key: &str, snapshot_seconds: u64) -> Self {
         let directory = TempDir::new().unwrap();
         let root = directory.path().join("store");
         std::fs::create_dir(&root).unwrap();
@@ -89,10 +95,7 @@ impl Lab {
         let (shipper, feed) = Shipper::new(settings, source, Arc::clone(&stats));
         let (history, shipper) =
             (BTreeMap::from([(1, held(&machine))]), tokio::task::spawn_local(shipper.run()));
-        let mut lab =
-            Self { machine, root, keys, feed, stats, history, shipper, _directory: directory };
-        lab.intervals(1).await;
-        lab
+        Self { machine, root, keys, feed, stats, history, shipper, _directory: directory }
     }
 
     pub(super) fn apply(&mut self, request: &pb::InternalRaftRequest) {

@@ -174,3 +174,24 @@ fn a_stop_uploads_the_rest_even_of_a_commit_above_the_buffer() {
         assert_eq!(lab.problems().await, "");
     });
 }
+
+#[test]
+fn a_stop_in_the_first_interval_uploads_the_writes_of_a_confirmed_member() {
+    paused(async {
+        for is_confirmed in [true, false] {
+            let mut lab = Lab::without_chain("", DAY);
+            if is_confirmed {
+                lab.feed.confirm(Confirmation { index: 0, asked: tokio::time::Instant::now() });
+            }
+            lab.put("key", 100);
+            lab.commit();
+            lab.feed.stop();
+            (&mut lab.shipper).await.unwrap();
+            if is_confirmed {
+                lab.check(Target::Latest, 2).await;
+            } else {
+                assert!(lab.refusal(Target::Latest).await.contains("has no backup"));
+            }
+        }
+    });
+}
