@@ -88,3 +88,16 @@ def test_turning_encryption_on_leaves_the_backup_valid():
     backed_up(url).stop()
     backed_up(url, key).stop()
     assert [bool(chain["lastGood"]) for chain in backup("verify", url, key)["chains"]] == [True, True]
+
+
+def test_a_stop_before_the_first_commit_uploads_the_writes():
+    options = [f"--backup-url={directory()}", "--restore-from-backup=latest", "--backend-batch-interval=1h"]
+    cluster = Cluster("alone", 1)
+    for number in range(3):
+        cluster.start([OURS], *options)
+        cluster.ctl("put", f"key{number}", "value")
+        expected = content(cluster)
+        cluster.stop()
+    cluster.remove()
+    cluster.start([OURS], *options)
+    assert content(cluster) == bumped(expected)

@@ -12,7 +12,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use backup::ship::{Feed, Settings};
+use backup::ship::{Confirmation, Feed, Settings};
 use machine::BackendJob;
 use node::{DiskThread, Event, LogRead, Node, SharedStatus, Started, Stop, WalJob};
 use port::config::TlsInfo;
@@ -264,6 +264,8 @@ struct Member {
     disk_threads: Vec<JoinHandle<()>>,
     serving_threads: Vec<JoinHandle<()>>,
     backup: Option<(Feed, JoinHandle<()>)>,
+    /// When the start began.
+    origin: Instant,
     /// Used by calls until the end.
     _long_threads: LongThreads,
     /// Holds the lock on the data directory.
@@ -343,6 +345,7 @@ impl Member {
             disk_threads,
             serving_threads,
             backup,
+            origin,
             _long_threads: long_threads,
             _data_dir: data_dir,
         })
@@ -383,6 +386,7 @@ impl Member {
                 );
                 tracing::info!(target: DETAIL, "ready to serve client requests");
                 self.finish_repair(config)?;
+                self.confirm_backup();
                 for bound in listeners.clients {
                     bound.announce();
                     accept(&mut acceptors, &self.acceptor, &self.shared.draining, bound);
@@ -410,6 +414,16 @@ impl Member {
         let end = self.stop(config, outcome, restarts).await?;
         // A signal during the stop must not be lost in the restart.
         Ok(signal.try_recv().map_or(end, End::Signal))
+    }
+
+    /// Lets the backup begin a chain, even if the member stops right after its first write.
+    ///
+    /// A ready member has applied an entry that it proposed during this start, so it has all earlier writes.
+    fn confirm_backup(&self) {
+        if let Some((feed, _)) = &self.backup {
+            let index = self.shared.member.handles.status.applied_index();
+            feed.confirm(Confirmation { index, asked: self.origin.into() });
+        }
     }
 
     /// Records that a repair before this start has ended, and publishes the last ones.

@@ -193,10 +193,6 @@ impl Chains {
         }
         if let Ok(chain) = self.current {
             chain.finish().await;
-        } else {
-            tracing::warn!(
-                "no backup chain is open, so the backup may lack this member's last changes until it starts again"
-            );
         }
     }
 
