@@ -75,11 +75,10 @@ fn layer(release: &Release, platform: &Platform, binary: &Path) -> Result<Vec<u8
     let architecture = platform.architecture;
     let tree = release.scratch.path().join(format!("root-{architecture}"));
     let programs = tree.join("usr/local/bin");
-    let [first, others @ ..] = ETCD_NAMES;
-    install(binary, &programs.join(first), 0o755)?;
-    for name in others {
+    install(binary, &programs.join("quorate"), 0o755)?;
+    for name in ETCD_NAMES {
         // Not symbolic: people copy single programs out of etcd's image.
-        fs::hard_link(programs.join(first), programs.join(name))?;
+        fs::hard_link(programs.join("quorate"), programs.join(name))?;
     }
     write_file(&tree.join("etc/passwd"), b"root:x:0:0:root:/root:/sbin/nologin\n", 0o644)?;
     write_file(&tree.join("etc/group"), b"root:x:0:\n", 0o644)?;
