@@ -71,6 +71,7 @@ pub(super) fn bill_of_materials(
     let mut components = vec![
         json!({"type": "library", "name": "rust-std", "version": rust, "licenses": [{"expression": "MIT OR Apache-2.0"}]}),
         json!({"type": "library", "name": "musl", "description": format!("as shipped with Rust {rust}"), "licenses": [{"expression": "MIT"}]}),
+        json!({"type": "library", "name": "llvm-libunwind", "description": format!("as shipped with Rust {rust}"), "licenses": [{"expression": "Apache-2.0 WITH LLVM-exception"}]}),
     ];
     for Crate { name, version, license, checksum, .. } in crates {
         let mut component = json!({
