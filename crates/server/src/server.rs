@@ -264,8 +264,6 @@ struct Member {
     disk_threads: Vec<JoinHandle<()>>,
     serving_threads: Vec<JoinHandle<()>>,
     backup: Option<(Feed, JoinHandle<()>)>,
-    /// When the start began.
-    origin: Instant,
     /// Used by calls until the end.
     _long_threads: LongThreads,
     /// Holds the lock on the data directory.
@@ -345,7 +343,6 @@ impl Member {
             disk_threads,
             serving_threads,
             backup,
-            origin,
             _long_threads: long_threads,
             _data_dir: data_dir,
         })
@@ -422,7 +419,7 @@ impl Member {
     fn confirm_backup(&self) {
         if let Some((feed, _)) = &self.backup {
             let index = self.shared.member.handles.status.applied_index();
-            feed.confirm(Confirmation { index, asked: self.origin.into() });
+            feed.confirm(Confirmation { index, asked: self.shared.member.started.into() });
         }
     }
 

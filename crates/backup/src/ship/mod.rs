@@ -186,7 +186,7 @@ impl Chains {
     }
 
     async fn finish(mut self) {
-        // A member acknowledges writes before its first interval ends.
+        // The first chain begins at a tick, and the member may have acknowledged writes before that.
         if matches!(self.current, Err(Reason::Start)) {
             let confirmation = *self.context.confirmation.borrow();
             self.tick(confirmation);
