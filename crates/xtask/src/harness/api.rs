@@ -16,6 +16,7 @@ use proto::etcdserverpb::{
 };
 use proto::v3lockpb::lock_client::LockClient;
 use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
@@ -124,8 +125,10 @@ impl Api {
 
     /// Renews a lease once, and returns whether it exists.
     pub(crate) async fn renew(&self, id: i64) -> Result<bool, Status> {
+        // The requests end with this function. Endless ones would keep the stream open as long as the connection.
+        let (_open, more) = tokio::sync::mpsc::channel(1);
         let requests =
-            tokio_stream::once(LeaseKeepAliveRequest { id }).chain(tokio_stream::pending());
+            tokio_stream::once(LeaseKeepAliveRequest { id }).chain(ReceiverStream::new(more));
         let first = async {
             let mut responses = self.lease().lease_keep_alive(requests).await?.into_inner();
             responses.message().await.map(Response::new)
