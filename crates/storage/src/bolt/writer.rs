@@ -252,7 +252,8 @@ struct Growing<I> {
     bucket: usize,
     pairs: I,
     tree: Tree<Bytes>,
-    last: Bytes,
+    /// A copy, because the first clone of a key allocates.
+    last: Vec<u8>,
 }
 
 impl<F, I> std::fmt::Debug for Writer<F, I> {
@@ -375,7 +376,7 @@ where
         if let Place::Reserved { .. } = planned.place {
             tree.leaf_bytes_min = LARGE_LEAF_BYTES;
         }
-        Step::Pairs(Growing { bucket, pairs, tree, last: Bytes::new() })
+        Step::Pairs(Growing { bucket, pairs, tree, last: Vec::new() })
     }
 
     /// Adds pairs to a tree until the piece is full or the bucket ends.
@@ -403,7 +404,7 @@ where
             if key <= growing.last {
                 return Err(Error::Unordered { what: "keys" });
             }
-            growing.last = key.clone();
+            key[..].clone_into(&mut growing.last);
             growing.tree.push(key, value, &mut self.pages);
             // Ends early, instead of reading a source that has grown to its end.
             if growing.tree.next_page() > end {
