@@ -16,6 +16,7 @@ use super::lab::{self, Lab, apply_whole, at};
 use crate::mvcc::compact::encode_revision;
 use crate::mvcc::record::KeyValue;
 use crate::mvcc::view::View;
+use crate::watch::History as _;
 use crate::{
     EntryFault, Fault, Machine, Options, Progress, ReadError, Refusal, Reply, Revision, schema,
 };
@@ -47,6 +48,18 @@ fn many_alarms_of_unknown_kinds_cost_each_the_same() {
     assert!(reader.has_alarm(pb::AlarmType::Corrupt) && !reader.has_alarm(pb::AlarmType::Nospace));
     let alarms = reader.alarms();
     assert_eq!((alarms.len(), alarms[0]), (100_001, pb::AlarmMember { member_id: 7, alarm: 2 }));
+}
+
+#[test]
+fn previous_values_of_a_watcher_that_lags_stay_out_of_the_cache() {
+    let mut lab = Lab::new(Options::default());
+    lab.apply(put("key", "old"));
+    lab.apply(put("key", "new"));
+    lab.commit();
+    let reader = lab.machine.reader();
+    let record = reader.before(b"key", 3).unwrap().unwrap();
+    assert_eq!(KeyValue::decode(&record).unwrap().value, b"old");
+    assert!(!reader.shared().cache.contains(Revision::new(2, 0)));
 }
 
 #[test]

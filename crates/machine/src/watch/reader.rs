@@ -54,7 +54,15 @@ impl History for Reader {
     }
 
     fn before(&self, key: &[u8], main: i64) -> Result<Option<Record>, ReadError> {
-        match View::new(&self.shared(), Revision::end_of(main - 1)).get(key) {
+        let shared = self.shared();
+        let mut view = View::new(&shared, Revision::end_of(main - 1));
+        // The record is superseded, so no later write would remove it from the cache.
+        let mut read = || {
+            let Some(mut item) = view.lookup(key)? else { return Ok(None) };
+            item.record = item.record.or_else(|| shared.cache.get(item.found.modified));
+            view.record_once(item).map(Some)
+        };
+        match read() {
             Err(ReadError::Refused(Refusal::Compacted)) => Ok(None),
             result => result,
         }
