@@ -79,7 +79,8 @@ impl WriteBuffer {
 
     pub(super) fn flush(&self, file: &dyn File) -> io::Result<()> {
         self.written.store(0, Ordering::Relaxed);
-        let (locked, mut run) = (self.blocks.read(), Vec::new());
+        let locked = self.blocks.read();
+        let mut run = Vec::with_capacity(WRITE_BYTES_MAX.min(locked.len() * BLOCK_BYTES));
         let mut blocks = locked.iter().peekable();
         while let Some((number, block)) = blocks.next() {
             run.extend_from_slice(block);
