@@ -16,7 +16,7 @@ use crate::membership::Membership;
 use crate::mvcc::hash::{BackendHashing, KeyValueHash, KeyValueHashing};
 use crate::mvcc::pager::RangePager;
 use crate::mvcc::range::{self, Keys, Query, Room};
-use crate::mvcc::shared::{CHUNK_KEYS, SharedStore, Values};
+use crate::mvcc::shared::{CHUNK_KEYS, SharedStore};
 use crate::mvcc::txn::{self, Checks, RangeChecks};
 use crate::mvcc::usage::UsageWalk;
 use crate::mvcc::view::{Chunk, Hidden, View, index_record, item};
@@ -241,19 +241,6 @@ impl Reader {
     /// Prepares to read the records that the reply to an applied entry lacks.
     pub fn unread_reply(&self, entry: &Bytes, reply: Reply) -> UnreadReply {
         UnreadReply::new(Arc::clone(&self.shared()), entry, reply, self.hidden)
-    }
-
-    /// Returns the record of a revision that an event names as its key's previous one; `None` if it is compacted. May read
-    /// the disk.
-    pub fn record(&self, revision: Revision) -> Result<Option<Record>, ReadError> {
-        let shared = self.shared();
-        if let Some(record) = shared.resident(revision) {
-            return Ok(Some(record));
-        }
-        match Values::new(&shared).fetch(revision, Revision::end_of(revision.main)) {
-            Err(ReadError::Refused(Refusal::Compacted)) => Ok(None),
-            result => result.map(Some),
-        }
     }
 
     /// Returns the hash of the records up to `revision` (0: the current one), and the current

@@ -56,7 +56,7 @@ impl History for Reader {
     fn before(&self, key: &[u8], main: i64) -> Result<Option<Record>, ReadError> {
         let shared = self.shared();
         let mut view = View::new(&shared, Revision::end_of(main - 1));
-        // The record is superseded, so no later write would remove it from the cache.
+        // The record is not added to the cache: it is superseded, so no later write would remove it.
         let mut read = || {
             let Some(mut item) = view.lookup(key)? else { return Ok(None) };
             item.record = item.record.or_else(|| shared.cache.get(item.found.modified));
