@@ -4,6 +4,7 @@
 //! one after the other, all the time. The heavy work comes one after another, each with a client of its own whose thread has
 //! the least priority: it stands for a client on another machine, which would not take the readers' processors.
 
+use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -25,7 +26,7 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 const PREFIX: &str = "/registry/pods/";
 const KEYS: usize = 1_000_000;
 const VALUE_BYTES: usize = 256;
-const READERS: u64 = 2;
+const READERS: u32 = 2;
 const PUTS_PER_SECOND: u32 = 500;
 const LISTS: usize = 4;
 const IDLE: Duration = Duration::from_secs(10);
@@ -63,22 +64,25 @@ impl Work {
 /// Latencies of gets since they were last taken.
 type Gets = Arc<Mutex<Vec<Duration>>>;
 
-pub(super) async fn measure(pair: &Pair) -> Result<Table> {
+/// `rate` limits the gets per second of all readers together.
+pub(super) async fn measure(pair: &Pair, rate: Option<NonZeroU32>) -> Result<Table> {
     let headings =
         &["beside", "p99 of a get, ms", "longest get, ms", "takes, s", "more memory, MiB"];
     let mut table = Table::new(headings, pair);
-    table.add(async |side| rows(&Server::start(pair, side, 1, Target::All).await?).await).await?;
+    table
+        .add(async |side| rows(&Server::start(pair, side, 1, Target::All).await?, rate).await)
+        .await?;
     Ok(table)
 }
 
-async fn rows(server: &Server) -> Result<Vec<Row>> {
+async fn rows(server: &Server, rate: Option<NonZeroU32>) -> Result<Vec<Row>> {
     for _twice in 0..2 {
         server.fill(PREFIX, KEYS, VALUE_BYTES, 0).await?;
     }
     let (gets, port) = (Gets::default(), server.port(0));
     let load = std::thread::Builder::new().name("load".to_owned()).spawn({
         let gets = Arc::clone(&gets);
-        move || on_this_thread(load(port, gets))
+        move || on_this_thread(load(port, rate, gets))
     })?;
     let mut rows = Vec::new();
     for work in WORKS {
@@ -88,6 +92,9 @@ async fn rows(server: &Server) -> Result<Vec<Row>> {
         std::thread::sleep(LAST_GETS);
         let mut latencies = take(&gets);
         ensure!(!load.is_finished(), "{:?}", load.join().map_err(|_panic| "the load panicked"));
+        let per_second =
+            f64::from(u32::try_from(latencies.len())?) / (seconds + LAST_GETS.as_secs_f64());
+        workspace::warn(&format!("    {}: {per_second:.0} gets per second", work.name()));
         let [p99, longest] = [990, 1000].map(|permille| percentile_ms(&mut latencies, permille));
         rows.push((work.name(), vec![p99, longest, seconds, grown_mib]));
     }
@@ -173,11 +180,11 @@ async fn drain(connection: &Connection, path: &str, request: &impl Message) -> R
 }
 
 /// The gets and puts that go on all the time. Ends only with an error.
-async fn load(port: u16, gets: Gets) -> Result<()> {
+async fn load(port: u16, rate: Option<NonZeroU32>, gets: Gets) -> Result<()> {
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn_local(write(port));
     for seed in 0..READERS {
-        tasks.spawn_local(read(port, seed, Arc::clone(&gets)));
+        tasks.spawn_local(read(port, seed.into(), rate, Arc::clone(&gets)));
     }
     while let Some(ended) = tasks.join_next().await {
         ended??;
@@ -201,10 +208,15 @@ async fn write(port: u16) -> Result<()> {
     }
 }
 
-async fn read(port: u16, seed: u64, gets: Gets) -> Result<()> {
+async fn read(port: u16, seed: u64, rate: Option<NonZeroU32>, gets: Gets) -> Result<()> {
     let connection = Connection::open(port).await?;
     let mut random = Random::new(seed);
+    let period = rate.map(|rate| Duration::from_secs(READERS.into()) / rate.get());
+    let mut turns = period.map(|period| tokio::time::interval(period.max(Duration::from_nanos(1))));
     loop {
+        if let Some(turns) = &mut turns {
+            turns.tick().await;
+        }
         let get = RangeRequest { key: key(&mut random), ..RangeRequest::default() };
         let get = get.encode_to_vec();
         let started = Instant::now();

@@ -18,6 +18,7 @@ mod server;
 mod table;
 mod waits;
 
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::rc::Rc;
@@ -45,6 +46,9 @@ pub(crate) struct Options {
     /// For large, objects, leases and sustained.
     #[arg(long)]
     keys: Option<u64>,
+    /// Gets per second for beside. By default, a server that answers faster also gets more of them.
+    #[arg(long, requires = "groups")]
+    rate: Option<NonZeroU32>,
 }
 
 const GROUPS: [&str; 12] = [
@@ -119,7 +123,7 @@ async fn measure(group: &str, pair: &Pair, options: &Options) -> Result<Table> {
         "leases" => leases::measure(pair, options.keys.unwrap_or(leases::LEASES)).await,
         "connections" => connections::measure(pair).await,
         "proxy" => requests::measure(pair, 1, requests::PROXY).await,
-        "beside" => beside::measure(pair).await,
+        "beside" => beside::measure(pair, options.rate).await,
         "deletions" => deletions::measure(pair).await,
         "floods" => floods::measure(pair).await,
         "v2" => waits::measure(pair).await,
