@@ -47,7 +47,8 @@ pub fn run(data: &[u8]) {
     let mut incoming =
         IncomingSnapshot::create(disk, &path, (format, index), backend).expect("a disk in memory");
     // A fault is an answer.
-    let Ok(()) = incoming.write(&database) else { return };
+    let Ok(records) = incoming.receive(&database) else { return };
+    let Ok(()) = records.store() else { return };
     let Ok(prepared) = incoming.prepare((own, &message), machine) else { return };
     let (message, prepared) = (Box::new(message), Box::new(prepared));
     member.handle([Event::InstallSnapshot { token: Token(0), message, prepared }]);

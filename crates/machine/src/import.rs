@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use storage::backend::{self, Backend, CopyWriter, Op, TableId, WriteBatch};
+use storage::backend::{self, Backend, CheckedRecords, CopyWriter, Op, TableId, WriteBatch};
 use storage::bolt::Bolt;
 use storage::{Disk, LogPosition};
 
@@ -49,11 +49,11 @@ impl CopyImport {
         Self { writer: CopyWriter::new(backend), index: KeyIndex::default() }
     }
 
-    /// Takes the next part of the copy.
-    pub fn write(&mut self, piece: &[u8]) -> Result<(), Fault> {
+    /// Checks and indexes the next part of the copy. The caller stores the results in their order.
+    pub fn check(&mut self, piece: &[u8]) -> Result<CheckedRecords, Fault> {
         let mut indexed = Ok(());
-        self.writer.write(piece, &mut indexer(&mut self.index, &mut indexed))?;
-        indexed
+        let checked = self.writer.check(piece, &mut indexer(&mut self.index, &mut indexed))?;
+        indexed.map(|()| checked)
     }
 
     /// Fails unless the copy is complete. The backend is not durable yet.

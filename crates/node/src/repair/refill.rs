@@ -31,7 +31,7 @@ pub struct IncomingCopy {
 impl IncomingCopy {
     /// Stores the next part.
     pub fn write(&mut self, piece: &[u8]) -> Result<(), machine::Fault> {
-        self.import.write(piece)
+        Ok(self.import.check(piece)?.store()?)
     }
 }
 

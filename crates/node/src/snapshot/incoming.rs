@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use machine::{CopyImport, schema};
 use proto::raftpb;
-use storage::backend::{self, Backend};
+use storage::backend::{self, Backend, CheckedRecords};
 use storage::{Disk, Fault, File, OpenMode, OrFault as _, snap};
 
 use super::prepare::{prepare_copy, prepare_snapshot};
@@ -87,24 +87,25 @@ impl IncomingSnapshot {
         Ok(Self { sink, file, database: database.to_owned(), options, free_min })
     }
 
-    /// Stores the next part of the database.
-    pub fn write(&mut self, piece: &[u8]) -> Result<(), machine::Fault> {
+    /// Takes the next part of the database. The caller stores the returned records in their order, before [`Self::prepare`].
+    pub fn receive(&mut self, piece: &[u8]) -> Result<CheckedRecords, machine::Fault> {
         let UnfinishedFile { disk, path, .. } = &self.file;
         let mut needed = self.free_min;
-        match &mut self.sink {
-            Sink::Copy(import) => import.write(piece)?,
+        let records = match &mut self.sink {
+            Sink::Copy(import) => import.check(piece)?,
             Sink::Etcd { file, written, .. } => {
                 file.write_all_at(*written, piece).or_fault("write", path)?;
                 *written += piece.len() as u64;
                 // The backend that is made from it may need as much space again.
                 needed += *written;
+                CheckedRecords::default()
             }
-        }
+        };
         if free_bytes(&**disk, path)? < needed {
             let what = "there is not enough free space for the snapshot";
             return Err(Fault::unusable(path, what, "free some space, or enlarge the disk").into());
         }
-        Ok(())
+        Ok(records)
     }
 
     /// Recovers the machine of the member `own` from all that came with `message`. Its backend is durable on return.

@@ -20,7 +20,8 @@ use proto::raftpb::{self, MessageType};
 use rpc::budget::{Budget, Reservation};
 use service::IntoStatus as _;
 use service::Services;
-use storage::{Disk, backend};
+use storage::Disk;
+use storage::backend::{self, CheckedRecords};
 use tokio::sync::{Mutex, MutexGuard, Notify};
 
 use super::bounded_decode;
@@ -211,14 +212,15 @@ impl Receiver {
         })
     }
 
-    /// Writes the database to `target`, each piece while the next one arrives. Also returns its length.
+    /// Writes the database to `target`, and also returns its length. One piece arrives while a thread checks the one before,
+    /// and another thread stores the records of the one before that.
     async fn store(
         &self,
         mut target: IncomingSnapshot,
         (mut body, replaced): (Pieces, &Notify),
         stats: &PeerStats,
     ) -> Result<(IncomingSnapshot, u64), Refused> {
-        let (mut next, mut bytes) = (Some(Bytes::new()), 0);
+        let (mut next, mut records, mut bytes) = (Some(Bytes::new()), CheckedRecords::default(), 0);
         while let Some(piece) = next {
             bytes += piece.len() as u64;
             stats.received(piece.len());
@@ -229,18 +231,21 @@ impl Receiver {
                     piece = in_time(body.piece(PIECE_BYTES)) => piece,
                 }
             };
-            let write = self.blocking(move || target.write(&piece).map(|()| target));
-            let (written, arrived) = tokio::join!(write, arrival);
-            (target, next) = match (written?, arrived) {
-                (target, Ok(next)) => (target, next),
-                (target, Err(refused)) => {
+            let store = self.blocking(move || Ok(records.store()?));
+            let check = self.blocking(move || target.receive(&piece).map(|new| (target, new)));
+            let (stored, checked, arrived) = tokio::join!(store, check, arrival);
+            (target, records) = checked?;
+            next = match stored.and(arrived) {
+                Ok(next) => next,
+                Err(refused) => {
                     tracing::warn!(bytes, reason = %refused.text, "discarding an incomplete snapshot");
                     // Removing a large file takes too long for this thread.
-                    drop(self.services.workers().short.run(move || drop(target)).await);
+                    drop(self.services.workers().short.run(move || drop((records, target))).await);
                     return Err(refused);
                 }
             };
         }
+        let target = self.blocking(move || Ok(records.store().map(|()| target)?)).await?;
         Ok((target, bytes))
     }
 }

@@ -38,7 +38,7 @@ fn replicated(snapshot: &Snapshot) -> Read<Pairs> {
     )?;
     let (mut copy, mut import) = (snapshot.copy(), CopyImport::new(backend));
     while let piece @ [_, ..] = &copy.read(1 << 20)?[..] {
-        import.write(piece)?;
+        import.check(piece)?.store()?;
     }
     saved(&Snapshot::open(&import.finish()?.backend)?)
 }

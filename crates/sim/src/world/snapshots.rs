@@ -233,7 +233,9 @@ pub(crate) fn store(
     let (disk, options) = (member.disk.mount(), member.config.backend.options);
     let mut incoming =
         IncomingSnapshot::create(disk, &member.database(), (format_at(index), index), options)?;
-    transfer.file.chunks(PIECE_BYTES).try_for_each(|piece| incoming.write(piece))?;
+    for piece in transfer.file.chunks(PIECE_BYTES) {
+        incoming.receive(piece)?.store()?;
+    }
     Ok(incoming)
 }
 

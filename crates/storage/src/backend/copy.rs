@@ -78,9 +78,11 @@ impl CopyReader {
 #[derive(Debug)]
 pub struct CopyWriter {
     backend: Backend,
-    /// The part of the stream that is not stored yet.
+    /// The part of the stream that is not checked yet.
     rest: Vec<u8>,
     heads_sum: u32,
+    /// How many records are checked.
+    records: u64,
 }
 
 /// Sees the original bytes of each received record.
@@ -98,81 +100,74 @@ struct Received<'a> {
 impl CopyWriter {
     /// Begins to fill a backend of [`Backend::create_beside`].
     pub fn new(backend: Backend) -> Self {
-        Self { backend, rest: Vec::new(), heads_sum: 0 }
+        Self { backend, rest: Vec::new(), heads_sum: 0, records: 0 }
     }
 
-    /// Takes the next part of the stream, of any length.
-    pub fn write(&mut self, piece: &[u8], visit: &mut CopyVisitor<'_>) -> Result<(), Fault> {
+    /// Checks the next part of the stream, of any length. The caller stores the results in their order, and may check the
+    /// next part meanwhile.
+    pub fn check(
+        &mut self,
+        piece: &[u8],
+        visit: &mut CopyVisitor<'_>,
+    ) -> Result<CheckedRecords, Fault> {
         let Options { cache_bytes, step_bytes, .. } = self.backend.shared.home.options;
         let commit_bytes =
             length((cache_bytes / CACHE_PARTS).max(COMMIT_BYTES_MIN).min(step_bytes));
+        let mut commits = Vec::new();
         for part in piece.chunks(commit_bytes) {
             self.rest.extend_from_slice(part);
             if self.rest.len() >= commit_bytes {
-                self.store(visit)?;
+                commits.extend(self.check_complete(visit)?);
             }
         }
-        Ok(())
+        Ok(CheckedRecords { commits })
     }
 
-    /// Returns the backend if the stream is complete.
+    /// Returns the backend if the stream is complete, and all checked records are stored.
     pub fn finish(mut self, visit: &mut CopyVisitor<'_>) -> Result<Backend, Fault> {
-        self.store(visit)?;
-        if self.rest.split_first() != Some((&END, &u64::from(self.heads_sum).to_le_bytes())) {
-            return Err(self.invalid("is incomplete or damaged"));
-        }
+        self.check_complete(visit)?.map_or(Ok(()), Commit::store)?;
         let (engine, home) = (self.backend.engine(), &self.backend.shared.home);
+        let stored: u64 = engine.usage.lock().iter().map(|usage| usage.records).sum();
+        let sum = u64::from(self.heads_sum).to_le_bytes();
+        if stored != self.records || self.rest.split_first() != Some((&END, &sum)) {
+            return Err(invalid(&self.backend, "is incomplete or damaged"));
+        }
         // This empty commit saves the allocator's state, which the earlier ones omit.
         engine.begin(&home.path)?.commit()?;
         self.backend.replace(View::open(engine, home)?);
         Ok(self.backend)
     }
 
-    /// Commits the records that are complete.
-    fn store(&mut self, visit: &mut CopyVisitor<'_>) -> Result<(), Fault> {
+    /// Checks the records that are complete, and removes them from `self.rest`.
+    fn check_complete(&mut self, visit: &mut CopyVisitor<'_>) -> Result<Option<Commit>, Fault> {
         let (engine, home) = (self.backend.engine(), &self.backend.shared.home);
-        let (mut rest, mut received) = (&self.rest[..], Vec::new());
-        while let Some(record) = self.next(&mut rest, engine.tables.len())? {
-            self.heads_sum = crc32c::crc32c_append(self.heads_sum, record.head);
-            received.push(record);
-        }
-        if received.is_empty() {
-            return Ok(());
-        }
-        let (mut write, mut buffer) =
-            (engine.begin(&home.path)?.without_quick_repair(), Vec::new());
-        let damaged = || self.invalid("is damaged");
-        for run in received.chunk_by(|left, right| left.table == right.table) {
-            let (mut table, usage) =
-                write.table(run[0].table.map_or(home.tables.len(), |id| id.0.into()))?;
-            let failed = fault::<redb::Error>("write", &home.path);
-            let cursor = table.upper_bound_mut(Bound::<&[u8]>::Unbounded);
-            let mut cursor = cursor.map_err(|error| failed(error.into()))?;
-            for &Received { key, stored, .. } in run {
-                let value = record::decode(key, stored).ok_or_else(damaged)?;
-                match run[0].table {
-                    Some(table) => visit(
-                        table,
-                        key,
-                        value.original(&engine.dictionaries, &mut buffer).ok_or_else(damaged)?,
-                    ),
-                    None => engine
-                        .use_dictionary(key, value, &home.path)
-                        .map_err(|_invalid| damaged())?,
-                }
-                usage.add(key, value.len(), stored, value.dictionary());
-                cursor.insert_before(key, stored).map_err(|error| match unordered(error) {
-                    redb::Error::Corrupted(_) => self.invalid("is out of order"),
-                    error => failed(error),
-                })?;
+        let damaged = || invalid(&self.backend, "is damaged");
+        let (mut rest, mut records, mut buffer) = (&self.rest[..], Vec::new(), Vec::new());
+        while let Some(received) = self.next(&mut rest, engine.tables.len())? {
+            let Received { head, table, key, stored } = received;
+            self.heads_sum = crc32c::crc32c_append(self.heads_sum, head);
+            let value = record::decode(key, stored).ok_or_else(damaged)?;
+            if let Some(table) = table {
+                let original = value.original(&engine.dictionaries, &mut buffer);
+                visit(table, key, original.ok_or_else(damaged)?);
+            } else {
+                engine.use_dictionary(key, value, &home.path).map_err(|_invalid| damaged())?;
             }
-            cursor.close().map_err(|error| failed(error.into()))?;
+            records.push(Checked {
+                table: table.map_or(home.tables.len(), |id| id.0.into()),
+                key_len: key.len(),
+                stored_len: stored.len(),
+                original_len: value.len(),
+                dictionary: value.dictionary(),
+            });
         }
-        write.commit()?;
-        // An older view would keep the pages that each commit frees.
-        self.backend.replace(View::open(engine, home)?);
-        self.rest.drain(..self.rest.len() - rest.len());
-        Ok(())
+        if records.is_empty() {
+            return Ok(None);
+        }
+        self.records += records.len() as u64;
+        let rest = rest.to_vec();
+        let stream = std::mem::replace(&mut self.rest, rest);
+        Ok(Some(Commit { backend: self.backend.clone(), stream, records }))
     }
 
     /// Takes a record from the beginning of `rest`, if all of it is there.
@@ -184,7 +179,7 @@ impl CopyWriter {
         let number = head.get_u8();
         let (key_len, stored_len) = (head.get_u32_le() as usize, head.get_u32_le() as usize);
         if usize::from(number) >= tables || key_len + stored_len > RECORD_BYTES_MAX {
-            return Err(self.invalid("is damaged"));
+            return Err(invalid(&self.backend, "is damaged"));
         }
         let Some((record, after)) = body.split_at_checked(key_len + stored_len) else {
             return Ok(None);
@@ -193,10 +188,73 @@ impl CopyWriter {
         let (key, stored) = record.split_at(key_len);
         Ok(Some(Received { head, table: number.checked_sub(1).map(TableId), key, stored }))
     }
+}
 
-    fn invalid(&self, what: &str) -> Fault {
-        let (shared, what) = (&self.backend.shared, format!("the received database {what}"));
-        let beside = shared.writer.lock().beside.clone();
-        Fault::unusable(beside.as_ref().unwrap_or(&shared.home.path), what, REMEDY)
+/// Records that [`CopyWriter::check`] has accepted. The default has none.
+#[derive(Debug, Default)]
+#[must_use = "the copy is incomplete unless they are stored"]
+pub struct CheckedRecords {
+    commits: Vec<Commit>,
+}
+
+/// The records of one commit.
+#[derive(Debug)]
+struct Commit {
+    backend: Backend,
+    /// Begins with the records, each after its head.
+    stream: Vec<u8>,
+    records: Vec<Checked>,
+}
+
+/// What the check has learned about a record.
+#[derive(Debug)]
+struct Checked {
+    /// The engine's number of the table.
+    table: usize,
+    key_len: usize,
+    stored_len: usize,
+    original_len: usize,
+    dictionary: Option<u8>,
+}
+
+impl CheckedRecords {
+    /// Adds them to the writer's backend, on any thread.
+    pub fn store(self) -> Result<(), Fault> {
+        self.commits.into_iter().try_for_each(Commit::store)
     }
+}
+
+impl Commit {
+    fn store(self) -> Result<(), Fault> {
+        let (engine, home) = (self.backend.engine(), &self.backend.shared.home);
+        let failed = fault::<redb::Error>("write", &home.path);
+        let (mut write, mut rest) =
+            (engine.begin(&home.path)?.without_quick_repair(), &self.stream[..]);
+        for run in self.records.chunk_by(|left, right| left.table == right.table) {
+            let (mut table, usage) = write.table(run[0].table)?;
+            let cursor = table.upper_bound_mut(Bound::<&[u8]>::Unbounded);
+            let mut cursor = cursor.map_err(|error| failed(error.into()))?;
+            for record in run {
+                let (key, after_key) = rest[HEAD_BYTES..].split_at(record.key_len);
+                let (stored, after_value) = after_key.split_at(record.stored_len);
+                rest = after_value;
+                usage.add(key, record.original_len, stored, record.dictionary);
+                cursor.insert_before(key, stored).map_err(|error| match unordered(error) {
+                    redb::Error::Corrupted(_) => invalid(&self.backend, "is out of order"),
+                    error => failed(error),
+                })?;
+            }
+            cursor.close().map_err(|error| failed(error.into()))?;
+        }
+        write.commit()?;
+        // An older view would keep the pages that each commit frees.
+        self.backend.replace(View::open(engine, home)?);
+        Ok(())
+    }
+}
+
+fn invalid(backend: &Backend, what: &str) -> Fault {
+    let (shared, what) = (&backend.shared, format!("the received database {what}"));
+    let beside = shared.writer.lock().beside.clone();
+    Fault::unusable(beside.as_ref().unwrap_or(&shared.home.path), what, REMEDY)
 }

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 
 pub use batch::{Op, TableId, WriteBatch};
-pub use copy::{COPY_VERSION, CopyReader, CopyVisitor, CopyWriter};
+pub use copy::{COPY_VERSION, CheckedRecords, CopyReader, CopyVisitor, CopyWriter};
 pub use defragment::DefragmentFault;
 pub use reader::{Range, Reader};
 pub use salvage::{Gap, Salvage, SalvageVisitor};

@@ -85,12 +85,45 @@ fn stream(backend: &Backend) -> Vec<u8> {
         .collect()
 }
 
-fn receive(stream: &[u8]) -> Result<Backend, Fault> {
+fn copy_writer() -> CopyWriter {
     let (disk, options) = (Arc::new(MemDisk::new()), Options { step_bytes: 5000, ..OPTIONS });
-    let mut writer =
-        CopyWriter::new(Backend::create_beside(disk, Path::new("/new"), path(), TABLES, options)?);
-    stream.chunks(777).try_for_each(|piece| writer.write(piece, &mut |_, _, _| ()))?;
+    CopyWriter::new(
+        Backend::create_beside(disk, Path::new("/new"), path(), TABLES, options).unwrap(),
+    )
+}
+
+fn receive(stream: &[u8]) -> Result<Backend, Fault> {
+    let mut writer = copy_writer();
+    for piece in stream.chunks(777) {
+        writer.check(piece, &mut |_, _, _| ())?.store()?;
+    }
     writer.finish(&mut |_, _, _| ())
+}
+
+#[test]
+fn one_thread_stores_a_copy_while_another_checks_it() {
+    let (backend, mut model) = (open(&MemDisk::new(), OPTIONS), Model::new());
+    fill(&backend, &mut model, "pod", 20);
+    let (mut writer, (checked, unstored)) = (copy_writer(), std::sync::mpsc::channel());
+    std::thread::scope(|scope| {
+        scope.spawn(|| unstored.into_iter().try_for_each(CheckedRecords::store).unwrap());
+        for piece in stream(&backend).chunks(777) {
+            checked.send(writer.check(piece, &mut |_, _, _| ()).unwrap()).unwrap();
+        }
+        drop(checked);
+    });
+    let copy = writer.finish(&mut |_, _, _| ()).unwrap();
+    assert_eq!((copy.usage(KEY), contents(&copy).unwrap()), (backend.usage(KEY), model));
+}
+
+#[test]
+fn a_copy_is_refused_unless_all_checked_records_are_stored() {
+    let backend = open(&MemDisk::new(), OPTIONS);
+    fill(&backend, &mut Model::new(), "pod", 20);
+    let mut writer = copy_writer();
+    drop(writer.check(&stream(&backend), &mut |_, _, _| ()).unwrap());
+    let refused = writer.finish(&mut |_, _, _| ()).unwrap_err();
+    assert!(refused.to_string().contains("is incomplete"), "{refused}");
 }
 
 #[test]

@@ -274,7 +274,7 @@ fn after_a_crash_a_received_copy_opens_without_being_read() {
         Backend::create_beside(Arc::new(disk.clone()), Path::new("/new"), path(), TABLES, options);
     let mut writer = CopyWriter::new(beside.unwrap());
     let stream = source.reader().unwrap().copy().read(1 << 20).unwrap();
-    writer.write(&stream, &mut |_, _, _| ()).unwrap();
+    writer.check(&stream, &mut |_, _, _| ()).unwrap().store().unwrap();
     let running = writer.finish(&mut |_, _, _| ()).unwrap();
     running.install_file().unwrap();
 
