@@ -98,12 +98,15 @@ def command_line() -> argparse.ArgumentParser:
     choice.add_argument("--only", metavar="NAME,...", help="run these suites; a name may contain *")
     choice.add_argument("--within", metavar="SECONDS", type=int, help="also run suites of [turns] until this time is used, and at least one")
     choice.add_argument("--list", action="store_true", help="print the suites and their usual times")
+    parser.add_argument("--cut-off", metavar="SECONDS", type=int, help="with --within: start no suite of [turns] that might still run by then")
     return parser
 
 
 def main() -> int:
     started, parser = time.monotonic(), command_line()
     arguments = parser.parse_args()
+    if arguments.cut_off is not None and arguments.within is None:
+        parser.error("--cut-off needs --within")
     patterns = "*" if arguments.all else arguments.only
     try:
         table = load(INTEROP / "suites.toml")
@@ -128,7 +131,10 @@ def main() -> int:
     for suite in suites:
         run.suite(suite)
     if commit:
-        for suite in turns.take(table.turns, commit, run.cost, lambda: started + arguments.within - time.monotonic()):
+        candidates = table.turns
+        if arguments.cut_off is not None:
+            candidates = turns.finishing(candidates, run.cost, started + arguments.cut_off - time.monotonic())
+        for suite in turns.take(candidates, commit, run.cost, lambda: started + arguments.within - time.monotonic()):
             run.suite(suite)
         print("left for other commits:", *(suite.name for suite in table.turns if suite.name not in run.outcomes))
     counts = collections.Counter(run.outcomes.values())

@@ -70,6 +70,17 @@ class Command(unittest.TestCase):
         status, output = self.run_table(table, "--within=0")
         self.assertEqual((status, output.splitlines()[-1]), (1, "0 passed, 0 failed, 1 skipped"))
 
+    def test_no_turn_begins_that_a_slow_machine_would_not_finish_before_the_cut_off(self):
+        table = """
+            prerequisites.build = { run = 'true', seconds = 100_000 }
+            always.a = { run = 'true' }
+            turns.short = { run = 'true', seconds = 100 }
+            turns.long = { run = 'true', needs = ['build'] }
+        """
+        for cut_off, left in [(150_000, "long"), (150, "short long")]:
+            status, output = self.run_table(table, "--within=0", f"--cut-off={cut_off}")
+            self.assertEqual((status, output.splitlines()[-2]), (0, f"left for other commits: {left}"))
+
     def test_a_suite_that_exceeds_its_limit_leaves_no_process(self):
         status, output = self.run_table("""always.a = { run = '(trap "" TERM; while sleep 0.1; do touch alive; done) & wait', limit = 5 }""")
         self.assertEqual(status, 1)
@@ -92,6 +103,7 @@ class Command(unittest.TestCase):
             ("prerequisites.p = { run = 'true', needs = ['p'] }", [], "cycle"),
             ("turn.b = { run = 'true' }", [], "[turn]"),
             ("turns.a = { run = 'true' }", [], "two suites"),
+            ("", ["--cut-off=5"], "needs --within"),
             ("", ["--only=a,b"], "no suite is named b"),
         ]:
             status, output = self.run_table(f"always.a = {{ run = 'true' }}\n{table}", *arguments)

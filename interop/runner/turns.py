@@ -5,6 +5,14 @@ from collections.abc import Callable, Iterator
 
 from table import Step
 
+# A Xeon at 2.0 GHz builds this many times as long as the machine of the table's times.
+SLOWEST_MACHINE = 2.5
+
+
+def finishing(suites: list[Step], cost: Callable[[Step], float], seconds_left: float) -> list[Step]:
+    """Returns the suites that even a slow machine finishes in time. A run that is killed has no result for any suite."""
+    return [suite for suite in suites if cost(suite) * SLOWEST_MACHINE <= seconds_left]
+
 
 def take(suites: list[Step], commit: str, cost: Callable[[Step], float], seconds_left: Callable[[], float]) -> Iterator[Step]:
     """Yields the suites whose turn it is. The caller runs each before it asks for the next.
