@@ -470,6 +470,32 @@ async fn a_member_that_was_away_for_long_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_of_many_pieces_is_stored_whole() {
+    let mut cluster = Cluster::start_forgetful(3).await;
+    let leader = cluster.wait_for_leader().await;
+    let (client, away) = (cluster.client(leader).await, (leader + 1) % 3);
+    cluster.kill(away);
+    // About 6 MB that do not compress, in values of which some are longer than a piece.
+    let mut state = 1_u64;
+    for number in 0..60 {
+        let mut value = Vec::new();
+        while value.len() < if number % 20 == 7 { 1_200_000 } else { 40_000 } {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            value.extend_from_slice(&state.to_be_bytes()[..4]);
+        }
+        let key = format!("k{number}").into();
+        let put = PutRequest { key, value: value.into(), ..PutRequest::default() };
+        client.kv().put(put).await.expect("two are enough");
+    }
+    cluster.rerun(away);
+    cluster.places[away].server.as_ref().expect("it runs").wait_for_line("applied snapshot");
+    cluster.check_equal().await;
+    cluster.kill(away);
+    cluster.rerun(away);
+    cluster.check_equal().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watchers_of_a_member_that_gets_a_snapshot_miss_nothing() {
     let cluster = Cluster::start_forgetful(3).await;
     let leader = cluster.wait_for_leader().await;
