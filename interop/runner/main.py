@@ -7,6 +7,7 @@ a skipped suite fails the command too. The log of each suite's last run is in in
 
 import argparse
 import collections
+import math
 import os
 import pathlib
 import signal
@@ -98,14 +99,15 @@ def command_line() -> argparse.ArgumentParser:
     choice.add_argument("--only", metavar="NAME,...", help="run these suites; a name may contain *")
     choice.add_argument("--within", metavar="SECONDS", type=int, help="also run suites of [turns] until this time is used, and at least one")
     choice.add_argument("--list", action="store_true", help="print the suites and their usual times")
-    parser.add_argument("--cut-off", metavar="SECONDS", type=int, help="with --within: start no suite of [turns] that might still run by then")
+    cut_off = f"with --within: start no suite of [turns], not even the first, that would not end by then at {turns.SLOWEST_MACHINE} times its usual time"
+    parser.add_argument("--cut-off", metavar="SECONDS", type=int, default=math.inf, help=cut_off)
     return parser
 
 
 def main() -> int:
     started, parser = time.monotonic(), command_line()
     arguments = parser.parse_args()
-    if arguments.cut_off is not None and arguments.within is None:
+    if arguments.cut_off != math.inf and arguments.within is None:
         parser.error("--cut-off needs --within")
     patterns = "*" if arguments.all else arguments.only
     try:
@@ -131,10 +133,8 @@ def main() -> int:
     for suite in suites:
         run.suite(suite)
     if commit:
-        candidates = table.turns
-        if arguments.cut_off is not None:
-            candidates = turns.finishing(candidates, run.cost, started + arguments.cut_off - time.monotonic())
-        for suite in turns.take(candidates, commit, run.cost, lambda: started + arguments.within - time.monotonic()):
+        end, cut_off = started + arguments.within, started + arguments.cut_off
+        for suite in turns.take(table.turns, commit, run.cost, lambda: end - time.monotonic(), lambda: cut_off - time.monotonic()):
             run.suite(suite)
         print("left for other commits:", *(suite.name for suite in table.turns if suite.name not in run.outcomes))
     counts = collections.Counter(run.outcomes.values())

@@ -34,6 +34,12 @@ class Turns(unittest.TestCase):
             shortest_other = min(suite.seconds for suite in suites if suite.seconds not in taken)
             self.assertTrue(100 - shortest_other < sum(taken) <= 100, taken)
 
+    def test_the_cut_off_also_holds_for_later_turns(self):
+        suites, taken = [Step(name, "true", seconds=30) for name in "abc"], []
+        for suite in turns.take(suites, "commit", lambda suite: suite.seconds, lambda: 1000, lambda: 100 - sum(taken)):
+            taken.append(suite.seconds)
+        self.assertEqual(taken, [30])
+
 
 class Command(unittest.TestCase):
     def run_table(self, table, *arguments):
