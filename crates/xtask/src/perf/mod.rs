@@ -47,7 +47,7 @@ pub(crate) struct Options {
     #[arg(long)]
     keys: Option<u64>,
     /// Gets per second for beside. By default, a server that answers faster also gets more of them.
-    #[arg(long, requires = "groups")]
+    #[arg(long)]
     rate: Option<NonZeroU32>,
 }
 
@@ -75,6 +75,7 @@ type Pair = [Rc<Software>; 2];
 pub(crate) fn run(options: &Options) -> Result<()> {
     let named: Vec<&str> = options.groups.iter().map(String::as_str).collect();
     let groups = if named.is_empty() { &GROUPS } else { &named[..] };
+    ensure!(options.rate.is_none() || named.contains(&"beside"), "--rate needs the group beside");
     let subject = options.subject.clone().map_or_else(build_subject, Ok)?;
     let subject = Software::of(&subject)?;
     let mut pairs = Vec::new();
