@@ -17,6 +17,9 @@ const FREE_BYTES_MIN: u64 = 1 << 30;
 /// On a small disk, one part in this many of the free space is left instead, if that is less.
 const FREE_PART_MIN: u64 = 8;
 
+/// How much of a copy can have arrived without being on the disk: the pieces that are checked and stored, and a commit.
+const UNSTORED_BYTES_MAX: u64 = 4 << 20;
+
 /// The name of an incomplete file of etcd's format. The next start removes it.
 const TEMPORARY: &str = "tmp.snap.db";
 
@@ -42,7 +45,7 @@ pub struct IncomingSnapshot {
 #[derive(Debug)]
 enum Sink {
     Etcd { file: Box<dyn File>, written: u64, complete: PathBuf },
-    Copy(Box<CopyImport>),
+    Copy { import: Box<CopyImport>, received: u64 },
 }
 
 /// Removes its file when it is dropped.
@@ -78,7 +81,7 @@ impl IncomingSnapshot {
         let path = &file.path;
         let sink = if is_copy {
             let backend = Backend::create_beside(disk, path, database, schema::TABLES, options)?;
-            Sink::Copy(Box::new(CopyImport::new(backend)))
+            Sink::Copy { import: Box::new(CopyImport::new(backend)), received: 0 }
         } else {
             let file = disk.open(path, OpenMode::Create).or_fault("create", path)?;
             file.set_len(0).or_fault("empty", path)?;
@@ -92,7 +95,12 @@ impl IncomingSnapshot {
         let UnfinishedFile { disk, path, .. } = &self.file;
         let mut needed = self.free_min;
         let records = match &mut self.sink {
-            Sink::Copy(import) => import.check(piece)?,
+            Sink::Copy { import, received } => {
+                *received += piece.len() as u64;
+                // Pages can be twice as large as their records.
+                needed += 2 * UNSTORED_BYTES_MAX.min(*received);
+                import.check(piece)?
+            }
             Sink::Etcd { file, written, .. } => {
                 file.write_all_at(*written, piece).or_fault("write", path)?;
                 *written += piece.len() as u64;
@@ -116,7 +124,7 @@ impl IncomingSnapshot {
     ) -> Result<PreparedState, machine::Fault> {
         let Self { sink, mut file, database, .. } = self;
         let prepared = match sink {
-            Sink::Copy(import) => {
+            Sink::Copy { import, .. } => {
                 prepare_copy((import.finish()?, &file.path), (own, message), options)
             }
             // The file needs no sync: no start reads it.
@@ -136,4 +144,24 @@ pub(crate) fn reserve(free: u64) -> u64 {
 
 pub(crate) fn free_bytes(disk: &dyn Disk, path: &Path) -> Result<u64, Fault> {
     disk.available_bytes(path).or_fault("measure free space for", path)
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::mem::MemDisk;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_needs_space_for_the_records_that_are_not_stored_yet() {
+        let disk = Arc::new(MemDisk::new().with_available_bytes(400_000));
+        let (database, options) = (Path::new("/db"), backend::Options::default());
+        let mut incoming =
+            IncomingSnapshot::create(disk, database, (SnapshotFormat::Copy, 1), options).unwrap();
+        // Together, they are too short for a commit, so nothing reads them.
+        let piece = vec![0; 100_000];
+        incoming.receive(&piece).unwrap().store().unwrap();
+        let refused = incoming.receive(&piece).unwrap_err().to_string();
+        assert!(refused.contains("not enough free space for the snapshot"), "{refused}");
+    }
 }
