@@ -20,6 +20,8 @@ pub enum Planted {
     ChangeTwice,
     /// A former leader continues to revoke expired leases.
     DeposedPrimary,
+    /// A leader renews leases although no majority has answered it for long.
+    UnconfirmedRenewals,
     /// A restart skips the first entry to be applied.
     SkippedEntry,
     /// A follower forwards its proposals twice.

@@ -360,6 +360,7 @@ impl Node {
         let (now, lease_now) = (self.clock.now(), self.clock.lease_now());
         self.machine.lessor_mut().tick(lease_now);
         self.consensus.tick();
+        self.consensus.stamp_heartbeats(now);
         self.leadership.tick(&mut self.consensus);
         self.leadership.warn_without_leader(self.machine.membership(), now);
         self.check_history();
@@ -633,7 +634,8 @@ impl Node {
             committed: self.consensus.status().commit,
             applied: self.machine.applied().index,
             is_applying: self.machine.has_unfinished(),
-            must_confirm: !self.requests.reads.is_leader_confirmed(),
+            must_confirm: !self.requests.reads.is_leader_confirmed()
+                || !self.consensus.may_renew(self.clock.now(), self.config.raft.election_timeout()),
             reads: &mut self.requests.reads,
             lessor: self.machine.lessor_mut(),
         };
@@ -754,7 +756,8 @@ impl Node {
         slice: &mut Slice,
         effects: &mut Effects,
     ) -> Result<bool, machine::Fault> {
-        let is_first_of_term = at.term != self.machine.applied().term;
+        let former_term = self.machine.applied().term;
+        let is_first_of_term = at.term != former_term;
         #[cfg(feature = "planted-faults")]
         let is_first_of_term = is_first_of_term || is_planted(Planted::LeasesBeginAgain);
         gofail::reach("beforeApplyOneEntryNormal");
@@ -769,7 +772,7 @@ impl Node {
             // Raft also replaces a membership change by an empty entry while another one is pending. That entry does
             // not start a term, so it must not renew leases.
             if is_first_of_term {
-                self.term_started(at.term, effects);
+                self.term_started(at.term, former_term, effects);
             }
             return Ok(true);
         }
@@ -791,11 +794,14 @@ impl Node {
     }
 
     /// Handles the first applied entry of `term`: its leader has applied all entries of earlier terms.
-    fn term_started(&mut self, term: u64, effects: &mut Effects) {
+    fn term_started(&mut self, term: u64, former_term: u64, effects: &mut Effects) {
         let status = self.consensus.status();
         if status.is_leader() && status.term == term {
-            let extend = self.config.raft.election_timeout();
-            self.machine.lessor_mut().promote(self.clock.lease_now(), extend);
+            let timeout = self.config.raft.election_timeout();
+            let overlap = self.consensus.lease_overlap(former_term, timeout);
+            let lessor = self.machine.lessor_mut();
+            lessor.promote(self.clock.lease_now(), overlap.max(timeout));
+            lessor.begin_overlap(overlap);
         }
         let aborted = self.requests.uncertain.first_entry_applied(term, self.clock.now());
         self.abort(aborted, effects);

@@ -21,6 +21,7 @@ mod wheel;
 #[cfg(test)]
 mod tests;
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use proto::leasepb;
@@ -42,6 +43,9 @@ const WINDOWS_PER_SECOND: usize = 2;
 pub const CHECKPOINTS_MAX: usize = 1000;
 /// Interval between checkpoints of leases with more time left.
 const CHECKPOINT_INTERVAL_MS: u64 = 5 * 60 * 1000;
+
+/// The number of revoked leases whose ids are remembered for [`Lessor::begin_overlap`].
+const REVOKED_IDS_MAX: usize = 1024;
 
 /// Settings of a lessor.
 #[derive(Debug, Clone)]
@@ -126,6 +130,10 @@ pub struct Lessor {
     role_changes: u64,
     /// The latest time passed by the caller, in milliseconds.
     now: u64,
+    /// Until when a former primary may confirm renewals, in milliseconds.
+    overlap_end: u64,
+    /// The ids of the leases that were revoked last.
+    revoked: VecDeque<i64>,
     stats: Stats,
 }
 
@@ -133,8 +141,17 @@ impl Lessor {
     /// Makes a lessor without leases that is not primary.
     pub fn new(mut options: Options) -> Self {
         options.ttl_min = options.ttl_min.clamp(1, TTL_MAX);
-        let (table, stats) = (Table::default(), Stats::default());
-        Self { options, table, primary: None, role_changes: 0, now: 0, stats }
+        let (table, revoked, stats) = Default::default();
+        Self {
+            options,
+            table,
+            primary: None,
+            role_changes: 0,
+            now: 0,
+            overlap_end: 0,
+            revoked,
+            stats,
+        }
     }
 
     /// Replaces everything by stored leases; the lessor is not primary afterwards. The caller then
@@ -168,7 +185,9 @@ impl Lessor {
         let ttl = ttl.max(self.options.ttl_min);
         let slot = self.table.insert(id, ttl, 0);
         self.stats.granted += 1;
-        let expiry = self.table.lease(slot).full_expiry(self.now, self.clock_step());
+        let is_renewed_elsewhere = self.now < self.overlap_end && self.revoked.contains(&id);
+        let since = if is_renewed_elsewhere { self.overlap_end } else { self.now };
+        let expiry = self.table.lease(slot).full_expiry(since, self.clock_step());
         if let Some(primary) = &mut self.primary {
             primary.add(slot, expiry, &self.options, self.now);
         }
@@ -186,6 +205,10 @@ impl Lessor {
         if let Some(primary) = &mut self.primary {
             primary.remove(slot, id, self.now);
         }
+        if self.revoked.len() == REVOKED_IDS_MAX {
+            self.revoked.pop_front();
+        }
+        self.revoked.push_back(id);
         self.stats.revoked += 1;
         self.table.remove(slot);
         true
@@ -270,6 +293,12 @@ impl Lessor {
         let extend = to_millis(extend) + self.clock_step();
         self.role_changes += 1;
         self.primary = Some(Primary::start(&self.table, &self.options, self.now, extend));
+    }
+
+    /// Notes that a former primary may confirm renewals for `overlap` from now on. It does not learn of revocations, so a
+    /// lease that is granted with the id of a revoked one counts from the end of that time.
+    pub fn begin_overlap(&mut self, overlap: Duration) {
+        self.overlap_end = self.now + to_millis(overlap);
     }
 
     /// Stops being primary: leases do not expire any more, and callers that wait for a revocation

@@ -17,6 +17,7 @@ mod convert;
 mod degradation;
 mod election_timeout;
 mod join;
+mod lease_timing;
 mod log;
 mod logger;
 mod proposal_buffer;
@@ -39,6 +40,7 @@ use storage::LogPosition;
 use self::commit_index::SentCommits;
 pub(crate) use self::convert::InvalidMessage;
 pub(crate) use self::degradation::{Campaigns, Degradation, Heartbeats};
+use self::lease_timing::Stamps;
 pub(crate) use self::log::FETCH_BYTES;
 use self::log::Log;
 use self::proposal_buffer::ProposalBuffer;
@@ -114,6 +116,7 @@ pub(crate) struct Consensus {
     pub(crate) ranks: BTreeMap<u64, Rank>,
     pub(crate) degradation: Degradation,
     commits: SentCommits,
+    stamps: Stamps,
     /// Whether this member neither votes nor campaigns.
     abstains: bool,
 }
@@ -300,6 +303,7 @@ impl Consensus {
             ranks: BTreeMap::new(),
             degradation: Degradation::default(),
             commits: SentCommits::default(),
+            stamps: Stamps::default(),
             abstains: false,
         };
         consensus.set_election_timeout();
@@ -469,6 +473,7 @@ impl Consensus {
             let raising = validate::catch_up(&message, self.term_max, self.is_leaderless());
             return self.step_checked(raising);
         }
+        self.stamps.observe(&message);
         if self.ignores(&message) {
             return Ok(());
         }
@@ -669,6 +674,7 @@ impl Consensus {
         self.commits.record(&messages);
         output.committed.extend(ready.take_committed_entries().into_iter().map(committed));
         for read in ready.take_read_states() {
+            self.stamps.confirm(&read.request_ctx);
             if let Ok(context) = <[u8; 8]>::try_from(read.request_ctx.as_slice()) {
                 output.reads.push((u64::from_be_bytes(context), read.index));
             }

@@ -1,4 +1,5 @@
-//! Requests that wait until a read index is known and applied: linearizable reads, and lease requests after a late tick.
+//! Requests that wait until a read index is known and applied: linearizable reads, and lease requests at a leader that
+//! may have a successor.
 //!
 //! Requests that arrive during a round wait for the next one; a round serves all that joined before it began. A round is
 //! repeated with a new context until it is answered. An answer to any of its contexts counts, since all of them were

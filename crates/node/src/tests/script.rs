@@ -12,7 +12,7 @@ use proto::etcdserverpb as pb;
 use proto::raftpb;
 use storage::{Fault, snap, wal};
 
-use super::world::{TICK, World, data_dir, member};
+use super::world::{Member, TICK, World, data_dir, member};
 use crate::*;
 
 type Ran = Result<String, Box<dyn Error>>;
@@ -92,6 +92,11 @@ impl World {
             }
             "cut" => {
                 self.member().is_cut = true;
+                String::new()
+            }
+            "refused_by" => {
+                let peer = self.members.get(position(&mut args)?).and_then(Member::id);
+                self.give(Event::PeerDisconnected { peer: peer.ok_or("it does not run")? })?;
                 String::new()
             }
             "heal" => {

@@ -110,7 +110,7 @@ impl Member {
         self.process.as_ref().is_some_and(|process| process.has_unsent_commit)
     }
 
-    fn id(&self) -> Option<u64> {
+    pub(super) fn id(&self) -> Option<u64> {
         Some(self.process.as_ref()?.node.status().member())
     }
 }

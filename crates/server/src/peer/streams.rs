@@ -70,7 +70,8 @@ impl Streams {
 /// leave on time and follows the membership.
 fn is_frequent(message: &raftpb::Message) -> bool {
     match message.r#type() {
-        MessageType::MsgHeartbeat => !message.context.is_empty(),
+        // That of a read has a request id. Those of ticks have a longer context, or none.
+        MessageType::MsgHeartbeat => message.context.len() == size_of::<u64>(),
         kind => matches!(
             kind,
             MessageType::MsgApp
