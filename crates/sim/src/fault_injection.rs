@@ -26,7 +26,7 @@ pub enum Fault {
 }
 
 /// All of them.
-pub const ALL: [Fault; 46] = [
+pub const ALL: [Fault; 47] = [
     Fault::Node(in_node::Planted::ReplicaReadsLocally),
     Fault::Node(in_node::Planted::PassiveArbiter),
     Fault::Node(in_node::Planted::NoRevisionBump),
@@ -59,6 +59,7 @@ pub const ALL: [Fault; 46] = [
     Fault::Node(in_node::Planted::EarlyMessages),
     Fault::Node(in_node::Planted::VotingLearner),
     Fault::Node(in_node::Planted::DeposedPrimary),
+    Fault::Node(in_node::Planted::UnconfirmedRenewals),
     Fault::SnapshotIndex,
     Fault::Node(in_node::Planted::ChangeTwice),
     Fault::Machine(in_machine::Planted::EventsOfThePast),

@@ -137,6 +137,25 @@ impl Checker {
         *renewed = since.max(*renewed);
     }
 
+    /// Checks that a renewal, sent at `since` and confirmed in `term`, holds even if the successor is an etcd, which extends
+    /// leases by one `election_timeout`.
+    pub fn renewal_is_covered(
+        &self,
+        term: u64,
+        since: Duration,
+        election_timeout: Duration,
+    ) -> Result<(), Violation> {
+        let Some((next, promoted)) = self.leases.promoted.range(term.saturating_add(1)..).next()
+        else {
+            return Ok(());
+        };
+        check(since <= *promoted + election_timeout * (100 - DRIFT_PERCENT) / 100, || {
+            format!(
+                "a lease is renewed at {since:?} in term {term}, but {next} began at {promoted:?}"
+            )
+        })
+    }
+
     /// Checks the primary's answer about lease `id`, requested at `since`. Without `is_exact`,
     /// entries were applied in the same turn, so the answer may be that of before or after them.
     pub fn lease_answer(
@@ -183,8 +202,7 @@ impl Checker {
                 check(keys == expected, || {
                     format!("the keys of lease {id} are {keys:?}, expected {expected:?}")
                 })?;
-                // A new primary extends leases, and its clock may be late: each by less than two
-                // seconds.
+                // A new primary extends leases by up to two seconds.
                 check(*ttl <= lease.ttl + 2, || format!("lease {id} has {ttl} s left"))
             }
             Answer::Leases(ids) => {

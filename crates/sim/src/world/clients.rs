@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use proto::etcdserverpb::MoveLeaderRequest;
+use proto::etcdserverpb::{LeaseKeepAliveRequest, MoveLeaderRequest};
 
-use super::{Due, Phase, World};
+use super::{Due, Phase, Step, World};
 use crate::check::{Verdict, Violation, check};
 use crate::client::Request;
 use crate::history::Call;
 use crate::model::{Expected, Reply};
+use crate::scenario::TICK;
 use crate::serving_thread::Answer;
 
 /// Pause of a client that finds no running member.
@@ -64,6 +65,18 @@ impl World {
         let to = self.rng.index(self.members.len());
         let request = MoveLeaderRequest { target_id: self.members[to].id };
         self.call(member, None, Request::MoveLeader(request));
+    }
+
+    /// Renews the lease that expires first at `member` with each tick, for as long as that is primary, at most `until`.
+    pub(super) fn renew_at(&mut self, member: usize, until: Duration) {
+        let Some(process) = &self.members[member].process else { return };
+        let lessor = process.node.machine().lessor();
+        // The others belong to the v2 API.
+        let Some(id) = lessor.list().into_iter().find(|id| *id > 0) else { return };
+        if lessor.is_primary() && self.is_working() && self.queue.now() < until {
+            self.call(member, None, Request::KeepAlive(LeaseKeepAliveRequest { id }));
+            self.soon(member, TICK, Step::Renew(until));
+        }
     }
 
     /// Sends a request to a running member; returns the number of the call.

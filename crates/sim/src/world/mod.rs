@@ -109,6 +109,8 @@ enum Due {
 /// A step of a process.
 #[derive(Debug)]
 enum Step {
+    /// A client renews a lease here, and goes on until this time.
+    Renew(Duration),
     Tick,
     Turn,
     WalWrite,

@@ -9,7 +9,7 @@ use crate::check::{Violation, check, check_equal};
 use crate::cluster::Written;
 use crate::disk::DiskFault;
 use crate::rng::Rng;
-use crate::scenario::{self, Fault};
+use crate::scenario::{self, Fault, Isolation};
 
 /// Duration of the quiet phase: longer than the TTL of any lease that has to expire within a run.
 const QUIET_TIME: Duration = Duration::from_secs(16);
@@ -196,6 +196,12 @@ impl World {
             Fault::SlowDisk(time) => self.members[member].slow_until = now + time,
             Fault::HungDisk(hang, time) => self.members[member].hung = Some((hang, now + time)),
             Fault::Isolate(isolation, time) => self.isolate(member, isolation, time),
+            Fault::Refuse(time) => {
+                let member = self.leader().unwrap_or(member);
+                self.notice_end(member);
+                self.isolate(member, Isolation::Whole, time);
+                self.renew_at(member, now + time);
+            }
             Fault::Split(time) => self.split(time),
             Fault::LoseZone { is_cut_off, time } => self.lose_zone(member, is_cut_off, time),
             Fault::MoveLeader => self.move_leader(),

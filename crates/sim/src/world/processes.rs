@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use machine::Refusal;
 use node::{
-    Answer, COMMIT_DELAY_MAX, Completion, Effects, Event, Failure, LeaseRequestKind, Now, Stop,
-    WalJob,
+    Answer, COMMIT_DELAY_MAX, Completion, Effects, Event, Failure, LeaseRequestKind, LogRead, Now,
+    Stop, WalJob,
 };
 
 use super::{Due, Step, World};
@@ -31,15 +31,7 @@ impl World {
                 Ok(())
             }
             Step::LogRead(read) => {
-                let pause = self.disk_pause_of(member);
-                let event = self.process(member).map(|process| process.read_log(read));
-                if let Some(event) = event {
-                    if let Event::LogRead { result: Ok(entries), .. } = &event {
-                        self.summary.read_back += entries.len() as u64;
-                    }
-                    self.trace.line(self.queue.now(), || format!("m{} {event:?}", member + 1));
-                    self.soon(member, pause, Step::Arrive(event));
-                }
+                self.read_log(member, read);
                 Ok(())
             }
             Step::Backend => {
@@ -68,6 +60,10 @@ impl World {
                     process.is_commit_due = false;
                 }
                 self.arrive(member, Event::SendCommit);
+                Ok(())
+            }
+            Step::Renew(until) => {
+                self.renew_at(member, until);
                 Ok(())
             }
             Step::Serve => self.serve(member),
@@ -322,6 +318,16 @@ impl World {
                     | LeaseRequestKind::Keys { id } => id,
                     LeaseRequestKind::Leases => 0,
                 };
+                if let (Answer::KeptAlive { ttl: 1.., .. }, Some(process)) =
+                    (answer, &self.members[member].process)
+                {
+                    let timeout = self.members[member].config.raft.election_timeout();
+                    self.checker.renewal_is_covered(
+                        process.node.status().term(),
+                        open.since,
+                        timeout,
+                    )?;
+                }
                 self.checker.lease_answer(id, open.since, is_exact, answer)
             }
             (NodeRequest::Read, Answer::ReadReady) => {
@@ -416,6 +422,18 @@ impl World {
                 }
                 self.soon(member, pause / 2, Step::Arrive(report));
             }
+        }
+    }
+
+    fn read_log(&mut self, member: usize, read: LogRead) {
+        let pause = self.disk_pause_of(member);
+        let event = self.process(member).map(|process| process.read_log(read));
+        if let Some(event) = event {
+            if let Event::LogRead { result: Ok(entries), .. } = &event {
+                self.summary.read_back += entries.len() as u64;
+            }
+            self.trace.line(self.queue.now(), || format!("m{} {event:?}", member + 1));
+            self.soon(member, pause, Step::Arrive(event));
         }
     }
 
