@@ -32,7 +32,7 @@ pub struct Label {
 pub struct History {
     /// The checksum of the data that the cluster began with; [`History::EMPTY_ORIGIN`] unless it was restored.
     pub origin: u32,
-    /// The checksum of its first request, whose id contains the time.
+    /// The checksum of its first request, whose id differs with each start.
     pub first_request: u32,
 }
 

@@ -44,7 +44,7 @@ pub struct Config {
     pub machine: machine::Options,
     /// Settings of the backend.
     pub backend: BackendConfig,
-    /// The start of the process, in milliseconds since 1970: the base of request ids.
+    /// The start of the process, in milliseconds since 1970.
     pub unix_ms: u64,
 }
 
@@ -137,7 +137,7 @@ pub struct RaftConfig {
     pub pre_vote: bool,
     /// Whether the first election of the process may start before the end of the election timeout.
     pub hasten_first_election: bool,
-    /// What election timeouts are derived from.
+    /// What election timeouts and request ids are derived from; random for each process.
     pub seed: u64,
 }
 

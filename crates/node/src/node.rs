@@ -124,7 +124,7 @@ impl Node {
         now: Now,
     ) -> Self {
         let member = status.member();
-        let ids = RequestIds::new(member, config.unix_ms);
+        let ids = RequestIds::new(member, &[config.raft.seed, config.unix_ms, consensus.last()]);
         let revision = machine.reader().revision();
         Self {
             clock: Clock::new(now),

@@ -174,7 +174,7 @@ pub fn node(
             election_ticks: u32::try_from(config.raft.election_ticks()).unwrap_or(u32::MAX),
             pre_vote: config.raft.pre_vote,
             hasten_first_election: config.raft.initial_election_tick_advance,
-            seed: unix_ms,
+            seed: u64::from_le_bytes(*seed().0.first_chunk().expect("a seed is longer")),
         },
         site: config.cluster.site.clone(),
         health: config.raft.health,

@@ -30,17 +30,22 @@ use crate::write::{check_space, log_request, propose};
 pub(crate) async fn grant(
     context: &Context,
     permit: &Permit<'_>,
-    mut request: LeaseGrantRequest,
+    request: LeaseGrantRequest,
 ) -> Result<Payload, Status> {
     check_space(context, Some(permit), quota::LEASE_COST).await?;
-    while request.id == 0 {
-        // A request ID without its sign bit is unique enough; the log refuses one that is in use.
-        request.id = (context.node.request_id() & !(1 << 63)).cast_signed();
+    loop {
+        let id = if request.id == 0 { generate_id(context) } else { request.id };
+        let grant = LeaseGrantRequest { id, ..request };
+        match propose(context, Some(permit), log_request!(lease_grant, grant)).await {
+            Err(status) if request.id == 0 && status == errors::LEASE_EXISTS => {}
+            applied => return Ok(encode::applied(context, applied?)),
+        }
     }
-    Ok(encode::applied(
-        context,
-        propose(context, Some(permit), log_request!(lease_grant, request)).await?,
-    ))
+}
+
+/// Returns a positive ID for a lease. A client may have chosen the same, and the log then refuses the grant.
+pub(crate) fn generate_id(context: &Context) -> i64 {
+    (context.node.request_id() & !(1 << 63)).cast_signed().max(1)
 }
 
 pub(crate) async fn revoke(

@@ -1,5 +1,7 @@
 //! The randomized election timeout, derived from a seed.
 
+use crate::request_id::mix;
+
 /// Derives a timeout in ticks within `election_ticks..2 * election_ticks`.
 ///
 /// It depends on `term` and `attempt`, so that members whose votes were split once do not collide again.
@@ -7,14 +9,6 @@ pub(super) fn election_timeout(seed: u64, term: u64, attempt: u64, election_tick
     let word = mix(mix(mix(seed).wrapping_add(term)).wrapping_add(attempt));
     let spread = word % election_ticks as u64;
     election_ticks + usize::try_from(spread).unwrap_or(0)
-}
-
-/// Mixes all bits of a word (the finalizer of `splitmix64`).
-fn mix(word: u64) -> u64 {
-    let word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    word ^ (word >> 31)
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ use crate::config::Config;
 use crate::consensus::{self, RecoveredLog};
 use crate::node::Node;
 use crate::snapshot::Snapshots;
-use crate::{ApplyObserver, Effects, Identity, Now, request_id};
+use crate::{ApplyObserver, Effects, Identity, Now};
 
 /// A member that has started.
 #[derive(Debug)]
@@ -147,7 +147,6 @@ pub(crate) fn start(
     let (next, recovered) = next_log(log, &data_dir, &config)?;
     let (identity, start) = (next.identity, recovered.start);
     let status = role::status(disk, &config, identity, (!forms).then_some(&membership), now)?;
-    let unix_ms = request_id::start_time(&recovered.entries, identity.member, config.unix_ms);
     let options = consensus::Options {
         id: identity.member,
         election_ticks: config.raft.election_ticks as usize,
@@ -188,7 +187,6 @@ pub(crate) fn start(
     wal.prepare_spare();
 
     let snapshots = Snapshots::new(config.snapshots.count, start.index);
-    let config = Config { unix_ms, ..config };
     let mut node = Node::new(config, status, consensus, machine, snapshots, now);
     if let Some(observer) = observer {
         node.set_observer(observer);

@@ -160,6 +160,7 @@ impl World {
                     self.member().config.health.stall_timeout = None
                 }
                 "quota" => self.member().config.machine.quota_bytes = value.parse()?,
+                "learners_max" => self.member().config.machine.learners_max = value.parse()?,
                 "proposals" => self.member().config.proposals.count_max = value.parse()?,
                 "proposal_bytes" => self.member().config.proposals.bytes_max = value.parse()?,
                 "step_bytes" => self.member().config.backend.options.step_bytes = value.parse()?,

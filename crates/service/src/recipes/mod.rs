@@ -210,15 +210,16 @@ async fn grant_for_waiter(
     context: &Rc<Context>,
     permit: &Permit<'_>,
 ) -> Result<(i64, QueueGuard), Status> {
-    let id = (context.node.request_id() & !(1 << 63)).cast_signed();
-    let guard = QueueGuard::new(context, log_request!(lease_revoke, LeaseRevokeRequest { id }));
-    propose_for_recipe(
-        context,
-        permit,
-        log_request!(lease_grant, LeaseGrantRequest { ttl: DEFAULT_TTL, id }),
-    )
-    .await?;
-    Ok((id, guard))
+    loop {
+        let id = crate::lease::generate_id(context);
+        let guard = QueueGuard::new(context, log_request!(lease_revoke, LeaseRevokeRequest { id }));
+        let grant = log_request!(lease_grant, LeaseGrantRequest { ttl: DEFAULT_TTL, id });
+        match propose(context, Some(permit), grant).await {
+            // That lease belongs to another client.
+            Err(status) if status == errors::LEASE_EXISTS => guard.release(),
+            granted => return granted.map(|_| (id, guard)).map_err(as_recipe_error),
+        }
+    }
 }
 
 /// Waits until no older key is in the queue. Returns the revision of the last read and the session's own record, or

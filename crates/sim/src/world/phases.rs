@@ -60,8 +60,6 @@ impl World {
                 self.members[member].disk.arm(fault);
             }
         }
-        // A calendar that is wrong by a random amount does not repeat request ids; repeated ids
-        // have a test of their own.
         self.members[member].set_back_ms =
             if self.rng.chance(15) { self.rng.below(1 << 38) } else { 0 };
         let seed = self.rng.word();
