@@ -198,7 +198,7 @@ suite("doctor", { concurrency: 4 }, () => {
   test("a database that a scrub cannot read", async (t) => {
     const cluster = await used(t, [OURS], ["--scrub-interval=1s"]);
     await lacks(cluster, /^scrub/m);
-    await inject(cluster.members[0], "pread64", "error=EIO", `${cluster.directories[0]}/member/snap/db`);
+    await inject(cluster.members[0], "pread64", "error=ESTALE", `${cluster.directories[0]}/member/snap/db`);
     await finds(cluster, /scrub warning m1: .* since its start/);
   });
 
@@ -209,7 +209,7 @@ suite("doctor", { concurrency: 4 }, () => {
     // A snapshot waits until all writes are committed. A commit after the failed read would stop the member.
     await cluster.ctl("snapshot", "save", `${cluster.directories[0]}/saved`);
     await cluster.ctl("defrag", "--command-timeout=1m");
-    await inject(cluster.members[0], "pread64", "error=EIO", `${cluster.directories[0]}/member/snap/db`);
+    await inject(cluster.members[0], "pread64", "error=ESTALE", `${cluster.directories[0]}/member/snap/db`);
     await assert.rejects(client.list("cold/"));
     await finds(cluster, /read-faults warning m1: .*: \d+ since its start, 0 in the last/);
   });

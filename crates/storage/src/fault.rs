@@ -54,7 +54,7 @@ pub enum Fault {
         /// The locked file.
         path: PathBuf,
     },
-    /// Bytes are not what was written.
+    /// Bytes are not what was written, or the disk cannot return them.
     #[error("{} is damaged{}: {what}; {remedy}", path.display(), place(*offset))]
     Damaged {
         /// The damaged file.
@@ -108,6 +108,15 @@ impl Fault {
         }
     }
 
+    /// Sorts the error of a read. Bytes that the disk cannot return are damage, with the `remedy` of their file.
+    pub fn read(path: &Path, source: io::Error, remedy: &'static str) -> Self {
+        if is_unreadable(&source) {
+            Self::damaged(path, 0, format!("a part of it cannot be read: {source}"), remedy)
+        } else {
+            Self::io("read", path, source)
+        }
+    }
+
     /// Says that the bytes of `path` at `offset` are wrong.
     pub fn damaged(
         path: &Path,
@@ -138,6 +147,11 @@ impl Fault {
     }
 }
 
+/// Returns whether a read has met damage. Disks and file systems with checksums return an error instead of wrong bytes.
+pub(crate) fn is_unreadable(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::EUCLEAN))
+}
+
 fn place(offset: u64) -> String {
     if offset == 0 { String::new() } else { format!(" at offset {offset}") }
 }
@@ -146,11 +160,17 @@ fn place(offset: u64) -> String {
 pub trait OrFault<T> {
     /// Names what was tried on which path.
     fn or_fault(self, operation: &'static str, path: &Path) -> Result<T, Fault>;
+    /// The same for a read, by [`Fault::read`].
+    fn or_damage(self, path: &Path, remedy: &'static str) -> Result<T, Fault>;
 }
 
 impl<T> OrFault<T> for io::Result<T> {
     fn or_fault(self, operation: &'static str, path: &Path) -> Result<T, Fault> {
         self.map_err(|source| Fault::io(operation, path, source))
+    }
+
+    fn or_damage(self, path: &Path, remedy: &'static str) -> Result<T, Fault> {
+        self.map_err(|source| Fault::read(path, source, remedy))
     }
 }
 

@@ -1,10 +1,11 @@
-//! A disk in memory, for tests and for reading images: without faults, gone with the process.
+//! A disk in memory, for tests and for reading images: gone with the process.
 //!
 //! Names behave as on a file system: an open file outlives its removal or replacement, and parents must exist. The
-//! simulator has its own disk; this one never loses or damages anything.
+//! simulator has its own disk; this one never loses anything, and has only the bad sectors that a test asks for.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,6 +35,8 @@ struct Tree {
 struct Node {
     bytes: RwLock<Vec<u8>>,
     is_locked: AtomicBool,
+    /// The offsets that cannot be read.
+    unreadable: RwLock<Range<u64>>,
 }
 
 impl MemDisk {
@@ -52,8 +55,15 @@ impl MemDisk {
         let path = normal(path);
         let mut tree = self.tree.lock();
         tree.directories.extend(path.ancestors().skip(1).map(Path::to_owned));
-        let node = Node { bytes: RwLock::new(bytes), is_locked: AtomicBool::new(false) };
+        let node = Node { bytes: RwLock::new(bytes), ..Node::default() };
         tree.files.insert(path, Arc::new(node));
+    }
+
+    /// Makes reads of these `offsets` of the file at `path` fail, as those of bad sectors do.
+    pub fn set_unreadable(&self, path: &Path, offsets: Range<u64>) {
+        if let Some(node) = self.tree.lock().files.get(&normal(path)) {
+            *node.unreadable.write() = offsets;
+        }
     }
 
     /// Copies the bytes of the file at `path`.
@@ -205,6 +215,10 @@ impl File for MemFile {
 
     fn read_exact_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let end = end_of(offset, out.len())?;
+        let unreadable = self.node.unreadable.read().clone();
+        if offset < unreadable.end && unreadable.start < end as u64 {
+            return Err(io::Error::from_raw_os_error(libc::EIO));
+        }
         let bytes = self.node.bytes.read();
         let found = bytes.get(crate::length(offset)..end).ok_or(io::ErrorKind::UnexpectedEof)?;
         out.copy_from_slice(found);

@@ -14,6 +14,7 @@ use rustix::fs::{FallocateFlags, FlockOperation, OFlags};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use crate::disk::{Disk, File, Lock, OpenMode};
+use crate::fault::is_unreadable;
 
 const FILE_MODE: u32 = 0o600;
 const DIRECTORY_MODE: u32 = 0o700;
@@ -183,7 +184,11 @@ impl File for OsFile {
     }
 
     fn read_exact_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(out, offset)
+        match self.file.read_exact_at(out, offset) {
+            // Callers take this error for damage, and one that passes must not cause a repair.
+            Err(error) if is_unreadable(&error) => self.file.read_exact_at(out, offset),
+            read => read,
+        }
     }
 
     fn read_resident(&self, offset: u64, out: &mut [u8]) -> bool {

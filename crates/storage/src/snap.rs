@@ -70,7 +70,7 @@ pub fn load(disk: &dyn Disk, path: &Path) -> Result<raftpb::Snapshot, Fault> {
         return Err(damaged(format!("{len} bytes are too many for a snapshot file")));
     }
     let mut encoded = vec![0; length(len)];
-    file.read_exact_at(0, &mut encoded).or_fault("read", path)?;
+    file.read_exact_at(0, &mut encoded).or_damage(path, crate::remedy::FILE)?;
     let envelope = snappb::Snapshot::decode(Bytes::from(encoded))
         .map_err(|error| damaged(format!("it does not decode: {error}")))?;
     // etcd, too, treats a checksum of zero as a missing one.

@@ -10,7 +10,7 @@ use storage::{Disk, File, OpenMode};
 /// See the module's documentation.
 #[derive(Debug, Default)]
 pub(super) struct FailingDisk {
-    disk: MemDisk,
+    pub(super) disk: MemDisk,
     /// Whether new files cannot be created.
     fails_create: AtomicBool,
     /// Whether directories cannot be synced.

@@ -5,6 +5,7 @@
 //! prefix names, or `m1`. `hold wal` and `hold backend` delay jobs; `crash` loses jobs that were not carried out; `cut`
 //! loses messages; `fail` makes the disk fail.
 
+mod directories;
 mod failing;
 mod random;
 mod script;

@@ -17,17 +17,18 @@ use super::pages::Link;
 use super::saved_sums::SavedSums;
 use super::write_buffer::{BLOCK_BYTES, WriteBuffer};
 use crate::disk::{Disk, File};
-use crate::fault::OrFault as _;
+use crate::fault::{OrFault as _, is_unreadable};
 use crate::length;
 
 /// A block that was not read or written yet.
 const UNKNOWN: u32 = 0;
 
-/// A block has changed on the disk; travels inside an [`io::Error`].
+/// A block has changed on the disk, or cannot be read; travels inside an [`io::Error`].
 #[derive(Debug, Clone, Copy, thiserror::Error)]
-#[error("the block at {offset} is not what was written there")]
+#[error("the block at {offset} {what}")]
 pub(super) struct ChangedBlock {
     pub(super) offset: u64,
+    what: &'static str,
 }
 
 impl ChangedBlock {
@@ -99,12 +100,13 @@ impl CheckedFile {
         }
     }
 
-    /// Makes the next start check the whole file, because it has damage.
-    fn distrust(&self) {
+    /// Makes the next start check the whole file, and returns the error for the damage at `offset`.
+    fn damaged(&self, offset: u64, what: &'static str) -> io::Error {
         let saved = self.saved.lock().take();
         if let Some(Err(error)) = saved.map(SavedSums::invalidate) {
             tracing::warn!(%error, "could not mark the database as damaged");
         }
+        io::Error::new(io::ErrorKind::InvalidData, ChangedBlock { offset, what })
     }
 
     pub(super) fn set_durable(&self, is_durable: bool) {
@@ -121,15 +123,21 @@ impl CheckedFile {
     }
 
     pub(super) fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let Some(first) = first_block(offset, out)? else {
-            return self.file.read_exact_at(offset, out);
+        let sort = |error| {
+            if is_unreadable(&error) {
+                self.damaged(offset, "cannot be read from the disk")
+            } else {
+                error
+            }
         };
-        self.buffer.read(&*self.file, first, out)?;
+        let Some(first) = first_block(offset, out)? else {
+            return self.file.read_exact_at(offset, out).map_err(sort);
+        };
+        self.buffer.read(&*self.file, first, out).map_err(sort)?;
         for (number, block) in (first..).zip(out.chunks(BLOCK_BYTES)) {
             if !self.accept(number, sum_of(block)) {
                 let offset = (number * BLOCK_BYTES) as u64;
-                self.distrust();
-                return Err(io::Error::new(io::ErrorKind::InvalidData, ChangedBlock { offset }));
+                return Err(self.damaged(offset, "is not what was written there"));
             }
         }
         Ok(())

@@ -284,7 +284,7 @@ impl Engine {
     /// it has met damage.
     pub(super) fn verify(&self, walk: &mut Walk, bytes: u64, path: &Path) -> Result<bool, Fault> {
         let file = DeferredFile::new(Arc::clone(&self.deferred.file), false);
-        let header = self.file().header().or_fault("read", path)?;
+        let header = self.file().header().or_damage(path, REMEDY)?;
         file.write(0, &header.into_closed()).or_fault("read", path)?;
         let second = Database::builder().set_cache_size(0).open_read_only_with_backend(file);
         let second = second.map_err(fault("read", path))?;

@@ -75,7 +75,7 @@ impl Header {
         if file.len().or_fault("measure", path)? < BYTES as u64 {
             return Err(Fault::damaged(path, 0, "it is too short for a database", REMEDY));
         }
-        let Self(head) = Self::read(file).or_fault("read", path)?;
+        let Self(head) = Self::read(file).or_damage(path, REMEDY)?;
         if bolt::is_head(&head) {
             return Err(Fault::unusable(path, "it is a database of etcd (bbolt)", BOLT_REMEDY));
         }

@@ -119,7 +119,7 @@ pub fn is_database(disk: &dyn Disk, path: &Path) -> Result<bool, Fault> {
     if file.len().or_fault("measure", path)? < head.len() as u64 {
         return Ok(false);
     }
-    file.read_exact_at(0, &mut head).or_fault("read", path)?;
+    file.read_exact_at(0, &mut head).or_damage(path, REMEDY)?;
     Ok(head == header::MAGIC)
 }
 

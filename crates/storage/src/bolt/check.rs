@@ -33,7 +33,10 @@ impl Bolt {
         for page in [0, 1] {
             let mut bytes = [0; HEADER_BYTES];
             let offset = page * u64::from(source.meta.page_size);
-            source.file.read_exact_at(offset, &mut bytes).or_fault("read", source.path())?;
+            source
+                .file
+                .read_exact_at(offset, &mut bytes)
+                .or_damage(source.path(), crate::remedy::FILE)?;
             if Header::decode(&bytes).is_none_or(|header| header.id != page || header.kind != META)
             {
                 return Err(source.damaged(page, "it is not a meta page"));

@@ -157,7 +157,7 @@ impl Source {
         let page_size = u64::from(self.meta.page_size);
         let mut bytes = vec![0; crate::length(page_size)];
         let offset = page * page_size;
-        self.file.read_exact_at(offset, &mut bytes).or_fault("read", &self.path)?;
+        self.file.read_exact_at(offset, &mut bytes).or_damage(&self.path, REMEDY)?;
         let header = Header::decode(&bytes).ok_or_else(|| self.damaged(page, "too short"))?;
         if header.id != page {
             return Err(self.damaged(page, format!("it says that it is page {}", header.id)));
@@ -173,7 +173,7 @@ impl Source {
             let first = bytes.len();
             bytes.resize(crate::length(pages * page_size), 0);
             let rest = &mut bytes[first..];
-            self.file.read_exact_at(offset + page_size, rest).or_fault("read", &self.path)?;
+            self.file.read_exact_at(offset + page_size, rest).or_damage(&self.path, REMEDY)?;
         }
         Ok((header, bytes.into()))
     }
@@ -326,6 +326,6 @@ fn read_meta(
         Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
             Ok(Err("the file is too short"))
         }
-        Err(error) => Err(Fault::io("read", path, error)),
+        Err(error) => Err(Fault::read(path, error, REMEDY)),
     }
 }

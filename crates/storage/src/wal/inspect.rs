@@ -104,7 +104,7 @@ impl Inspected {
         }
         let mut trailer = [0; TRAILER.len()];
         if len == self.end.offset + TRAILER.len() as u64 {
-            file.read_exact_at(self.end.offset, &mut trailer).or_fault("read", path)?;
+            file.read_exact_at(self.end.offset, &mut trailer).or_damage(path, remedy::LOG)?;
         }
         if trailer == TRAILER {
             let what = format!("the segments after {} are missing", self.tail.name);

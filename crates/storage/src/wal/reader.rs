@@ -301,7 +301,7 @@ impl<'a> Window<'a> {
                 self.len = self.file.len().or_fault("measure", self.path)?;
                 read = self.read_piece(at, missing, have);
             }
-            read.or_fault("read", self.path)?;
+            read.or_damage(self.path, REMEDY)?;
         }
         Ok(self.bytes.len())
     }
@@ -327,7 +327,7 @@ impl<'a> Window<'a> {
 
     /// Reads at any offset of the file.
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), Fault> {
-        self.file.read_exact_at(offset, out).or_fault("read", self.path)
+        self.file.read_exact_at(offset, out).or_damage(self.path, REMEDY)
     }
 }
 

@@ -16,7 +16,7 @@ use super::{Options, Stats, Wal};
 use crate::datadir::remove_if_exists;
 use crate::disk::{Disk, OpenMode};
 use crate::fault::{Fault, OrFault};
-use crate::length;
+use crate::{length, remedy};
 
 /// Bytes written back at a time.
 const WRITE_BACK_BYTES: u64 = 4 << 20;
@@ -106,7 +106,7 @@ fn write_back(segment: &Segment) -> Result<u64, Fault> {
     let (mut at, mut end) = (0, 0);
     while at < len {
         let piece = &mut piece[..length(WRITE_BACK_BYTES.min(len - at))];
-        segment.file.read_exact_at(at, piece).or_fault("read", &segment.path)?;
+        segment.file.read_exact_at(at, piece).or_damage(&segment.path, remedy::LOG)?;
         // Most of a segment is reserved zeros.
         if let Some(last) = piece.chunks(PAGE_BYTES).rposition(|page| *page != UNUSED[..page.len()])
         {
@@ -143,7 +143,7 @@ fn copy(disk: &dyn Disk, tail: &Segment, broken: &Path) -> Result<(), Fault> {
     let mut at = 0;
     while at < len {
         let piece = &mut piece[..length(PIECE_BYTES.min(len - at))];
-        tail.file.read_exact_at(at, piece).or_fault("read", &tail.path)?;
+        tail.file.read_exact_at(at, piece).or_damage(&tail.path, remedy::LOG)?;
         // Most of a segment is reserved zeros, which the copy already has.
         if piece.iter().any(|byte| *byte != 0) {
             copy.write_all_at(at, piece).or_fault("write", broken)?;
