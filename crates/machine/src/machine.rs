@@ -250,6 +250,12 @@ impl Machine {
         self.applier.apply_conf_change(at, request_id, verdict, conf_state)
     }
 
+    /// Sets whether requests are checked against the quota, as they are at first. That changes only their answers.
+    pub fn enforce_quota(&mut self, is_enforced: bool) {
+        let bytes = if is_enforced { self.applier.options.quota_bytes } else { -1 };
+        self.applier.quota = crate::quota::Quota::new(bytes);
+    }
+
     /// Returns whether a request has exceeded this member's quota since the last call. The member then proposes a NOSPACE
     /// alarm for itself.
     pub fn needs_nospace_alarm(&mut self) -> bool {

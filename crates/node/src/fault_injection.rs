@@ -16,6 +16,8 @@ pub enum Planted {
     SecondVote,
     /// A learner is added as a voter.
     VotingLearner,
+    /// A learner raises alarms because of its own quota or disk.
+    LearnerRaisesAlarm,
     /// A membership change takes effect when it is proposed, and again when it is committed.
     ChangeTwice,
     /// A former leader continues to revoke expired leases.

@@ -678,7 +678,9 @@ impl Node {
                 self.backend.scrub.stepped(&state, self.clock.now());
                 let Scrub::Damaged(fault) = state else { return };
                 let is_alone = self.machine.membership().is_last_voter(self.config.id);
-                if is_alone || self.config.auto_repair == AutoRepair::Off {
+                if is_alone
+                    || (self.config.auto_repair == AutoRepair::Off && self.may_raise_alarms())
+                {
                     self.internal.raise_corrupt_alarm();
                 } else {
                     self.stop(Stop::Fault(fault.into()));
@@ -690,6 +692,15 @@ impl Node {
             Ok(None) => {}
             Err(fault) => self.fail(fault, effects),
         }
+    }
+
+    /// Returns whether this member votes. The settings or the disk of another one must not stop the cluster.
+    fn may_raise_alarms(&self) -> bool {
+        #[cfg(feature = "planted-faults")]
+        if is_planted(Planted::LearnerRaisesAlarm) {
+            return true;
+        }
+        self.machine.membership().is_voter(self.config.id)
     }
 
     /// Replaces the state by that of a snapshot whose record is durable.
@@ -761,6 +772,7 @@ impl Node {
         #[cfg(feature = "planted-faults")]
         let is_first_of_term = is_first_of_term || is_planted(Planted::LeasesBeginAgain);
         gofail::reach("beforeApplyOneEntryNormal");
+        self.machine.enforce_quota(self.may_raise_alarms());
         let Progress::Applied(applied) = self.machine.apply(at, data, slice)? else {
             return Ok(false);
         };

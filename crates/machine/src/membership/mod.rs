@@ -211,6 +211,11 @@ impl Membership {
         }
     }
 
+    /// Returns whether `id` is a member with a vote.
+    pub fn is_voter(&self, id: u64) -> bool {
+        self.member(id).is_some_and(|member| !member.is_learner)
+    }
+
     /// Returns whether `id` is the only voter.
     pub fn is_last_voter(&self, id: u64) -> bool {
         #[cfg(feature = "planted-faults")]

@@ -140,6 +140,11 @@ impl World {
                 self.give(Event::WalDone { job: job.job, result: result.map(|()| None) })?;
                 String::new()
             }
+            "bad_sectors" => {
+                let path = self.member().config.directories().database();
+                self.member().disk.disk.set_unreadable(&path, 4096..u64::MAX);
+                String::new()
+            }
             "fail" | "mend" => self.member().disk.set(position(&mut args)?, &command.name)?,
             _ => return Ok(None),
         };
@@ -161,6 +166,10 @@ impl World {
                 }
                 "quota" => self.member().config.machine.quota_bytes = value.parse()?,
                 "learners_max" => self.member().config.machine.learners_max = value.parse()?,
+                "scrubs" => {
+                    self.member().config.backend.scrub_interval =
+                        value.parse::<bool>()?.then_some(TICK)
+                }
                 "proposals" => self.member().config.proposals.count_max = value.parse()?,
                 "proposal_bytes" => self.member().config.proposals.bytes_max = value.parse()?,
                 "step_bytes" => self.member().config.backend.options.step_bytes = value.parse()?,

@@ -65,7 +65,8 @@ pub(crate) async fn run(context: &Context) {
         // The leader may be an etcd, or have a larger quota.
         let is_responsible = context.status().is_leader() || is_nearly_full(live(), quota);
         let is_due = is_responsible && live() > floor.midpoint(quota);
-        if !is_due && !has_own_alarm(context) {
+        // The quota of a learner does not count.
+        if context.status().is_learner() || (!is_due && !has_own_alarm(context)) {
             continue;
         }
         let mut done = shrink(context, bound, live, quota / 2).await;
@@ -82,7 +83,7 @@ pub(crate) async fn run(context: &Context) {
 /// Waits until a write of `cost` fits beside those in flight, or no compaction can make room for it.
 pub(super) async fn make_room(context: &Context, cost: u64) -> Result<Option<Room<'_>>, Status> {
     let Some(bound @ HistoryBound { quota, floor, in_flight, .. }) =
-        context.options.v2_history.as_deref()
+        context.options.v2_history.as_deref().filter(|_| !context.status().is_learner())
     else {
         return Ok(None);
     };

@@ -20,7 +20,7 @@ pub(crate) async fn check_space(
     if cost > 0 {
         context.check_memory(Level::Low)?;
     }
-    if context.reader().has_room(cost) {
+    if has_room(context, cost) {
         return Ok(());
     }
     // The alarm stops all writers, so a caller without a user must not cause it.
@@ -32,10 +32,14 @@ pub(crate) async fn check_space(
 /// Returns whether the store has no space for a request. Call it before proposing: a request that is answered with "no space"
 /// may have taken effect.
 pub(crate) fn is_full(context: &Context, cost: u64) -> bool {
-    let reader = context.reader();
-    reader.has_alarm(AlarmType::Nospace)
-        || !reader.has_room(cost)
+    context.reader().has_alarm(AlarmType::Nospace)
+        || !has_room(context, cost)
         || context.check_memory(Level::Low).is_err()
+}
+
+/// Checks the quota. A learner leaves that to the voters, which its own settings must not stop.
+fn has_room(context: &Context, cost: u64) -> bool {
+    context.reader().has_room(cost) || context.status().is_learner()
 }
 
 /// Raises an alarm about a member in the whole cluster.
