@@ -231,11 +231,11 @@ impl Machine {
 
     /// Checks a conf change entry, before consensus gets it.
     pub fn check_conf_change(
-        &self,
+        &mut self,
         index: u64,
         change: &raftpb::ConfChange,
     ) -> Result<Verdict, Fault> {
-        self.applier.check_conf_change(index, change)
+        self.applier.check_conf_change(index, change, self.label.map(|label| label.member))
     }
 
     /// Applies a conf change entry with the result of [`Machine::check_conf_change`]. `conf_state` is the consensus group

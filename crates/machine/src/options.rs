@@ -27,7 +27,7 @@ pub struct Options {
     pub full_compaction_bytes_max: u64,
     /// Changes that the journal of the checkpoint may always have. That of a large store may have more.
     pub journal_changes_min: u64,
-    /// Learners that a cluster may have. Must be equal on all members.
+    /// Learners that a cluster may have, for entries that name no limit. Must be equal to that of their proposers.
     pub learners_max: usize,
     /// This release.
     pub server_version: Version,

@@ -89,6 +89,7 @@ pub(crate) fn recover(
         applied,
         pending,
         pending_revisions: Vec::new(),
+        uncertain_learners: Vec::new(),
         exceeds_quota: false,
         unfinished: None,
     })

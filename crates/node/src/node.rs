@@ -773,9 +773,14 @@ impl Node {
         let is_first_of_term = is_first_of_term || is_planted(Planted::LeasesBeginAgain);
         gofail::reach("beforeApplyOneEntryNormal");
         self.machine.enforce_quota(self.may_raise_alarms());
+        let learners = self.machine.conf_state().learners.len();
         let Progress::Applied(applied) = self.machine.apply(at, data, slice)? else {
             return Ok(false);
         };
+        if self.machine.conf_state().learners.len() > learners {
+            // The attributes of a learner that this member had refused show that the others have added it.
+            self.consensus.add_learners(&self.machine.conf_state().learners);
+        }
         if let Some(observer) = &mut self.apply_queue.observer {
             observer.applied(applied.kind, data, &applied.outcome);
         }

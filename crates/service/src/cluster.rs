@@ -48,7 +48,7 @@ pub(crate) async fn add_with_id(
     }
     peer_urls.sort_unstable();
     check_addition(context, is_learner)?;
-    // A refused entry would stay in the log, and a later member with a higher limit would apply it.
+    // A refused entry would stay in the log, and an etcd with a higher limit would apply it.
     if is_learner && exceeds_learners(context, &peer_urls) {
         context.read_index().await?;
         if exceeds_learners(context, &peer_urls) {
@@ -170,6 +170,12 @@ pub(crate) async fn change(
     member: Bytes,
     promotes: Option<u64>,
 ) -> Result<(), Status> {
+    let member = if kind == ConfChangeType::ConfChangeAddLearnerNode {
+        // All members decide by this limit, whatever their own is.
+        schema::with_learners_max(&member, context.options.learners_max)
+    } else {
+        member
+    };
     let id = context.node.request_id();
     let change = raftpb::ConfChange { id, r#type: kind.into(), node_id, context: member };
     let data = change.encode_to_vec().into();

@@ -10,21 +10,58 @@ use super::Applier;
 use super::commands::STORES_CHECKPOINTS;
 use crate::command::decode_conf_change;
 use crate::fault::{EntryFault, Fault};
-use crate::membership::{Downgrade, MembershipChange, Verdict, Version};
+use crate::membership::{Downgrade, Member, MembershipChange, Verdict, Version};
 use crate::outcome::{Refusal, Reply};
 use crate::schema;
 
-/// Decodes a conf change and checks it against the membership.
+/// The number of [`Applier::uncertain_learners`].
+const UNCERTAIN_LEARNERS_MAX: usize = 64;
+
+/// Decodes a conf change and checks it against the membership. `own` is this member.
+///
+/// The limit on learners is in the entry, unless an etcd or an earlier release has proposed it. Those decide by their own
+/// limits, and this member can only assume that its limit is the same. So it takes a refusal back when the log shows that
+/// the learner runs.
 pub(super) fn check(
-    applier: &Applier,
+    applier: &mut Applier,
     index: u64,
     change: &raftpb::ConfChange,
+    own: Option<u64>,
 ) -> Result<Verdict, Fault> {
-    let change = decode_conf_change(change).map_err(|reason| Fault::Entry { index, reason })?;
-    Ok(match applier.membership.check(&change, applier.options.learners_max) {
-        Ok(()) => Verdict::Accepted(change),
-        Err(refusal) => Verdict::Refused(refusal),
-    })
+    // This member would not get the log if its own addition had been refused.
+    let own_max = (own == Some(change.node_id)).then_some(usize::MAX);
+    let known_max = schema::decode_learners_max(&change.context).or(own_max);
+    let mut change = decode_conf_change(change).map_err(|reason| Fault::Entry { index, reason })?;
+    match change {
+        // A leader proposes the promotion only of a learner that has caught up.
+        MembershipChange::Promote(id) if let Some(learner) = take_uncertain(applier, id) => {
+            change = MembershipChange::Add(Member { is_learner: false, ..learner });
+        }
+        MembershipChange::Remove(id) => drop(take_uncertain(applier, id)),
+        _ => {}
+    }
+    let Err(refusal) =
+        applier.membership.check(&change, known_max.unwrap_or(applier.options.learners_max))
+    else {
+        return Ok(Verdict::Accepted(change));
+    };
+    if let (Refusal::TooManyLearners, None, MembershipChange::Add(learner)) =
+        (&refusal, known_max, change)
+    {
+        tracing::warn!(
+            learner = format!("{:x}", learner.id),
+            "refused a learner; --max-learners must be the same as on the etcd members"
+        );
+        applier.uncertain_learners.truncate(UNCERTAIN_LEARNERS_MAX - 1);
+        applier.uncertain_learners.insert(0, learner);
+    }
+    Ok(Verdict::Refused(refusal))
+}
+
+/// Removes the uncertain learner `id`, and returns it unless a later entry has added it.
+fn take_uncertain(applier: &mut Applier, id: u64) -> Option<Member> {
+    let learner = applier.uncertain_learners.extract_if(.., |learner| learner.id == id).last();
+    learner.filter(|_| !applier.membership.knows(id))
 }
 
 /// Carries out an accepted change.
@@ -56,6 +93,10 @@ pub(super) fn set_attributes(
 ) -> Result<Reply, Refusal> {
     if applier.membership.is_removed(id) {
         return Ok(Reply::Empty);
+    }
+    if let Some(learner) = take_uncertain(applier, id) {
+        change(applier, MembershipChange::Add(learner));
+        applier.conf_state = schema::ConfState::of(&applier.membership);
     }
     let member = applier.membership.set_attributes(id, name, client_urls);
     let value = schema::member_value(member.ok_or(Refusal::MemberIdNotFound)?);

@@ -23,7 +23,7 @@ use crate::checkpoint::Checkpoint;
 use crate::command::{Author, Command, Request};
 use crate::fault::{EntryFault, Fault};
 use crate::lease::Lessor;
-use crate::membership::{Membership, Verdict};
+use crate::membership::{Member, Membership, Verdict};
 use crate::mvcc::compact::Compactions;
 use crate::mvcc::store::Store;
 use crate::options::Options;
@@ -95,6 +95,8 @@ pub(crate) struct Applier {
     pub(crate) lessor: Lessor,
     pub(crate) auth: Arc<Auth>,
     pub(crate) membership: Membership,
+    /// The learners that only this member's own limit has refused, the newest first. They are not stored.
+    pub(crate) uncertain_learners: Vec<Member>,
     pub(crate) conf_state: ConfState,
     pub(crate) compactions: Compactions,
     pub(crate) checkpoint: Arc<Checkpoint>,
@@ -192,14 +194,15 @@ impl Applier {
 
     /// Decodes and checks a conf change, before consensus gets it.
     pub(crate) fn check_conf_change(
-        &self,
+        &mut self,
         index: u64,
         change: &raftpb::ConfChange,
+        own: Option<u64>,
     ) -> Result<Verdict, Fault> {
         if !self.is_next(index)? {
             return Ok(Verdict::AlreadyApplied);
         }
-        membership::check(self, index, change)
+        membership::check(self, index, change, own)
     }
 
     /// Applies a conf change with the result of [`Self::check_conf_change`].

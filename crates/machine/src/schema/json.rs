@@ -66,6 +66,9 @@ struct MemberJson {
     client_urls: Option<Vec<String>>,
     #[serde(skip_serializing_if = "is_default")]
     is_promote: bool,
+    /// The limit of the member that has proposed a learner. etcd ignores it.
+    #[serde(skip_serializing_if = "is_default")]
+    max_learners: Option<usize>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -108,8 +111,20 @@ pub fn conf_change_context(member: &Member, is_promotion: bool) -> Bytes {
         name,
         client_urls: Some(client_urls).filter(|urls| !urls.is_empty()),
         is_promote: is_promotion,
+        max_learners: None,
     };
     go_json(&json).into()
+}
+
+/// Adds the proposer's limit on learners to the result of [`conf_change_context`].
+pub fn with_learners_max(context: &[u8], learners_max: usize) -> Bytes {
+    let json = serde_json::from_slice(context).expect("the caller has encoded it");
+    go_json(&MemberJson { max_learners: Some(learners_max), ..json }).into()
+}
+
+/// Returns the limit that [`with_learners_max`] has added.
+pub fn decode_learners_max(context: &[u8]) -> Option<usize> {
+    serde_json::from_slice::<MemberJson>(context).ok()?.max_learners
 }
 
 /// Decodes a member, or the attributes of one: name and client URLs.

@@ -14,7 +14,8 @@ pub use buckets::{Buckets, Pair, Pairs};
 pub(crate) use buckets::{applied, conf_state, membership};
 pub use json::{
     ConfState, conf_change_context, conf_state_value, decode_conf_change_context,
-    decode_conf_state, decode_downgrade, decode_member, downgrade_value, go_json, member_value,
+    decode_conf_state, decode_downgrade, decode_learners_max, decode_member, downgrade_value,
+    go_json, member_value, with_learners_max,
 };
 
 /// The buckets, ordered by name as in a bbolt file and in the hash of the whole database.

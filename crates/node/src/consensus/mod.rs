@@ -808,6 +808,17 @@ impl Consensus {
         Ok(())
     }
 
+    /// Adds those of `learners` that raft does not know.
+    pub(crate) fn add_learners(&mut self, learners: &[u64]) {
+        let r#type = raftpb::ConfChangeType::ConfChangeAddLearnerNode.into();
+        for &node_id in learners {
+            let change = raftpb::ConfChange { r#type, node_id, ..Default::default() };
+            if let Err(error) = self.apply_conf_change(&change) {
+                tracing::error!(%error, "raft refuses a learner");
+            }
+        }
+    }
+
     /// Returns the current configuration.
     pub(crate) fn conf_state(&self) -> raftpb::ConfState {
         let mut state = convert::conf_state_out(&self.raw.raft.prs().conf().to_conf_state());

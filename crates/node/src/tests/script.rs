@@ -295,10 +295,11 @@ impl World {
         self.propose("enable".into(), |request| request.auth_enable = enable)
     }
 
-    /// Proposes a membership change: `member_<what> <id in hex> [url] [if_ready=true]`.
+    /// Proposes a membership change: `member_<what> <id in hex> [url] [if_ready=true] [limit=N]`.
     fn change_member(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Ran {
         let token = self.expect_answer(name.to_owned());
         let is_checked = args.take_key("if_ready") == Some("true");
+        let limit = args.take_key("limit").map(str::parse).transpose()?;
         let member = u64::from_str_radix(position(args)?, 16)?;
         let (kind, context) = match name.split_whitespace().next() {
             Some("member_remove") => (raftpb::ConfChangeType::ConfChangeRemoveNode, String::new()),
@@ -320,7 +321,10 @@ impl World {
             id,
             r#type: kind.into(),
             node_id: member,
-            context: context.into(),
+            context: match limit {
+                Some(limit) => machine::schema::with_learners_max(context.as_bytes(), limit),
+                None => context.into(),
+            },
         };
         let data = change.encode_to_vec().into();
         let proposal = Proposal { token, id, data };
