@@ -192,15 +192,22 @@ fn replay(
             .found
             .push(format!("{} of them may not have been committed", last - commit.max(applied)));
     }
-    if let Some(fault) = damage {
+    if let Some(fault) = &damage {
         report.missing.push(format!(
             "any changes after entry {last}: {}",
             without_remedy(&fault.to_string())
         ));
-    } else if end < applied {
+    }
+    if remains.label.is_some_and(|label| label.has_lost_entries) {
+        report.missing.push(format!(
+            "changes after entry {last}: a leader has found that the log lacks entries"
+        ));
+    }
+    // A log of which nothing could be read has no end to name.
+    if end < applied.max(commit) && (end > 0 || damage.is_none()) {
         report
             .missing
-            .push(format!("any changes after entry {applied}: the log ends with entry {end}"));
+            .push(format!("any changes after entry {last}: the log ends with entry {end}"));
     }
     Ok(())
 }

@@ -96,22 +96,33 @@ impl Inspected {
     /// log that [`super::Wal`] has written or resumed with segments of `segment_bytes`; etcd leaves
     /// a short segment after a repair.
     pub fn check_end(&self, disk: &dyn Disk, segment_bytes: u64) -> Result<(), Fault> {
-        let Segment { path, file, .. } = &self.tail;
-        let (len, clearing) = (self.tail.len()?, clearing_path(&self.dir));
-        if len < segment_bytes && !disk.exists(&clearing).or_fault("look for", &clearing)? {
-            let what = format!("the file was cut: it had {segment_bytes} bytes or more");
-            return Err(Fault::damaged(path, len, what, remedy::LOG_END));
-        }
-        let mut trailer = [0; TRAILER.len()];
-        if len == self.end.offset + TRAILER.len() as u64 {
-            file.read_exact_at(self.end.offset, &mut trailer).or_damage(path, remedy::LOG)?;
-        }
-        if trailer == TRAILER {
-            let what = format!("the segments after {} are missing", self.tail.name);
-            return Err(Fault::unusable(&self.dir, what, remedy::LOG_END));
-        }
-        Ok(())
+        check_end(disk, &self.dir, &self.tail, self.end, segment_bytes)
     }
+}
+
+/// See [`Inspected::check_end`].
+pub(super) fn check_end(
+    disk: &dyn Disk,
+    dir: &Path,
+    tail: &Segment,
+    end: End,
+    segment_bytes: u64,
+) -> Result<(), Fault> {
+    let Segment { path, file, .. } = tail;
+    let (len, clearing) = (tail.len()?, clearing_path(dir));
+    if len < segment_bytes && !disk.exists(&clearing).or_fault("look for", &clearing)? {
+        let what = format!("the file was cut: it had {segment_bytes} bytes or more");
+        return Err(Fault::damaged(path, len, what, remedy::LOG_END));
+    }
+    let mut trailer = [0; TRAILER.len()];
+    if len == end.offset + TRAILER.len() as u64 {
+        file.read_exact_at(end.offset, &mut trailer).or_damage(path, remedy::LOG)?;
+    }
+    if trailer == TRAILER {
+        let what = format!("the segments after {} are missing", tail.name);
+        return Err(Fault::unusable(dir, what, remedy::LOG_END));
+    }
+    Ok(())
 }
 
 /// The end of a log.

@@ -6,12 +6,16 @@ use prost::Message as _;
 use proto::etcdserverpb::Metadata;
 use proto::raftpb;
 
-use super::inspect::read;
+use super::SEGMENT_BYTES;
+use super::inspect::{check_end, read};
 use super::record::Record;
 use super::segment::{self, Segment};
 use crate::disk::Disk;
-use crate::fault::Fault;
-use crate::length;
+use crate::fault::{Fault, OrFault as _};
+use crate::{length, remedy};
+
+/// Bytes read at a time.
+const PIECE_BYTES: usize = 64 << 10;
 
 /// What could be read of a log.
 #[derive(Debug, Default)]
@@ -34,10 +38,30 @@ pub fn salvage(disk: &dyn Disk, dir: &Path, applied: u64) -> Salvaged {
     let mut read_all = || {
         let names = segment::from_index(&segment::list(disk, dir)?, dir, applied)?;
         let segments = names.into_iter().map(|name| Segment::open(disk, dir, name));
-        read(&segments.collect::<Result<Vec<_>, _>>()?, |record| found.add(record, applied))
+        let segments = segments.collect::<Result<Vec<_>, _>>()?;
+        let end = read(&segments, |record| found.add(record, applied))?;
+        let tail = segments.last().expect("at least one segment was chosen");
+        check_end(disk, dir, tail, end, SEGMENT_BYTES)?;
+        check_unused(tail, end.offset)
     };
     let damage = read_all().err();
     Salvaged { damage, ..found }
+}
+
+/// Fails unless `segment` has only zeros from `end` on. A start takes other bytes for a write that a crash has torn, but on
+/// a damaged disk they may have been acknowledged.
+fn check_unused(segment: &Segment, end: u64) -> Result<(), Fault> {
+    let (len, zeros) = (segment.len()?, vec![0; PIECE_BYTES]);
+    let mut piece = zeros.clone();
+    for at in (end..len).step_by(PIECE_BYTES) {
+        piece.truncate(length(len - at));
+        segment.file.read_exact_at(at, &mut piece).or_damage(&segment.path, remedy::LOG)?;
+        if !zeros.starts_with(&piece) {
+            let what = "data follows the last record that can be read";
+            return Err(Fault::damaged(&segment.path, end, what, remedy::LOG_END));
+        }
+    }
+    Ok(())
 }
 
 impl Salvaged {

@@ -1,6 +1,7 @@
 //! `utl salvage` on the directory of a single member.
 
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::Command;
 
@@ -106,4 +107,32 @@ async fn a_log_that_has_lost_its_end_does_not_replace_the_database() {
     fs::File::options().write(true).open(segment).and_then(|file| file.set_len(9001)).expect("cut");
     let (code, report, keys) = salvage(root).await;
     assert!((code, keys) == (7, 199) && report.contains("the log ends with entry"), "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_salvage_reports_losses_of_the_log_that_look_like_a_torn_write() {
+    let directory = TempDir::new().expect("a directory");
+    let root = &directory.path().join("data");
+    write(root, true).await;
+    let path = root.join("member/wal/0000000000000000-0000000000000000.wal");
+    let bytes = fs::read(&path).expect("readable");
+    let value = bytes.windows(10).position(|part| part == b"in the log").expect("there");
+    // Each record has its length in the low bytes of a word before it, and is padded to whole words.
+    let next = |at: &usize| {
+        Some(
+            at + 8
+                + usize::from(u16::from_le_bytes([bytes[*at], bytes[at + 1]])).next_multiple_of(8),
+        )
+    };
+    let record =
+        std::iter::successors(Some(0), next).take_while(|at| *at < value).last().expect("there");
+    let segment = fs::File::options().write(true).open(path).expect("there");
+
+    segment.write_all_at(&vec![0; value - record], record as u64).expect("written");
+    let (code, report, keys) = salvage(root).await;
+    assert!((code, keys) == (7, 199) && report.contains("data follows the last"), "{report}");
+
+    segment.set_len(record as u64).expect("cut");
+    let (code, report, keys) = salvage(root).await;
+    assert!((code, keys) == (7, 199) && report.contains("the file was cut"), "{report}");
 }
