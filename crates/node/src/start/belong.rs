@@ -132,7 +132,7 @@ pub(super) fn check_complete(
             "it ends with entry {last}, but the database holds entries up to {index}"
         ));
     }
-    if !log.contains(found.applied) {
+    if !log.contains(found.applied) && !log.has_restored(found) {
         return refuse(format!(
             "its entry {index} is not the one of term {term} that the database has applied"
         ));

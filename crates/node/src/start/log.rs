@@ -10,7 +10,7 @@ use storage::datadir::DataDir;
 use storage::wal::{self, Wal};
 use storage::{Disk, Fault, LogPosition, OpenMode, remedy, snap};
 
-use super::inspect::LogFindings;
+use super::inspect::{DatabaseFindings, LogFindings};
 use super::new_cluster::BOOTSTRAP_TERM;
 use crate::Identity;
 use crate::consensus::RecoveredLog;
@@ -96,6 +96,14 @@ impl Log {
         is_of_restore(&self.record)
             && self.recovered.entries.is_empty()
             && self.recovered.hard_state.term == BOOTSTRAP_TERM
+    }
+
+    /// Returns whether `database` is as the restore that wrote this log has left it. Up to 3.4, etcd's tool sets only its
+    /// applied index, and leaves the term, the members and the storage version of the snapshot.
+    pub(super) fn has_restored(&self, database: &DatabaseFindings) -> bool {
+        database.is_etcds
+            && is_of_restore(&self.record)
+            && database.applied.index == self.record.index
     }
 
     /// Makes the log begin at `applied` unless it contains that entry. What it has instead is older.

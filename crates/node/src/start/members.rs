@@ -42,7 +42,9 @@ pub(super) fn checked(
         || found.applied.index == 0
         || is_of_restore(&log.record)
         || logged.members().any(|member| stored.knows(member.id));
-    if found.is_etcds && found.storage_version.is_none() && is_complete && is_related {
+    let may_be_stale =
+        (found.is_etcds && found.storage_version.is_none()) || log.has_restored(found);
+    if may_be_stale && is_complete && is_related {
         logged.cluster_version = stored.cluster_version;
         logged.downgrade = stored.downgrade.clone();
         return Ok(logged);
