@@ -911,7 +911,10 @@ impl Node {
 
     /// Keeps the entries that followers need after their snapshots.
     fn hold_log(&mut self) {
-        self.consensus.hold_log(self.snapshots.outgoing.log_held_from(self.clock.now()));
+        let kept_from = self.applied().saturating_sub(self.config.snapshots.catch_up_entries);
+        let (outgoing, now) = (&mut self.snapshots.outgoing, self.clock.now());
+        outgoing.follow(|peer| self.consensus.matched_by(peer), kept_from, now);
+        self.consensus.hold_log(outgoing.log_held_from(now));
     }
 
     fn applied(&self) -> u64 {

@@ -597,10 +597,8 @@ impl Consensus {
         if !self.status().is_leader() {
             return Err(Failure::NotLeader);
         }
-        let progress = self.raw.raft.prs();
-        let matched = |id| progress.get(id).map(|progress| progress.matched);
-        let theirs = matched(learner).ok_or(Failure::MemberNotFound)?;
-        let ours = matched(self.options.id).unwrap_or_default();
+        let theirs = self.matched_by(learner).ok_or(Failure::MemberNotFound)?;
+        let ours = self.matched_by(self.options.id).unwrap_or_default();
         // Nine tenths, as in etcd.
         if u128::from(theirs) * 10 < u128::from(ours) * 9 {
             return Err(Failure::LearnerNotReady);

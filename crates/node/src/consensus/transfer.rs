@@ -42,6 +42,11 @@ impl Consensus {
         voters.map(|(id, progress)| (*id, progress.matched)).collect()
     }
 
+    /// The same for one member, which may be a learner.
+    pub(crate) fn matched_by(&self, id: u64) -> Option<u64> {
+        self.raw.raft.prs().get(id).map(|progress| progress.matched)
+    }
+
     /// Transfers leadership to the best voter, if there is another one.
     pub(crate) fn transfer_leadership(&mut self) {
         if let Some(id) = self.successor() {

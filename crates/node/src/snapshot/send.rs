@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::Now;
 
 /// How long entries are kept after a snapshot has reached its receiver, as in etcd: the receiver requests them after
-/// installing it.
+/// installing it. The time begins again while it is catching up.
 const HOLD_AFTER: Duration = Duration::from_secs(30);
 
 /// The size of the entries after a sent snapshot that the WAL keeps; a receiver that takes longer needs another snapshot.
@@ -24,6 +24,7 @@ pub(crate) struct OutgoingSnapshots {
 
 #[derive(Debug)]
 struct Outgoing {
+    /// The index of the snapshot, or the last one that the receiver has acknowledged since.
     index: u64,
     /// Until when the entries after it are kept, once it has arrived.
     until: Option<Now>,
@@ -43,6 +44,23 @@ impl OutgoingSnapshots {
             self.to.remove(&peer);
         } else if let Some(sent) = self.to.get_mut(&peer) {
             sent.until = Some(now + HOLD_AFTER);
+        }
+    }
+
+    /// Keeps entries for longer for the receivers that have `matched` more, but are still before `kept_from`, after which
+    /// the log has its entries anyway.
+    pub(crate) fn follow(
+        &mut self,
+        matched: impl Fn(u64) -> Option<u64>,
+        kept_from: u64,
+        now: Now,
+    ) {
+        for (peer, sent) in &mut self.to {
+            let Some(index) = matched(*peer).filter(|index| *index > sent.index) else { continue };
+            sent.index = index;
+            if index < kept_from && sent.bytes <= HELD_BYTES_MAX {
+                sent.until = sent.until.map(|_| now + HOLD_AFTER);
+            }
         }
     }
 
@@ -94,5 +112,23 @@ mod tests {
         }
         assert_eq!(outgoing.wal_held_from(Now::default()), None);
         assert_eq!(outgoing.log_held_from(Now::default()), Some(50), "the log in memory");
+    }
+
+    #[test]
+    fn the_log_is_kept_while_a_follower_catches_up() {
+        let at = |seconds| Now(Duration::from_secs(seconds));
+        // In the end it stalls, has caught up, or has needed too many entries.
+        for (last, bytes) in [(500, 0), (1000, 0), (600, HELD_BYTES_MAX + 1)] {
+            let mut outgoing = OutgoingSnapshots::default();
+            outgoing.begin(2, 50);
+            outgoing.end(2, true, at(0));
+            for step in 1..=5 {
+                outgoing.follow(|_| Some(100 * step), 1000, at(20 * step));
+                assert_eq!(outgoing.wal_held_from(at(20 * step + 19)), Some(100 * step));
+            }
+            outgoing.add(bytes);
+            outgoing.follow(|_| Some(last), 1000, at(120));
+            assert_eq!(outgoing.log_held_from(at(130)), None);
+        }
     }
 }
