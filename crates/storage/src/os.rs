@@ -19,6 +19,9 @@ use crate::fault::is_unreadable;
 const FILE_MODE: u32 = 0o600;
 const DIRECTORY_MODE: u32 = 0o700;
 
+/// The free space of a file system that reports no size, such as ramfs. Sizes of files can be added to it.
+const UNLIMITED_BYTES: u64 = 1 << 62;
+
 /// Time between two attempts to open a file while no file descriptor is available.
 const DESCRIPTOR_RETRY: Duration = Duration::from_millis(20);
 /// Attempts between two warnings about that: ten seconds.
@@ -78,7 +81,11 @@ impl Disk for OsDisk {
 
     fn available_bytes(&self, path: &Path) -> io::Result<u64> {
         let stat = rustix::fs::statvfs(path)?;
-        Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+        Ok(if stat.f_blocks == 0 {
+            UNLIMITED_BYTES
+        } else {
+            stat.f_bavail.saturating_mul(stat.f_frsize)
+        })
     }
 
     fn check_writable(&self, path: &Path) -> io::Result<()> {
@@ -354,5 +361,10 @@ mod tests {
         OsDisk.sync_dir(dir.path()).unwrap();
         assert_eq!(OsDisk.list(dir.path()).unwrap(), ["0", "a"]);
         assert!(OsDisk.available_bytes(dir.path()).unwrap() > 0);
+    }
+
+    #[test]
+    fn a_file_system_without_a_size_is_not_full() {
+        assert_eq!(OsDisk.available_bytes(Path::new("/proc")).unwrap(), UNLIMITED_BYTES);
     }
 }
