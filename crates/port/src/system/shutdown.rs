@@ -88,7 +88,9 @@ fn exit() -> ! {
 /// `socket` is the value of `NOTIFY_SOCKET`.
 pub fn notify_ready(socket: Option<&str>) {
     info!(target: DETAIL, "notifying init daemon");
-    match socket.filter(|path| !path.is_empty()).map_or(Ok(()), |path| send(path, b"READY=1")) {
+    // systemd would show the last status of the start for as long as the process runs.
+    let message = b"READY=1\nSTATUS=";
+    match socket.filter(|path| !path.is_empty()).map_or(Ok(()), |path| send(path, message)) {
         Ok(()) => info!(target: DETAIL, "successfully notified init daemon"),
         Err(error) => error!(error = %error, "failed to notify systemd for readiness"),
     }
@@ -141,14 +143,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn readiness_arrives_at_the_socket() {
+    fn readiness_arrives_at_the_socket_and_clears_the_status() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("notify");
         let socket = UnixDatagram::bind(&path).unwrap();
-        send(path.to_str().unwrap(), b"READY=1").unwrap();
+        notify_ready(path.to_str());
         let mut buffer = [0; 16];
         let length = socket.recv(&mut buffer).unwrap();
-        assert_eq!(&buffer[..length], b"READY=1");
+        assert_eq!(&buffer[..length], b"READY=1\nSTATUS=");
     }
 
     #[test]
