@@ -19,6 +19,9 @@ use tracing::{error, info, warn};
 
 use crate::logging::DETAIL;
 
+/// The file that this process runs, even if it was replaced or removed since.
+const RUNNING_PROGRAM: &str = "/proc/self/exe";
+
 /// A signal that stops the process: `SIGINT` from the keyboard, or `SIGTERM` from the service manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Signal(i32);
@@ -38,8 +41,9 @@ impl Signal {
 pub struct StopSignals(Arc<Mutex<Option<oneshot::Sender<Signal>>>>);
 
 impl StopSignals {
-    /// Starts the thread that waits for signals.
+    /// Starts the thread that waits for signals, and lets their senders find a restarted process by its name.
     pub fn install() -> io::Result<Self> {
+        restore_name();
         // The last two are ignored, as in etcd; unhandled they would end the process.
         let mut signals = Signals::new([SIGINT, SIGTERM, SIGUSR1, SIGUSR2])?;
         let installed = Self::default();
@@ -109,12 +113,27 @@ pub fn notify_busy(socket: Option<&str>, status: &str, time: Duration) {
 
 /// Runs the program again in this process, so that its supervisor notices nothing. Returns only if that fails.
 pub fn restart() -> io::Error {
-    // The path as it was called, because the name of the process follows it.
-    let program = OsStr::from_bytes(rustix::param::linux_execfn().to_bytes());
-    let mut arguments = std::env::args_os();
-    let name = arguments.next().unwrap_or_default();
+    let exec = |program: &Path| {
+        let mut arguments = std::env::args_os();
+        Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec()
+    };
+    // Another release may have been installed at the program's path, and a restart must not be an upgrade.
+    let _without_proc = exec(Path::new(RUNNING_PROGRAM));
     // Without a directory, it would be searched for in `PATH`.
-    Command::new(Path::new(".").join(program)).arg0(name).args(arguments).exec()
+    exec(&Path::new(".").join(called_program()))
+}
+
+fn called_program() -> &'static OsStr {
+    OsStr::from_bytes(rustix::param::linux_execfn().to_bytes())
+}
+
+/// Gives the process its name back after [`restart`]: Linux calls it `exe`, which `pgrep` would not find.
+fn restore_name() {
+    let path = std::env::args_os().next().unwrap_or_default();
+    if let Some(name) = Path::new(&path).file_name().filter(|_| called_program() == RUNNING_PROGRAM)
+    {
+        let _keeps_its_name = std::fs::write("/proc/self/comm", name.as_bytes());
+    }
 }
 
 /// Sends one datagram. A path that begins with `@` is in the abstract namespace.
@@ -166,5 +185,25 @@ mod tests {
         send(&format!("@{name}"), b"READY=1").unwrap();
         let mut buffer = [0; 16];
         assert_eq!(socket.recv(&mut buffer).unwrap(), 7);
+    }
+
+    /// Runs itself through a link, which it removes before the restart.
+    #[test]
+    fn a_restart_keeps_the_program_and_its_name() {
+        let called = std::path::PathBuf::from(std::env::args_os().next().unwrap());
+        if !called.ends_with("restarting") {
+            let directory = tempfile::tempdir().unwrap();
+            let link = directory.path().join("restarting");
+            std::os::unix::fs::symlink(std::env::current_exe().unwrap(), &link).unwrap();
+            let output = Command::new(&link).arg("a_restart_keeps_the_program").output().unwrap();
+            assert!(output.status.success() && !link.exists(), "{output:?}");
+            return;
+        }
+        if std::fs::remove_file(&called).is_ok() {
+            let error = restart();
+            panic!("cannot restart: {error}");
+        }
+        StopSignals::install().unwrap();
+        assert_eq!(std::fs::read_to_string("/proc/self/comm").unwrap(), "restarting\n");
     }
 }
