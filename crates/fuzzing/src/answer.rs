@@ -64,7 +64,7 @@ fn read(body: &Bytes) {
     ] {
         drop(member_client::decode(request, StatusCode::OK, body));
     }
-    if let Ok(members_found) = join::parse_members(body) {
+    if let Ok(members_found) = server::peer::survey::parse_members(body) {
         let url = Url::parse("http://127.0.0.1:2380").expect("a URL");
         let members = [("m0".to_owned(), vec![url])].into();
         drop(join::matched(&members_found, &members, "m0", &|_name| Ok(Vec::new())));

@@ -187,8 +187,7 @@ impl Member {
 }
 
 fn config(members: usize) -> Config {
-    let mut config =
-        node_options::node(&defaults(), false, None, 0).expect("the defaults are valid");
+    let mut config = node_options::node(&defaults(), false, 0).expect("the defaults are valid");
     "m0".clone_into(&mut config.name);
     config.data_dir = PathBuf::from("/m0.etcd");
     config.wal.segment_bytes = SEGMENT_BYTES;

@@ -54,6 +54,16 @@ impl Config {
         DataDir::locate(&self.data_dir, self.wal_dir.as_deref())
     }
 
+    /// Returns the advertised peer URLs, and those under which the member may be known because its cluster was formed with them.
+    pub(crate) fn own_urls(&self) -> Vec<String> {
+        let initial = self.bootstrap.members.iter().filter(|member| member.name == self.name);
+        let mut urls = self.repair.peer_urls.clone();
+        urls.extend(initial.flat_map(|member| member.peer_urls.clone()));
+        urls.sort_unstable();
+        urls.dedup();
+        urls
+    }
+
     /// Returns the settings of the machine, whose leases follow the ticks of raft.
     pub fn machine_options(&self) -> machine::Options {
         let mut options = self.machine.clone();
@@ -83,6 +93,8 @@ pub struct RepairConfig {
     pub peer_urls: Vec<String>,
     /// How a member with an empty directory may begin.
     pub first_start: FirstStart,
+    /// For how long it listens for callers before it founds a cluster.
+    pub listen_time: Duration,
 }
 
 /// How a member with an empty directory may begin, if no other member knows it.
@@ -100,7 +112,7 @@ pub enum FirstStart {
 /// The cluster that a new member is part of.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Bootstrap {
-    /// All members, in any order.
+    /// All members, in any order. Without any, the member founds no cluster.
     pub members: Vec<InitialMember>,
     /// Distinguishes clusters with equal URLs.
     pub cluster_token: String,

@@ -215,6 +215,8 @@ pub enum Stop {
     Removed,
     /// The promotion of this replica was ordered. Its next start carries that out.
     Promotion,
+    /// Another cluster goes on without this member.
+    LeftBehind(crate::LeftBehind),
     /// The member's own disk or data failed: nothing more is acknowledged.
     Fault(machine::Fault),
     /// The member's log has lost entries. The last backend jobs record that, and it does not start again.

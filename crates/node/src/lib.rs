@@ -2,7 +2,7 @@
 //!
 //! [`Node::start`] recovers a data directory or creates it. From then on [`Node::handle`] takes events, and
 //! [`Node::advance`] returns what is to be done. Nothing here awaits, reads a clock, draws a random number or does I/O,
-//! except for [`Node::start`], [`repair`], [`standby`] and [`promote`], which read and write through `storage::Disk`.
+//! except for [`Node::start`], [`startup`], [`repair`], [`standby`] and [`promote`], which read and write through `storage::Disk`.
 
 pub mod config;
 pub mod effects;
@@ -11,6 +11,7 @@ pub mod event;
 pub mod fault_injection;
 pub mod repair;
 pub mod standby;
+pub mod startup;
 
 mod apply_queue;
 mod backend_scheduler;
@@ -29,10 +30,12 @@ mod requests;
 mod scrub;
 mod site;
 mod snapshot;
+mod standing;
 mod start;
 mod status;
 #[cfg(test)]
 mod tests;
+mod view;
 mod wal_jobs;
 
 pub use config::{
@@ -56,6 +59,7 @@ pub use site::{MemberRole, Site, ZONE_BYTES_MAX};
 pub use snapshot::incoming::{IncomingSnapshot, SnapshotFormat};
 pub use snapshot::prepare::prepare_snapshot;
 pub use snapshot::v2_store::membership_document;
+pub use standing::{LeftBehind, Split, Standing};
 pub use start::inspect::{
     DatabaseFindings, Findings, Inspection, LogFindings, Plan, Purpose, inspect,
 };
@@ -63,3 +67,4 @@ pub use start::log::Log;
 pub use start::restore::{Restore, RestoreError, create_member, restore};
 pub use start::{StartError, Started, check_command, shell_word};
 pub use status::SharedStatus;
+pub use view::{Lineage, Profile, Promotion, View};

@@ -53,7 +53,7 @@ pub fn promote(disk: &Arc<dyn Disk>, config: &Config) -> Result<Option<Joining>,
     let joins = wal::exists(&**disk, data_dir.wal())? && !may_have_run(&**disk, &data_dir)?;
     let others =
         plan.members.iter().filter(|it| it.id != own.id).map(|it| (it.id, it.peer_urls.clone()));
-    Ok(joins.then(|| Joining { identity, others: others.collect() }))
+    Ok(joins.then(|| Joining { others: others.collect(), ..Joining::without_others(identity) }))
 }
 
 /// Makes this member the only voter of the new cluster.
@@ -152,11 +152,8 @@ fn rewrite_database(
 fn empty(disk: &Arc<dyn Disk>, config: &Config, identity: Identity) -> Result<DataDir, Fault> {
     let data_dir = DataDir::open(&**disk, &config.data_dir, config.wal_dir.as_deref())?;
     if may_have_run(&**disk, &data_dir)? {
-        for (from, to) in [data_dir.wal(), data_dir.snap()]
-            .into_iter()
-            .zip(data_dir.before_promotion(identity.cluster))
-        {
-            set_aside::move_files(&**disk, from, &to, set_aside::is_of_member)?;
+        for aside in data_dir.before_promotion(identity.cluster) {
+            set_aside::move_files(&**disk, &aside, set_aside::is_of_member)?;
         }
     }
     for dir in [data_dir.wal(), data_dir.snap()] {

@@ -1,22 +1,23 @@
 //! The member's status, readable from any thread without a request to the node.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use machine::membership::Membership;
+use machine::History;
+use machine::membership::{Membership, is_self_promoting};
 use parking_lot::Mutex;
 
 use crate::standby::Standby;
-use crate::{HealthStatus, Identity, MemberRole, Now, Shedding, Site};
+use crate::{HealthStatus, Identity, Lineage, MemberRole, Now, Shedding, Site, Standing};
 
 /// The status that [`crate::Node::advance`] publishes. Values are written together and read one by one: a reader may
 /// see some of them older than others.
 #[derive(Debug, Default)]
 pub struct SharedStatus {
     member: u64,
-    cluster: u64,
+    cluster: SharedCluster,
     term: AtomicU64,
     leader: AtomicU64,
     /// In milliseconds of [`Now`].
@@ -32,6 +33,14 @@ pub struct SharedStatus {
     leader_changes: AtomicU64,
     pending_proposals: AtomicU64,
     finished_compaction: AtomicI64,
+}
+
+#[derive(Debug, Default)]
+struct SharedCluster {
+    id: u64,
+    /// As in a raft message.
+    history: AtomicU64,
+    standing: OnceLock<Standing>,
 }
 
 #[derive(Debug, Default)]
@@ -89,6 +98,7 @@ impl SharedStatus {
     ) -> Self {
         let sites = SharedSites { own, standby: standby.map(Arc::new), peers: Mutex::default() };
         let health = SharedHealth { sites, ..SharedHealth::default() };
+        let cluster = SharedCluster { id: cluster, ..SharedCluster::default() };
         Self { member, cluster, health, finished_compaction: AtomicI64::new(-1), ..Self::default() }
     }
 
@@ -111,6 +121,14 @@ impl SharedStatus {
         self.is_announced.store(state.is_announced, Ordering::Release);
         // Sequentially consistent: it becomes false before this node does anything that allows another leader.
         self.is_lone_leader.store(state.is_lone_leader, Ordering::SeqCst);
+    }
+
+    pub(crate) fn publish_history(&self, history: History) {
+        self.cluster.history.store(history.to_wire(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_standing(&self, standing: Standing) {
+        self.cluster.standing.get_or_init(|| standing);
     }
 
     pub(crate) fn publish_health(&self, status: HealthStatus, stalled_peers: Vec<u64>) {
@@ -176,7 +194,32 @@ impl SharedStatus {
 
     /// Returns the cluster's id.
     pub fn cluster(&self) -> u64 {
-        self.cluster
+        self.cluster.id
+    }
+
+    /// Returns the history of the member's data at the last tick.
+    pub fn history(&self) -> History {
+        History::from_wire(self.cluster.history.load(Ordering::Relaxed))
+    }
+
+    /// Returns the cluster's id and history.
+    pub fn lineage(&self) -> Lineage {
+        Lineage { cluster: self.cluster(), history: self.history() }
+    }
+
+    /// Returns the member's standing, if it was started through [`crate::startup`].
+    pub fn standing(&self) -> Option<&Standing> {
+        self.cluster.standing.get()
+    }
+
+    /// Returns whether this member is a learner in a voter's place. Until it votes, no other member may stop, so it is not
+    /// ready.
+    pub fn awaits_vote(&self) -> bool {
+        #[cfg(feature = "planted-faults")]
+        if crate::fault_injection::is_planted(crate::fault_injection::Planted::ReadyBeforeVote) {
+            return false;
+        }
+        self.is_learner() && is_self_promoting(self.member)
     }
 
     /// Returns the term.
@@ -205,9 +248,10 @@ impl SharedStatus {
     }
 
     /// Returns whether this member's name and client URLs went through the log since the start. Everything that was
-    /// acknowledged before the start is applied here then.
+    /// acknowledged before the start is applied here then. A replica also has to have asked the others for a promotion.
     pub fn is_announced(&self) -> bool {
         self.is_announced.load(Ordering::Acquire)
+            && !self.standing().is_some_and(|it| it.awaits_comparison.load(Ordering::Relaxed))
     }
 
     /// Returns the commit index.

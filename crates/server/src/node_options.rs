@@ -1,12 +1,11 @@
 //! Converts the configuration to the options of each part.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use machine::lease;
-use node::{
-    AutoCompaction, Bootstrap, FirstStart, Identity, InitialMember, RaftConfig, SnapshotConfig,
-};
+use node::{AutoCompaction, Bootstrap, FirstStart, InitialMember, RaftConfig, SnapshotConfig};
 use port::http::limits::Limits;
 use port::http::partial_request::{PARTIAL_REQUEST_BYTES_MAX, PartialRequests};
 use port::listen::serving_thread::BLOCKING_THREADS_MAX;
@@ -138,7 +137,6 @@ fn quota(config: &Config) -> i64 {
 pub fn node(
     config: &Config,
     is_initialized: bool,
-    joins: Option<Identity>,
     unix_ms: u64,
 ) -> Result<node::Config, BootstrapError> {
     let owned = |urls: &[config::Url]| texts(urls).into_iter().map(str::to_owned).collect();
@@ -162,12 +160,13 @@ pub fn node(
             segments_max: config.raft.wals_max.unwrap_or(0),
             ..Default::default()
         },
-        bootstrap: Bootstrap { members, cluster_token: config.cluster.token.clone(), joins },
+        bootstrap: Bootstrap { members, cluster_token: config.cluster.token.clone(), joins: None },
         forces_new_cluster: config.cluster.force_new,
         repair: node::RepairConfig {
             mode: config.cluster.auto_repair,
             peer_urls: owned(&config.urls.advertise_peer),
             first_start: first_start(config),
+            listen_time: listen_time(config),
         },
         raft: RaftConfig {
             tick: config.raft.heartbeat_interval,
@@ -197,6 +196,20 @@ pub fn node(
         backend: backend(config),
         unix_ms,
     })
+}
+
+/// No other machine calls a loopback address, so a first try or a test starts at once. A caller still stops it later.
+fn listen_time(config: &Config) -> Duration {
+    let is_local = |url: &config::Url| {
+        let address = url.host().parse::<IpAddr>();
+        url.is_unix()
+            || url.host() == "localhost"
+            || address.is_ok_and(|it| it.is_loopback() || it.is_unspecified())
+    };
+    let listens = config.cluster.auto_repair == node::AutoRepair::Full
+        || !config.urls.advertise_peer.iter().all(is_local);
+    let may_found = config.cluster.state == config::ClusterState::New;
+    if listens && may_found { config.raft.election_timeout } else { Duration::ZERO }
 }
 
 fn first_start(config: &Config) -> FirstStart {

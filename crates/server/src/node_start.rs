@@ -1,11 +1,12 @@
-//! Brings the node into being: from its data directory, from a backup, or as a member of a new or an existing cluster.
+//! Brings the node into being, by carrying out the steps of a [`Startup`].
 
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use node::repair::{Joining, Repair, Start};
-use node::{Identity, Node, Now, Purpose, StartError, Started};
+use machine::History;
+use node::startup::{Launch, Startup, Step};
+use node::{Node, Now, Started};
 use port::http::partial_request::PARTIAL_REQUEST_BYTES_MAX;
 use port::system::{descriptors, memory};
 use rpc::budget::Budget;
@@ -13,16 +14,15 @@ use service::corruption;
 use storage::datadir::DataDir;
 use storage::{Disk, snap, wal};
 
-use crate::cluster::join::{self, Found};
-use crate::cluster::{block_on, discovery, restore};
-use crate::config::{ClusterState, Config, Exit, Feature};
+use crate::cluster::{block_on, discovery, join, restore};
+use crate::config::{Config, Exit, Feature};
 use crate::metrics::Metrics;
 use crate::node_options;
 use crate::peer::connect::Connector;
 use crate::peer::handshake::Own;
 use crate::peer::member_client::MemberClient;
 use crate::peer::transport::KnownMember;
-use crate::repair::Process;
+use crate::repair::{Process, random};
 use crate::runtime::apply_observer::ApplyObserver;
 use crate::runtime::services::AskMember;
 
@@ -35,7 +35,8 @@ pub(crate) fn start_observed(
     origin: Instant,
 ) -> Result<(Started, Vec<KnownMember>, Arc<Metrics>), Exit> {
     restore::clean_up(config, disk).map_err(start_failed)?;
-    let (mut started, known_members) = Starter { process, disk, backup, origin }.start(config)?;
+    let (mut started, known_members) =
+        Starter { process, disk, backup, origin }.start(config.clone())?;
     // Received snapshots that were not installed before a crash.
     let snap_dir = started.data_dir.snap();
     snap::release_databases(&**disk, snap_dir, u64::MAX).map_err(start_failed)?;
@@ -57,132 +58,83 @@ struct Starter<'a> {
 }
 
 impl Starter<'_> {
-    /// Starts the node, after a promotion or a repair if its directory needs one.
-    fn start(&self, config: &Config) -> Result<Begun, Exit> {
-        if let Some(joining) =
-            node::promote(self.disk, &repair_config(config)?).map_err(start_failed)?
-        {
-            return self.join(config, joining);
-        }
-        let discovered;
-        let config = if is_initialized(config, &**self.disk)? {
-            config
-        } else {
-            // A member whose log is missing must not register or ask others as a new one.
-            let (root, wal_dir) = (&config.data_dir, config.wal_dir.as_deref());
-            if let Err(fault) = node::inspect(self.disk, root, wal_dir, Purpose::Check).plan {
-                return self.repair_failure(config, &StartError::refused(fault, root, wal_dir));
+    fn start(&self, mut config: Config) -> Result<Begun, Exit> {
+        let connector = self.process.connector;
+        let mut startup = Startup::new(self.disk, repair_config(&config)?).map_err(start_failed)?;
+        let (mut is_new, mut is_looked_up, mut pending) = (false, false, None);
+        loop {
+            match pending.take().map_or_else(|| startup.next(random()), Ok).map_err(start_failed)? {
+                Step::Start(launch) => {
+                    let Launch { config: options, place, is_refilled } = *launch;
+                    // A peer that names no history may be an etcd.
+                    let unchecked = place
+                        .as_ref()
+                        .filter(|it| is_new && !is_looked_up && it.history == History::default());
+                    unchecked
+                        .map_or(Ok(()), |it| join::check_version(it, connector))
+                        .map_err(start_failed)?;
+                    let options = node::Config { unix_ms: unix_ms(), ..options };
+                    match Node::start(self.disk, options, Now(self.origin.elapsed())) {
+                        Ok(started) => {
+                            startup.started(&started.node).map_err(start_failed)?;
+                            let has_data = !is_new && place.is_none();
+                            if is_refilled
+                                || (has_data
+                                    && config.features.is_enabled(Feature::InitialCorruptCheck))
+                            {
+                                compare_data(&config, connector, &started.node)?;
+                            }
+                            return Ok((started, place.map(|it| it.others).unwrap_or_default()));
+                        }
+                        Err(error) => startup.failed(&error).map_err(start_failed)?,
+                    }
+                    is_new = startup.needs_bootstrap();
+                    if is_new {
+                        config = discovery::resolved(&config)
+                            .map_err(|error| error.into_exit(&config))?;
+                        startup.set_bootstrap(checked_bootstrap(&config)?);
+                    }
+                }
+                Step::LookUp => {
+                    let place = join::find(&config, connector).map_err(start_failed)?;
+                    startup.join(place).map_err(start_failed)?;
+                    is_looked_up = true;
+                }
+                Step::Restore(started) => startup.restored(self.restore(&config, &started)?),
+                Step::Ask(request) => {
+                    let (returned, step) = self.process.ask(&config, startup, request)?;
+                    (startup, pending) = (returned, Some(step));
+                }
+                Step::Exit => {
+                    tracing::warn!("this member was removed from the cluster, and exits");
+                    return Err(Exit::done());
+                }
             }
-            discovered = discovery::resolved(config).map_err(|error| error.into_exit(config))?;
-            &discovered
-        };
-        match Repair::before_start(self.disk, &repair_config(config)?).map_err(start_failed)? {
-            Some(repair) => self.repair(config, repair),
-            None => self
-                .start_as_configured(config, false)?
-                .or_else(|error| self.repair_failure(config, &error)),
         }
     }
 
-    fn join(&self, config: &Config, Joining { identity, others }: Joining) -> Result<Begun, Exit> {
-        let node_config =
-            node_options::node(config, true, Some(identity), unix_ms()).map_err(start_failed)?;
-        let started = Node::start(self.disk, node_config, Now(self.origin.elapsed()));
-        Ok((started.map_err(start_failed)?, others))
-    }
-
-    fn repair_failure(&self, config: &Config, error: &StartError) -> Result<Begun, Exit> {
-        match Repair::after_failure(self.disk, &repair_config(config)?, error) {
-            Ok(Some(repair)) => self.repair(config, repair),
-            Ok(None) => Err(start_failed(error)),
-            Err(refusal) => Err(start_failed(refusal)),
-        }
-    }
-
-    fn repair(&self, config: &Config, repair: Repair) -> Result<Begun, Exit> {
-        if repair.is_first_start() {
-            // Wrong flags are reported before the wait for the other members.
-            config.bootstrap_members().map_err(start_failed)?;
-        }
-        let started = match self.process.repair(config, repair)? {
-            Start::New => self.start_as_configured(config, false)?,
-            Start::Refilled => {
-                tracing::info!(
-                    "replaced the database by a copy; the damaged one is in member.damaged"
-                );
-                self.start_as_configured(config, true)?
-            }
-            Start::Added => {
-                let mut config = config.clone();
-                config.cluster.state = ClusterState::Existing;
-                self.start_as_configured(&config, false)?
-            }
-            Start::Joins(joining) => return self.join(config, joining),
-            Start::Removed(reasons) => {
-                tracing::warn!(
-                    reasons,
-                    "this member was removed, and exits; if it was replaced, start it with an empty data directory"
-                );
-                return Err(Exit::done());
-            }
-        };
-        started.map_err(start_failed)
-    }
-
-    /// Recovers the node from the disk, forms a new cluster, or joins one. The inner error is that of the directory.
-    fn start_as_configured(
-        &self,
-        config: &Config,
-        is_copy: bool,
-    ) -> Result<Result<Begun, StartError>, Exit> {
-        let (connector, is_initialized) =
-            (self.process.connector, is_initialized(config, &**self.disk)?);
-        let has_log =
-            is_initialized || restore_if_asked(config, connector, self.disk, self.backup)?;
-        let (joins, known_members) = match find_cluster(config, connector, has_log)? {
-            Some(Found { identity, known_members }) => (Some(identity), known_members),
-            None => (None, Vec::new()),
-        };
-        let node_config =
-            node_options::node(config, has_log, joins, unix_ms()).map_err(start_failed)?;
-        let started = Node::start(self.disk, node_config, Now(self.origin.elapsed()));
-        // A new member has no data to compare.
-        let compares =
-            is_copy || (is_initialized && config.features.is_enabled(Feature::InitialCorruptCheck));
-        if let Ok(started) = &started
-            && compares
-        {
-            compare_data(config, connector, &started.node)?;
-        }
-        Ok(started.map(|started| (started, known_members)))
+    /// Returns false if there is no backup yet.
+    fn restore(&self, config: &Config, started: &[u64]) -> Result<bool, Exit> {
+        let (stores, wanted) =
+            self.backup.zip(config.restore.as_ref()).expect("the settings ask for a restore");
+        restore::restore(config, started, self.disk, stores, wanted, checked_bootstrap(config)?)
+            .map_err(|error| Exit::restore_failed(error.to_string()))
     }
 }
 
-/// Returns the options of the node for a repair, which begins now.
+/// Returns the initial members, after the checks that only a first start makes.
+fn checked_bootstrap(config: &Config) -> Result<node::Bootstrap, Exit> {
+    Ok(node_options::node(config, false, 0).map_err(start_failed)?.bootstrap)
+}
+
+/// Returns the options of the node for a start or a repair, which begins now.
 pub(crate) fn repair_config(config: &Config) -> Result<node::Config, Exit> {
-    node_options::node(config, true, None, unix_ms()).map_err(start_failed)
+    node_options::node(config, true, unix_ms()).map_err(start_failed)
 }
 
 fn unix_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(now.as_millis()).unwrap_or_default()
-}
-
-/// Restores a member without data from the backup, and returns whether it has. One that joins gets its data from the leader.
-fn restore_if_asked(
-    config: &Config,
-    connector: &Connector,
-    disk: &Arc<dyn Disk>,
-    backup: Option<&restore::Stores>,
-) -> Result<bool, Exit> {
-    let wanted = config.restore.as_ref();
-    let (Some(stores), Some(wanted), ClusterState::New) = (backup, wanted, config.cluster.state)
-    else {
-        return Ok(false);
-    };
-    let cluster = node_options::node(config, false, None, 0).map_err(start_failed)?.bootstrap;
-    restore::restore((config, connector), disk, stores, wanted, cluster)
-        .map_err(|error| Exit::restore_failed(error.to_string()))
 }
 
 /// Compares the data of a member that is about to start with that of the others. Blocks until they have answered.
@@ -203,25 +155,6 @@ fn compare_data(config: &Config, connector: &Connector, node: &Node) -> Result<(
 pub(crate) fn is_initialized(config: &Config, disk: &dyn Disk) -> Result<bool, Exit> {
     let data_dir = DataDir::locate(&config.data_dir, config.wal_dir.as_deref());
     wal::exists(disk, data_dir.wal()).map_err(start_failed)
-}
-
-/// Finds the cluster to join, if the member joins one. An initialized member has both ids in its log.
-fn find_cluster(
-    config: &Config,
-    connector: &Connector,
-    is_initialized: bool,
-) -> Result<Option<Found>, Exit> {
-    match config.cluster.state {
-        ClusterState::New if is_initialized => Ok(None),
-        ClusterState::New => {
-            join::check_is_new(config, connector).map(|()| None).map_err(start_failed)
-        }
-        ClusterState::Existing if is_initialized => {
-            let identity = Identity { member: 0, cluster: 0 };
-            Ok(Some(Found { identity, known_members: Vec::new() }))
-        }
-        ClusterState::Existing => join::find(config, connector).map(Some).map_err(start_failed),
-    }
 }
 
 /// Creates a thread's access to other members.

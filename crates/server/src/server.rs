@@ -4,6 +4,7 @@
 //! has a leader and has published itself. The order of a stop: no new connections, open requests are finished, then the
 //! node ends, then the threads that write to the disk.
 
+use std::convert::Infallible;
 use std::io::IsTerminal as _;
 use std::net::IpAddr;
 use std::process::ExitCode;
@@ -14,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use backup::ship::{Confirmation, Feed, Settings};
 use machine::BackendJob;
+use machine::membership::is_self_promoting;
 use node::{DiskThread, Event, LogRead, Node, SharedStatus, Started, Stop, WalJob};
 use port::config::TlsInfo;
 use port::http::limits::Limits;
@@ -45,7 +47,7 @@ use crate::peer::connect::Connector;
 use crate::peer::handshake::Own;
 use crate::peer::streams::Streams;
 use crate::peer::{PeerThread, Task, snapshot_receive};
-use crate::repair::Process;
+use crate::repair::{Process, keep_notifying};
 use crate::runtime::backend_thread::BackendThread;
 use crate::runtime::backup_thread;
 use crate::runtime::inbox::Inbox;
@@ -61,6 +63,8 @@ use crate::{inspection, node_options};
 
 /// Time between two checks whether the member is ready.
 const READY_POLL: Duration = Duration::from_millis(2);
+/// The same for a learner that waits for its vote.
+const VOTE_POLL: Duration = Duration::from_millis(50);
 
 /// Time to connect to another member, in addition to the election timeout, as in etcd.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -373,12 +377,13 @@ impl Member {
             bound.announce_peers();
             accept(&mut peer_acceptors, &self.peer_acceptor, &peer_draining, bound);
         }
+        let status = Arc::clone(&self.shared.member.handles.status);
         let outcome = tokio::select! {
-            () = ready(&self.shared.member.handles.status) => {
+            () = while_catching_up(&status, notify, ready(&status)) => {
                 tracing::info!(
                     target: DETAIL,
-                    local_member_id = format!("{:x}", self.shared.member.handles.status.member()),
-                    cluster_id = format!("{:x}", self.shared.member.handles.status.cluster()),
+                    local_member_id = format!("{:x}", status.member()),
+                    cluster_id = format!("{:x}", status.cluster()),
                     "published local member to cluster through raft"
                 );
                 tracing::info!(target: DETAIL, "ready to serve client requests");
@@ -388,11 +393,11 @@ impl Member {
                     bound.announce();
                     accept(&mut acceptors, &self.acceptor, &self.shared.draining, bound);
                 }
-                shutdown::notify_ready(notify);
                 if config.logging.format == Format::Terminal {
                     greet(config);
                 }
                 tokio::select! {
+                    never = notify_ready(&status, notify) => match never {},
                     first = &mut signal => Outcome::Signal(first.ok()),
                     stop = &mut self.ended => Outcome::Ended(stop.ok()),
                 }
@@ -406,8 +411,7 @@ impl Member {
             // The others elect at once when the port is closed. A process in a hung system call may linger with its sockets.
             peer_acceptors.shutdown().await;
         }
-        let restarts = matches!(outcome, Outcome::Ended(Some(Stop::Promotion)))
-            || self.note_repair(config, &outcome)?;
+        let restarts = self.note_repair(config, &outcome)?;
         let end = self.stop(config, outcome, restarts).await?;
         // A signal during the stop must not be lost in the restart.
         Ok(signal.try_recv().map_or(end, End::Signal))
@@ -425,23 +429,34 @@ impl Member {
 
     /// Records that a repair before this start has ended, and publishes the last ones.
     fn finish_repair(&self, config: &Config) -> Result<(), Exit> {
-        match node::repair::finish(&OsDisk, &repair_config(config)?) {
+        match node::startup::finish(&OsDisk, &repair_config(config)?) {
             Ok(repairs) => drop(self.shared.metrics.repairs.get_or_init(|| repairs)),
             Err(fault) => tracing::warn!(%fault, "cannot update the journal of repairs"),
         }
         Ok(())
     }
 
-    /// Returns whether a repair helps against the reason for which the node has ended, and notes that for the next start.
+    /// Notes for the next start why the node has ended, and returns whether that start is to follow at once.
     fn note_repair(&self, config: &Config, outcome: &Outcome) -> Result<bool, Exit> {
         let (Outcome::Ended(Some(stop)), handles) = (outcome, &self.shared.member.handles) else {
             return Ok(false);
         };
-        let own = (handles.status.member(), &*handles.reader.membership());
-        let noted = node::repair::after_stop(&OsDisk, &repair_config(config)?, stop, own);
-        Ok(noted
-            .inspect_err(|fault| tracing::error!(%fault, "cannot begin a repair"))
-            .unwrap_or(false))
+        let noted = node::startup::after_stop(
+            &OsDisk,
+            &repair_config(config)?,
+            stop,
+            &handles.status,
+            &handles.reader,
+        );
+        match noted {
+            // Status 0 would say that an operator has removed the member.
+            Err(fault) if matches!(stop, Stop::Removed) => {
+                Err(Exit::member_stopped(fault.to_string()))
+            }
+            noted => Ok(noted
+                .inspect_err(|fault| tracing::error!(%fault, "cannot begin a repair"))
+                .unwrap_or(false)),
+        }
     }
 
     /// Waits for clients, then stops the node, then waits for the disk threads.
@@ -502,6 +517,10 @@ impl Member {
             Some(Stop::Fault(fault)) => Err(Exit::member_stopped(fault.to_string())),
             Some(Stop::LostEntries(lost)) => Err(Exit::member_stopped(lost.to_string())),
             Some(Stop::Stalled(waited)) => Err(stalled(waited)),
+            Some(Stop::LeftBehind(other)) => Err(Exit::member_stopped(format!(
+                "the cluster at {} goes on without this member",
+                other.peers.join(", ")
+            ))),
             Some(Stop::Requested | Stop::Removed | Stop::Promotion) | None => {
                 Ok(signal.map_or(End::Exit, End::Signal))
             }
@@ -628,6 +647,31 @@ async fn ready(gate: &SharedStatus) {
     while gate.leader() == 0 || !gate.is_announced() {
         tokio::time::sleep(READY_POLL).await;
     }
+}
+
+/// Waits for `done`. A learner in a voter's place may need longer for that than systemd allows by itself.
+async fn while_catching_up(
+    status: &SharedStatus,
+    notify: Option<&str>,
+    done: impl Future<Output = ()>,
+) {
+    let notify = notify.filter(|_| is_self_promoting(status.member()));
+    tokio::select! {
+        () = done => {}
+        never = keep_notifying(notify, || "catching up with the cluster".to_owned()) => match never {},
+    }
+}
+
+/// Tells systemd when the next member may stop.
+async fn notify_ready(status: &SharedStatus, notify: Option<&str>) -> Infallible {
+    let votes = async {
+        while status.awaits_vote() {
+            tokio::time::sleep(VOTE_POLL).await;
+        }
+    };
+    while_catching_up(status, notify, votes).await;
+    shutdown::notify_ready(notify);
+    std::future::pending().await
 }
 
 /// Returns the tasks that the member runs for itself.

@@ -36,6 +36,10 @@ pub(crate) async fn serve(
         MemberRequest::HashKv { revision } => {
             maintenance::hash_for_members(context, revision).await.map(MemberResponse::HashKv)
         }
+        MemberRequest::ExpectReplacement { member, database_bytes } => {
+            maintenance::expect_replacement(context, member, database_bytes).await?;
+            Ok(MemberResponse::ExpectReplacement)
+        }
     }
 }
 

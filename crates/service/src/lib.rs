@@ -31,6 +31,7 @@ mod records;
 mod repair;
 mod snapshot;
 mod standby;
+mod standing;
 pub mod v2;
 mod watch;
 mod write;

@@ -1,5 +1,6 @@
 //! The Maintenance service (`docs/reference/grpc-api.md` §8), except for the snapshot stream.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use proto::etcdserverpb::{
 use proto::membershippb::DowngradeInfoSetRequest;
 use rpc::api::errors;
 use rpc::api::payload::Payload;
-use rpc::api::status::Status;
+use rpc::api::status::{Code, Status};
 
 use crate::admission::access::administrator;
 use crate::admission::{Permit, shedding};
@@ -105,6 +106,20 @@ pub(crate) async fn hash_kv(context: &Context, request: HashKvRequest) -> Result
         compact_revision: found.compact_revision,
         hash_revision: found.revision,
     }))
+}
+
+/// Checks that this member could return after its replacement, if it is `member`.
+pub(crate) async fn expect_replacement(
+    context: &Context,
+    member: u64,
+    database_bytes: u64,
+) -> Result<(), Status> {
+    let status = Arc::clone(context.node.status());
+    let checked = context.workers.short.run(move || {
+        let standing = status.standing().filter(|_| status.member() == member);
+        standing.map_or(Ok(()), |it| it.expect_replacement(database_bytes))
+    });
+    checked.await?.map_err(|fault| Status::new(Code::FailedPrecondition, fault.to_string()))
 }
 
 /// Hashes the store at a revision, 0 for the current one, to compare members.

@@ -92,7 +92,7 @@ impl NodeClient {
         self.inner.thread
     }
 
-    pub(crate) fn status(&self) -> &SharedStatus {
+    pub(crate) fn status(&self) -> &Arc<SharedStatus> {
         &self.inner.status
     }
 

@@ -18,7 +18,7 @@ use node::repair::{
     CopyOffer, CopyRequest, Joining, Place, PlaceRequest, REPAIRS_MAX, Refusal, Replacement,
     WINDOW_SECONDS,
 };
-use node::{Health, Identity, Now};
+use node::{Health, Identity, Lineage, Now};
 use proto::etcdserverpb::{AlarmType, MemberAddRequest, MemberRemoveRequest};
 use proto::raftpb::ConfChangeType;
 use rpc::api::errors;
@@ -27,6 +27,7 @@ use rpc::api::status::{Code, Status};
 
 use crate::cluster::{self, change};
 use crate::context::Context;
+use crate::runtime::{MemberError, MemberRequest};
 
 /// The election timeouts for which a member has to be silent before it is replaced.
 const SILENT_TIMEOUTS: u32 = 3;
@@ -53,8 +54,11 @@ pub(crate) async fn offer_copy(
     request: &CopyRequest,
 ) -> Result<CopyOffer, Refusal> {
     let (status, membership) = (context.status(), context.cluster());
-    if request.identity.cluster != status.cluster() {
-        return Err(Refusal::Never("it belongs to another cluster".to_owned()));
+    if status
+        .lineage()
+        .contradicts(Lineage { cluster: request.identity.cluster, history: request.history })
+    {
+        return Err(Refusal::other_cluster());
     }
     if membership.is_removed(request.identity.member) {
         return Err(Refusal::NoMember);
@@ -99,6 +103,9 @@ pub(crate) async fn place(
 ) -> Result<Place, Refusal> {
     let later = |status: Status| Refusal::Later(status.message.into_owned());
     let membership = confirmed_cluster(context).await?;
+    if context.status().lineage().contradicts(request.lineage) {
+        return Err(Refusal::other_cluster());
+    }
     let approved = request.approved.as_ref();
     let replacement = match membership.member_at(&request.peer_urls) {
         // No learner votes before it has published itself.
@@ -148,6 +155,9 @@ pub(crate) async fn replace(
         )
     };
     check_replaceable(context, &membership, old).map_err(refusal)?;
+    check_returns(context, old.id).await.map_err(refusal)?;
+    // That may have taken a while.
+    check_replaceable(context, &context.cluster(), old).map_err(refusal)?;
     let replacement = replacement(old, random_id(context, &old.peer_urls));
     // The addition has to follow the removal, also if the caller stops waiting.
     let ((sender, replaced), context) = (oneshot::channel(), Rc::clone(context));
@@ -155,6 +165,31 @@ pub(crate) async fn replace(
         drop(sender.send(carry_out(&context, &replacement).await));
     }));
     replaced.await.map_err(|_stopped| errors::STOPPED)?
+}
+
+/// Asks a member that runs whether it could return.
+async fn check_returns(context: &Context, member: u64) -> Result<(), String> {
+    if !context.peers.is_up(member) || context.status().is_stalled(member) {
+        return Ok(());
+    }
+    let request =
+        MemberRequest::ExpectReplacement { member, database_bytes: database_bytes(context) };
+    let deadline = context.now() + 2 * context.options.election_timeout;
+    match context.runtime.ask_member(member, request, deadline).await {
+        Ok(_) => Ok(()),
+        Err(MemberError::Refused(status)) => {
+            Err(format!("it could not return: {}", status.message))
+        }
+        Err(error) => Err(format!(
+            "it is connected, but does not say whether it could return ({error}); try again, or stop it first"
+        )),
+    }
+}
+
+/// Returns about the space that a copy of the database takes.
+pub(crate) fn database_bytes(context: &Context) -> u64 {
+    let sizes = context.reader().sizes();
+    sizes.in_use.min(sizes.physical)
 }
 
 async fn carry_out(context: &Context, replacement: &Replacement) -> Result<Payload, Status> {
@@ -204,17 +239,17 @@ pub(crate) async fn promote_itself(context: &Rc<Context>) {
 }
 
 impl Replaced {
-    fn check(&self, context: &Context, holder: &Member) -> Result<(), Refusal> {
+    /// Returns one URL for each of the last day.
+    pub(crate) fn recent(&self, context: &Context) -> Vec<String> {
         let mut replaced = self.0.borrow_mut();
         replaced.retain(|(at, _)| context.since(*at).as_secs() < WINDOW_SECONDS);
-        if replaced.iter().filter(|(_, urls)| *urls == holder.peer_urls).count() < REPAIRS_MAX {
-            return Ok(());
-        }
-        Err(Refusal::Never(format!(
-            "it has replaced this member {REPAIRS_MAX} times within a day; check that the data directory is on a lasting volume, \
-             then run `quorate ctl member replace {:x}`",
-            holder.id
-        )))
+        replaced.iter().filter_map(|(_, urls)| urls.first().cloned()).collect()
+    }
+
+    fn check(&self, context: &Context, holder: &Member) -> Result<(), Refusal> {
+        let count =
+            self.recent(context).iter().filter(|url| holder.peer_urls.contains(url)).count();
+        if count < REPAIRS_MAX { Ok(()) } else { Err(Refusal::too_often(holder.id)) }
     }
 }
 
@@ -315,5 +350,6 @@ fn joining(context: &Context, member: u64) -> Joining {
     Joining {
         identity: Identity { member, cluster: context.status().cluster() },
         others: others.collect(),
+        history: context.status().history(),
     }
 }

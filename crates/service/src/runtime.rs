@@ -83,6 +83,13 @@ pub enum MemberRequest {
         /// The revision, 0 for the current one.
         revision: i64,
     },
+    /// Asks a member whether it could return after its replacement, and tells it to do so.
+    ExpectReplacement {
+        /// The member. Another one may have its address.
+        member: u64,
+        /// About the length of the copy that it will get.
+        database_bytes: u64,
+    },
 }
 
 /// The answer to the [`MemberRequest`] of the same name.
@@ -99,6 +106,8 @@ pub enum MemberResponse {
     Promote,
     /// The hash of a store.
     HashKv(HashReported),
+    /// The member has no objection.
+    ExpectReplacement,
 }
 
 /// A member's hash of its store.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use machine::membership::Membership;
 use machine::{EventBatch, Reader, TxnBounds, TxnDecodeError};
+use node::View;
 use node::repair::{CopyOffer, CopyRequest, Place, PlaceRequest, Refusal};
 use node::{Completion, Event, Failure, Now, SharedStatus};
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
@@ -38,7 +39,7 @@ use crate::stats::Stats;
 use crate::worker_pool::Workers;
 use crate::{
     auth, cluster, corruption, health, inspect, kv, leader_request, lease, maintenance, repair,
-    snapshot, standby, v2, watch,
+    snapshot, standby, standing, v2, watch,
 };
 
 /// A transaction with more compares and operations is decoded by a thread for long work: others take a millisecond at most.
@@ -217,6 +218,21 @@ impl Services {
     /// Returns the membership after a linearizable read.
     pub async fn confirmed_cluster(&self) -> Result<Arc<Membership>, Refusal> {
         repair::confirmed_cluster(&self.context).await
+    }
+
+    /// Returns this member's view of its cluster.
+    pub fn view(&self) -> View {
+        standing::view(&self.context, &self.replaced)
+    }
+
+    /// Returns the URLs to ask for a promotion that has left this member out; `None` if there can be none.
+    pub fn suspects(&self) -> Option<Vec<String>> {
+        standing::suspects(&self.context)
+    }
+
+    /// Stops the member if the cluster of one of `others` has left it behind. A replica serves only after the first call.
+    pub async fn compare_with(&self, others: &[View]) {
+        standing::compare(&self.context, &self.replaced, others).await;
     }
 
     /// Returns whether either API asks for users. True if that cannot be read.

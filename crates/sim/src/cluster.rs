@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use machine::{BackendDone, BackendJob, Outcome, RequestKind};
 use node::{
-    ApplyObserver, Config, Effects, Event, LogRead, Node, Now, StartError, Started, WalJob,
+    ApplyObserver, Config, Effects, Event, LogRead, Node, Now, StartError, Started, Stop, WalJob,
 };
 use parking_lot::Mutex;
 use proto::raftpb;
@@ -21,7 +21,7 @@ use storage::datadir::DataDir;
 use storage::wal::Wal;
 use storage::{Disk, Fault, snap};
 
-use crate::check::ObservedEntry;
+use crate::check::{ObservedEntry, Violation};
 use crate::disk::SimDisk;
 use crate::rng::Rng;
 use crate::scenario::Hang;
@@ -250,6 +250,19 @@ impl Member {
     /// Returns the database's path.
     pub fn database(&self) -> PathBuf {
         self.config.data_dir.join("member/snap/db")
+    }
+
+    /// Notes why its node has stopped, as the server does. Returns whether the process would begin again by itself.
+    pub fn note_stop(&self, stop: &Stop) -> Result<bool, Violation> {
+        let Some(Process { node, started, .. }) = &self.process else { return Ok(false) };
+        node::startup::after_stop(
+            &*self.disk.mount(),
+            &self.config_at(*started),
+            stop,
+            &node.status(),
+            &node.reader(),
+        )
+        .map_err(|fault| Violation(fault.to_string()))
     }
 
     /// Ends the process at once. Work that it does on being dropped, such as closing the engine,

@@ -7,8 +7,8 @@ use storage::fault_hooks as in_storage;
 
 use crate::check::Violation;
 use crate::lasting::Plan;
-use crate::repair;
 use crate::runner::run_seed;
+use crate::{operator, repair};
 
 /// A deliberate bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,8 +25,30 @@ pub enum Fault {
     SnapshotIndex,
 }
 
-/// All of them.
-pub const ALL: [Fault; 47] = [
+/// Those that break a rule of a start, which only the operator's seeds show.
+const OF_STARTS: [Fault; 14] = [
+    Fault::Node(in_node::Planted::FoundingAsFallback),
+    Fault::Node(in_node::Planted::RestoredPeerIgnored),
+    Fault::Node(in_node::Planted::LateCallersIgnored),
+    Fault::Node(in_node::Planted::LeftOutReplicaServes),
+    Fault::Node(in_node::Planted::StrayWritesDropped),
+    Fault::Node(in_node::Planted::OldMembersStopRestore),
+    Fault::Node(in_node::Planted::AnyPeerTrusted),
+    Fault::Node(in_node::Planted::RemovalBeforeChecks),
+    Fault::Node(in_node::Planted::VerdictOutranksFiles),
+    Fault::Node(in_node::Planted::LateVolumeStaysOut),
+    Fault::Node(in_node::Planted::ForceAtEveryStart),
+    Fault::Node(in_node::Planted::ReadyBeforeVote),
+    Fault::Node(in_node::Planted::AddedVoterNeedsQuorum),
+    Fault::Node(in_node::Planted::LearnerRaisesAlarm),
+];
+
+/// Returns all of them.
+pub fn all() -> impl Iterator<Item = Fault> {
+    OF_STARTS.into_iter().chain(OTHERS)
+}
+
+const OTHERS: [Fault; 47] = [
     Fault::Node(in_node::Planted::ReplicaReadsLocally),
     Fault::Node(in_node::Planted::PassiveArbiter),
     Fault::Node(in_node::Planted::NoRevisionBump),
@@ -92,6 +114,7 @@ fn can_show(seed: u64, fault: Fault) -> bool {
         RejoinWithOldId, ReplicaReadsLocally, SilentPeerIgnored, StalledPrimary,
     };
     match fault {
+        _ if OF_STARTS.contains(&fault) => operator::is_in(seed),
         Fault::Node(RejoinWithOldId | RefillDropsTail | RefillResetsVote | SilentPeerIgnored) => {
             repair::is_in(seed)
         }
@@ -99,7 +122,7 @@ fn can_show(seed: u64, fault: Fault) -> bool {
         Fault::Node(ReplicaReadsLocally | PassiveArbiter | NoRevisionBump) => {
             crate::sites::is_in(seed)
         }
-        _ => !repair::is_in(seed),
+        _ => !repair::is_in(seed) && !operator::is_in(seed),
     }
 }
 

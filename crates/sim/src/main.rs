@@ -83,17 +83,20 @@ enum Feature {
     Repair,
     /// Zones, an arbiter, replicas and a promotion.
     Sites,
+    /// An operator who makes mistakes.
+    Operator,
 }
 
 impl Feature {
     fn is_in(self, seed: u64) -> bool {
         let (scenario, is_lasting) = (Scenario::new(seed), Plan::of(seed).is_some());
         match self {
+            Self::Operator => sim::operator::is_in(seed),
             Self::Repair => sim::repair::is_in(seed),
             Self::Sites => sim::sites::is_in(seed),
             Self::Cluster if sim::sites::is_in(seed) => true,
             Self::Recovery if sim::sites::is_in(seed) => false,
-            _ if sim::repair::is_in(seed) => false,
+            _ if sim::repair::is_in(seed) || sim::operator::is_in(seed) => false,
             Self::Cluster => is_lasting || scenario.configs.len() > 1,
             Self::V2 => scenario.v2.clients > 0,
             Self::Recovery => !is_lasting && Drill::of(seed).is_some(),
@@ -139,7 +142,7 @@ fn run_planted(seeds_max: u64, name: &str) -> Result<()> {
     std::panic::set_hook(Box::new(|_| {}));
     let mut out = std::io::stdout();
     let mut missed = 0;
-    let faults = fault_injection::ALL.into_iter();
+    let faults = fault_injection::all();
     for fault in faults.filter(|fault| format!("{fault:?}").contains(name)) {
         if let Some((seed, violation)) = fault_injection::find(fault, seeds_max) {
             writeln!(out, "{fault:?}: found by seed {seed}: {violation}")?;
@@ -175,6 +178,7 @@ struct Total {
     /// In the clusters with damage.
     repairs: sim::repair::Counts,
     sites: sim::sites::Counts,
+    operator: sim::operator::Counts,
     /// Simulated time.
     hours: f64,
 }
@@ -184,6 +188,9 @@ impl Total {
         self.runs += 1;
         self.runs_with_v2 += u64::from(Feature::V2.is_in(run.seed));
         self.runs_with_recovery += u64::from(Feature::Recovery.is_in(run.seed));
+        for (name, count) in run.operator {
+            *self.operator.entry(name).or_default() += count;
+        }
         match run.result {
             Ok(summary) => {
                 self.answered += summary.counts.answered;

@@ -28,6 +28,11 @@ pub(crate) trait Clients {
         completions: Vec<Completion>,
     ) -> Result<(), Violation>;
 
+    /// Checks a member that a supervisor has just started.
+    fn started(&self, _member: &Member) -> Result<(), Violation> {
+        Ok(())
+    }
+
     /// Checks a vote that is about to arrive.
     fn check_vote(&self, _from: usize, _to: usize) -> Result<(), Violation> {
         Ok(())

@@ -12,7 +12,7 @@ use crate::check::Violation;
 use crate::lasting::Plan;
 use crate::recovery::Drill;
 use crate::world::{Summary, World};
-use crate::{auth, noise, repair, sites};
+use crate::{auth, noise, operator, repair, sites};
 
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +21,8 @@ pub struct Run {
     pub seed: u64,
     /// A summary, or the violation that was found.
     pub result: Result<Summary, Violation>,
+    /// What the operator has done, if the seed has one.
+    pub operator: operator::Counts,
     /// The trace, if it was requested.
     pub trace: String,
     /// A checksum of all names, lengths and bytes that the members wrote to their disks. A change
@@ -32,7 +34,12 @@ pub struct Run {
 /// panics abort).
 pub fn run_seed(seed: u64, keeps_trace: bool) -> Run {
     let mut world = World::new(seed, keeps_trace);
+    let mut counts = operator::Counts::new();
     let run = || {
+        if operator::is_in(seed) {
+            counts = operator::run(seed, &mut world.trace)?;
+            return Ok(Summary::default());
+        }
         if repair::is_in(seed) {
             return Ok(Summary {
                 repairs: repair::run(seed, &mut world.trace)?,
@@ -58,6 +65,7 @@ pub fn run_seed(seed: u64, keeps_trace: bool) -> Run {
     Run {
         seed,
         result,
+        operator: counts,
         trace: std::mem::take(&mut world.trace).into_text(),
         disk_digest: world.disk_digest(),
     }

@@ -143,6 +143,11 @@ impl ServingThread {
         }
     }
 
+    /// Returns its services.
+    pub fn services(&self) -> &Services {
+        &self.services
+    }
+
     /// Returns the queues of the member.
     pub fn queues(&self) -> &Queues {
         &self.services.options().queues

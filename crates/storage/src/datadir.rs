@@ -5,7 +5,7 @@
 //! | `<data-dir>/member/wal` | the log, unless it has its own directory |
 //! | `<data-dir>/member/snap` | the backend, snapshot files, databases being received |
 //! | `<data-dir>/member/lock` | locked while a process uses the directory |
-//! | `<data-dir>/member.damaged` | the files that the last repair has replaced; those of a log with its own directory are below that |
+//! | `<data-dir>/member.damaged` | the files that the last repair has replaced; those of a log with its own directory, and those on another file system, are below their directory |
 //! | `<data-dir>/repair` | the journal of repairs |
 
 use std::io;
@@ -18,6 +18,7 @@ use crate::fault::{Fault, OrFault};
 const FOREIGN_BITS: u32 = 0o077;
 
 const DAMAGED: &str = "member.damaged";
+const BEFORE_PROMOTION: &str = "member.before-";
 
 /// A data directory. Its lock is held until the value is dropped.
 #[derive(Debug)]
@@ -26,6 +27,17 @@ pub struct DataDir {
     wal: PathBuf,
     snap: PathBuf,
     lock: Option<Box<dyn File>>,
+}
+
+/// Where the files of one directory are set aside.
+#[derive(Debug)]
+pub struct Aside {
+    /// The directory.
+    pub from: PathBuf,
+    /// The usual place.
+    pub beside: PathBuf,
+    /// The place if the usual one is on another file system.
+    pub within: PathBuf,
 }
 
 impl DataDir {
@@ -83,8 +95,8 @@ impl DataDir {
         self.root.join("repair")
     }
 
-    /// Returns where a repair keeps the files of [`Self::wal`] and of [`Self::snap`], each on its own file system.
-    pub fn damaged(&self) -> [PathBuf; 2] {
+    /// Returns where a repair keeps the files of [`Self::wal`] and of [`Self::snap`].
+    pub fn damaged(&self) -> [Aside; 2] {
         self.aside(DAMAGED)
     }
 
@@ -94,14 +106,53 @@ impl DataDir {
     }
 
     /// Like [`Self::damaged`], for the files of a replica that has joined the promoted `cluster`.
-    pub fn before_promotion(&self, cluster: u64) -> [PathBuf; 2] {
-        self.aside(&format!("member.before-{cluster:x}"))
+    pub fn before_promotion(&self, cluster: u64) -> [Aside; 2] {
+        self.aside(&format!("{BEFORE_PROMOTION}{cluster:x}"))
     }
 
-    fn aside(&self, name: &str) -> [PathBuf; 2] {
+    fn aside(&self, name: &str) -> [Aside; 2] {
         let is_apart = self.wal != self.root.join("member/wal");
         let wal = if is_apart { self.wal.join(name) } else { self.root.join(name).join("wal") };
-        [wal, self.root.join(name).join("snap")]
+        [(&self.wal, wal), (&self.snap, self.root.join(name).join("snap"))]
+            .map(|(from, beside)| Aside { from: from.clone(), beside, within: from.join(name) })
+    }
+
+    /// Returns whether a repair or a promotion has set files aside.
+    pub fn has_files_aside(&self, disk: &dyn Disk) -> Result<bool, Fault> {
+        if !disk.exists(&self.root).or_fault("look for", &self.root)? {
+            return Ok(false);
+        }
+        let names = disk.list(&self.root).or_fault("list", &self.root)?;
+        Ok(names.iter().any(|name| name == DAMAGED || name.starts_with(BEFORE_PROMOTION)))
+    }
+
+    /// Checks that a new log and a copy of `database_bytes` can be written beside the present files.
+    pub fn check_room(
+        &self,
+        disk: &dyn Disk,
+        database_bytes: u64,
+        segment_bytes: u64,
+    ) -> Result<(), Fault> {
+        let log_bytes = if self.wal.starts_with(&self.root) { segment_bytes } else { 0 };
+        // Pages are not full.
+        let copy_bytes = database_bytes.saturating_add(database_bytes / 4 + log_bytes);
+        for (dir, needed) in [(&self.root, 0), (&self.snap, copy_bytes), (&self.wal, segment_bytes)]
+        {
+            if !disk.exists(dir).or_fault("look for", dir)? {
+                continue;
+            }
+            disk.check_writable(dir).or_fault("write to", dir)?;
+            let free = disk.available_bytes(dir).or_fault("measure free space for", dir)?;
+            if free < needed {
+                let (needed, free) = (needed.div_ceil(1_000_000), free / 1_000_000);
+                let what = format!(
+                    "new files need {needed} MB beside the old ones, and {free} MB are free"
+                );
+                let remedy = "enlarge the disk or free some space, such as that of member.damaged";
+                return Err(Fault::unusable(dir, what, remedy));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the directory of the log.

@@ -56,8 +56,13 @@ impl Node {
             && self.history.admits(message, &self.machine, &mut self.consensus, self.clock.now())
     }
 
-    /// Stops for good if the log has lost entries: after a restart, another leader would not know that.
+    /// Stops for good if the member was left behind, or if the log has lost entries: after a restart, another leader would
+    /// not know that.
     pub(super) fn check_history(&mut self) {
+        self.status.publish_history(self.machine.history());
+        if let Some(other) = self.status.standing().and_then(|it| it.left_behind.get()) {
+            return self.stop_by(Stop::LeftBehind(other.clone()), Duration::ZERO);
+        }
         self.history.report(&self.consensus);
         let lost = self.history.lost_entries(&self.consensus, self.config.raft.election_timeout());
         if let Some((lost, &label)) = lost.zip(self.machine.label()) {

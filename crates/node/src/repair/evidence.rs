@@ -2,7 +2,6 @@
 
 use std::ops::ControlFlow;
 
-use machine::History;
 use machine::membership::Membership;
 use machine::salvage::Remains;
 use storage::backend::{Salvage, is_missing};
@@ -10,13 +9,13 @@ use storage::datadir::DataDir;
 use storage::{Disk, Fault, OpenMode, bolt, remedy, snap, wal};
 
 use super::journal::Cause;
-use crate::Config;
 use crate::start::inspect::newest_record;
 use crate::start::log::Log;
 use crate::start::{beginning, members};
+use crate::{Lineage, SnapshotConfig};
 
 /// Returns what `fault` shows to be lost, and its text without the remedy. `None` if no repair helps against it.
-pub(super) fn cause_of(fault: &machine::Fault) -> Option<(Cause, String)> {
+pub(crate) fn cause_of(fault: &machine::Fault) -> Option<(Cause, String)> {
     let (problem, remedy) = match fault {
         machine::Fault::Storage(fault) => fault.problem_and_remedy()?,
         machine::Fault::Backend { bucket, what } => {
@@ -32,66 +31,74 @@ pub(super) fn cause_of(fault: &machine::Fault) -> Option<(Cause, String)> {
 }
 
 /// What is left.
-#[derive(Debug)]
-pub(super) struct Evidence {
-    /// The log if it has all that the member has promised, or else why it may not.
-    pub(super) log: Result<Log, String>,
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Evidence {
+    /// The member's id, if a file still has it.
+    pub(crate) member: Option<u64>,
+    /// Its cluster, as far as that is known.
+    pub(crate) lineage: Lineage,
+    /// Why the log may lack something that the member has promised.
+    pub(crate) log_loss: Option<String>,
+    /// The index at which the log begins.
+    pub(crate) log_start: u64,
     /// Whether there is a log in which the member may have promised anything.
-    pub(super) has_run: bool,
+    pub(crate) has_run: bool,
     /// Whether the database is still etcd's, so that the operator may want to go back.
-    pub(super) is_etcds: bool,
-    /// As far as it is known.
-    pub(super) history: History,
+    pub(crate) is_etcds: bool,
     /// The members by the database, and by the log.
     memberships: [Membership; 2],
 }
 
 impl Evidence {
-    pub(super) fn read(
+    pub(crate) fn read(
         disk: &dyn Disk,
         data_dir: &DataDir,
-        config: &Config,
+        segment_bytes: u64,
     ) -> Result<Self, Fault> {
-        let remains = remains(disk, data_dir);
-        let is_etcds = bolt::is_database(disk, &data_dir.database()).unwrap_or(false);
-        let log = match read_log(disk, data_dir, config) {
-            Ok(log) => log.ok_or_else(|| "there is no log".to_owned()),
-            Err(fault) => Err(fault.problem_and_remedy().ok_or(fault)?.0),
+        let mut remains = remains(disk, data_dir);
+        let mut found = Self {
+            is_etcds: bolt::is_database(disk, &data_dir.database()).unwrap_or(false),
+            memberships: [remains.membership.clone(), Membership::default()],
+            ..Self::default()
         };
-        let has_run = log
-            .as_ref()
-            .map_or_else(|_| wal::exists(disk, data_dir.wal()), |log| Ok(!log.is_unused()))?;
-        let logged =
-            log.as_ref().ok().and_then(|log| members::as_far_as_known(disk, data_dir, log).ok());
-        let memberships = [remains.membership.clone(), logged.unwrap_or_default()];
-        // The database of another member says nothing about this log.
-        let is_own = |log: &Log| {
-            remains.label.is_some_and(|it| {
-                (it.member, it.cluster) == (log.identity.member, log.identity.cluster)
-            })
-        };
-        let remains = if log.as_ref().is_ok_and(is_own) { remains } else { Remains::default() };
-        let history = remains.label.map(|label| label.history).unwrap_or_default();
-        let history = history.or(beginning::label(disk, data_dir.wal(), 0).history);
-        let log = log.and_then(|log| check_whole(&log, &remains).map(|()| log));
-        Ok(Self { log, has_run, is_etcds, history, memberships })
+        match read_log(disk, data_dir, segment_bytes, OpenMode::Read) {
+            Ok(Some(log)) => {
+                let own = (log.identity.member, log.identity.cluster);
+                // The database of another member says nothing about this log.
+                if remains.label.is_none_or(|it| (it.member, it.cluster) != own) {
+                    remains = Remains::default();
+                }
+                (found.member, found.lineage.cluster) = (Some(own.0), own.1);
+                (found.has_run, found.log_start) = (!log.is_unused(), log.recovered.start.index);
+                found.log_loss = check_whole(&log, &remains).err();
+                found.memberships[1] =
+                    members::as_far_as_known(disk, data_dir, &log).unwrap_or_default();
+            }
+            Ok(None) => found.log_loss = Some("there is no log".to_owned()),
+            Err(fault) => {
+                found.log_loss = Some(fault.problem_and_remedy().ok_or(fault)?.0);
+                found.has_run = true;
+            }
+        }
+        if let Some(label) = remains.label {
+            found.member = Some(label.member);
+            found.lineage = Lineage { cluster: label.cluster, history: label.history };
+        }
+        let logged = beginning::label(disk, data_dir.wal(), 0).history;
+        found.lineage.history = found.lineage.history.or(logged);
+        Ok(found)
     }
 
-    /// Returns the URLs of the members that do not have `own` ones.
-    pub(super) fn peers(&self, own: &[String]) -> impl Iterator<Item = &String> {
+    /// Returns the URLs of the other members.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = &String> {
         let members = self.memberships.iter().flat_map(Membership::members);
-        members
-            .filter(|member| !member.peer_urls.iter().any(|url| own.contains(url)))
-            .flat_map(|member| &member.peer_urls)
+        members.filter(|it| Some(it.id) != self.member).flat_map(|it| &it.peer_urls)
     }
 
     /// Returns whether this member is known to be the only voter.
-    pub(super) fn is_alone(&self, own: &[String]) -> bool {
-        let own_id = self.log.as_ref().ok().map(|log| log.identity.member);
+    pub(crate) fn is_alone(&self) -> bool {
         let newest = self.memberships.iter().rev().find(|it| it.members().len() > 0);
-        newest.is_some_and(|it| {
-            own_id.or_else(|| Some(it.member_at(own)?.id)).is_some_and(|id| it.is_last_voter(id))
-        })
+        newest.zip(self.member).is_some_and(|(members, id)| members.is_last_voter(id))
     }
 }
 
@@ -113,22 +120,23 @@ pub(crate) fn may_have_run(disk: &dyn Disk, data_dir: &DataDir) -> Result<bool, 
     Ok(!is_new && !is_missing(disk, &data_dir.database())?)
 }
 
-fn remains(disk: &dyn Disk, data_dir: &DataDir) -> Remains {
+pub(crate) fn remains(disk: &dyn Disk, data_dir: &DataDir) -> Remains {
     let file = Salvage::open(disk, &data_dir.database()).ok();
     file.and_then(|mut file| Remains::read(&mut file).ok()).unwrap_or_default()
 }
 
-/// Opens the log for writing, with its last entries in memory.
+/// Opens the log, with its last entries in memory.
 pub(super) fn read_log(
     disk: &dyn Disk,
     data_dir: &DataDir,
-    config: &Config,
+    segment_bytes: u64,
+    mode: OpenMode,
 ) -> Result<Option<Log>, Fault> {
     let Some(record) = newest_record(disk, data_dir.wal())? else { return Ok(None) };
     let applied =
-        wal::AppliedEntries { index: u64::MAX, bytes_max: config.snapshots.log_bytes_max };
-    let log = Log::read(disk, data_dir.wal(), record, applied, OpenMode::ReadWrite)?;
-    log.segments.check_end(disk, config.wal.segment_bytes)?;
+        wal::AppliedEntries { index: u64::MAX, bytes_max: SnapshotConfig::default().log_bytes_max };
+    let log = Log::read(disk, data_dir.wal(), record, applied, mode)?;
+    log.segments.check_end(disk, segment_bytes)?;
     Ok(Some(log))
 }
 

@@ -1,15 +1,17 @@
-//! The last repairs of a member, in `<data-dir>/repair`. Layout: `docs/formats/repair.md`.
+//! The last repairs of a member, and what its processes have noted for later starts, in `<data-dir>/repair`. Layout:
+//! `docs/formats/repair.md`.
 //!
-//! Safety never depends on this file. Without it a repair begins again, and may take one more id.
+//! Raft's safety never depends on this file. Without it a repair begins again, and a member learns its verdict again.
 
 use std::path::Path;
 
-use machine::EntrySum;
+use machine::{EntrySum, Label};
 use serde::{Deserialize, Serialize};
 use storage::datadir::replace_file;
 use storage::{Disk, Fault, LogPosition, OpenMode, OrFault as _};
 
 use super::protocol::Replacement;
+use crate::{LeftBehind, Lineage, SharedStatus};
 
 const SIGNATURE: &str = "quorate repairs 1";
 const BYTES_MAX: u64 = 1 << 20;
@@ -56,29 +58,87 @@ pub struct Record {
 
 /// A repair after which the member has not served yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Pending {
+pub(crate) struct Pending {
     #[serde(flatten)]
-    pub(super) record: Record,
+    pub(crate) record: Record,
     /// Whether the running member has found the cause, which a start may not notice.
-    pub(super) is_forced: bool,
+    pub(crate) is_forced: bool,
     /// The URLs of the other members.
-    pub(super) peers: Vec<String>,
-    pub(super) approved: Option<Replacement>,
+    pub(crate) peers: Vec<String>,
+    pub(crate) approved: Option<Replacement>,
     /// Whether `member.damaged` has files of this repair, and none of an earlier one.
-    pub(super) has_set_aside: bool,
+    pub(crate) has_set_aside: bool,
+}
+
+impl Pending {
+    pub(crate) fn new(cause: Cause, problem: String, unix_ms: u64) -> Self {
+        let record = Record { cause, problem, began: unix_ms / 1000, source: None };
+        Self { record, is_forced: false, peers: Vec::new(), approved: None, has_set_aside: false }
+    }
+}
+
+/// Names the files that a note is about. An operator may have exchanged them since.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Owner {
+    member: u64,
+    lineage: Lineage,
+}
+
+impl Owner {
+    pub(crate) fn of(status: &SharedStatus) -> Self {
+        Self { member: status.member(), lineage: status.lineage() }
+    }
+
+    /// Returns whether the database with `label` is among the files.
+    pub(crate) fn has(&self, label: &Label) -> bool {
+        let lineage = Lineage { cluster: label.cluster, history: label.history };
+        self.member == label.member && !self.lineage.contradicts(lineage)
+    }
+}
+
+/// Why a member must not resume on files that pass every check.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Verdict {
+    pub(crate) owner: Owner,
+    /// The ids of the members that the files know. They tell an old copy from the current files.
+    pub(crate) members: Vec<u64>,
+    pub(crate) finding: Finding,
+}
+
+/// What a running member has found.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Finding {
+    Removed,
+    /// It was removed by a `member replace` that it has agreed to.
+    Replaced,
+    /// The content of the database is wrong.
+    Damaged(String),
+    LeftBehind {
+        other: LeftBehind,
+        has_writes: bool,
+    },
 }
 
 /// The content of the file.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Journal {
+pub(crate) struct Journal {
     /// The oldest first.
-    pub(super) finished: Vec<Record>,
-    pub(super) pending: Option<Pending>,
+    pub(crate) finished: Vec<Record>,
+    pub(crate) pending: Option<Pending>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) verdict: Option<Verdict>,
+    /// The files on which an operator has forced a new cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) forced: Option<Owner>,
+    /// Whether the last node was started with `--force-new-cluster` set.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) had_force_flag: bool,
 }
 
 impl Journal {
     /// Reads the file. One that is missing or damaged is empty.
-    pub(super) fn load(disk: &dyn Disk, path: &Path) -> Result<Self, Fault> {
+    pub(crate) fn load(disk: &dyn Disk, path: &Path) -> Result<Self, Fault> {
         if !disk.exists(path).or_fault("look for", path)? {
             return Ok(Self::default());
         }
@@ -92,12 +152,48 @@ impl Journal {
         }))
     }
 
-    pub(super) fn save(&self, disk: &dyn Disk, path: &Path) -> Result<(), Fault> {
+    pub(crate) fn save(&self, disk: &dyn Disk, path: &Path) -> Result<(), Fault> {
         replace_file(disk, path, |file| file.write_all_at(0, self.encode().as_bytes()))
     }
 
+    /// Edits the file, and returns its new content. Writes only if that differs.
+    pub(crate) fn change(
+        disk: &dyn Disk,
+        path: &Path,
+        edit: impl FnOnce(&mut Self),
+    ) -> Result<Self, Fault> {
+        let before = Self::load(disk, path)?;
+        let mut journal = before.clone();
+        edit(&mut journal);
+        if journal != before {
+            journal.save(disk, path)?;
+        }
+        Ok(journal)
+    }
+
+    /// Returns whether a member of some cluster has had trouble in this directory.
+    pub(crate) fn shows_a_member(&self) -> bool {
+        self.pending.is_some() || !self.finished.is_empty()
+    }
+
+    /// Returns whether a running member has found damage in pages that a start does not read.
+    pub(crate) fn suspects_database(&self) -> bool {
+        self.pending.as_ref().is_some_and(|it| it.is_forced && it.record.cause == Cause::Database)
+    }
+
+    /// Returns whether a removed member has begun to set its files aside.
+    pub(crate) fn is_replacing(&self) -> bool {
+        self.pending
+            .as_ref()
+            .is_some_and(|it| it.has_set_aside && it.record.cause == Cause::Removal)
+    }
+
+    pub(crate) fn approved(&self) -> Option<&Replacement> {
+        self.pending.as_ref()?.approved.as_ref()
+    }
+
     /// Ends the pending repair. One that has changed nothing leaves no record.
-    pub(super) fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         let record = self.pending.take().map(|pending| pending.record);
         self.finished.extend(record.filter(|record| record.source.is_some()));
         self.finished.drain(..self.finished.len().saturating_sub(FINISHED_MAX));

@@ -1,8 +1,10 @@
 //! What a member that repairs itself asks of the others, and their answers. They travel as JSON.
 
+use machine::History;
 use serde::{Deserialize, Serialize};
 
-use crate::Identity;
+use super::REPAIRS_MAX;
+use crate::{Identity, Lineage, View};
 
 /// Asks for a copy of the database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +17,9 @@ pub struct CopyRequest {
     pub wants_follower: bool,
     /// Whether the member does not know its history, so that a majority should confirm that of the copy.
     pub wants_confirmation: bool,
+    /// Its history, as far as it knows that.
+    #[serde(default)]
+    pub history: History,
 }
 
 /// Precedes a copy.
@@ -35,12 +40,15 @@ pub struct PlaceRequest {
     pub peer_urls: Vec<String>,
     /// Whether the member may have run under the id that has these URLs now, even if that has not published itself.
     pub has_run: bool,
-    /// Whether it may take the place of an id that has run.
+    /// Whether it may take the place of an id that has run. Only release 0.9.0 sends false.
     pub may_replace: bool,
     /// What a new id is made of.
     pub random: u64,
     /// What an earlier answer has approved. Only this is carried out.
     pub approved: Option<Replacement>,
+    /// The cluster that it means.
+    #[serde(default)]
+    pub lineage: Lineage,
 }
 
 /// The removal of one id, and the addition of a learner in its place.
@@ -70,6 +78,30 @@ pub struct Joining {
     pub identity: Identity,
     /// The ids and peer URLs of the other members.
     pub others: Vec<(u64, Vec<String>)>,
+    /// The cluster's history, if it is known.
+    #[serde(default)]
+    pub history: History,
+}
+
+impl Joining {
+    /// Returns the place of `member` in the cluster of `view`.
+    pub fn of(view: &View, member: u64) -> Self {
+        let others = view.members.members().filter(|it| it.id != member);
+        Self {
+            identity: Identity { member, cluster: view.cluster },
+            others: others.map(|it| (it.id, it.peer_urls.clone())).collect(),
+            history: view.profile.history,
+        }
+    }
+
+    /// Returns the place of a member that waits for its leader to call.
+    pub fn without_others(identity: Identity) -> Self {
+        Self { identity, others: Vec::new(), history: History::default() }
+    }
+
+    pub(super) fn lineage(&self) -> Lineage {
+        Lineage { cluster: self.identity.cluster, history: self.history }
+    }
 }
 
 /// Why a member does not help.
@@ -84,4 +116,19 @@ pub enum Refusal {
     /// The one who asks is no member.
     #[error("this member is not part of the cluster: it was removed, or never added")]
     NoMember,
+}
+
+impl Refusal {
+    /// Refuses a member of another cluster.
+    pub fn other_cluster() -> Self {
+        Self::Never("it belongs to another cluster, or to another history".to_owned())
+    }
+
+    /// Refuses one more rejoin of the member `id`.
+    pub fn too_often(id: u64) -> Self {
+        Self::Never(format!(
+            "the cluster has replaced this member {REPAIRS_MAX} times within a day; check that the data directory is on a \
+             lasting volume, then run `quorate ctl member replace {id:x}`"
+        ))
+    }
 }

@@ -8,14 +8,15 @@ use proto::raftpb::HardState;
 use storage::backend::Backend;
 use storage::datadir::rename;
 use storage::wal::Wal;
-use storage::{Fault, LogPosition, snap};
+use storage::{Fault, LogPosition, OpenMode, snap};
 
-use super::protocol::{CopyOffer, Refusal};
-use super::{Error, Progress, Repair, Start, evidence, set_aside};
+use super::protocol::{CopyOffer, CopyRequest, Refusal};
+use super::{Error, Progress, Repair, evidence, set_aside};
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
 use crate::snapshot::incoming::{UnfinishedFile, free_bytes, reserve};
 use crate::start::log::{Log, append_record};
+use crate::{Identity, Lineage};
 
 /// The name of the copy until it is complete. A start removes it.
 const TEMPORARY: &str = "tmp.refill";
@@ -36,6 +37,22 @@ impl IncomingCopy {
 }
 
 impl Repair {
+    /// Returns the next request for a copy, and which of `peers` to ask.
+    pub(crate) fn next_copy(&mut self, peers: Vec<String>) -> (String, CopyRequest) {
+        if self.refusals.is_empty() {
+            self.helpers = peers;
+        }
+        let Lineage { cluster, history } = self.evidence.lineage;
+        let request = CopyRequest {
+            identity: Identity { member: self.evidence.member.unwrap_or_default(), cluster },
+            index_min: self.evidence.log_start,
+            wants_follower: self.is_first_round,
+            wants_confirmation: history.first_request == 0,
+            history,
+        };
+        (self.peer(), request)
+    }
+
     /// Creates the file for a copy that a peer offers.
     pub fn begin_copy(&mut self, offer: CopyOffer) -> Result<IncomingCopy, Error> {
         self.check_frequency()?;
@@ -47,7 +64,7 @@ impl Repair {
         let needed = offer.bytes.saturating_add(offer.bytes / 4 + reserve(free));
         if free < needed {
             let (needed, free) = (needed.div_ceil(1_000_000), free / 1_000_000);
-            return Err(self.give_up(format!(
+            return Err(Error::GivenUp(format!(
                 "a copy of the database needs {needed} MB beside the damaged one, and {} has {free} MB; free some space, or \
                  enlarge the disk",
                 dir.display()
@@ -82,8 +99,13 @@ impl Repair {
             Ok(imported) => imported,
             Err(fault) => return self.copy_failed(fault),
         };
-        let log = evidence::read_log(&*self.disk, &self.data_dir, &self.config)?;
-        let log = log.ok_or_else(|| self.give_up("the log is gone".to_owned()))?;
+        let log = evidence::read_log(
+            &*self.disk,
+            &self.data_dir,
+            self.config.wal.segment_bytes,
+            OpenMode::ReadWrite,
+        )?;
+        let log = log.ok_or_else(|| Error::GivenUp("the log is gone".to_owned()))?;
         let database = Database::Ours(imported.backend.clone());
         let (position, membership) = (database.applied()?, database.membership()?);
         let label =
@@ -110,12 +132,7 @@ impl Repair {
         // First, because it cuts an incomplete record, which only the old database shows to be harmless.
         let mut wal = Wal::resume(Arc::clone(&self.disk), log.segments, self.config.wal)?;
         let [_, damaged] = self.data_dir.damaged();
-        set_aside::move_files(
-            &*self.disk,
-            self.data_dir.snap(),
-            &damaged,
-            set_aside::is_of_database,
-        )?;
+        set_aside::move_files(&*self.disk, &damaged, set_aside::is_of_database)?;
         file.is_kept = true;
         if is_in_log {
             #[cfg(feature = "planted-faults")]
@@ -136,7 +153,7 @@ impl Repair {
             append_record(&*self.disk, &self.data_dir, &mut wal, (position, &membership), state)?;
             wal.sync()?;
         }
-        self.done(Start::Refilled)
+        self.done(Progress::Refilled)
     }
 
     /// Refuses a copy that may not continue `log`. After a restore, members with equal ids have different histories.
@@ -162,15 +179,14 @@ impl Repair {
         }
         let replaces_committed =
             position.index <= log.recovered.hard_state.commit && !log.contains(position);
-        if self.history.contradicts(label.history)
-            || is_same_entry == Some(false)
-            || replaces_committed
+        let history = self.evidence.lineage.history;
+        if history.contradicts(label.history) || is_same_entry == Some(false) || replaces_committed
         {
             return Ok(Some(Refusal::Never(
                 "its data is of another history than this member's log".to_owned(),
             )));
         }
-        let is_same_history = self.history.first_request != 0 && label.history.first_request != 0;
+        let is_same_history = history.first_request != 0 && label.history.first_request != 0;
         let is_proven = is_same_history || is_same_entry == Some(true) || offer.is_confirmed;
         Ok((!is_proven).then(|| {
             Refusal::Later(

@@ -1,8 +1,9 @@
 //! Moves the files that a repair replaces to `member.damaged`. A crash may interrupt that at any point.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
-use storage::datadir::create_dir_all;
+use storage::datadir::{Aside, create_dir_all};
 use storage::{Disk, Fault, OrFault as _};
 
 /// Selects the files of the database.
@@ -41,9 +42,22 @@ pub(crate) fn remove(
     if names.is_empty() { Ok(()) } else { disk.sync_dir(dir).or_fault("sync", dir) }
 }
 
-/// Moves the files that `is_chosen` selects. One that is there already stays: it is the original, and the other one is of an
-/// earlier attempt of this repair.
+/// Moves the files that `is_chosen` selects. Only the attempt shows whether a mount or a link is in the way.
 pub(crate) fn move_files(
+    disk: &dyn Disk,
+    aside: &Aside,
+    is_chosen: fn(&str) -> bool,
+) -> Result<(), Fault> {
+    match move_to(disk, &aside.from, &aside.beside, is_chosen) {
+        Err(Fault::Io { source, .. }) if source.kind() == ErrorKind::CrossesDevices => {
+            move_to(disk, &aside.from, &aside.within, is_chosen)
+        }
+        moved => moved,
+    }
+}
+
+/// A file that is there already stays: it is the original, and the other one is of an earlier attempt of this repair.
+fn move_to(
     disk: &dyn Disk,
     from: &Path,
     to: &Path,

@@ -68,13 +68,19 @@ pub enum StartError {
     /// The disk failed.
     #[error(transparent)]
     Fault(#[from] machine::Fault),
+    /// The member has no data, and is neither to found a cluster nor to join one. The directory is unchanged.
+    #[error("the data directory is empty, and --initial-cluster names no member")]
+    NoData {
+        /// The ids in its log, if a first start has created one without using it.
+        owner: Option<Identity>,
+    },
     /// The member is not part of the new cluster.
     #[error("couldn't find local name {name:?} in the initial cluster configuration")]
     NotInCluster {
         /// Its name.
         name: String,
     },
-    /// The flag `--replica` is set on a member that votes, or will.
+    /// The flag `--replica` is set on a new member that would vote.
     #[error(
         "--replica is for a learner, but this member is a voter or will become one. Remove the flag; or add the member with `member add --learner`, without --promote, and start it with empty directories and --initial-cluster-state existing"
     )]
@@ -146,7 +152,7 @@ pub(crate) fn start(
     let forms = log.as_ref().is_none_or(Log::is_unused) && config.bootstrap.joins.is_none();
     let (next, recovered) = next_log(log, &data_dir, &config)?;
     let (identity, start) = (next.identity, recovered.start);
-    let status = role::status(disk, &config, identity, (!forms).then_some(&membership), now)?;
+    let status = role::status(disk, &config, identity, forms, now)?;
     let options = consensus::Options {
         id: identity.member,
         election_ticks: config.raft.election_ticks as usize,
@@ -192,7 +198,8 @@ pub(crate) fn start(
         node.set_observer(observer);
     }
     let effects = node.begin();
-    role::check_replayed(&node)?;
+    node.status().publish_history(node.machine().history());
+    role::warn_if_voter(&node);
     Ok(Started { node, wal, data_dir, effects })
 }
 
@@ -244,6 +251,9 @@ fn next_log(
     if let Some(joins) = config.bootstrap.joins {
         let next = NextLog { segments, ..next(owner.unwrap_or(joins), None) };
         return Ok((next, RecoveredLog::default()));
+    }
+    if config.bootstrap.members.is_empty() {
+        return Err(StartError::NoData { owner });
     }
     let new = NewCluster::new(&config.bootstrap, &config.name)?;
     if owner.is_some_and(|owner| owner != new.identity) {

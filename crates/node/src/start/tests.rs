@@ -340,7 +340,7 @@ fn before_3_6_the_message_of_a_snapshot_says_who_is_a_member_and_later_it_has_to
 }
 
 #[test]
-fn a_voter_refuses_to_start_as_a_replica_also_without_its_database() {
+fn a_replica_founds_no_cluster_but_a_voter_runs_with_the_flag() {
     let mut place = Place::new(10_000);
     let mut run_as = |role| {
         place.config.site.role = role;
@@ -349,7 +349,5 @@ fn a_voter_refuses_to_start_as_a_replica_also_without_its_database() {
     let refusal = Err(StartError::ReplicaVotes.to_string());
     assert_eq!(run_as(crate::MemberRole::Replica), refusal);
     assert_eq!(run_as(crate::MemberRole::Ordinary), Ok(2));
-    assert_eq!(run_as(crate::MemberRole::Replica), refusal);
-    place.disk.remove_file(&place.dirs.database()).unwrap();
-    assert_eq!(place.run(1, true), refusal);
+    assert_eq!(run_as(crate::MemberRole::Replica), Ok(3));
 }

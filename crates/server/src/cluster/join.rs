@@ -8,10 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::HeaderMap;
-use machine::membership::{Member, Version, initial_member_id};
-use node::Identity;
+use machine::membership::{Member, Version};
+use node::View;
+use node::repair::Joining;
 use serde::Deserialize;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::block_on;
@@ -20,19 +20,13 @@ use crate::config::{
     patient_resolver,
 };
 use crate::peer::connect::{self, Connector};
-use crate::peer::handshake::{self, CLUSTER_ID, OWN_CLUSTER_VERSION_MIN, own_version};
+use crate::peer::handshake::{self, OWN_CLUSTER_VERSION_MIN, own_version};
 use crate::peer::http::DOWNGRADE_PATH;
-use crate::peer::transport::KnownMember;
+use crate::peer::survey::parse_view;
 use crate::peer::urls::Urls;
 
 /// Time for one response, as in etcd.
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Time in which the others have to report whether they know this member. etcd has the same for each of them.
-const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Time for the lookup of a member's name before that.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Bytes of a response.
 const BYTES_MAX: usize = 1 << 20;
@@ -52,7 +46,9 @@ pub enum JoinError {
     )]
     Unreachable,
     /// `--initial-cluster` does not match the existing members.
-    #[error("error validating peerURLs {members}: {reason}")]
+    #[error(
+        "error validating peerURLs {members}: {reason}; use the settings that `member add` prints for this member"
+    )]
     Members {
         /// The existing members.
         members: String,
@@ -82,33 +78,6 @@ pub enum JoinError {
     Runtime(#[source] io::Error),
 }
 
-/// A member in the response to `/members`.
-#[derive(Debug, Deserialize)]
-pub struct ListedMember {
-    id: u64,
-    #[serde(default, rename = "peerURLs")]
-    peer_urls: Option<Vec<String>>,
-    #[serde(default, rename = "clientURLs")]
-    client_urls: Option<Vec<String>>,
-    #[serde(default, rename = "isLearner")]
-    is_learner: bool,
-}
-
-impl From<ListedMember> for Member {
-    fn from(ListedMember { id, peer_urls, client_urls, is_learner }: ListedMember) -> Self {
-        let (peer_urls, client_urls) =
-            (peer_urls.unwrap_or_default(), client_urls.unwrap_or_default());
-        Self { id, peer_urls, is_learner, client_urls, name: String::new() }
-    }
-}
-
-impl ListedMember {
-    fn has_urls(&self, urls: &[Url]) -> bool {
-        let own = self.peer_urls.as_deref().unwrap_or_default();
-        own.len() == urls.len() && urls.iter().all(|url| own.iter().any(|own| own == url.as_str()))
-    }
-}
-
 /// The response to `/version`.
 #[derive(Debug, Deserialize)]
 struct Versions {
@@ -116,89 +85,45 @@ struct Versions {
     etcdcluster: String,
 }
 
-/// The cluster to join.
-#[derive(Debug)]
-pub struct Found {
-    /// The ids of this member and the cluster.
-    pub identity: Identity,
-    /// The other members.
-    pub known_members: Vec<KnownMember>,
-}
-
 /// Asks the existing members. Blocks until one of them responds.
-pub fn find(config: &Config, connector: &Connector) -> Result<Found, JoinError> {
+pub fn find(config: &Config, connector: &Connector) -> Result<Joining, JoinError> {
     let members = config.bootstrap_members()?;
     let asked = async {
         let others = others(&members, &config.name);
         await_a_name(&others).await;
-        let (listed, cluster) =
-            fetch(&others, members.len(), connector).await.ok_or(JoinError::Unreachable)?;
+        let view = fetch(&others, members.len(), connector).await.ok_or(JoinError::Unreachable)?;
+        let listed: Vec<Member> = view.members.members().cloned().collect();
         let member =
             matched(&listed, &members, &config.name, &patient_resolver()).map_err(|reason| {
                 let members: Vec<_> =
                     listed.iter().map(|member| handshake::hex(member.id)).collect();
                 JoinError::Members { members: format!("[{}]", members.join(" ")), reason }
             })?;
-        if has_started(&listed, member) {
+        if view.members.member(member).is_some_and(Member::has_started) {
             return Err(JoinError::DataLost(handshake::hex(member)));
         }
         let is_voter = listed.iter().any(|it| it.id == member && !it.is_learner);
-        if is_voter && config.cluster.site.role == node::MemberRole::Replica {
+        let is_replica = config.cluster.site.role == node::MemberRole::Replica;
+        if is_voter && is_replica {
             return Err(JoinError::ReplicaVotes);
         }
         if !is_compatible(&others, connector).await {
             return Err(JoinError::Incompatible);
         }
-        if listed.iter().filter(|member| member.is_learner).count() > config.cluster.learners_max {
+        let learners = listed.iter().filter(|member| member.is_learner).count();
+        if learners > config.cluster.learners_max && !is_replica {
             return Err(JoinError::TooManyLearners);
         }
-        let others = listed.into_iter().filter(|other| other.id != member);
-        let known_members = others.map(|member| (member.id, member.peer_urls.unwrap_or_default()));
-        let identity = Identity { member, cluster };
-        Ok(Found { identity, known_members: known_members.collect() })
+        Ok(Joining::of(&view, member))
     };
     block_on(asked).map_err(JoinError::Runtime)?
 }
 
-/// Checks that a member that forms a new cluster has not done so before. If it has, the other members know its client
-/// URLs. Skips members that do not respond within the timeout; they may still be starting. Blocks the calling thread.
-pub fn check_is_new(config: &Config, connector: &Connector) -> Result<(), JoinError> {
-    let members = config.bootstrap_members()?;
-    let others = others(&members, &config.name);
-    if others.is_empty() {
-        return Ok(());
-    }
-    let urls = members.get(&config.name).into_iter().flatten().map(ToString::to_string);
-    let own = initial_member_id(&urls.collect::<Vec<_>>(), &config.cluster.token);
-    let asked = async {
-        let mut asked = JoinSet::new();
-        for url in others {
-            let connector = connector.clone();
-            asked.spawn_local(async move { knows(&url, own, &connector).await });
-        }
-        while let Some(known) = asked.join_next().await {
-            if known.is_ok_and(|known| known) {
-                return Err(JoinError::Bootstrapped(handshake::hex(own)));
-            }
-        }
-        Ok(())
-    };
-    block_on(asked).map_err(JoinError::Runtime)?
-}
-
-/// Returns whether the member at `url` has seen member `id` start.
-async fn knows(url: &Url, id: u64, connector: &Connector) -> bool {
-    let Ok(Ok(_route)) = timeout(LOOKUP_TIMEOUT, connect::route(url)).await else { return false };
-    let asked = timeout(BOOTSTRAP_TIMEOUT, ask(url, "/members", connector));
-    let Ok(Ok((_, body))) = asked.await else { return false };
-    let listed: Vec<ListedMember> = serde_json::from_slice(&body).unwrap_or_default();
-    has_started(&listed, id)
-}
-
-fn has_started(listed: &[ListedMember], id: u64) -> bool {
-    let has_urls =
-        |member: &ListedMember| member.client_urls.as_ref().is_some_and(|urls| !urls.is_empty());
-    listed.iter().any(|member| member.id == id && has_urls(member))
+/// Checks that this release supports the version of the cluster that has a place for it. Blocks the calling thread.
+pub fn check_version(place: &Joining, connector: &Connector) -> Result<(), JoinError> {
+    let urls: Vec<Url> = place.others.iter().flat_map(|(_, urls)| Urls::parse(urls)).collect();
+    let is_supported = block_on(is_compatible(&urls, connector)).map_err(JoinError::Runtime)?;
+    if is_supported { Ok(()) } else { Err(JoinError::Incompatible) }
 }
 
 /// Returns the URLs of the other members, sorted.
@@ -224,29 +149,20 @@ async fn await_a_name(urls: &[Url]) {
     drop(timeout(NAMES_TIMEOUT, lookups.next()).await);
 }
 
-/// Returns the members and the cluster's id from the first response that has `count` members, one of which has yet to start:
+/// Returns the first response that has `count` members, one of which has yet to start:
 /// a distant member may not know of the addition yet. Otherwise returns the first valid response.
-async fn fetch(
-    urls: &[Url],
-    count: usize,
-    connector: &Connector,
-) -> Option<(Vec<ListedMember>, u64)> {
+async fn fetch(urls: &[Url], count: usize, connector: &Connector) -> Option<View> {
     let mut first = None;
     for url in urls {
         let answer = ask(url, "/members", connector).await;
-        let listed = answer.and_then(|(headers, body)| {
-            let cluster = handshake::text(&headers, &CLUSTER_ID).and_then(handshake::id);
-            let cluster = cluster.ok_or_else(|| io::Error::other("it has no cluster ID"))?;
-            Ok((parse_members(&body)?, cluster))
-        });
-        match listed {
-            Ok((listed, cluster))
-                if listed.len() == count
-                    && listed.iter().any(|it| !has_started(&listed, it.id)) =>
+        match answer.and_then(|(headers, body)| parse_view(&headers, &body)) {
+            Ok(view)
+                if view.members.members().len() == count
+                    && !view.members.members().all(Member::has_started) =>
             {
-                return Some((listed, cluster));
+                return Some(view);
             }
-            Ok(listed) => first = first.or(Some(listed)),
+            Ok(view) => first = first.or(Some(view)),
             Err(error) => tracing::warn!(
                 address = url.as_str(),
                 %error,
@@ -255,11 +171,6 @@ async fn fetch(
         }
     }
     first
-}
-
-/// Parses the response to `/members`.
-pub fn parse_members(listed: &[u8]) -> io::Result<Vec<ListedMember>> {
-    Ok(serde_json::from_slice(listed)?)
 }
 
 /// Parses the cluster version from the response to `/version`. Returns `None` if it is not decided yet.
@@ -274,7 +185,7 @@ async fn ask(url: &Url, path: &str, connector: &Connector) -> io::Result<(Header
 
 /// Matches the existing members with the configured ones. Returns the id of this member.
 pub fn matched(
-    listed: &[ListedMember],
+    listed: &[Member],
     members: &BTreeMap<String, Vec<Url>>,
     own: &str,
     resolve: Resolve<'_>,
@@ -284,14 +195,14 @@ pub fn matched(
     }
     let mut own_id = None;
     for there in listed {
-        let texts = there.peer_urls.clone().unwrap_or_default();
-        let mut urls = Urls::parse(&texts);
+        let texts = &there.peer_urls;
+        let mut urls = Urls::parse(texts);
         urls.sort();
         // By text first: the name of a member that is down may not resolve.
         let by_text = members.iter().find(|(_, configured)| **configured == urls);
         let found = by_text.or_else(|| {
             let is_free =
-                |configured: &[Url]| !listed.iter().any(|other| other.has_urls(configured));
+                |configured: &[Url]| !listed.iter().any(|other| has_urls(other, configured));
             members.iter().find(|(_, configured)| {
                 is_free(configured) && equal_urls(&urls, configured, resolve).is_ok()
             })
@@ -308,6 +219,11 @@ pub fn matched(
         }
     }
     own_id.ok_or_else(|| "the local member is not among them".to_owned())
+}
+
+fn has_urls(member: &Member, urls: &[Url]) -> bool {
+    let own = &member.peer_urls;
+    own.len() == urls.len() && urls.iter().all(|url| own.iter().any(|own| own == url.as_str()))
 }
 
 /// Returns whether this release supports the cluster's version: at least one member reports a supported one, and none
@@ -370,10 +286,11 @@ mod tests {
         list.iter().map(|(name, text)| ((*name).to_owned(), vec![url(text)])).collect()
     }
 
-    fn listed(list: &[(u64, &str)]) -> Vec<ListedMember> {
-        let listed = |&(id, url): &(u64, &str)| {
-            let text = format!(r#"{{"id":{id},"peerURLs":["{url}"]}}"#);
-            serde_json::from_str(&text).expect("a member")
+    fn listed(list: &[(u64, &str)]) -> Vec<Member> {
+        let listed = |&(id, url): &(u64, &str)| Member {
+            id,
+            peer_urls: vec![url.to_owned()],
+            ..Member::default()
         };
         list.iter().map(listed).collect()
     }
@@ -397,8 +314,8 @@ mod tests {
     fn a_member_with_client_urls_has_started() {
         let list = r#"[{"id":7,"peerURLs":["http://a:1"],"name":"a","clientURLs":["http://a:2"]},
                        {"id":8,"peerURLs":["http://b:1"],"isLearner":true}]"#;
-        let listed: Vec<ListedMember> = serde_json::from_str(list).expect("members");
-        assert!(has_started(&listed, 7) && !has_started(&listed, 8) && !has_started(&listed, 9));
+        let listed = crate::peer::survey::parse_members(list.as_bytes()).expect("members");
+        assert!(listed[0].has_started() && !listed[1].has_started());
         assert!(!listed[0].is_learner && listed[1].is_learner);
     }
 

@@ -17,7 +17,6 @@ use storage::{Disk, OrFault as _};
 
 use super::{block_on, join};
 use crate::config::{self, Config, Environment};
-use crate::peer::connect::Connector;
 
 type Error = Box<dyn std::error::Error>;
 
@@ -81,9 +80,11 @@ pub(crate) fn clean_up(config: &Config, disk: &Arc<dyn Disk>) -> Result<(), Erro
     Ok(remove(&**disk, &scratch)?)
 }
 
-/// Restores `wanted` as the first state of `cluster`. Returns false if there is no backup yet.
+/// Restores `wanted` as the first state of `cluster`. Returns false if there is no backup yet. The peers list the ids
+/// `started` as members that have run.
 pub(crate) fn restore(
-    (config, connector): (&Config, &Connector),
+    config: &Config,
+    started: &[u64],
     disk: &Arc<dyn Disk>,
     stores: &Stores,
     wanted: &config::Restore,
@@ -116,7 +117,7 @@ pub(crate) fn restore(
         let (chain, revision, confirmed) = (rebuilt.chain, rebuilt.revision(), rebuilt.confirmed);
         let sha256 = rebuilt.write_snapshot(&path, &mut progress)?;
         cluster.cluster_token = format!("{}-{sha256}", cluster.cluster_token);
-        let bump = choose_bump((config, connector), stores, &mut cluster, revision)?;
+        let bump = choose_bump(config, started, stores, &mut cluster, revision)?;
         Ok((chain, revision, confirmed, bump))
     };
     // The first error is the one to report.
@@ -162,7 +163,8 @@ fn select(
 /// A member that restores late finds the chains of its own new cluster, and takes the bump that this has. If it has a chain
 /// there itself, that cluster was an earlier attempt.
 fn choose_bump(
-    (config, connector): (&Config, &Connector),
+    config: &Config,
+    started: &[u64],
     stores: &Stores,
     cluster: &mut Bootstrap,
     revision: i64,
@@ -174,13 +176,14 @@ fn choose_bump(
         // Also of a chain that has only its notes so far.
         chains.extend(backup.catalog().names());
     }
-    let (token, mut config) = (cluster.cluster_token.clone(), config.clone());
+    let token = cluster.cluster_token.clone();
     for bump in [needed - BUMP_STEP, needed] {
         cluster.cluster_token = format!("{token}-{bump}");
-        config.cluster.token.clone_from(&cluster.cluster_token);
         let own = cluster.identity(&config.name)?;
         if bump == needed || chains.iter().any(|chain| chain.cluster == own.cluster) {
-            join::check_is_new(&config, connector)?;
+            if started.contains(&own.member) {
+                return Err(join::JoinError::Bootstrapped(format!("{:x}", own.member)).into());
+            }
             if chains.iter().all(|chain| chain.member != own.member) {
                 return Ok(bump);
             }

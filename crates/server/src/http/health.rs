@@ -49,7 +49,9 @@ impl Check {
         let gate = serving.services.status();
         match self {
             Self::DataCorruption if gate.is_corrupt() => Err("alarm activated: CORRUPT".into()),
-            Self::NonLearner if gate.is_plain_learner() => Err("not supported for learner".into()),
+            Self::NonLearner if gate.is_plain_learner() || gate.awaits_vote() => {
+                Err("not supported for learner".into())
+            }
             Self::DataCorruption | Self::NonLearner => Ok(()),
             Self::SerializableRead => probe(serving, true).await,
             Self::LinearizableRead => probe(serving, false).await,
@@ -113,6 +115,9 @@ async fn is_unhealthy(serving: &Serving, query: &str) -> Option<String> {
     let serializable = parameters(query, "serializable").next() == Some("true");
     if !serializable && serving.services.status().leader() == 0 {
         return Some("RAFT NO LEADER".into());
+    }
+    if !serializable && serving.services.status().awaits_vote() {
+        return Some("LEARNER DOES NOT VOTE YET".into());
     }
     probe(serving, serializable).await.err().map(|error| format!("RANGE ERROR:{error}"))
 }

@@ -47,10 +47,11 @@ use super::handshake::{
     self, CLUSTER_ID, FROM, Refused, SERVER_VERSION, SenderStatus, UNKNOWN_SENDER,
     check_compatible, check_stream, hex,
 };
-use super::member_client::{self, AtRevision, HashResponse, PROMOTE_PATH};
+use super::member_client::{self, AtRevision, Expectation, HashResponse, PROMOTE_PATH};
 use super::repair::{self, Helper};
 use super::shared_socket::{Io, SharedSocket};
 use super::snapshot_receive::{self, COPY_HEADER, COPY_PATH, Receiver};
+use super::survey::{Callers, PROFILE};
 use super::transport::Transport;
 use super::{bounded_decode, connect, probe, stream_writer};
 use crate::config::ETCD_VERSION;
@@ -90,6 +91,8 @@ pub struct PeerHttp {
     incomplete: Budget,
     connections: Rc<ConnectionLimit>,
     rate_limit: RateLimit,
+    /// Members whose streams were refused.
+    pub(super) callers: Rc<Callers>,
 }
 
 /// A connection of the peer port.
@@ -126,7 +129,15 @@ impl PeerHttp {
         let connections =
             ConnectionLimit::new(descriptors::peer_connections_max(descriptors::limit()));
         let rate_limit = RateLimit::default();
-        Self { transport, services, snapshots, incomplete, connections, rate_limit }
+        Self {
+            transport,
+            services,
+            snapshots,
+            incomplete,
+            connections,
+            rate_limit,
+            callers: Rc::default(),
+        }
     }
 
     /// Serves one connection until it ends.
@@ -255,6 +266,7 @@ impl PeerHttp {
             }
             (_, Some(stream)) => self
                 .stream(stream, &head.headers, connection)
+                .inspect_err(|_refused| self.callers.add(&head.headers))
                 .map(|body| Response::new(Either::Right(body))),
             (_, None) => self
                 .page(path, &head.headers, body, connection)
@@ -297,6 +309,7 @@ impl PeerHttp {
             repair::COPY_PATH | repair::REPLACE_PATH => {
                 self.repair(path, headers, body, connection).await
             }
+            member_client::EXPECT_PATH => self.expect_replacement(body).await,
             member_client::HASH_PATH => self.hash_kv(headers, body).await,
             member_client::LEASES_PATH => self.keep_alive(body).await,
             member_client::LEASE_TIMES_PATH => self.times(body).await,
@@ -456,9 +469,25 @@ impl PeerHttp {
 
     /// Lists the members as they are known here.
     fn members(&self) -> Page {
-        let membership = self.transport.membership();
-        let members: Vec<_> = membership.members().map(Listed::new).collect();
-        json(serde_json::to_string(&members).unwrap_or_default() + "\n")
+        let view = self.services.view();
+        let members: Vec<_> = view.members.members().map(Listed::new).collect();
+        let mut page = json(serde_json::to_string(&members).unwrap_or_default() + "\n");
+        page.headers_mut().insert(PROFILE, header_value(&repair::json(&view.profile)));
+        page
+    }
+
+    /// Says whether this member could return after its replacement.
+    async fn expect_replacement(&self, body: Incoming) -> Result<Page, Refused> {
+        let Expectation { member, database_bytes } =
+            self.request(body, |body| serde_json::from_slice(&body).ok()).await?;
+        match self
+            .services
+            .member_request(MemberRequest::ExpectReplacement { member, database_bytes })
+            .await
+        {
+            Ok(_agreed) => Ok(no_content()),
+            Err(status) => Err(Refused::new(repair::REFUSED, status.message)),
+        }
     }
 
     /// Promotes a learner, if this member is the leader.
@@ -611,6 +640,7 @@ fn method_of(path: &str) -> Option<&'static str> {
         | COPY_PATH
         | repair::COPY_PATH
         | repair::REPLACE_PATH
+        | member_client::EXPECT_PATH
         | member_client::LEASES_PATH
         | member_client::LEASE_TIMES_PATH => Some("POST"),
         "/members" | "/version" | member_client::HASH_PATH | DOWNGRADE_PATH => Some("GET"),

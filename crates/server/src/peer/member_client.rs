@@ -21,6 +21,7 @@ use proto::etcdserverpb::{
 };
 use proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use rpc::api::errors;
+use rpc::api::status::{Code, Status};
 use rpc::budget::Budget;
 use serde::{Deserialize, Serialize};
 use service::runtime::{HashReported, MemberError, MemberRequest, MemberResponse};
@@ -40,6 +41,8 @@ pub const LEASE_TIMES_PATH: &str = "/leases/internal";
 pub const PROMOTE_PATH: &str = "/members/promote/";
 /// Where members report the hash of their data.
 pub const HASH_PATH: &str = "/members/hashkv";
+/// Where a member is asked whether it could return after its replacement.
+pub const EXPECT_PATH: &str = "/members/expect-replacement";
 
 /// Bytes of a response, as in etcd.
 const RESPONSE_BYTES_MAX: usize = 100 << 20;
@@ -73,6 +76,13 @@ struct HttpRequest {
 pub(super) struct AtRevision {
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) revision: i64,
+}
+
+/// The request at [`EXPECT_PATH`].
+#[derive(Serialize, Deserialize)]
+pub(super) struct Expectation {
+    pub(super) member: u64,
+    pub(super) database_bytes: u64,
 }
 
 /// The response to a request for a hash.
@@ -207,6 +217,10 @@ fn encode(own: Own, request: MemberRequest) -> HttpRequest {
             let body = serde_json::to_vec(&AtRevision { revision }).unwrap_or_default();
             (Method::GET, HASH_PATH.to_owned(), body)
         }
+        MemberRequest::ExpectReplacement { member, database_bytes } => {
+            let body = serde_json::to_vec(&Expectation { member, database_bytes });
+            (Method::POST, EXPECT_PATH.to_owned(), body.unwrap_or_default())
+        }
     };
     HttpRequest { method, path, headers, body: body.into() }
 }
@@ -275,6 +289,14 @@ pub fn decode(
             if text.contains("cluster ID mismatch") =>
         {
             Err(MemberError::ClusterMismatch)
+        }
+        // etcd and release 0.9.0 do not have the path.
+        (
+            MemberRequest::ExpectReplacement { .. },
+            StatusCode::NO_CONTENT | StatusCode::NOT_FOUND,
+        ) => Ok(MemberResponse::ExpectReplacement),
+        (MemberRequest::ExpectReplacement { .. }, StatusCode::CONFLICT) => {
+            refused(Status::new(Code::FailedPrecondition, text.trim_end().to_owned()))
         }
         _ => Err(io::Error::other(format!("unknown error: {}", text.trim_end())).into()),
     }

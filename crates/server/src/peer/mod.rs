@@ -50,6 +50,7 @@ pub mod snapshot_send;
 pub mod stream_reader;
 pub mod stream_writer;
 pub mod streams;
+pub mod survey;
 pub mod transport;
 pub mod urls;
 pub mod version_monitor;
@@ -139,10 +140,16 @@ impl PeerThread {
             tokio::task::spawn_local(task(services.clone()));
         }
         let status = Arc::clone(&member.handles.status);
-        let server = PeerHttp::new(Rc::clone(&transport), services, self.snapshots, network);
-        let server = Rc::new(server);
+        let server =
+            PeerHttp::new(Rc::clone(&transport), services.clone(), self.snapshots, network);
+        let connector = transport.settings().connector.clone();
         let tasks = [
-            tokio::task::spawn_local(accept(self.sockets, server)),
+            tokio::task::spawn_local(survey::watch(
+                connector,
+                services,
+                Rc::clone(&server.callers),
+            )),
+            tokio::task::spawn_local(accept(self.sockets, Rc::new(server))),
             tokio::task::spawn_local(send_heartbeats(Rc::clone(&transport))),
             tokio::task::spawn_local(version_monitor::watch(Rc::clone(&transport), status)),
             tokio::task::spawn_local(downgrade),

@@ -79,6 +79,10 @@ impl Helper<'_> {
         &self,
         request: PlaceRequest,
     ) -> Result<Response<ResponseBody>, Refusal> {
+        // Before `NoMember`, which the other side takes for a removal.
+        if self.services.status().lineage().contradicts(request.lineage) {
+            return Err(Refusal::other_cluster());
+        }
         let membership = self.services.confirmed_cluster().await?;
         let holder = membership.member_at(&request.peer_urls).map(|member| &member.peer_urls);
         let approved = request.approved.as_ref().filter(|it| membership.is_removed(it.old));

@@ -1,31 +1,25 @@
-//! Sends the requests of a [`Repair`] to the other members, and reports their answers to it.
+//! Sends the requests of a [`Startup`] to the other members, and reports their answers to it.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use http::{HeaderMap, Method, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use machine::membership::Membership;
-use node::repair::{
-    CopyOffer, CopyRequest, Error, Next, PlaceRequest, Progress, Refusal, Repair, Start, Surveyed,
-};
+use node::repair::{CopyOffer, CopyRequest, Error, PlaceRequest, Progress, Refusal, Repair};
+use node::startup::{Refused, Request, Startup, Step};
 use port::http::header_value;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::{Shared, random};
-use crate::cluster::join::parse_members;
 use crate::config::Url;
 use crate::peer::connect::{self, Connector};
-use crate::peer::repair::{COPY_PATH, FIRST_START, OFFER, REFUSED, REPLACE_PATH, SECRET, json};
+use crate::peer::repair::{COPY_PATH, OFFER, REFUSED, REPLACE_PATH, SECRET, json};
+use crate::peer::survey;
 
-/// Time between two rounds through all peers.
-const PAUSE: Duration = Duration::from_millis(500);
 /// Time between two log lines about waiting, or about a copy.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Time for a response that needs no work.
@@ -34,10 +28,9 @@ const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// Drives one repair.
+/// Drives one start.
 #[derive(Debug)]
 pub(super) struct Asker {
-    repair: Repair,
     connector: Connector,
     shared: Arc<Shared>,
     election_timeout: Duration,
@@ -46,7 +39,6 @@ pub(super) struct Asker {
 
 impl Asker {
     pub(super) fn new(
-        repair: Repair,
         connector: Connector,
         shared: Arc<Shared>,
         election_timeout: Duration,
@@ -55,97 +47,85 @@ impl Asker {
         let logged = Instant::now()
             .checked_sub(LOG_INTERVAL.saturating_sub(SHORT_TIMEOUT))
             .unwrap_or_else(Instant::now);
-        Self { repair, connector, shared, election_timeout, logged }
+        Self { connector, shared, election_timeout, logged }
     }
 
-    pub(super) async fn run(mut self) -> Result<Start, Error> {
-        if self.repair.peers().is_empty() {
-            // The first member of a cluster that has grown knows no others. They keep trying to reach it.
-            sleep(self.election_timeout).await;
-        }
-        let mut is_announced = false;
+    pub(super) async fn run(
+        mut self,
+        startup: &mut Startup,
+        mut request: Request,
+    ) -> Result<Step, Refused> {
+        let began = Instant::now();
         loop {
-            let is_first_start = self.repair.is_first_start();
-            let callers = {
-                let mut state = self.shared.state.lock();
-                state.is_first_start = is_first_start;
-                state.callers.clone()
-            };
-            self.repair.add_peers(callers);
-            if !is_first_start && !std::mem::replace(&mut is_announced, true) {
-                let record = self.repair.record();
-                tracing::warn!(
-                    cause = record.cause.name(),
-                    problem = record.problem,
-                    "asking the other members for a repair"
-                );
-            }
-            let progress = match self.repair.next(random()) {
-                Next::Survey => self.survey().await,
-                Next::Copy(peer, request) => self.copy(&peer, &request).await?,
-                Next::Place(peer, request) => self.place(&peer, &request).await?,
-            };
-            match progress {
-                Progress::Continue => {}
-                Progress::Wait(reason) => {
-                    self.show(&format!("waiting for the other members: {reason}"));
-                    sleep(PAUSE).await;
+            match request {
+                Request::Survey(urls) => {
+                    let answers =
+                        survey::ask_all(&self.connector, urls, self.election_timeout).await;
+                    startup.add_callers(self.shared.callers.take());
+                    startup.surveyed(&answers, began.elapsed());
                 }
-                Progress::Done(start) => return Ok(start),
+                Request::Copy(peer, request) => {
+                    let progress = self.copy(startup.repair()?, &peer, &request).await;
+                    startup.advance(progress)?;
+                }
+                Request::Place(peer, request) => {
+                    let progress = self.place(startup.repair()?, &peer, &request).await;
+                    startup.advance(progress)?;
+                }
+                Request::Wait(time, reason) => {
+                    if let Some(reason) = reason {
+                        self.show(&format!("waiting for the other members: {reason}"));
+                    }
+                    sleep(time).await;
+                    startup.add_callers(self.shared.callers.take());
+                }
             }
+            match startup.next(random())? {
+                Step::Ask(next) => request = next,
+                step => return Ok(step),
+            }
+            self.shared.follow(startup);
         }
     }
 
-    async fn survey(&mut self) -> Progress {
-        let peers = self.repair.peers();
-        let answers = join_all(peers.iter().map(|peer| self.members(peer))).await;
-        let answers = peers
-            .iter()
-            .zip(answers)
-            .filter_map(|(peer, answer)| Some((peer.clone(), answer.ok()?)));
-        let answers: BTreeMap<String, Surveyed> = answers.collect();
-        self.repair.surveyed(&answers)
-    }
-
-    async fn members(&self, peer: &str) -> io::Result<Surveyed> {
-        let response =
-            self.send(peer, (Method::GET, "/members"), Bytes::new(), SHORT_TIMEOUT).await?;
-        if response.headers().contains_key(FIRST_START) {
-            return Ok(Surveyed::Empty);
-        }
-        let listed =
-            connect::collect(response.into_body(), ANSWER_BYTES_MAX, SHORT_TIMEOUT).await?;
-        Ok(Surveyed::Members(Membership::of(parse_members(&listed)?.into_iter().map(Into::into))))
-    }
-
-    async fn place(&mut self, peer: &str, request: &PlaceRequest) -> Result<Progress, Error> {
+    async fn place(
+        &self,
+        repair: &mut Repair,
+        peer: &str,
+        request: &PlaceRequest,
+    ) -> Result<Progress, Error> {
         let answer = async { decode(self.post(peer, REPLACE_PATH, json(request)).await?).await };
         match answer.await {
-            Ok(place) => self.repair.placed(place),
-            Err(refusal) => self.repair.refused(refusal),
+            Ok(place) => repair.placed(place),
+            Err(refusal) => repair.refused(refusal),
         }
     }
 
-    async fn copy(&mut self, peer: &str, request: &CopyRequest) -> Result<Progress, Error> {
+    async fn copy(
+        &mut self,
+        repair: &mut Repair,
+        peer: &str,
+        request: &CopyRequest,
+    ) -> Result<Progress, Error> {
         let offered = self.post(peer, COPY_PATH, json(request)).await.and_then(|response| {
             let offer = response.headers().get(OFFER).map_or(&[][..], |offer| offer.as_bytes());
             Ok((serde_json::from_slice::<CopyOffer>(offer).map_err(later)?, response.into_body()))
         });
         let (offer, mut body) = match offered {
             Ok(offered) => offered,
-            Err(refusal) => return self.repair.refused(refusal),
+            Err(refusal) => return repair.refused(refusal),
         };
-        let (mut copy, mut received) = (self.repair.begin_copy(offer)?, 0);
+        let (mut copy, mut received) = (repair.begin_copy(offer)?, 0);
         tracing::info!(source = peer, bytes = offer.bytes, "copying the database");
         loop {
             let piece = match timeout(LONG_TIMEOUT, body.frame()).await {
-                Ok(None) => return self.repair.install(copy),
+                Ok(None) => return repair.install(copy),
                 Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
-                Ok(Some(Err(error))) => return self.repair.refused(later(error)),
-                Err(elapsed) => return self.repair.refused(later(elapsed)),
+                Ok(Some(Err(error))) => return repair.refused(later(error)),
+                Err(elapsed) => return repair.refused(later(elapsed)),
             };
             if let Err(fault) = copy.write(&piece) {
-                return self.repair.copy_failed(fault);
+                return repair.copy_failed(fault);
             }
             received += piece.len() as u64;
             let (percent, megabytes) = (
@@ -204,7 +184,7 @@ impl Asker {
             self.logged = Instant::now();
             tracing::warn!(activity, "this member does not serve yet");
         }
-        self.shared.state.lock().activity = format!("{}; {activity}", self.repair.record().problem);
+        activity.clone_into(&mut self.shared.state.lock().activity);
     }
 }
 

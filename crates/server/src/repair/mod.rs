@@ -1,13 +1,14 @@
-//! Runs a [`Repair`] before the node starts: one thread [asks](ask) the other members, while the member's own ports
+//! Carries out the requests of a [`Startup`]: one thread [asks](ask) the other members, while the member's own ports
 //! [say what it is doing](ports).
 
 mod ask;
 mod ports;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::repair::{Repair, Start};
+use node::startup::{Request, Startup, Step};
 use parking_lot::Mutex;
 use port::system::shutdown;
 use tokio::runtime::Runtime;
@@ -20,6 +21,7 @@ use crate::listeners::Listeners;
 use crate::node_options;
 use crate::node_start::start_failed;
 use crate::peer::connect::Connector;
+use crate::peer::survey::Callers;
 
 /// How often systemd is asked for more time, and for how much.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
@@ -41,56 +43,77 @@ pub(crate) struct Process<'a> {
 struct Shared {
     /// Proves to a peer that a request comes from the process at this member's URLs.
     secret: String,
+    callers: Callers,
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    is_first_start: bool,
-    /// What the member is doing, for people.
+    /// Whether the member has never run, as far as it knows.
+    is_new: bool,
+    /// What is wrong with it. Without a problem, clients wait for the member, as they do during any start.
+    problem: Option<String>,
+    /// What it is doing, for people.
     activity: String,
-    /// The URLs of members that have tried to reach this one.
-    callers: Vec<String>,
+}
+
+impl Shared {
+    fn follow(&self, startup: &Startup) {
+        let mut state = self.state.lock();
+        (state.is_new, state.problem) = (startup.is_new(), startup.problem().map(str::to_owned));
+    }
+
+    fn describe(&self) -> String {
+        let State { problem, activity, .. } = &*self.state.lock();
+        problem
+            .as_ref()
+            .map_or_else(|| activity.clone(), |problem| format!("{problem}; {activity}"))
+    }
 }
 
 impl Process<'_> {
-    /// Runs `repair` to its end, however long the other members take.
-    pub(crate) fn repair(&self, config: &Config, repair: Repair) -> Result<Start, Exit> {
+    /// Carries out `request` and those that follow, however long the other members take. Returns the first other step.
+    pub(crate) fn ask(
+        &self,
+        config: &Config,
+        mut startup: Startup,
+        request: Request,
+    ) -> Result<(Startup, Step), Exit> {
         let secret = format!("{:x}{:x}", random(), random());
-        let activity = repair.record().problem.clone();
-        let state =
-            State { is_first_start: repair.is_first_start(), activity, callers: Vec::new() };
-        let shared = Arc::new(Shared { secret, state: Mutex::new(state) });
-        let asker = Asker::new(
-            repair,
-            self.connector.clone(),
-            Arc::clone(&shared),
-            config.raft.election_timeout,
-        );
+        let state = State { activity: "asking the other members".to_owned(), ..State::default() };
+        let shared =
+            Arc::new(Shared { secret, callers: Callers::default(), state: Mutex::new(state) });
+        shared.follow(&startup);
+        let asker =
+            Asker::new(self.connector.clone(), Arc::clone(&shared), config.raft.election_timeout);
         // It waits for the disk, during which probes have to be answered.
-        let asking = self.runtime.spawn_blocking(move || block_on(asker.run()));
-        let notifying = async {
-            loop {
-                tokio::time::sleep(NOTIFY_INTERVAL).await;
-                let activity = shared.state.lock().activity.clone();
-                shutdown::notify_busy(self.notify, &activity, NOTIFY_EXTENSION);
-            }
-        };
+        let asking = self
+            .runtime
+            .spawn_blocking(move || (block_on(asker.run(&mut startup, request)), startup));
         let ports = ports::Ports::start(config, Arc::clone(&shared)).map_err(start_failed)?;
         let asked = LocalSet::new().block_on(self.runtime, async {
             tokio::select! {
                 asked = asking => asked,
-                never = notifying => never,
+                never = keep_notifying(self.notify, || shared.describe()) => match never {},
                 never = ports.serve(self.listeners) => match never {},
             }
         });
-        asked.map_err(start_failed)?.map_err(start_failed)?.map_err(|error| {
-            let check = node::check_command(&config.data_dir, config.wal_dir.as_deref());
-            start_failed(format!("{error}. For details and the commands to run: {check}"))
-        })
+        let (step, startup) = asked.map_err(start_failed)?;
+        Ok((startup, step.map_err(start_failed)?.map_err(start_failed)?))
     }
 }
 
-fn random() -> u64 {
+/// Tells systemd what the member is doing, so that it keeps waiting for the start.
+pub(crate) async fn keep_notifying(
+    socket: Option<&str>,
+    activity: impl Fn() -> String,
+) -> Infallible {
+    loop {
+        tokio::time::sleep(NOTIFY_INTERVAL).await;
+        shutdown::notify_busy(socket, &activity(), NOTIFY_EXTENSION);
+    }
+}
+
+pub(crate) fn random() -> u64 {
     u64::from_le_bytes(*node_options::seed().0.first_chunk().expect("a seed is longer"))
 }

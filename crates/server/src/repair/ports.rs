@@ -34,11 +34,10 @@ use rpc::api::streams::{RequestStream, ResponseStream};
 use tokio::sync::mpsc;
 
 use super::Shared;
-use crate::config::{Config, texts};
+use crate::config::Config;
 use crate::listeners::{Bound, Listeners};
 use crate::metrics::repair_families;
 use crate::node_options;
-use crate::peer::handshake;
 use crate::peer::repair::{CONFIRM_PATH, FIRST_START, SECRET};
 use crate::peer::shared_socket::Io;
 
@@ -46,7 +45,6 @@ use crate::peer::shared_socket::Io;
 const CONNECTIONS_MAX: usize = 256;
 /// Time for the only request on a connection of a peer.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
-const CALLERS_MAX: usize = 16;
 const POLL: Duration = Duration::from_millis(50);
 
 /// Serves the listeners until it is dropped, which closes its connections.
@@ -77,8 +75,7 @@ impl Ports {
     pub(super) async fn serve(&self, listeners: &Listeners) -> Infallible {
         let (peers, mut sockets) = Acceptor::new(1, Connections::new(CONNECTIONS_MAX));
         let clients = async {
-            // The clients of a cluster that is being formed wait for it, as they do during any start.
-            while self.shared.state.lock().is_first_start {
+            while self.shared.state.lock().problem.is_none() {
                 tokio::time::sleep(POLL).await;
             }
             self.accept(&self.clients, &listeners.clients).await;
@@ -142,16 +139,9 @@ fn answer_peer(request: &Request<Incoming>, shared: &Shared) -> Response<Respons
         let is_own = machine::is_same_secret(secret, shared.secret.as_bytes());
         return text(if is_own { StatusCode::NO_CONTENT } else { StatusCode::FORBIDDEN }, "");
     }
-    let mut state = shared.state.lock();
-    let callers =
-        handshake::introduced(request.headers()).map(|caller| caller.urls).unwrap_or_default();
-    for url in texts(&callers) {
-        if state.callers.len() < CALLERS_MAX && !state.callers.iter().any(|known| known == url) {
-            state.callers.push(url.to_owned());
-        }
-    }
+    shared.callers.add(request.headers());
     let mut response = text(StatusCode::SERVICE_UNAVAILABLE, "this member has no data yet\n");
-    if state.is_first_start {
+    if shared.state.lock().is_new {
         response.headers_mut().insert(FIRST_START, HeaderValue::from_static("true"));
     }
     response
@@ -167,7 +157,7 @@ struct Unavailable {
 
 impl Unavailable {
     fn status(&self) -> Status {
-        let activity = self.shared.state.lock().activity.clone();
+        let activity = self.shared.describe();
         Status::new(Code::Unavailable, format!("quorate: the member repairs itself: {activity}"))
     }
 
@@ -232,7 +222,7 @@ impl Handler for Unavailable {
         match head.uri.path() {
             "/livez" => text(StatusCode::OK, "ok\n"),
             "/metrics" => {
-                let families = repair_families(&[], !self.shared.state.lock().is_first_start);
+                let families = repair_families(&[], self.shared.state.lock().problem.is_some());
                 port::http::metrics::metrics(
                     TextEncoder::new().encode_to_string(&families),
                     &head.headers,

@@ -178,7 +178,7 @@ mod tests {
         let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
         let loaded = config::load(&["etcd".to_owned()], &Environment::new());
         let config = loaded.expect("the defaults are valid").config;
-        let config = node_options::node(&config, false, None, 0).expect("a lone member");
+        let config = node_options::node(&config, false, 0).expect("a lone member");
         let started = Node::start(&disk, config, Now::default()).expect("an empty disk");
         let Started { node, effects, .. } = started;
         let gate = node.status();

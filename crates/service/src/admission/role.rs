@@ -39,6 +39,9 @@ pub(crate) fn check_range(context: &Context, request: &RangeRequest) -> Result<(
         Err(errors::ARBITER)
     } else if !request.serializable && context.status().is_plain_learner() {
         Err(errors::NOT_SUPPORTED_FOR_LEARNER)
+    } else if !request.serializable && is_health_check() && context.status().awaits_vote() {
+        // A promoted replica serves before it votes, but is not ready.
+        Err(errors::CATCHING_UP)
     } else {
         Ok(())
     }

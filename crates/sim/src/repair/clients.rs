@@ -96,7 +96,7 @@ impl Ledger {
     }
 
     /// Checks that the log with which a member has just started keeps all that its id has promised.
-    pub(super) fn check_promises(&self, member: &Member) -> Result<(), Violation> {
+    fn check_promises(&self, member: &Member) -> Result<(), Violation> {
         let Some(promised) = self.promises.get(&member.id) else { return Ok(()) };
         let (disk, data_dir) =
             (member.disk.mount(), DataDir::locate(&member.config.data_dir, None));
@@ -194,17 +194,15 @@ impl Clients for Ledger {
         member: &Member,
         stop: &Stop,
     ) -> Result<bool, Violation> {
-        let Some(process) = member.process.as_ref().filter(|_| self.is_harmed(place)) else {
-            return Ok(matches!(stop, Stop::Promotion));
-        };
-        let own = (member.id, process.node.machine().membership());
-        let noted = node::repair::after_stop(
-            &*member.disk.mount(),
-            &member.config_at(process.started),
-            stop,
-            own,
-        );
-        noted.map_err(|fault| Violation(fault.to_string()))
+        if self.is_harmed(place) {
+            member.note_stop(stop)
+        } else {
+            Ok(matches!(stop, Stop::Promotion))
+        }
+    }
+
+    fn started(&self, member: &Member) -> Result<(), Violation> {
+        self.check_promises(member)
     }
 
     fn is_harmed(&self, member: usize) -> bool {

@@ -11,11 +11,11 @@ use crate::disk::SimDisk;
 use crate::rng::Rng;
 
 /// The content of a member's files, by their paths within its directory.
-pub(super) type Files = BTreeMap<PathBuf, Vec<u8>>;
+pub(crate) type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 /// A kind of damage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Harm {
+pub(crate) enum Harm {
     DatabaseFlipped,
     DatabaseCut,
     DatabaseDeleted,
@@ -56,7 +56,7 @@ impl Harm {
 
     /// Damages `files`. `old` are earlier ones of the same member, and `foreign` those of another. The database has the
     /// entry `applied`.
-    pub(super) fn strike(
+    pub(crate) fn strike(
         self,
         files: &mut Files,
         [old, foreign]: [&Files; 2],
@@ -128,7 +128,7 @@ const DIRECTORIES: [&str; 5] =
     ["", "member/snap", "member/wal", "member.damaged/snap", "member.damaged/wal"];
 
 /// Reads all files of a member.
-pub(super) fn read(member: &Member) -> io::Result<Files> {
+pub(crate) fn read(member: &Member) -> io::Result<Files> {
     let (disk, root) = (member.disk.mount(), &member.config.data_dir);
     let mut files = Files::new();
     for dir in DIRECTORIES.map(Path::new) {
@@ -148,7 +148,7 @@ pub(super) fn read(member: &Member) -> io::Result<Files> {
 }
 
 /// Gives a member a new disk with `files`.
-pub(super) fn write(member: &mut Member, files: &Files) -> io::Result<()> {
+pub(crate) fn write(member: &mut Member, files: &Files) -> io::Result<()> {
     member.disk = SimDisk::default();
     let disk: &dyn Disk = &*member.disk.mount();
     for (path, bytes) in files {

@@ -6,18 +6,18 @@
 //! most a minority is harmed, all voters are back in a bounded time. With a majority harmed, no new cluster forms.
 
 mod clients;
-mod harm;
-mod supervisor;
+pub(crate) mod harm;
 #[cfg(test)]
 mod sweep;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use node::AutoRepair;
+use node::repair::Refusal;
 
 pub(crate) use self::clients::Ledger;
 use self::harm::{Files, Harm};
-use self::supervisor::Supervisor;
 use crate::check::{Violation, check};
 use crate::cluster::Member;
 use crate::history::Trace;
@@ -25,6 +25,7 @@ use crate::lasting::Plan;
 use crate::rng::Rng;
 use crate::rounds::Rounds;
 use crate::scenario::{Isolation, url_of};
+use crate::supervisor::{Supervisor, Trouble};
 
 /// Ticks in which all voters have to be back for each harmed one, after the last fault.
 const REPAIR_TICKS_MAX: usize = 600;
@@ -61,7 +62,7 @@ pub fn is_in(seed: u64) -> bool {
 pub fn run(seed: u64, trace: &mut Trace) -> Result<Counts, Violation> {
     let mut rng = Rng::new(seed).fork(14);
     let size = rng.pick(&[3, 3, 3, 5]);
-    let mut drill = Drill { supervisor: Supervisor::new(cluster(seed, size, trace)), rng, size };
+    let mut drill = Drill::new(cluster(seed, size, trace), rng);
     drill.wait_until_whole()?;
     let old = drill.files()?;
     drill.work(40)?;
@@ -99,17 +100,52 @@ pub(crate) fn cluster(seed: u64, size: usize, trace: &mut Trace) -> Rounds<'_, L
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome {
     Whole,
-    /// See [`Supervisor::needs_operator`].
+    /// See [`Drill::needs_operator`].
     NeedsOperator,
 }
 
 struct Drill<'a> {
-    supervisor: Supervisor<'a>,
+    supervisor: Supervisor<'a, Ledger>,
+    /// Members that have lost the approval of their rejoin with their disk. The others cannot tell them from removed members.
+    forgetful: BTreeSet<usize>,
     rng: Rng,
     size: usize,
 }
 
-impl Drill<'_> {
+impl<'a> Drill<'a> {
+    fn new(cluster: Rounds<'a, Ledger>, rng: Rng) -> Self {
+        let size = cluster.members.len();
+        Self { supervisor: Supervisor::new(cluster), forgetful: BTreeSet::new(), rng, size }
+    }
+
+    /// Returns whether only an operator can bring a member back: it has lost its approval, and the peer that removed it has
+    /// stopped before it added the learner.
+    fn needs_operator(&self) -> bool {
+        let processes =
+            self.supervisor.cluster.members.iter().filter_map(|member| member.process.as_ref());
+        self.forgetful.iter().any(|member| {
+            let urls = [url_of(*member as u64 + 1)];
+            processes.clone().all(|it| it.node.machine().membership().member_at(&urls).is_none())
+        })
+    }
+
+    fn check_starts(&mut self) -> Result<(), Violation> {
+        self.forgetful.retain(|member| self.supervisor.cluster.members[*member].process.is_none());
+        for (member, trouble) in &self.supervisor.troubles {
+            let is_expected = match trouble {
+                Trouble::Waits(_) => true,
+                // It has asked between its removal and the addition of its learner. It exits, and is started again.
+                Trouble::Refused(refused) => {
+                    self.forgetful.contains(member)
+                        && refused.text.contains(&Refusal::NoMember.to_string())
+                }
+                Trouble::Removed => false,
+            };
+            check(is_expected, || format!("{member} does not start: {trouble:?}"))?;
+        }
+        Ok(())
+    }
+
     /// Lets clients work for some ticks.
     fn work(&mut self, ticks: usize) -> Result<(), Violation> {
         for _ in 0..ticks {
@@ -121,6 +157,7 @@ impl Drill<'_> {
                 cluster.give(member, call)?;
             }
             self.supervisor.tick()?;
+            self.check_starts()?;
         }
         Ok(())
     }
@@ -162,7 +199,7 @@ impl Drill<'_> {
             match self.rng.below(5) {
                 _ if may_strike_again && self.supervisor.is_repairing(first) => {
                     may_strike_again = false;
-                    self.supervisor.note_wipe(first);
+                    self.forgetful.extend(self.supervisor.approved.take(&first));
                     self.strike(first, Harm::DiskWiped, &old[first])?;
                 }
                 0 => self.supervisor.end(first),
@@ -214,7 +251,7 @@ impl Drill<'_> {
                 return Ok(Outcome::Whole);
             }
         }
-        if self.supervisor.needs_operator() {
+        if self.needs_operator() {
             self.supervisor.cluster.note(|| "a member needs an operator".to_owned());
             return Ok(Outcome::NeedsOperator);
         }
@@ -245,7 +282,7 @@ impl Drill<'_> {
     }
 }
 
-fn describe(member: &Member) -> String {
+pub(crate) fn describe(member: &Member) -> String {
     let Some(process) = &member.process else { return format!("{:x} does not run", member.id) };
     let (status, membership) = (process.node.status(), process.node.machine().membership());
     format!(

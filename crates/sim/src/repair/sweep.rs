@@ -94,7 +94,7 @@ fn no_wrong_value_is_served_replicated_or_saved() {
         (0, 8 << 10);
     (config.wal.segment_bytes, config.snapshots.count) = (32 << 10, 40);
     (config.backend.commit_interval, config.machine.cache_bytes) = (Duration::from_millis(500), 0);
-    let mut drill = Drill { supervisor: Supervisor::new(cluster), rng: Rng::new(1), size: 1 };
+    let mut drill = Drill::new(cluster, Rng::new(1));
     let mut older = Vec::new();
     for _ in 0..8 {
         drill.work(47).unwrap();

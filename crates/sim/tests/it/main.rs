@@ -58,6 +58,17 @@ fn members_repair_themselves() {
 }
 
 #[test]
+fn an_operator_who_makes_mistakes_keeps_one_cluster() {
+    let mut done = sim::operator::Counts::new();
+    for seed in (0..).filter(|seed| sim::operator::is_in(*seed)).take(25) {
+        let run = runner::run_seed(seed, false);
+        run.result.unwrap_or_else(|violation| panic!("{violation}; {}", runner::replay(seed)));
+        done.extend(run.operator);
+    }
+    assert!(done.len() >= 12, "{done:?}");
+}
+
+#[test]
 fn a_member_that_loses_its_disk_again_while_it_is_replaced_returns_or_stays_out() {
     for seed in [36387, 35637] {
         if let Err(violation) = runner::run_seed(seed, false).result {
@@ -140,7 +151,7 @@ fn a_failed_defragmentation_leaves_a_backend_that_goes_on_or_one_that_refuses() 
 #[cfg(feature = "planted-faults")]
 #[test]
 fn planted_faults_are_found() {
-    for fault in sim::fault_injection::ALL {
+    for fault in sim::fault_injection::all() {
         assert!(sim::fault_injection::find(fault, 1000).is_some(), "{fault:?}");
     }
 }

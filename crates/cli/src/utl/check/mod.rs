@@ -1,11 +1,14 @@
 //! `check`: prints what a start finds in a data directory, and what to do if it refuses that.
 
+mod decision;
 mod remedies;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use machine::membership::Member;
+use node::startup::Files;
 use node::{DatabaseFindings, Findings, Identity, Inspection, LogFindings, Purpose};
 use serde_json::{Value, json};
 use storage::datadir::DataDir;
@@ -57,6 +60,8 @@ struct Report {
     wal_dir: Option<PathBuf>,
     findings: Findings,
     verdict: Verdict,
+    /// What a start would go by, unless a process uses the directory.
+    files: Option<Files>,
     /// "quorate" or "etcd", if the database is in use or readable.
     format: Option<&'static str>,
 }
@@ -102,12 +107,26 @@ impl Report {
                 format!("if the member may write to {}, which has another owner", path.display());
             findings.notes.push(note);
         }
-        let verdict = match plan {
-            Ok(plan) if plan.log.is_none() => Verdict::New,
-            Ok(_) => Verdict::Succeeds,
-            Err(_) if findings.is_in_use => Verdict::InUse,
-            Err(fault) => Verdict::Refused(fault.to_string()),
+        let has_data = plan.map(|plan| plan.log.is_some());
+        let read = || {
+            decision::read(
+                &*disk,
+                DataDir::locate(&root, wal_dir.as_deref()),
+                has_data.as_ref().copied(),
+            )
         };
+        let directory = (!findings.is_in_use).then(|| with_default(NoSubscriber::new(), read));
+        let verdict = match (&directory, has_data) {
+            (None, _) => Verdict::InUse,
+            (_, Err(fault)) => Verdict::Refused(fault.to_string()),
+            (Some(Err(fault)), _) => Verdict::Refused(fault.to_string()),
+            (Some(Ok(directory)), Ok(_)) => match directory.files {
+                Files::Sound | Files::PromotionOrdered => Verdict::Succeeds,
+                Files::Empty | Files::Emptied => Verdict::New,
+                _ => Verdict::Refused(directory.problem.clone()),
+            },
+        };
+        let files = directory.and_then(Result::ok).map(|it| it.files);
         let is_etcds = match &findings.database {
             Some(database) => Some(database.is_etcds),
             None if findings.is_in_use => {
@@ -117,7 +136,7 @@ impl Report {
             None => None,
         };
         let format = is_etcds.map(|is_etcds| if is_etcds { "etcd" } else { "quorate" });
-        Self { root, wal_dir, findings, verdict, format }
+        Self { root, wal_dir, findings, verdict, files, format }
     }
 
     fn data_dir(&self) -> DataDir {
@@ -159,7 +178,16 @@ impl Report {
         for fault in damage {
             row("damage", without_remedy(&fault.to_string()));
         }
+        if let Some(files) = self.files {
+            row("decision", &decision::text(files));
+        }
         match &self.verdict {
+            Verdict::New if self.files == Some(Files::Emptied) => {
+                row(
+                    "start",
+                    "could join a cluster, but would found none: there is no data, and a member has run here",
+                );
+            }
             Verdict::New => row("start", "would create a new member: there is no data"),
             Verdict::Succeeds if notes.is_empty() => row("start", "would succeed"),
             Verdict::Succeeds => row("start", &format!("would succeed ({})", notes.join("; "))),
@@ -238,6 +266,7 @@ impl Report {
                 "term": log.term,
             })),
             "damage": damage.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "decision": self.files.map(|files| BTreeMap::from(decision::by_mode(files))),
             "start": start,
             "reason": reason,
             "notes": notes,

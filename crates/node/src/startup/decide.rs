@@ -1,0 +1,218 @@
+//! The one decision of a start. `docs/decisions/0023-one-decision-per-start.md` has its rules, and shows it as tables.
+
+use super::refusal::Reason;
+use crate::{AutoRepair, FirstStart};
+
+/// All that the decision depends on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Facts {
+    /// `--auto-repair`.
+    pub mode: AutoRepair,
+    /// `--initial-cluster-state` and `--restore-from-backup`.
+    pub first_start: FirstStart,
+    /// Whether `--initial-cluster` names no other member.
+    pub is_alone: bool,
+    /// `--force-new-cluster`.
+    pub force: Force,
+    /// What the data directory holds.
+    pub files: Files,
+    /// What other members say.
+    pub peers: Peers,
+}
+
+/// Whether `--force-new-cluster` is set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Force {
+    /// It is not.
+    No,
+    /// It is, and was not at the previous start.
+    Ordered,
+    /// The previous start had it too, so it may have been left in.
+    Repeated,
+}
+
+/// What the data directory holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Files {
+    /// Nothing is known against them. An attempt to resume checks them, and changes nothing if it fails.
+    Sound,
+    /// A replica's data, with the order for its promotion.
+    PromotionOrdered,
+    /// No data, and no sign that a member has run.
+    Empty,
+    /// No data, but a journal or files that were set aside.
+    Emptied,
+    /// No data, and the member has been given its id.
+    Placed,
+    /// A whole log, without a usable database.
+    DatabaseLost,
+    /// A log that may lack promises, or that of a second cluster which no client has written to.
+    LogLost,
+    /// The data of an id that was removed.
+    Removed,
+    /// The same, by a `member replace` that this member has agreed to.
+    Replaced,
+    /// Data that another cluster has left behind.
+    LeftBehind,
+    /// Something that no other member can repair.
+    Unusable,
+}
+
+/// What other members say about this member's URLs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Peers {
+    /// They have not been asked, or not for long enough.
+    Unasked,
+    /// All are empty, or wait for this member in the cluster that it would found.
+    New,
+    /// The same, except for some that do not answer.
+    Silent,
+    /// They list an id that has never started.
+    Added,
+    /// A majority works, and lists an id that has run.
+    Counted,
+    /// They list such an id, and have no quorum.
+    CountedWithoutQuorum,
+    /// A majority works, and lists no id.
+    Unlisted,
+    /// They seem to list no id that has run, but too few answer to be sure.
+    Unsure,
+    /// A cluster lists the URLs that need not be this member's.
+    OtherCluster,
+}
+
+/// What a member does next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Decision {
+    /// It runs under the id that it has.
+    Resume,
+    /// The same, as the only member.
+    Force,
+    /// It begins the cluster of its settings, without data.
+    Found,
+    /// The same with the data of a backup.
+    Restore,
+    /// It takes the id that its peers list, and sets any files aside.
+    Join,
+    /// It joins as etcd does, with etcd's checks and errors.
+    LookUp,
+    /// It copies a peer's database.
+    Refill,
+    /// It has its id replaced.
+    Rejoin,
+    /// It carries out its promotion.
+    Promote,
+    /// It asks its peers.
+    Ask,
+    /// It asks them again after a pause.
+    Wait(Reason),
+    /// It exits with an error.
+    Refuse(Reason),
+    /// It exits without an error, because an operator has removed it.
+    Exit,
+}
+
+/// Decides which cluster a starting member belongs to, and how it gets there.
+pub fn decide(facts: Facts) -> Decision {
+    use AutoRepair::{Data, Full, Off};
+    use Force::{No, Ordered, Repeated};
+    #[cfg(feature = "planted-faults")]
+    if let Some(decision) = super::planted::decision(facts) {
+        return decision;
+    }
+    let founds_alone = facts.is_alone && facts.first_start != FirstStart::Joins;
+    match (facts.files, facts.force, facts.mode) {
+        (Files::PromotionOrdered, _, _) => Decision::Promote,
+        (Files::Sound, No, _) | (Files::Placed, No | Repeated, _) => Decision::Resume,
+        (Files::Sound, Repeated, _) => forced_again(facts.peers),
+        (Files::Sound | Files::Removed | Files::Replaced | Files::LeftBehind, Ordered, _) => {
+            Decision::Force
+        }
+        (Files::Empty | Files::Emptied, Ordered, _) if founds_alone => {
+            without_data(Facts { mode: Off, ..facts })
+        }
+        (Files::Empty | Files::Emptied | Files::Placed, Ordered, _) => {
+            Decision::Refuse(Reason::ForcedWithoutData)
+        }
+        (Files::Empty | Files::Emptied, No | Repeated, _) => without_data(facts),
+        (Files::DatabaseLost, No | Repeated, Data | Full) => Decision::Refill,
+        (Files::LogLost | Files::Removed, No | Repeated, Full)
+        | (Files::Replaced, No | Repeated, _) => without_id(facts),
+        (Files::Removed, No | Repeated, Off | Data) => Decision::Exit,
+        (Files::LeftBehind, No | Repeated, _) => Decision::Refuse(Reason::LeftBehind),
+        (Files::DatabaseLost | Files::LogLost, Ordered, _)
+        | (Files::DatabaseLost, _, Off)
+        | (Files::LogLost, _, Off | Data)
+        | (Files::Unusable, _, _) => Decision::Refuse(Reason::Files),
+    }
+}
+
+/// The flag is for a cluster that has lost its majority.
+fn forced_again(peers: Peers) -> Decision {
+    match peers {
+        Peers::Unasked => Decision::Ask,
+        Peers::Counted | Peers::Added | Peers::Unlisted => Decision::Resume,
+        Peers::New
+        | Peers::Silent
+        | Peers::CountedWithoutQuorum
+        | Peers::Unsure
+        | Peers::OtherCluster => Decision::Force,
+    }
+}
+
+/// Decides for a member that is new, or has lost all its data.
+fn without_data(facts: Facts) -> Decision {
+    use AutoRepair::{Data, Full, Off};
+    use FirstStart::{Forms, Joins, Restores};
+    match (facts.peers, facts.mode, facts.first_start) {
+        (Peers::Unasked, _, _) => Decision::Ask,
+        (Peers::Counted, Full, _) => Decision::Rejoin,
+        (Peers::Counted, Off | Data, _) => Decision::Refuse(Reason::HasRun),
+        // The URL may still match by its addresses.
+        (_, Off | Data, Joins) | (Peers::Unlisted, Full, Joins) => Decision::LookUp,
+        (Peers::Added, Full, _) => Decision::Join,
+        (Peers::Added, Off | Data, _) => Decision::Refuse(Reason::NotNew),
+        (Peers::New, _, Forms | Restores) | (Peers::Silent, Off | Data, _) => found(facts),
+        (Peers::New, Full, Joins) => Decision::Wait(Reason::NoCluster),
+        (Peers::Silent, Full, _) => Decision::Wait(Reason::Silent),
+        (Peers::CountedWithoutQuorum | Peers::Unsure, Full, _) => Decision::Wait(Reason::NoQuorum),
+        (Peers::OtherCluster, Full, _) => Decision::Wait(Reason::OtherCluster),
+        // Several members restore only a point that an operator has named, and the remains of the old cluster must not stop them.
+        (_, Off | Data, Restores) if !facts.is_alone => found(facts),
+        (Peers::CountedWithoutQuorum, Off | Data, _) => Decision::Refuse(Reason::HasRun),
+        (Peers::Unsure, Off | Data, _) => Decision::Refuse(Reason::NotNew),
+        (Peers::OtherCluster, Off | Data, _) => Decision::Refuse(Reason::OtherCluster),
+        (Peers::Unlisted, _, _) => Decision::Refuse(Reason::NoMember),
+    }
+}
+
+fn found(facts: Facts) -> Decision {
+    if facts.files == Files::Emptied {
+        Decision::Refuse(Reason::Emptied)
+    } else if facts.first_start == FirstStart::Restores {
+        Decision::Restore
+    } else {
+        Decision::Found
+    }
+}
+
+/// Decides for a member that has data, and must not use its id again.
+fn without_id(facts: Facts) -> Decision {
+    let was_removed = facts.files != Files::LogLost;
+    match facts.peers {
+        Peers::Unasked => Decision::Ask,
+        Peers::Added => Decision::Join,
+        Peers::Counted if facts.mode == AutoRepair::Full => Decision::Rejoin,
+        Peers::Counted => Decision::Refuse(Reason::Superseded),
+        Peers::CountedWithoutQuorum if was_removed => Decision::Wait(Reason::Superseded),
+        Peers::Unlisted if was_removed => Decision::Exit,
+        Peers::Unlisted => Decision::Refuse(Reason::NoMember),
+        Peers::New | Peers::Silent | Peers::Unsure if was_removed => {
+            Decision::Refuse(Reason::RemovalUnexplained)
+        }
+        Peers::New | Peers::Silent | Peers::Unsure | Peers::CountedWithoutQuorum => {
+            Decision::Wait(Reason::NoQuorum)
+        }
+        Peers::OtherCluster => Decision::Refuse(Reason::OtherHistory),
+    }
+}

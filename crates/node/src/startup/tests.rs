@@ -1,0 +1,125 @@
+//! Every combination of facts against the rules of the decision record.
+
+use super::*;
+use crate::AutoRepair::{Data, Full, Off};
+use crate::FirstStart::{Forms, Joins, Restores};
+
+const FILES: [Files; 11] = [
+    Files::Sound,
+    Files::PromotionOrdered,
+    Files::Empty,
+    Files::Emptied,
+    Files::Placed,
+    Files::DatabaseLost,
+    Files::LogLost,
+    Files::Removed,
+    Files::Replaced,
+    Files::LeftBehind,
+    Files::Unusable,
+];
+const PEERS: [Peers; 9] = [
+    Peers::Unasked,
+    Peers::New,
+    Peers::Silent,
+    Peers::Added,
+    Peers::Counted,
+    Peers::CountedWithoutQuorum,
+    Peers::Unlisted,
+    Peers::Unsure,
+    Peers::OtherCluster,
+];
+const FIRST_START: Facts = Facts {
+    mode: Data,
+    first_start: Forms,
+    is_alone: false,
+    force: Force::No,
+    files: Files::Empty,
+    peers: Peers::New,
+};
+
+fn all() -> impl Iterator<Item = Facts> {
+    FILES
+        .map(|files| Facts { files, ..FIRST_START })
+        .into_iter()
+        .flat_map(|it| PEERS.map(|peers| Facts { peers, ..it }))
+        .flat_map(|it| [Off, Data, Full].map(|mode| Facts { mode, ..it }))
+        .flat_map(|it| [Forms, Restores, Joins].map(|first_start| Facts { first_start, ..it }))
+        .flat_map(|it| {
+            [Force::No, Force::Ordered, Force::Repeated].map(|force| Facts { force, ..it })
+        })
+        .flat_map(|it| [false, true].map(|is_alone| Facts { is_alone, ..it }))
+}
+
+#[track_caller]
+fn only_if(decision: Decision, condition: impl Fn(Facts) -> bool) {
+    let cases: Vec<Facts> = all().filter(|facts| decide(*facts) == decision).collect();
+    assert!(!cases.is_empty());
+    assert_eq!(cases.into_iter().find(|facts| !condition(*facts)), None);
+}
+
+#[test]
+fn founding_needs_a_reason() {
+    let is_new = |it: Facts| {
+        it.peers == Peers::New || (it.peers == Peers::Silent && (it.mode != Full || it.is_alone))
+    };
+    only_if(Decision::Found, |it| {
+        it.files == Files::Empty && it.first_start == Forms && is_new(it)
+    });
+    only_if(Decision::Found, |it| it.force != Force::Ordered || it.is_alone);
+    only_if(Decision::Restore, |it| it.files == Files::Empty && it.first_start == Restores);
+    only_if(Decision::Restore, |it| is_new(it) || (!it.is_alone && it.peers != Peers::Counted));
+}
+
+#[test]
+fn only_an_operator_overrides_a_verdict() {
+    only_if(Decision::Resume, |it| matches!(it.files, Files::Sound | Files::Placed));
+    only_if(Decision::Force, |it| {
+        it.force == Force::Ordered
+            || (it.force == Force::Repeated
+                && it.files == Files::Sound
+                && it.peers != Peers::Counted)
+    });
+    for facts in all().filter(|it| it.files == Files::LeftBehind && it.force != Force::Ordered) {
+        assert_eq!(decide(facts), Decision::Refuse(Reason::LeftBehind));
+    }
+}
+
+#[test]
+fn a_repair_needs_its_mode_and_the_right_cluster() {
+    only_if(Decision::Refill, |it| it.mode != Off && it.files == Files::DatabaseLost);
+    only_if(Decision::Rejoin, |it| it.mode == Full && it.peers == Peers::Counted);
+    only_if(Decision::Join, |it| {
+        it.peers == Peers::Added && (it.mode == Full || it.files == Files::Replaced)
+    });
+    only_if(Decision::LookUp, |it| {
+        it.first_start == Joins && matches!(it.files, Files::Empty | Files::Emptied)
+    });
+    only_if(Decision::Ask, |it| it.peers == Peers::Unasked);
+}
+
+#[test]
+fn only_a_removal_by_an_operator_is_no_error() {
+    only_if(Decision::Exit, |it| matches!(it.files, Files::Removed | Files::Replaced));
+    only_if(Decision::Exit, |it| it.peers == Peers::Unlisted || it.mode != Full);
+}
+
+#[test]
+fn the_procedures_of_etcd_work_in_every_mode() {
+    for facts in all() {
+        let expected: &[Decision] = match (facts.files, facts.force, facts.first_start, facts.peers)
+        {
+            (Files::Sound, Force::No, _, _) => &[Decision::Resume],
+            (Files::Sound, Force::Ordered, _, _)
+            | (Files::Sound, Force::Repeated, _, Peers::Silent) => &[Decision::Force],
+            (Files::Empty | Files::Emptied, Force::No, Joins, Peers::Added) => {
+                &[Decision::Join, Decision::LookUp]
+            }
+            (Files::Empty, Force::No, Forms, Peers::New) => &[Decision::Found],
+            (Files::Empty, Force::No, Forms, Peers::Silent) if facts.mode != Full => {
+                &[Decision::Found]
+            }
+            _ => continue,
+        };
+        assert!(expected.contains(&decide(facts)), "{facts:?}");
+    }
+}

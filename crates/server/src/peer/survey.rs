@@ -1,0 +1,154 @@
+//! Asks other processes for their view of the cluster: before a start, and when a running member meets strangers.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use http::header::HeaderName;
+use http::{HeaderMap, Method};
+use machine::membership::{Member, Membership};
+use node::View;
+use node::startup::Surveyed;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use service::Services;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::connect::{self, Connector};
+use super::handshake::{self, CLUSTER_ID};
+use super::http::DOWNGRADE_PATH;
+use super::repair::FIRST_START;
+use crate::config::Url;
+
+/// The header of the response to `/members` with the [`node::Profile`].
+pub const PROFILE: HeaderName = HeaderName::from_static("x-quorate-profile");
+
+/// The least time for a response. etcd waits as long for each member before it founds a cluster.
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// Time for the lookup of a member's name before that.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+const CALLERS_MAX: usize = 16;
+
+/// The URLs of members that have tried to reach this one in vain.
+#[derive(Debug, Default)]
+pub struct Callers {
+    urls: Mutex<Vec<String>>,
+    added: Notify,
+}
+
+impl Callers {
+    /// Notes the sender of a request.
+    pub fn add(&self, headers: &HeaderMap) {
+        let Some(caller) = handshake::introduced(headers) else { return };
+        let mut urls = self.urls.lock();
+        for url in caller.urls.iter().map(ToString::to_string) {
+            if urls.len() < CALLERS_MAX && !urls.contains(&url) {
+                urls.push(url);
+            }
+        }
+        self.added.notify_one();
+    }
+
+    /// Returns those since the last call. Members keep calling, so none is missed for long.
+    pub fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.urls.lock())
+    }
+}
+
+/// Asks all `urls` at once.
+pub async fn ask_all(
+    connector: &Connector,
+    urls: Vec<String>,
+    election_timeout: Duration,
+) -> BTreeMap<String, Option<Surveyed>> {
+    let time = election_timeout.max(TIMEOUT_MIN);
+    let answers = join_all(urls.iter().map(|url| ask(connector, url, time))).await;
+    urls.into_iter().zip(answers.into_iter().map(Result::ok)).collect()
+}
+
+async fn ask(connector: &Connector, url: &str, time: Duration) -> io::Result<Surveyed> {
+    let url = Url::parse(url).map_err(io::Error::other)?;
+    timeout(LOOKUP_TIMEOUT, Box::pin(connect::route(&url))).await??;
+    // One connection, so that all answers are those of one process.
+    let mut connection = timeout(time, connector.open(&url)).await??;
+    let mut get = async |path| {
+        let request = connect::request(Method::GET, &url, path, HeaderMap::new(), Bytes::new());
+        let (head, body) = connect::send(&mut connection, request, time).await?.into_parts();
+        io::Result::Ok((
+            head,
+            timeout(time, connect::collect(body, ANSWER_BYTES_MAX, time)).await??,
+        ))
+    };
+    let (head, body) = get("/members").await?;
+    if head.headers.contains_key(FIRST_START) {
+        return Ok(Surveyed::Empty);
+    }
+    let mut view = parse_view(&head.headers, &body)?;
+    // etcd answers this path after a linearizable read, too.
+    if !view.profile.is_leaderless
+        && get(DOWNGRADE_PATH).await.is_ok_and(|(head, _)| head.status.is_success())
+        && let Ok((head, body)) = get("/members").await
+    {
+        view = View { is_confirmed: true, ..parse_view(&head.headers, &body)? };
+    }
+    Ok(Surveyed::Member(Box::new(view)))
+}
+
+/// Parses the response to `/members`.
+pub fn parse_view(headers: &HeaderMap, body: &[u8]) -> io::Result<View> {
+    let cluster = handshake::text(headers, &CLUSTER_ID).and_then(handshake::id);
+    let profile = headers.get(PROFILE).and_then(|it| serde_json::from_slice(it.as_bytes()).ok());
+    Ok(View {
+        cluster: cluster.ok_or_else(|| io::Error::other("it has no cluster ID"))?,
+        members: Membership::of(parse_members(body)?),
+        is_confirmed: false,
+        profile: profile.unwrap_or_default(),
+    })
+}
+
+/// Parses its body.
+pub fn parse_members(body: &[u8]) -> io::Result<Vec<Member>> {
+    #[derive(Deserialize)]
+    struct Listed {
+        id: u64,
+        name: Option<String>,
+        #[serde(rename = "peerURLs")]
+        peer_urls: Option<Vec<String>>,
+        #[serde(rename = "clientURLs")]
+        client_urls: Option<Vec<String>>,
+        #[serde(default, rename = "isLearner")]
+        is_learner: bool,
+    }
+    let member = |listed: Listed| Member {
+        id: listed.id,
+        name: listed.name.unwrap_or_default(),
+        peer_urls: listed.peer_urls.unwrap_or_default(),
+        client_urls: listed.client_urls.unwrap_or_default(),
+        is_learner: listed.is_learner,
+    };
+    Ok(serde_json::from_slice::<Vec<Listed>>(body)?.into_iter().map(member).collect())
+}
+
+/// Keeps asking those who may know that this member was left behind. In a healthy cluster there are none.
+pub(super) async fn watch(connector: Connector, services: Services, callers: Rc<Callers>) {
+    let election_timeout = services.options().election_timeout;
+    loop {
+        let suspects = services.suspects();
+        let urls = suspects.iter().flatten().cloned().chain(callers.take()).collect();
+        let answers = ask_all(&connector, urls, election_timeout).await;
+        let is_idle = answers.is_empty() && suspects.is_none();
+        let views: Vec<View> =
+            answers.into_values().flatten().filter_map(Surveyed::into_view).collect();
+        services.compare_with(&views).await;
+        if is_idle {
+            callers.added.notified().await;
+        } else {
+            sleep(election_timeout / 2).await;
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Compares this member's cluster with what other members say of theirs, to find a split after the start.
+//!
+//! The caller has the network. It asks [`suspects`], and the members whose connections it has refused.
+
+use node::{Profile, Standing, View};
+
+use crate::context::Context;
+use crate::repair::{Replaced, confirmed_cluster, database_bytes};
+
+/// Returns this member's view, without a confirmation.
+pub(crate) fn view(context: &Context, replaced: &Replaced) -> View {
+    let status = context.status();
+    let profile = Profile {
+        history: status.history(),
+        is_leaderless: status.leader() == 0,
+        database_bytes: database_bytes(context),
+        promotion: status.standing().and_then(Standing::promotion),
+        replaced: replaced.recent(context),
+    };
+    let members = (*context.cluster()).clone();
+    View { cluster: status.cluster(), members, is_confirmed: false, profile }
+}
+
+/// Returns the URLs of the learners that may have been promoted without this member, which they would not call. `None` if no
+/// promotion concerns it.
+pub(crate) fn suspects(context: &Context) -> Option<Vec<String>> {
+    let (status, membership) = (context.status(), context.cluster());
+    let is_founder = status.standing().and_then(Standing::promotion).is_some()
+        && membership.is_last_voter(status.member());
+    let learners = membership.members().filter(|it| it.is_learner && it.id != status.member());
+    let urls =
+        learners.filter(|it| !context.peers.is_up(it.id)).flat_map(|it| it.peer_urls.clone());
+    (is_founder || status.standby().is_some()).then(|| urls.collect())
+}
+
+/// Stops the member if one of `others` has left it behind.
+pub(crate) async fn compare(context: &Context, replaced: &Replaced, others: &[View]) {
+    let status = context.status();
+    let Some(standing) = status.standing() else { return };
+    let may_be_rival = others.iter().any(|it| it.is_confirmed && it.cluster == status.cluster());
+    let is_confirmed =
+        may_be_rival && status.is_announced() && confirmed_cluster(context).await.is_ok();
+    standing.compare(status, &View { is_confirmed, ..view(context, replaced) }, others);
+}
