@@ -37,6 +37,20 @@ groups:
           summary: "{{ $labels.instance }} has no leader"
           description: It refuses writes and linearizable reads. Most members are down or cannot reach each other.
 
+      - alert: QuorateSplit
+        # Replicas count for the job of their voters. Proxies repeat the metrics of a member.
+        expr: |
+          sum by (job) (etcd_server_is_leader{job!~".*-proxy"}) > 1
+          or max by (job) (count by (job, part) (count by (job, part, value) (
+            label_replace(quorate_cluster_info{job!~".*-proxy"}, "job", "$1", "job", "(.*)-replica")
+          ))) > 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has several leaders, cluster IDs or histories"
+          description: Each side may take writes and give out the same locks. Run `quorate ctl doctor` with all endpoints.
+
       - alert: QuorateLeaderChanges
         expr: increase(etcd_server_leader_changes_seen_total[15m]) > 3
         for: 5m

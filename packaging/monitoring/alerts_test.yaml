@@ -395,3 +395,49 @@ tests:
             exp_annotations:
               summary: a has been repairing itself for an hour
               description: The cluster lacks this member meanwhile. Its log says what it waits for.
+
+  - name: splits, beside an election, proxies and a member that knows only a part of its history
+    interval: 1m
+    input_series:
+      - series: etcd_server_is_leader{job="leaders", instance="a"}
+        values: 1x5
+      - series: etcd_server_is_leader{job="leaders", instance="b"}
+        values: 1x5
+      - series: quorate_cluster_info{job="histories", instance="a", part="origin", value="1"}
+        values: 1x5
+      - series: quorate_cluster_info{job="histories", instance="b", part="origin", value="2"}
+        values: 1x5
+      - series: quorate_cluster_info{job="ids", instance="a", part="id", value="1"}
+        values: 1x5
+      - series: quorate_cluster_info{job="ids-replica", instance="b", part="id", value="2"}
+        values: 1x5
+      - series: etcd_server_is_leader{job="sound", instance="a"}
+        values: 1x5
+      - series: etcd_server_is_leader{job="sound", instance="b"}
+        values: 0x3 1 1
+      - series: etcd_server_is_leader{job="sound-proxy", instance="c"}
+        values: 1x5
+      - series: etcd_server_is_leader{job="sound-proxy", instance="d"}
+        values: 1x5
+      - series: quorate_cluster_info{job="sound", instance="a", part="id", value="7"}
+        values: 1x5
+      - series: quorate_cluster_info{job="sound", instance="b", part="id", value="7"}
+        values: 1x5
+      - series: quorate_cluster_info{job="sound", instance="a", part="origin", value="1"}
+        values: 1x5
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: QuorateSplit
+        exp_alerts:
+          - exp_labels: {severity: critical, job: leaders}
+            exp_annotations:
+              summary: leaders has several leaders, cluster IDs or histories
+              description: Each side may take writes and give out the same locks. Run `quorate ctl doctor` with all endpoints.
+          - exp_labels: {severity: critical, job: histories}
+            exp_annotations:
+              summary: histories has several leaders, cluster IDs or histories
+              description: Each side may take writes and give out the same locks. Run `quorate ctl doctor` with all endpoints.
+          - exp_labels: {severity: critical, job: ids}
+            exp_annotations:
+              summary: ids has several leaders, cluster IDs or histories
+              description: Each side may take writes and give out the same locks. Run `quorate ctl doctor` with all endpoints.

@@ -23,6 +23,7 @@ pub(super) fn families(services: &Services, metrics: &Metrics) -> Vec<Family> {
     families.extend(store(services));
     families.extend(port::metrics::process_families());
     families.extend(membership(services, metrics));
+    families.extend(identity(services));
     families
 }
 
@@ -125,6 +126,23 @@ fn membership(services: &Services, metrics: &Metrics) -> Vec<Family> {
         gauges "etcd_network_known_peers" = peers, "The current number of known peers.";
         gauges "etcd_debugging_server_alarms" = alarms,
             "Alarms for every member in cluster. 1 for 'server_id' label with current ID. 2 for 'alarm_type' label with type of this alarm";
+    }
+}
+
+/// Has a series for each part, because a member may not know all of its history yet.
+fn identity(services: &Services) -> Vec<Family> {
+    let (id, history) = (services.status().cluster(), services.status().history());
+    let parts = [
+        ("id", id),
+        ("origin", history.origin.into()),
+        ("first_request", history.first_request.into()),
+    ];
+    let known = parts.into_iter().filter(|(_, value)| *value != 0);
+    let series = known
+        .map(|(part, value)| (labels(&[("part", part), ("value", &format!("{value:x}"))]), 1.0));
+    families! {
+        gauges "quorate_cluster_info" = series,
+            "The cluster's ID and history. All members have the same value for a part.";
     }
 }
 
