@@ -131,7 +131,10 @@ suite("commands", { concurrency: 3 }, () => {
     const [cluster, other] = [await Cluster.of([OURS], FAST), await Cluster.of([OURS], FAST)];
     const proxy = `127.0.0.1:${await freePorts(1)}`;
     start(OURS, ["grpc-proxy", "start", `--endpoints=${cluster.urls}`, `--listen-addr=${proxy}`]);
-    await eventually(async () => assert.match(await cluster.ctl("doctor", `--endpoints=${proxy},${other.urls}`), /^The only voter is up(?=.*it is a proxy).*another cluster/s));
+    await eventually(async () => assert.match(await cluster.ctl("doctor", `--endpoints=${proxy}`), /^The only voter is up.*it is a proxy/s));
+    const { code, out } = await cluster.run("doctor", `--endpoints=${other.urls}`);
+    assert.match(out, /^The members are split.*CRITICAL.*different cluster IDs.*another cluster/s);
+    assert.equal(code, 1);
   });
 
   test("the metrics that doctor reads count the gateway's calls as etcd's do", async () => {

@@ -49,6 +49,8 @@ pub(crate) struct Survey {
     pub(super) members: Vec<Member>,
     /// The given endpoints, each with the id of the member that has answered there.
     pub(super) given: Vec<(String, Result<u64, Problem>)>,
+    /// Of the given endpoints and of the members that those list, whichever cluster they belong to.
+    pub(super) answers: Vec<Reading>,
 }
 
 #[derive(Debug)]
@@ -62,13 +64,15 @@ pub(crate) struct Reading {
     pub(super) endpoint: String,
     pub(super) time_ms: i64,
     pub(super) status: StatusResponse,
+    /// Its own list, read after the status. Empty if it cannot be read.
+    pub(super) members: Vec<pb::Member>,
     /// Empty if they cannot be read.
     pub(super) metrics: Metrics,
     pub(super) info: Result<InfoResponse, Problem>,
     pub(super) is_auth_enabled: Option<bool>,
 }
 
-type Probed = Result<(Reading, Vec<pb::Member>), Problem>;
+type Probed = Result<Reading, Problem>;
 
 impl Cluster {
     pub(crate) fn new(invocation: &Invocation) -> Result<Self, Failure> {
@@ -192,7 +196,10 @@ impl Cluster {
         let mut probed: BTreeMap<String, Probed> = BTreeMap::new();
         // The first answers may name members that were not known.
         for _round in 0..2 {
-            let all = given.iter().chain(listed.iter().flat_map(|member| &member.client_urls));
+            // After a split, the given endpoints list different members.
+            let named = at(given, &probed).flat_map(|reading| &reading.members);
+            let members: Vec<_> = listed.iter().chain(named).cloned().collect();
+            let all = given.iter().chain(members.iter().flat_map(|member| &member.client_urls));
             let new: BTreeMap<_, _> = all
                 .rev()
                 .map(|url| (address(url), url))
@@ -201,25 +208,21 @@ impl Cluster {
             let answers = join_all(new.values().map(|endpoint| self.probe(endpoint))).await;
             probed.extend(new.into_keys().map(str::to_owned).zip(answers));
             // An advertised address may lead to another cluster from here.
-            let first = given.iter().filter_map(|url| probed[address(url)].as_ref().ok());
-            let is_known = |(reading, _): &&(Reading, _)| {
-                listed.iter().any(|member| member.id == reading.id())
-            };
-            let lists = first
+            let is_known =
+                |reading: &&Reading| listed.iter().any(|member| member.id == reading.id());
+            let lists = at(given, &probed)
                 .chain(probed.values().flatten().filter(is_known))
-                .filter(|(_, list)| !list.is_empty());
-            if let Some((_, list)) =
-                lists.max_by_key(|(reading, _)| reading.status.raft_applied_index)
-            {
-                listed = list.clone();
+                .filter(|reading| !reading.members.is_empty());
+            if let Some(newest) = lists.max_by_key(|reading| reading.status.raft_applied_index) {
+                listed.clone_from(&newest.members);
             }
         }
         if listed.is_empty() {
             let cause = |answer: &Probed| match answer {
-                Ok((reading, _)) if reading.is_stalled() => {
+                Ok(reading) if reading.is_stalled() => {
                     "its disk is stalled; add other members to --endpoints".to_owned()
                 }
-                Ok((reading, _)) if reading.shedding().is_some() => {
+                Ok(reading) if reading.shedding().is_some() => {
                     "it is cut off; add other members to --endpoints".to_owned()
                 }
                 Ok(_) => "it does not list the members".to_owned(),
@@ -231,22 +234,22 @@ impl Cluster {
                 .collect();
             return Err(Problem(format!("no member reports its state. {}", causes.join("; "))));
         }
-        let id_at = |url: &str| {
-            probed[address(url)].as_ref().map(|(reading, _)| reading.id()).map_err(Clone::clone)
-        };
+        let id_at =
+            |url: &str| probed[address(url)].as_ref().map(Reading::id).map_err(Clone::clone);
+        let answers = answers(given, &probed);
         let given = given.iter().map(|url| (url.clone(), id_at(url))).collect();
         listed.sort_by(|one, other| one.name.cmp(&other.name));
         let members = listed
             .into_iter()
             .map(|listed| Member { reading: reading_of(&listed, &probed), listed })
             .collect();
-        Ok(Survey { ended: Instant::now(), time_ms, members, given })
+        Ok(Survey { ended: Instant::now(), time_ms, members, given, answers })
     }
 
     async fn probe(&self, endpoint: &str) -> Probed {
         match Box::pin(self.ask(endpoint)).await {
             Err(why) if self.context.config.credentials.is_some() => {
-                Ok((self.read_without_login(endpoint).await.ok_or(why)?, Vec::new()))
+                self.read_without_login(endpoint).await.ok_or(why)
             }
             answer => answer,
         }
@@ -261,6 +264,7 @@ impl Cluster {
             endpoint: endpoint.to_owned(),
             time_ms: jiff::Timestamp::now().as_millisecond(),
             status: metrics.status()?,
+            members: Vec::new(),
             metrics,
             info: Err(Problem("it takes no login now".to_owned())),
             is_auth_enabled: None,
@@ -299,18 +303,19 @@ impl Cluster {
             endpoint: endpoint.to_owned(),
             time_ms,
             status,
+            members: list.map(|list| list.members).unwrap_or_default(),
             metrics,
             info,
             is_auth_enabled,
         };
-        let list = list.map(|list| list.members).unwrap_or_default();
+        let list = &reading.members;
         if !list.is_empty() && list.iter().all(|member| member.id != reading.id()) {
             return Err(Problem(
                 "it is a proxy or a removed member; name a member's client URL in --endpoints"
                     .to_owned(),
             ));
         }
-        Ok((reading, list))
+        Ok(reading)
     }
 
     fn has_credentials(&self) -> bool {
@@ -334,11 +339,29 @@ pub(super) fn address(endpoint: &str) -> &str {
     endpoint.trim_start_matches("http://").trim_start_matches("https://")
 }
 
+fn at<'a>(
+    urls: &'a [String],
+    probed: &'a BTreeMap<String, Probed>,
+) -> impl Iterator<Item = &'a Reading> {
+    urls.iter().filter_map(|url| probed.get(address(url))?.as_ref().ok())
+}
+
+/// Leaves out the advertised addresses of a member that has answered elsewhere: from here, they may lead to a stranger.
+fn answers(given: &[String], probed: &BTreeMap<String, Probed>) -> Vec<Reading> {
+    let mut found: Vec<&Reading> = at(given, probed).collect();
+    for member in at(given, probed).flat_map(|reading| &reading.members) {
+        if found.iter().all(|it| it.id() != member.id) {
+            found.extend(at(&member.client_urls, probed).max_by_key(|it| it.id() == member.id));
+        }
+    }
+    found.into_iter().cloned().collect()
+}
+
 /// Prefers the member's own addresses: a given endpoint may be a proxy, with the metrics of a proxy.
 fn reading_of(member: &pb::Member, probed: &BTreeMap<String, Probed>) -> Result<Reading, Problem> {
     let mut own = member.client_urls.iter().filter_map(|url| probed.get(address(url)));
-    if let Some((reading, _)) =
-        own.clone().chain(probed.values()).flatten().find(|(reading, _)| reading.id() == member.id)
+    if let Some(reading) =
+        own.clone().chain(probed.values()).flatten().find(|reading| reading.id() == member.id)
     {
         return Ok(reading.clone());
     }

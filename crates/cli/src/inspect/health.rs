@@ -176,6 +176,9 @@ impl<'a> Moment<'a> {
     }
 
     fn summary(self) -> String {
+        if rules::split(self).is_some() {
+            return "The members are split".to_owned();
+        }
         let (voters, up) = self.voters();
         let stalled = self
             .now

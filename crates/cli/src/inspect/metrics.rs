@@ -7,7 +7,7 @@ use proto::etcdserverpb::{ResponseHeader, StatusResponse};
 /// Defines a constant for each name, and a list of them.
 macro_rules! names {
     ($list:ident: $($constant:ident = $name:literal,)+) => {
-        $(pub(super) const $constant: &str = $name;)+
+        $(pub(crate) const $constant: &str = $name;)+
         const $list: &[&str] = &[$($constant),+];
     };
 }
@@ -61,6 +61,7 @@ names! { LABELED:
     SHEDDING = "quorate_member_shedding",
     HANDOVER_AGE = "quorate_leader_last_handover_age_seconds",
     BACKUP_PROBLEMS = "quorate_backup_problems",
+    CLUSTER = "quorate_cluster_info",
     SITE = "quorate_member_site_info",
     REPAIRS = "quorate_repair_timestamp_seconds",
 }
@@ -82,7 +83,7 @@ pub(super) struct Quantile {
 }
 
 impl Metrics {
-    pub(super) fn parse(page: &str) -> Self {
+    pub(crate) fn parse(page: &str) -> Self {
         let mut metrics = Self::default();
         let sites = page.lines().filter_map(|line| line.strip_prefix(SITE)?.strip_prefix('{'));
         let replicas: Vec<_> = sites
@@ -120,7 +121,7 @@ impl Metrics {
         }
     }
 
-    pub(super) fn get(&self, name: &'static str) -> Option<f64> {
+    pub(crate) fn get(&self, name: &'static str) -> Option<f64> {
         self.sums.get(&(name, 0)).copied()
     }
 

@@ -1,5 +1,7 @@
 //! The rules of `doctor`, and values as text.
 
+mod split;
+
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -23,6 +25,7 @@ const GB: i64 = 1_000_000_000;
 /// What a member answers. Lines that are added to `page` add to its metrics.
 struct Answers {
     status: StatusResponse,
+    members: Vec<pb::Member>,
     info: InfoResponse,
     page: Vec<String>,
     is_etcd: bool,
@@ -31,7 +34,12 @@ struct Answers {
 
 impl Answers {
     fn healthy(member_id: u64) -> Self {
-        let header = Some(pb::ResponseHeader { member_id, revision: 1500, ..Default::default() });
+        let header = Some(pb::ResponseHeader {
+            cluster_id: 7,
+            member_id,
+            revision: 1500,
+            ..Default::default()
+        });
         let status = StatusResponse {
             header,
             leader: 1,
@@ -54,7 +62,14 @@ impl Answers {
             certificates,
             ..Default::default()
         };
-        let mut answers = Self { status, info, page: Vec::new(), is_etcd: false, is_down: false };
+        let mut answers = Self {
+            status,
+            members: Vec::new(),
+            info,
+            page: Vec::new(),
+            is_etcd: false,
+            is_down: false,
+        };
         for (name, value) in [
             (metrics::KEYS, 1000),
             (metrics::COMPACTED, 0),
@@ -90,6 +105,7 @@ impl Answers {
             endpoint: "10.0.0.1:2379".into(),
             time_ms,
             status: self.status.clone(),
+            members: self.members.clone(),
             metrics: Metrics::parse(&self.page.join("\n")),
             info: (!self.is_etcd).then(|| self.info.clone()).ok_or_else(problem),
             is_auth_enabled: Some(self.info.is_auth_enabled),
@@ -114,11 +130,13 @@ fn health(size: u64, change: impl Fn(&mut [Answers])) -> Health {
 }
 
 fn between(before: &[Answers], now: &[Answers]) -> Health {
-    let surveys = [(NOW_MS - 2000, before), (NOW_MS, now)].map(|(time_ms, all)| {
-        let members = all.iter().map(|answers| answers.member(time_ms)).collect();
-        Rc::new(Survey { ended: Instant::now(), time_ms, members, given: Vec::new() })
-    });
-    Moment::last_of(&surveys).health()
+    Moment::last_of(&[survey(NOW_MS - 2000, before), survey(NOW_MS, now)]).health()
+}
+
+fn survey(time_ms: i64, all: &[Answers]) -> Rc<Survey> {
+    let members: Vec<_> = all.iter().map(|answers| answers.member(time_ms)).collect();
+    let answers = members.iter().filter_map(|member| member.reading.clone().ok()).collect();
+    Rc::new(Survey { ended: Instant::now(), time_ms, members, given: Vec::new(), answers })
 }
 
 fn rules(size: u64, change: impl Fn(&mut [Answers])) -> Vec<(&'static str, Severity)> {

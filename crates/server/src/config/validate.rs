@@ -128,8 +128,10 @@ fn site(values: &Values) -> Result<(), String> {
         && values.unsigned("leader-priority") > 0
     {
         "--arbiter sets the leader priority to 0: remove --leader-priority"
-    } else if (is_arbiter || is_replica) && values.bool("force-new-cluster") {
-        "--force-new-cluster makes this member the only voter, which has to serve: remove --arbiter or --replica"
+    } else if is_replica && values.bool("force-new-cluster") {
+        "--force-new-cluster is not for a member with --replica: start it without --force-new-cluster, and run `quorate ctl standby promote` with all replicas as endpoints. If the member is a voter already, remove --replica"
+    } else if is_arbiter && values.bool("force-new-cluster") {
+        "--force-new-cluster makes this member the only voter, which has to serve: remove --arbiter"
     } else {
         return Ok(());
     };

@@ -31,8 +31,10 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     let cluster = Cluster::new(&invocation)?;
     let measured = async {
         cluster.survey().await?;
-        let began = Instant::now();
-        while cluster.is_undecided() && began.elapsed() < UNDECIDED_MAX {
+        let (began, mut surveys) = (Instant::now(), 1);
+        // A split needs three surveys, however long a silent member makes them.
+        while cluster.is_undecided() && (surveys < 3 || began.elapsed() < UNDECIDED_MAX) {
+            surveys += 1;
             tokio::time::sleep(PAUSE).await;
             cluster.survey().await?;
         }

@@ -8,12 +8,14 @@ mod resources;
 mod security;
 mod sites;
 mod speed;
+mod split;
 mod unchecked;
 
 use serde::Serialize;
 
 use super::cluster::Reading;
 use super::health::{Figures, Moment, WINDOW_MS};
+pub(super) use split::split;
 pub(super) use unchecked::notes;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -93,8 +95,11 @@ const CLUSTER_RULES: &[Rule] = &[
 /// Returns the critical findings first. Members with the same finding share it.
 pub(super) fn findings(moment: Moment<'_>) -> Vec<Finding> {
     let cases: Vec<_> = cases(moment).collect();
-    let mut findings: Vec<Finding> = quorum::members_down(moment).collect();
-    findings.extend(quorum::strange_endpoints(moment.now).chain(quorum::cut_links(moment)));
+    let mut findings: Vec<Finding> = split(moment).into_iter().collect();
+    let is_split = !findings.is_empty();
+    findings.extend(quorum::members_down(moment).chain(quorum::strange_endpoints(moment.now)));
+    // The sides of a split refuse each other, which is no fault of the network.
+    findings.extend(quorum::cut_links(moment).filter(|_| !is_split));
     findings.extend(
         CLUSTER_RULES.iter().filter_map(|rule| cases.iter().find_map(|(_, case)| rule(case))),
     );
@@ -113,7 +118,9 @@ pub(super) fn findings(moment: Moment<'_>) -> Vec<Finding> {
 
 /// Returns whether a further survey could decide a rule.
 pub(super) fn is_undecided(moment: Moment<'_>) -> bool {
-    moment.before.is_empty() || cases(moment).any(|(_, case)| speed::is_undecided(&case))
+    moment.before.is_empty()
+        || split::is_undecided(moment)
+        || cases(moment).any(|(_, case)| speed::is_undecided(&case))
 }
 
 fn cases(moment: Moment<'_>) -> impl Iterator<Item = (String, Case<'_>)> {

@@ -9,7 +9,8 @@ use crate::text::time;
 
 /// A rolling restart of three members causes up to three.
 const LEADER_CHANGES_MAX: f64 = 3.0;
-const NO_LEADER_REMEDY: &str = "Start a majority of the voters, and let them reach each other's peer URLs. If the others are lost for good, start one member with --force-new-cluster.";
+const NO_LEADER_REMEDY: &str = "Start a majority of the voters, and let them reach each other's peer URLs. If the others are lost for good, start one voter with --force-new-cluster.";
+const STANDBY_REMEDY: &str = "Start a majority of the voters, and let the replicas reach their peer URLs. If the voters are lost for good, run `quorate ctl standby promote` with all replicas as endpoints.";
 
 pub(super) fn members_down(moment: Moment<'_>) -> impl Iterator<Item = Finding> {
     let (voters, up) = moment.voters();
@@ -24,7 +25,7 @@ pub(super) fn members_down(moment: Moment<'_>) -> impl Iterator<Item = Finding> 
             warning(
                 "no-leader",
                 "Runs, but has no leader, so a login with a password fails",
-                NO_LEADER_REMEDY,
+no_leader_remedy(moment),
             )
         } else {
             warning("member-down", text, remedy)
@@ -81,10 +82,26 @@ pub(super) fn no_leader(case: &Case<'_>) -> Option<Finding> {
     let remedy = if case.moment.now.up().any(|(_, reading)| reading.is_stalled()) {
         "A member with a stalled disk cannot vote. Get those disks working first."
     } else {
-        NO_LEADER_REMEDY
+        no_leader_remedy(case.moment)
     };
     let text = "There is no leader, so writes and linearizable reads fail";
     (!case.moment.now.has_leader()).then(|| warning("no-leader", text, remedy).critical_if(true))
+}
+
+/// Unlike a forced cluster, a promoted one has a new id and a higher revision, and leaves the voters' data alone.
+fn no_leader_remedy(moment: Moment<'_>) -> &'static str {
+    let mut running =
+        moment.now.members.iter().filter(|it| it.reading.is_ok() || it.is_leaderless());
+    // A learner whose role cannot be read may be a replica.
+    let has_replica = running.clone().any(|it| {
+        moment.duty(it) == Some("replica")
+            || it.reading.as_ref().ok().is_none_or(|it| it.metrics.is_empty())
+    });
+    if has_replica && running.all(|it| it.listed.is_learner) {
+        STANDBY_REMEDY
+    } else {
+        NO_LEADER_REMEDY
+    }
 }
 
 pub(super) fn cut_off(Case { moment, reading, .. }: &Case<'_>) -> Option<Finding> {

@@ -99,7 +99,7 @@ pub(super) fn replica_votes(Case { reading, .. }: &Case<'_>) -> Option<Finding> 
     votes.then(|| {
         warning(
             "replica-votes",
-            "The member votes, so its next start with --replica will be refused",
+            "The member votes, although it has --replica",
             "Remove --replica from its settings.",
         )
     })
@@ -111,7 +111,8 @@ pub(super) fn learner_limit(Case { moment, reading, .. }: &Case<'_>) -> Option<F
         moment.now.members.iter().filter(|it| moment.duty(it) == Some("replica")).count();
     let is_full = replicas > 0 && replicas as f64 >= reading.metrics.get(metrics::LEARNERS_MAX)?;
     let remedy = "Set --max-learners on all members to one more than the number of replicas.";
-    is_full.then(|| {
+    // Only the limit of the voters counts.
+    (is_full && !reading.status.is_learner).then(|| {
         warning(
             "learner-limit",
             "Replicas take all places for learners, so no voter can be replaced",
