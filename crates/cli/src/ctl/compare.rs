@@ -1,4 +1,4 @@
-//! `compare`: whether all members have the same keys, values and history.
+//! `compare`: whether all members have the same member list, keys, values and history.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::command::{Command, Invocation, run};
 use crate::exit::{ERROR, Failure};
+use crate::inspect::member_lists;
 use crate::progress::while_waiting;
 use crate::session::context::Context;
 use crate::session::print;
@@ -51,6 +52,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
             "the cluster has only one member, so there is nothing to compare",
         ));
     }
+    check_lists(&context, &members).await?;
     let (revision, hashes) = while_waiting("hashing", hashes(&context, &members)).await?;
     let is_equal = hashes.iter().all(|it| it.hash == hashes[0].hash);
     let pairs = members.iter().zip(&hashes);
@@ -78,6 +80,26 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     } else {
         Err(Failure::new(ERROR, format!("the members' data differs at revision {revision}")))
     }
+}
+
+/// Fails unless all members list the same members. A change may come between two answers, so a difference has to last.
+async fn check_lists(context: &Context, members: &[Member]) -> Result<(), Failure> {
+    let mut difference = String::new();
+    for _attempt in 0..ATTEMPTS_MAX {
+        let answers =
+            ask_all(context, members, async |client| client.member_list(true).await).await?;
+        let mut lists = Vec::new();
+        for (member, answer) in members.iter().zip(answers) {
+            lists.push((name(member), answer.map_err(|error| unsure(member, &error))?.members));
+        }
+        let Some((other, _)) = lists.iter().find(|(_, it)| member_lists::differ(it, &lists[0].1))
+        else {
+            return Ok(());
+        };
+        difference = member_lists::complaint(&lists[0].0, other);
+        tokio::time::sleep(PAUSE).await;
+    }
+    Err(Failure::new(ERROR, difference))
 }
 
 /// Returns hashes that cover the same revisions, up to the newest one that a member had.
