@@ -39,9 +39,13 @@ pub enum Refusal {
     )]
     NoFounder(String),
     #[error(
-        "{0} has founded the new cluster, and is not among the endpoints. Add it; if it is lost for good, run `utl snapshot restore --skip-hash-check --bump-revision {1} --mark-compacted` on the database of another replica"
+        "{founder} has founded the new cluster, and is not among the endpoints. Add it; if it is lost for good, stop the replicas, copy {file} from the data directory of {holder} to each, and restore it there with `utl snapshot restore --skip-hash-check --bump-revision {bump} --mark-compacted`. Then start them without --replica"
     )]
-    FounderLost(String, i64),
+    FounderLost { founder: String, holder: String, file: String, bump: i64 },
+    #[error(
+        "{0} has founded the new cluster, and is not among the endpoints. That cluster has a leader: add {0} to the endpoints; if it is lost for good, replace it like any voter"
+    )]
+    FounderAbsent(String),
     #[error(
         "{0} has got newer data since this promotion began: run `standby cancel`, and begin again"
     )]
@@ -107,7 +111,8 @@ impl Replica {
         self.status.applied_index.max(self.record.confirmed_index)
     }
 
-    fn cluster(&self) -> u64 {
+    /// Returns the id of the cluster that it is in now.
+    pub fn cluster(&self) -> u64 {
         self.status.header.unwrap_or_default().cluster_id
     }
 }
@@ -154,8 +159,15 @@ fn new_plan(
     mut random: impl FnMut() -> u64,
 ) -> Result<(PromotionPlan, Vec<PromotedMember>), Refusal> {
     let founder = most_complete(replicas).ok_or(Refusal::NoData)?;
+    // In an earlier release, a replica skipped the learners beyond its own --max-learners.
+    let mut listed: Vec<_> = founder.status.members.iter().collect();
+    for member in replicas.iter().flat_map(|it| &it.status.members) {
+        if listed.iter().all(|it| it.id != member.id && it.peer_urls != member.peer_urls) {
+            listed.push(member);
+        }
+    }
     let mut learners = Vec::new();
-    for old in founder.status.members.iter().filter(|it| it.is_learner) {
+    for old in listed.into_iter().filter(|it| it.is_learner) {
         let (name, peer_urls) = (name_or_id(&old.name, old.id), old.peer_urls.clone());
         learners.push(PromotedMember {
             old_id: old.id,
@@ -221,9 +233,9 @@ fn find_founder(replicas: &[Replica], plan: &PromotionPlan) -> Result<usize, Ref
     let first = plan.members.first().ok_or(Refusal::NoData)?;
     let Some(place) = replicas.iter().position(|it| it.is(first)) else {
         let has_served = replicas.iter().any(|it| it.record.stage() >= Stage::Ordered);
-        let (name, bump) = (first.name.clone(), plan.revision_bump.saturating_add(REVISION_BUMP));
+        let name = first.name.clone();
         return Err(if has_served {
-            Refusal::FounderLost(name, bump)
+            without_founder(replicas, plan, name)
         } else {
             Refusal::NoFounder(name)
         });
@@ -236,6 +248,24 @@ fn find_founder(replicas: &[Replica], plan: &PromotionPlan) -> Result<usize, Ref
         }
         _ => Ok(place),
     }
+}
+
+/// Says where the most data is once the founder has served. A replica's own database is empty until its copy has arrived.
+fn without_founder(replicas: &[Replica], plan: &PromotionPlan, founder: String) -> Refusal {
+    let copies =
+        replicas.iter().filter(|it| it.cluster() == plan.cluster_id && it.status.applied_index > 0);
+    if copies.clone().any(|it| it.status.is_serving && !it.status.is_replica) {
+        return Refusal::FounderAbsent(founder);
+    }
+    let copy = copies.filter(|it| !it.status.is_corrupt).max_by_key(|it| it.status.applied_index);
+    let Some(holder) = copy.or_else(|| most_complete(replicas)) else { return Refusal::NoData };
+    let file = if copy.is_none() && holder.record.stage() >= Stage::Ordered {
+        format!("member.before-{:x}/snap/db", plan.cluster_id)
+    } else {
+        "member/snap/db".to_owned()
+    };
+    let bump = plan.revision_bump.saturating_add(REVISION_BUMP);
+    Refusal::FounderLost { founder, holder: holder.name.clone(), file, bump }
 }
 
 fn most_complete(replicas: &[Replica]) -> Option<&Replica> {
@@ -256,8 +286,13 @@ mod tests {
 
     /// Replicas r1, r2 and r3 with these applied indexes.
     fn replicas(applied: [u64; 3]) -> Vec<Replica> {
-        let member =
-            |id| Member { id, name: format!("r{id}"), is_learner: true, ..Default::default() };
+        let member = |id| Member {
+            id,
+            name: format!("r{id}"),
+            peer_urls: vec![format!("http://r{id}")],
+            is_learner: true,
+            ..Default::default()
+        };
         let status = |(member_id, applied_index)| StandbyStatus {
             header: Some(ResponseHeader { member_id, cluster_id: 9, ..Default::default() }),
             record: Some(StandbyRecord { confirmed_ms: 1, ..Default::default() }),
@@ -283,6 +318,38 @@ mod tests {
         assert_eq!(founder(&all, &[]), Ok(3));
         all[0].status.leaderless_ms = 29_999;
         assert_eq!(founder(&all, &[]), Err(Refusal::TooEarly("r1".to_owned(), 29, 30)));
+    }
+
+    #[test]
+    fn learners_count_although_the_founder_does_not_list_them() {
+        let mut all = replicas([7, 5, 6]);
+        all[0].status.members.truncate(1);
+        assert_eq!(choose(&all, &[], || 77).unwrap().members.len(), 3);
+        assert_eq!(choose(&all[..2], &[], || 77), Err(Refusal::Unnamed("r3".to_owned())));
+    }
+
+    #[test]
+    fn the_advice_for_a_lost_founder_names_the_file_with_the_most_data() {
+        let mut all = replicas([7, 5, 6]);
+        let plan = choose(&all, &[], || 0x77).unwrap();
+        for replica in &mut all {
+            replica.record.plan = Some(plan.clone());
+            replica.record.set_stage(Stage::Detached);
+        }
+        let empty = |it: &mut Replica| {
+            it.record.set_stage(Stage::Promoted);
+            it.record.confirmed_index = std::mem::take(&mut it.status.applied_index);
+            it.status.header.as_mut().unwrap().cluster_id = plan.cluster_id;
+        };
+        let advice = |all: &[Replica]| next_step(&all[1..], &plan).unwrap_err().to_string();
+        empty(&mut all[1]);
+        assert!(advice(&all).contains("member/snap/db from the data directory of r3"));
+        empty(&mut all[2]);
+        assert!(advice(&all).contains("member.before-77/snap/db from the data directory of r3"));
+        all[1].status.applied_index = 9;
+        assert!(advice(&all).contains("member/snap/db from the data directory of r2"));
+        (all[1].status.is_serving, all[1].status.is_replica) = (true, false);
+        assert!(advice(&all).contains("replace it like any voter"));
     }
 
     #[test]

@@ -13,6 +13,7 @@ use rustix::rand::{GetRandomFlags, getrandom};
 
 use crate::command::{Command, Flag, Invocation, Kind, run};
 use crate::exit::{ERROR, Failure};
+use crate::inspect::member_lists;
 use crate::offer;
 use crate::session::context::Context;
 use crate::session::{complain, print};
@@ -20,6 +21,8 @@ use crate::text::{is_json, shell_word};
 use replicas::Replicas;
 
 const POLL: Duration = Duration::from_millis(100);
+/// Between the statuses that confirm a difference.
+const PAUSE: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// The time for which a replica may be silent, or fail to take a step, before the command gives up.
 const SILENCE_MAX: Duration = Duration::from_mins(1);
@@ -74,7 +77,49 @@ async fn status(invocation: Invocation) -> Result<(), Failure> {
         }
     }
     print(&report::status(&found, is_json))?;
+    failures.extend(two_clusters(&found));
+    failures.extend(two_lists(&replicas, &found).await);
     if failures.is_empty() { Ok(()) } else { Err(refused(failures.join("\n"))) }
+}
+
+/// Replicas that have stored the same plan are on their way into one cluster.
+fn two_clusters(found: &[Replica]) -> Option<String> {
+    let pair = pairs(found).find(|[one, other]| {
+        one.cluster() != other.cluster() && (one.plan().is_none() || one.plan() != other.plan())
+    })?;
+    let [one, other] = pair.map(|it| format!("{} ({:x})", it.name.escape_debug(), it.cluster()));
+    Some(format!(
+        "{one} and {other} belong to different clusters. If a promotion has left one out, stop it, move its data away, and add it to the new cluster"
+    ))
+}
+
+async fn two_lists(replicas: &Replicas, found: &[Replica]) -> Option<String> {
+    let mut suspects = pairs(found)
+        .filter(|[one, other]| {
+            one.cluster() == other.cluster()
+                && member_lists::differ(&one.status.members, &other.status.members)
+        })
+        .peekable();
+    suspects.peek()?;
+    let mut later = Vec::new();
+    for _round in 0..2 {
+        tokio::time::sleep(PAUSE).await;
+        later.extend(replicas.ask_each().await.into_iter().flatten());
+    }
+    let samples = |id| {
+        let own = found.iter().chain(&later).filter(|it| it.id == id);
+        let own: Vec<_> = own.map(|it| (it.status.applied_index, &it.status.members[..])).collect();
+        own.try_into().ok()
+    };
+    suspects.find_map(|pair| {
+        let [one, other] = pair.map(|it| it.name.escape_debug().to_string());
+        member_lists::have_diverged(samples(pair[0].id)?, samples(pair[1].id)?)
+            .then(|| member_lists::complaint(&one, &other))
+    })
+}
+
+fn pairs(all: &[Replica]) -> impl Iterator<Item = [&Replica; 2]> {
+    all.iter().flat_map(move |one| all.iter().map(move |other| [one, other]))
 }
 
 async fn promote(invocation: Invocation) -> Result<(), Failure> {
@@ -83,16 +128,19 @@ async fn promote(invocation: Invocation) -> Result<(), Failure> {
     let without = without(&invocation);
     let plan = plan::choose(&found, &without, random).map_err(refused)?;
     if !is_json {
-        print(&report::plan(&found, &plan))?;
+        print(&report::plan(&found, &plan, &without))?;
+    }
+    if found.iter().all(|it| it.record.stage() < Stage::Ordered) {
+        complain(&report::quotas(&found, &plan, &replicas.metrics().await))?;
     }
     let applies = invocation.values.bool(&APPLY);
     if applies {
         carry_out(&replicas, &plan).await?;
     }
     if is_json {
-        print(&report::plan_json(&plan, applies))
+        print(&report::plan_json(&plan, &without, applies))
     } else if applies {
-        print(&report::done(&found, &plan))
+        print(&report::done(&found, &plan, &without))
     } else {
         let option = if without.is_empty() {
             String::new()
@@ -198,7 +246,8 @@ async fn cancel(invocation: Invocation) -> Result<(), Failure> {
 fn connect(invocation: &Invocation) -> Result<(Replicas, bool), Failure> {
     let [] = invocation.texts("standby takes no arguments: name the replicas with --endpoints")?;
     let context = Context::new(invocation)?;
-    Ok((Replicas::open(&context)?, is_json(context.printer.format)?))
+    let is_json = is_json(context.printer.format)?;
+    Ok((Replicas::open(context)?, is_json))
 }
 
 fn without(invocation: &Invocation) -> Vec<&str> {

@@ -1,21 +1,20 @@
 //! A connection to each replica.
 
-use std::time::Duration;
-
 use client::{Client, Code, Credentials, StandbyCall};
 use futures_util::future::join_all;
 use node::standby::plan::{Refusal, Replica};
 use proto::quoratepb::{PromotionPlan, StandbyRequest};
 
 use crate::exit::Failure;
-use crate::session::complain;
+use crate::inspect::metrics::Metrics;
 use crate::session::context::Context;
+use crate::session::{complain, page};
 
 pub(super) struct Replicas {
     clients: Vec<Client>,
     /// With the user and the password.
     request: StandbyRequest,
-    timeout: Duration,
+    context: Context,
 }
 
 /// Why a step has failed.
@@ -32,7 +31,7 @@ impl From<Refusal> for Problem {
 }
 
 impl Replicas {
-    pub(super) fn open(context: &Context) -> Result<Self, Failure> {
+    pub(super) fn open(context: Context) -> Result<Self, Failure> {
         let request = match context.config.credentials.clone() {
             None => StandbyRequest::default(),
             Some(Credentials::Password { user, password }) => {
@@ -52,7 +51,7 @@ impl Replicas {
                 ..context.config.clone()
             })?);
         }
-        Ok(Self { clients, request, timeout: context.command_timeout })
+        Ok(Self { clients, request, context })
     }
 
     pub(super) async fn ask_each(&self) -> Vec<Result<Replica, Problem>> {
@@ -62,6 +61,16 @@ impl Replicas {
 
     pub(super) async fn ask_all(&self) -> Result<Vec<Replica>, Problem> {
         self.ask_each().await.into_iter().collect()
+    }
+
+    /// Returns the metrics of each replica, which need no login; empty ones where they cannot be read.
+    pub(super) async fn metrics(&self) -> Vec<Metrics> {
+        let read = async |client: &Client| {
+            let client = client.with_timeout(self.context.command_timeout);
+            let page = page::get(&self.context, &client, &client.endpoints()[0], "/metrics").await;
+            Metrics::parse(&page.unwrap_or_default())
+        };
+        join_all(self.clients.iter().map(read)).await
     }
 
     /// Drops the replicas that `without` names, and returns the others. Each name that no replica has may stand for a silent one.
@@ -102,7 +111,7 @@ impl Replicas {
         call: StandbyCall,
         plan: Option<&PromotionPlan>,
     ) -> Result<Replica, Problem> {
-        let client = self.clients[place].with_timeout(self.timeout);
+        let client = self.clients[place].with_timeout(self.context.command_timeout);
         let answer = client
             .standby(call, StandbyRequest { plan: plan.cloned(), ..self.request.clone() })
             .await;

@@ -5,7 +5,8 @@ use node::standby::plan::Replica;
 use proto::quoratepb::PromotionPlan;
 use serde_json::{Value, json};
 
-use crate::text::{columns, grouped, shell_word};
+use crate::inspect::metrics::{LIVE_BYTES, Metrics, QUOTA};
+use crate::text::{columns, grouped, shell_word, size};
 
 pub(super) fn status(replicas: &[Replica], is_json: bool) -> String {
     let revision = |it: &Replica| it.status.header.unwrap_or_default().revision;
@@ -56,15 +57,18 @@ fn state(Replica { record, status, .. }: &Replica) -> String {
     .to_owned()
 }
 
-pub(super) fn plan(replicas: &[Replica], plan: &PromotionPlan) -> String {
+pub(super) fn plan(replicas: &[Replica], plan: &PromotionPlan, without: &[&str]) -> String {
     let (founder, bump) =
         (plan.members[0].name.escape_debug(), grouped(plan.revision_bump.unsigned_abs()));
     let mut lines = vec![
         status(replicas, false),
         format!("The new cluster gets the data of {founder}. Writes after {} may be lost, by the clock of {founder}.", time(plan.confirmed_ms).unwrap_or_default()),
         format!("The revision rises by {bump} and the history is compacted, so watchers have to list again."),
-        "The old cluster may only be cut off. Stop its members or keep clients away from them: nothing merges the two clusters.".to_owned(),
+        "The old cluster may only be cut off. Stop its members, or block their client and peer ports: nothing merges the two clusters.".to_owned(),
     ];
+    for name in without {
+        lines.push(format!("{} is left out. Keep it stopped, or take it out of the clients' endpoints: it may still serve the old cluster.", name.escape_debug()));
+    }
     if replicas.len() < 3 {
         lines.push(
             "With fewer than three members, the new cluster tolerates no failure.".to_owned(),
@@ -73,7 +77,23 @@ pub(super) fn plan(replicas: &[Replica], plan: &PromotionPlan) -> String {
     lines.join("\n") + "\n"
 }
 
-pub(super) fn done(replicas: &[Replica], plan: &PromotionPlan) -> String {
+/// Warns of each quota that the founder's data exceeds. A replica's quota begins to count when it votes.
+pub(super) fn quotas(replicas: &[Replica], plan: &PromotionPlan, metrics: &[Metrics]) -> String {
+    let all = replicas.iter().zip(metrics);
+    let founder = all.clone().find(|(it, _)| it.is(&plan.members[0]));
+    let live = founder.and_then(|(_, metrics)| metrics.get(LIVE_BYTES));
+    let warnings = all.filter_map(|(replica, metrics)| {
+        let name = replica.name.escape_debug();
+        let Some((live, quota)) = live.zip(metrics.get(QUOTA)) else {
+            return Some(format!("The quota of {name} was not checked: /metrics cannot be read.\n"));
+        };
+        // A negative quota is none.
+        (quota > 0.0 && live >= quota).then(|| format!("The data ({}) exceeds the quota of {name} ({}), so the new cluster would refuse writes. Restart it with a higher --quota-backend-bytes.\n", size(live), size(quota)))
+    });
+    warnings.collect()
+}
+
+pub(super) fn done(replicas: &[Replica], plan: &PromotionPlan, without: &[&str]) -> String {
     let mut lines = vec![
         format!(
             "\nThe replicas are now the voters of cluster {:x}. In their settings, remove --replica and set",
@@ -82,12 +102,15 @@ pub(super) fn done(replicas: &[Replica], plan: &PromotionPlan) -> String {
         format!("  --initial-cluster={}", shell_word(&initial_cluster(plan))),
     ];
     for absent in plan.members.iter().filter(|member| !replicas.iter().any(|it| it.is(member))) {
-        lines.push(format!("{} was left out, but has a place as a learner. Start it with these settings and an empty data directory, or run `member remove {:x}`.", absent.name.escape_debug(), absent.id));
+        lines.push(format!("{} was left out, but has a place as a learner. Before it starts again, move its data away and give it these settings; or keep it stopped, and run `member remove {:x}`.", absent.name.escape_debug(), absent.id));
+    }
+    for name in without.iter().filter(|name| plan.members.iter().all(|it| it.name != **name)) {
+        lines.push(format!("{0} was left out. Before it starts again, move its data away, remove --replica, and add it with `member add {0} --learner --promote --peer-urls URL`.", name.escape_debug()));
     }
     lines.join("\n") + "\n"
 }
 
-pub(super) fn plan_json(plan: &PromotionPlan, is_applied: bool) -> String {
+pub(super) fn plan_json(plan: &PromotionPlan, without: &[&str], is_applied: bool) -> String {
     let shown = json!({
         "applied": is_applied,
         "cluster": is_applied.then(|| format!("{:x}", plan.cluster_id)),
@@ -95,6 +118,7 @@ pub(super) fn plan_json(plan: &PromotionPlan, is_applied: bool) -> String {
         "completeUpTo": time(plan.confirmed_ms),
         "revisionBump": plan.revision_bump,
         "initialCluster": initial_cluster(plan),
+        "leftOut": without,
     });
     format!("{shown}\n")
 }
