@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use client::{Checksum, Verdict};
+use machine::Database;
 use node::{Bootstrap, InitialMember, Purpose, Restore};
 use server::config::BootstrapError;
 use storage::{Disk, OsDisk};
@@ -111,6 +112,7 @@ pub(crate) fn run(invocation: &Invocation) -> Result<(), Failure> {
         }
         open_file(invocation, snapshot)
     })?;
+    check_has_state(snapshot, &database)?;
     warn_of_later_entries(snapshot);
     let shown = data_dir.display().to_string();
     tracing::info!(path = %snapshot.display(), "data-dir" = shown, "restoring snapshot");
@@ -138,6 +140,20 @@ pub(crate) fn run(invocation: &Invocation) -> Result<(), Failure> {
         tracing::info!("start it with: quorate --name {name} --data-dir {shown}");
     }
     Ok(())
+}
+
+/// Refuses the database of a member that still waits for its first copy. Files in etcd's format pass, as with `etcdutl`.
+fn check_has_state(file: &Path, database: &Database) -> Result<(), Failure> {
+    if !matches!(database, Database::Ours(_))
+        || database.applied().map_err(|fault| Failure::new(ERROR, fault))?.index > 0
+    {
+        return Ok(());
+    }
+    let text = format!(
+        "{} is empty: its member has applied nothing to it. After a promotion, the earlier data is in member.before-*/snap/db",
+        file.display()
+    );
+    Err(Failure::new(ERROR, text))
 }
 
 /// Warns if `file` is the database of a member whose log has writes that it lacks.
