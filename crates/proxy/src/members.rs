@@ -158,7 +158,7 @@ async fn stay_registered(
     Ok(())
 }
 
-/// Replaces the endpoints with the client URLs of the voting members, if `--endpoints-auto-sync-interval` asks for that.
+/// Replaces the endpoints with the client URLs of the members, if `--endpoints-auto-sync-interval` asks for that.
 pub(crate) async fn sync_endpoints(upstream: Upstream) {
     let cluster = upstream.cluster();
     while !cluster.settings.sync_interval.is_zero() {
@@ -171,9 +171,9 @@ pub(crate) async fn sync_endpoints(upstream: Upstream) {
             .await
         {
             Ok(list) => {
-                let voters = list.members.into_iter().filter(|member| !member.is_learner);
                 let before = cluster.endpoints.lock().clone();
-                let listed = voters.flat_map(|member| member.client_urls).collect();
+                let listed =
+                    usable_urls(list, &[&before[..], &cluster.settings.endpoints].concat());
                 let urls = as_secure_as_before(&before, cluster.settings.tls.as_ref(), listed);
                 if !urls.is_empty()
                     && std::mem::replace(&mut *cluster.endpoints.lock(), urls.clone()) != urls
@@ -186,6 +186,19 @@ pub(crate) async fn sync_endpoints(upstream: Upstream) {
             }
         }
     }
+}
+
+/// Returns the URLs of the voters, and of the learners that the proxy was pointed at. Those may be replicas, whose promotion the
+/// voters never learn of. Endpoints may be aliases, so an answer from a learner keeps all learners.
+fn usable_urls(list: MemberListResponse, endpoints: &[String]) -> Vec<String> {
+    let source = list.header.unwrap_or_default().member_id;
+    let is_from_learner = list.members.iter().any(|it| it.id == source && it.is_learner);
+    let is_endpoint = |url: &String| {
+        endpoints.iter().any(|it| it.rsplit("://").next() == url.rsplit("://").next())
+    };
+    let is_usable =
+        |it: &Member| !it.is_learner || is_from_learner || it.client_urls.iter().any(is_endpoint);
+    list.members.into_iter().filter(is_usable).flat_map(|member| member.client_urls).collect()
 }
 
 /// Leaves out the URLs without TLS, unless the proxy has such an endpoint already.
@@ -206,7 +219,24 @@ fn as_secure_as_before(before: &[String], tls: Option<&Tls>, mut urls: Vec<Strin
 
 #[cfg(test)]
 mod tests {
+    use proto::etcdserverpb::ResponseHeader;
+
     use super::*;
+
+    #[test]
+    fn a_proxy_keeps_only_the_learners_that_it_was_pointed_at() {
+        for (member_id, endpoint, expected) in [
+            (1, "removed:1", "http://m1:1"),
+            (1, "m3:1", "http://m1:1 http://m3:1"),
+            (2, "alias:1", "http://m1:1 http://m2:1 http://m3:1"),
+        ] {
+            let listed =
+                |id| Member { id, is_learner: id > 1, ..member("", &format!("http://m{id}:1")) };
+            let header = Some(ResponseHeader { member_id, ..Default::default() });
+            let list = MemberListResponse { header, members: (1..=3).map(listed).collect() };
+            assert_eq!(usable_urls(list, &[endpoint.to_owned()]).join(" "), expected);
+        }
+    }
 
     #[test]
     fn a_proxy_with_only_tls_takes_no_url_without() {
