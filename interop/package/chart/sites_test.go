@@ -131,3 +131,16 @@ func TestUnworkableZonesAndReplicasAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestForcingANewClusterIsRefused(t *testing.T) {
+	for _, set := range []values{
+		{"extraArgs": []any{"--force-new-cluster"}},
+		{"extraArgs": []any{"--log-level=warn", "-force-new-cluster=true"}, "replicas": 1},
+		withReplicas(values{"replica": values{"count": 1, "extraArgs": []any{"--force-new-cluster"}}}),
+	} {
+		if _, err := manifests(path, set); err == nil || !strings.Contains(err.Error(), "A majority is lost") {
+			t.Errorf("%v: %v", set, err)
+		}
+	}
+	render(t, values{"extraArgs": []any{"--force-new-cluster=false"}})
+}

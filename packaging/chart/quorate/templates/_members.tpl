@@ -47,6 +47,11 @@ a network policy. Replicas have another name, not a further label: the voters' s
   {{- if not (has .zoneSpread (list "preferred" "required" "off")) }}
     {{- fail (printf "zoneSpread is %v: set it to preferred, required or off" .zoneSpread) }}
   {{- end }}
+  {{- range .extraArgs }}
+    {{- if regexMatch "^--?force-new-cluster(=[1tT].*)?$" (toString .) }}
+      {{- fail "--force-new-cluster in extraArgs would make each pod a cluster of its own: follow \"A majority is lost\" in the chart's README" }}
+    {{- end }}
+  {{- end }}
   {{- if .isReplica }}
     {{- if lt (int .count) 0 }}
       {{- fail "replica.count is negative" }}
