@@ -61,7 +61,7 @@ def test_arbiter_among_the_endpoints():
     assert alone.returncode == 1 and "is an arbiter" in alone.stderr
 
 
-def test_left_out_replica_stays_in_the_old_cluster():
+def test_left_out_replica_exits():
     cluster, flags = Cluster("roles", 3), ["--max-learners=2", "--heartbeat-interval=40", "--election-timeout=200"]
     cluster.name_first(1)
     cluster.start([OURS], *flags, members=[0])
@@ -77,6 +77,7 @@ def test_left_out_replica_stays_in_the_old_cluster():
     cluster.stop("kill", [0])
     eventually("the leader is gone", lambda: all(each["leaderlessSeconds"] > 6 for each in statuses()), interval=0.5)
     run(*ours, "standby", "promote", "--apply", "--without=m2")
-    assert [each["stage"] for each in statuses()] == ["promoted", "following"]
-    compared = subprocess.run([*ours, "compare"], capture_output=True, text=True)
-    assert compared.returncode == 1 and "different clusters" in compared.stderr
+    assert cluster.processes[2].wait(TIMEOUT) == 1
+    cluster.stop("kill")
+    cluster.launch([OURS], *flags, "--replica", "--initial-cluster-state=existing", member=2)
+    assert cluster.processes[2].wait(TIMEOUT) == 1
