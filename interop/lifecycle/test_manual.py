@@ -1,0 +1,14 @@
+"""The commands of the manual, in each mode of --auto-repair and for each way to form a cluster."""
+
+import os
+import pathlib
+
+from clusters import OURS, REFERENCE
+
+VALUES = {"mode": ["off", "data", "full"], "formation": ["at-once", "grown"]}
+
+
+def test_blocks(mode: str, formation: str) -> None:
+    suite = pathlib.Path(__file__).parent.parent / "operations/suite"
+    # The members become children of the first process. Unlike Python, Bash collects them when they end.
+    os.execvp("bash", ["bash", "-c", '"$@" >/dev/null; exit', "-", *map(str, [suite, REFERENCE, OURS]), "etcd", mode, formation])
