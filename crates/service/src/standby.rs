@@ -29,6 +29,7 @@ const LEADERLESS_TIMEOUTS: u32 = 30;
 pub(crate) async fn confirm(context: &Context) {
     let Some(standby) = context.status().standby() else { return };
     let mut saved: Option<(Now, u64)> = None;
+    let began_ms = millis(context.runtime.unix_time().saturating_sub(context.now().0));
     while context.status().is_learner() || !context.status().is_announced() {
         let (asked, unix_ms) = (context.now(), millis(context.runtime.unix_time()));
         let is_confirmed =
@@ -36,9 +37,12 @@ pub(crate) async fn confirm(context: &Context) {
         if is_confirmed {
             // An entry is applied only when it is durable here.
             standby.confirm(context.status().applied_index(), asked, unix_ms);
+        } else if context.status().is_announced() && standby.record().confirmed_ms == 0 {
+            // It has lost its leader right after it became ready, with all that was acknowledged before its process started.
+            standby.confirm(context.status().applied_index(), Now::default(), began_ms);
         }
         let confirmed_ms = standby.record().confirmed_ms;
-        let is_due = saved.map_or(is_confirmed, |(at, saved_ms)| {
+        let is_due = saved.map_or(is_confirmed || confirmed_ms == began_ms, |(at, saved_ms)| {
             saved_ms != confirmed_ms && (!is_confirmed || context.since(at) >= SAVE_INTERVAL)
         });
         if is_due {
