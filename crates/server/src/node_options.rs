@@ -104,6 +104,10 @@ pub(crate) fn seed() -> Seed {
     seed
 }
 
+pub(crate) fn random() -> u64 {
+    u64::from_le_bytes(*seed().0.first_chunk().expect("a seed is longer"))
+}
+
 /// Returns the limits of client connections.
 pub fn connections(config: &Config) -> Limits {
     let given = &config.limits;
@@ -173,7 +177,7 @@ pub fn node(
             election_ticks: u32::try_from(config.raft.election_ticks()).unwrap_or(u32::MAX),
             pre_vote: config.raft.pre_vote,
             hasten_first_election: config.raft.initial_election_tick_advance,
-            seed: u64::from_le_bytes(*seed().0.first_chunk().expect("a seed is longer")),
+            seed: random(),
         },
         site: config.cluster.site.clone(),
         health: config.raft.health,

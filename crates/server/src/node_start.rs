@@ -17,12 +17,12 @@ use storage::{Disk, snap, wal};
 use crate::cluster::{block_on, discovery, join, restore};
 use crate::config::{Config, Exit, Feature};
 use crate::metrics::Metrics;
-use crate::node_options;
+use crate::node_options::{self, random};
 use crate::peer::connect::Connector;
 use crate::peer::handshake::Own;
 use crate::peer::member_client::MemberClient;
 use crate::peer::transport::KnownMember;
-use crate::repair::{Process, random};
+use crate::repair::Process;
 use crate::runtime::apply_observer::ApplyObserver;
 use crate::runtime::services::AskMember;
 

@@ -145,8 +145,11 @@ impl Journal {
         let file = disk.open(path, OpenMode::Read).or_fault("open", path)?;
         let len = file.len().or_fault("measure", path)?.min(BYTES_MAX);
         let mut bytes = vec![0; usize::try_from(len).unwrap_or_default()];
-        file.read_exact_at(0, &mut bytes).or_fault("read", path)?;
-        Ok(Self::decode(&bytes).unwrap_or_else(|| {
+        let decoded = match file.read_exact_at(0, &mut bytes).or_damage(path, "remove it") {
+            Err(fault) if fault.is_about_content() => None,
+            read => read.map(|()| Self::decode(&bytes))?,
+        };
+        Ok(decoded.unwrap_or_else(|| {
             tracing::warn!(path = %path.display(), "ignoring a damaged journal of repairs");
             Self::default()
         }))

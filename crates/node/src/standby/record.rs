@@ -19,8 +19,8 @@ pub(crate) fn load(disk: &dyn Disk, path: &Path) -> Result<StandbyRecord, Fault>
     let file = disk.open(path, OpenMode::Read).or_fault("open", path)?;
     let len = file.len().or_fault("measure", path)?.min(BYTES_MAX);
     let mut bytes = vec![0; usize::try_from(len).unwrap_or_default()];
-    file.read_exact_at(0, &mut bytes).or_fault("read", path)?;
     let remedy = "remove this file, unless a promotion of this replica is unfinished";
+    file.read_exact_at(0, &mut bytes).or_damage(path, remedy)?;
     decode(&bytes)
         .ok_or_else(|| Fault::unusable(path, "it is damaged, or of a later release", remedy))
 }

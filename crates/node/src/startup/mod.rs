@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use machine::membership::is_self_promoting;
 use storage::{Disk, wal};
 
 pub use self::decide::{Decision, Facts, Files, Force, Peers, decide};
@@ -246,7 +247,11 @@ impl Startup {
             }
             StartError::Refused { fault, .. } | StartError::Fault(fault) if is_first_attempt => {
                 self.directory.has_fault(disk, fault)?;
-                if self.contacts().is_empty() {
+                // A learner that has applied nothing knows nobody, but its leader calls it.
+                let Directory { files, evidence, .. } = &self.directory;
+                let is_called =
+                    *files == Files::LogLost && evidence.member.is_some_and(is_self_promoting);
+                if self.contacts().is_empty() && !is_called {
                     self.directory.files = Files::Unusable;
                 }
             }

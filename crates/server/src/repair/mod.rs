@@ -18,7 +18,7 @@ use self::ask::Asker;
 use crate::cluster::block_on;
 use crate::config::{Config, Exit};
 use crate::listeners::Listeners;
-use crate::node_options;
+use crate::node_options::random;
 use crate::node_start::start_failed;
 use crate::peer::connect::Connector;
 use crate::peer::survey::Callers;
@@ -112,8 +112,4 @@ pub(crate) async fn keep_notifying(
         tokio::time::sleep(NOTIFY_INTERVAL).await;
         shutdown::notify_busy(socket, &activity(), NOTIFY_EXTENSION);
     }
-}
-
-pub(crate) fn random() -> u64 {
-    u64::from_le_bytes(*node_options::seed().0.first_chunk().expect("a seed is longer"))
 }

@@ -68,6 +68,16 @@ fn an_operator_who_makes_mistakes_keeps_one_cluster() {
     assert!(done.len() >= 12, "{done:?}");
 }
 
+/// A learner loses its files before it has applied anything; a region is lost right after its replica became ready.
+#[test]
+fn the_operator_finds_a_way_out_of_rare_states() {
+    for seed in [8527, 8489] {
+        if let Err(violation) = runner::run_seed(seed, false).result {
+            panic!("{violation}; {}", runner::replay(seed));
+        }
+    }
+}
+
 #[test]
 fn a_member_that_loses_its_disk_again_while_it_is_replaced_returns_or_stays_out() {
     for seed in [36387, 35637] {
