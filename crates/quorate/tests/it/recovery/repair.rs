@@ -17,11 +17,11 @@ use crate::cluster::{Cluster, PAUSE};
 use crate::harness::{Server, binary};
 use crate::http1;
 
-const FULL: &str = "--auto-repair=full";
+pub(super) const FULL: &str = "--auto-repair=full";
 const COLD: &str = "a value that no client reads";
 
 /// Starts `cluster` with `flags`, and writes so much that its log does not begin with the first entry.
-async fn filled(mut cluster: Cluster, flags: &[&str]) -> Cluster {
+pub(super) async fn filled(mut cluster: Cluster, flags: &[&str]) -> Cluster {
     for place in &mut cluster.places {
         place
             .flags
@@ -40,11 +40,11 @@ async fn filled(mut cluster: Cluster, flags: &[&str]) -> Cluster {
     cluster
 }
 
-fn server(cluster: &Cluster, number: usize) -> &Server {
+pub(super) fn server(cluster: &Cluster, number: usize) -> &Server {
     cluster.places[number].server.as_ref().expect("it runs")
 }
 
-fn launch(cluster: &mut Cluster, number: usize) -> &mut Server {
+pub(super) fn launch(cluster: &mut Cluster, number: usize) -> &mut Server {
     cluster.run(number, &cluster.list(cluster.places.len()), "new");
     cluster.places[number].server.as_mut().expect("it runs")
 }
@@ -61,13 +61,13 @@ fn damage_database(cluster: &Cluster, number: usize) {
     }
 }
 
-fn wipe(cluster: &mut Cluster, number: usize) {
+pub(super) fn wipe(cluster: &mut Cluster, number: usize) {
     cluster.kill(number);
     fs::remove_dir_all(cluster.data(number)).expect("ours");
 }
 
 /// Waits until a member votes under another id than `former`, and returns that.
-async fn new_voter(cluster: &Cluster, number: usize, former: u64) -> u64 {
+pub(super) async fn new_voter(cluster: &Cluster, number: usize, former: u64) -> u64 {
     let deadline = Instant::now() + Duration::from_secs(90);
     loop {
         if let Ok(client) = Client::try_connect(&cluster.places[number].client).await
@@ -84,7 +84,7 @@ async fn new_voter(cluster: &Cluster, number: usize, former: u64) -> u64 {
     }
 }
 
-async fn page(server: &Server, path: &str) -> String {
+pub(super) async fn page(server: &Server, path: &str) -> String {
     let response = http1::get(server.address(), path).await;
     format!("{} {}", response.status, response.body)
 }
@@ -102,7 +102,7 @@ fn ctl(cluster: &Cluster, number: usize, arguments: &[&str]) -> Result<String, S
 }
 
 /// Repeats a change of the membership until the members have been connected for long enough.
-fn change(cluster: &Cluster, number: usize, arguments: &[&str]) -> String {
+pub(super) fn change(cluster: &Cluster, number: usize, arguments: &[&str]) -> String {
     let mut result = Err(String::new());
     crate::harness::eventually("the change", || {
         result = ctl(cluster, number, arguments);
@@ -111,7 +111,7 @@ fn change(cluster: &Cluster, number: usize, arguments: &[&str]) -> String {
     result.expect("it is accepted")
 }
 
-async fn enable_authentication(client: &Client) {
+pub(super) async fn enable_authentication(client: &Client) {
     let add =
         AuthUserAddRequest { name: "root".into(), password: "secret".into(), ..Default::default() };
     client.auth().user_add(add).await.expect("added");
