@@ -70,7 +70,7 @@ pub enum Planted {
     AnyPeerTrusted,
     /// Rule 4: a member has its id removed without checking for space.
     RemovalBeforeChecks,
-    /// Rule 5: a verdict also applies to other files than it has judged.
+    /// Rule 5: a verdict also applies to other files than it names.
     VerdictOutranksFiles,
     /// Rule 5: a member that has rejoined without its volume exits on that volume.
     LateVolumeStaysOut,

@@ -43,18 +43,12 @@ impl HistoryCheck {
         now: Now,
     ) -> bool {
         let (from, kind) = (message.from, message.r#type());
-        let leads =
-            matches!(kind, MessageType::MsgHeartbeat | MessageType::MsgApp | MessageType::MsgSnap);
         if machine.history().contradicts(History::from_wire(message.history)) {
+            let leads = matches!(
+                kind,
+                MessageType::MsgHeartbeat | MessageType::MsgApp | MessageType::MsgSnap
+            );
             self.record_foreign(from, leads, machine);
-            return false;
-        }
-        // No other member can lead the cluster of a lone leader. This also keeps out an etcd, which names no history.
-        if leads
-            && machine.membership().member(from).is_none()
-            && consensus.status().is_lone
-            && consensus.status().is_leader()
-        {
             return false;
         }
         self.foreign.remove(&from);

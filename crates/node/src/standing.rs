@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use machine::History;
 use machine::membership::{Member, cluster_id};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use storage::datadir::DataDir;
 use storage::{Disk, Fault};
@@ -14,7 +15,7 @@ use storage::{Disk, Fault};
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
 use crate::standby::Stage;
-use crate::{Lineage, Promotion, SharedStatus, View};
+use crate::{Identity, Lineage, Promotion, SharedStatus, View};
 
 /// Why a member must not serve any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,18 +40,30 @@ pub struct LeftBehind {
     pub peers: Vec<String>,
 }
 
+/// What an operator's `--force-new-cluster` has done to a member's files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Forced {
+    /// It has removed other voters, by which the member recognizes the old cluster.
+    FromOthers,
+    /// The member was the only voter already, so any other cluster may be the old one.
+    Alone,
+}
+
 /// What the start knows of a member's past, and what the member has learned since. Any thread may use it.
 #[derive(Debug)]
 pub struct Standing {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) data_dir: DataDir,
     pub(crate) segment_bytes: u64,
-    /// Whether an operator has forced a new cluster on these files.
-    pub(crate) was_forced: bool,
+    pub(crate) forced: Option<Forced>,
     pub(crate) promotion: Option<Promotion>,
     /// Keeps a replica from serving until it has asked the others for a promotion.
     pub(crate) awaits_comparison: AtomicBool,
-    pub(crate) expects_replacement: AtomicBool,
+    /// Whether an unknown leader has sent this member's history. Release 0.9.0 has that only in its messages.
+    pub(crate) shares_history: AtomicBool,
+    /// The URLs at which an operator is about to add this member's successor. Its settings may have older ones.
+    pub(crate) successor_urls: Mutex<Option<Vec<String>>>,
     pub(crate) left_behind: OnceLock<LeftBehind>,
 }
 
@@ -62,9 +75,9 @@ impl Standing {
 
     /// Checks that this member could take a copy of `database_bytes`, and lets it return after its removal in any mode of
     /// `--auto-repair`. Waits for the disk.
-    pub fn expect_replacement(&self, database_bytes: u64) -> Result<(), Fault> {
+    pub fn expect_replacement(&self, urls: Vec<String>, database_bytes: u64) -> Result<(), Fault> {
         self.data_dir.check_room(&*self.disk, database_bytes, self.segment_bytes)?;
-        self.expects_replacement.store(true, Ordering::Relaxed);
+        *self.successor_urls.lock() = Some(urls);
         Ok(())
     }
 
@@ -89,28 +102,38 @@ impl Standing {
             return None;
         }
         // A member that has never served does no harm, and its peers may be about to get their files back, too.
-        if self.was_forced || !status.is_announced() || !other.is_confirmed {
+        if self.forced == Some(Forced::Alone) || !status.is_announced() || !other.is_confirmed {
             return None;
         }
         let member = own.members.member(status.member())?;
-        let listed = other.members.member_at(&member.peer_urls)?;
+        let moved =
+            || other.moved(Identity { member: member.id, cluster: own.cluster }, &member.name);
+        let listed = other.members.member_at(&member.peer_urls).or_else(moved)?;
         let is_same_name = other.began_with_data() && listed.name == member.name;
         let is_stale = other.members.members().any(|it| own.members.is_removed(it.id));
         if is_stale || !(other.cluster == own.cluster || is_same_name) {
             return None;
         }
         // In one cluster, the newer list knows every id of the older one. This also shows a split from etcd members.
-        let has_strangers =
+        let has_unknown_ids =
             own.is_confirmed && other.members.members().any(|it| !own.members.knows(it.id));
-        if own.lineage() == other.lineage() {
-            return has_strangers.then_some(Split::OldCopy);
+        let contradicts = own.lineage().contradicts(other.lineage());
+        if own.lineage() == other.lineage()
+            || (!contradicts && self.shares_history.load(Ordering::Relaxed))
+        {
+            return has_unknown_ids.then_some(Split::OldCopy);
         }
-        let is_apart = has_strangers || own.lineage().contradicts(other.lineage());
+        let is_apart = has_unknown_ids || contradicts;
         #[cfg(feature = "planted-faults")]
         if is_apart && is_planted(Planted::OldMembersStopRestore) {
             return Some(Split::SecondCluster);
         }
-        (is_apart && is_as_founded(own)).then_some(Split::SecondCluster)
+        if is_apart && self.forced.is_none() && is_as_founded(own) {
+            return Some(Split::SecondCluster);
+        }
+        let began_empty = own.profile.history.origin == History::EMPTY_ORIGIN;
+        let is_alone = own.members.is_last_voter(member.id);
+        (has_unknown_ids && !contradicts && began_empty && is_alone).then_some(Split::OldCopy)
     }
 
     fn is_left_out(&self, status: &SharedStatus, own: &View, other: &View) -> bool {

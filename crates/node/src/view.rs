@@ -1,8 +1,10 @@
 //! What a member says of its cluster, in the response to `/members` (`docs/formats/repair.md`).
 
 use machine::History;
-use machine::membership::Membership;
+use machine::membership::{Member, Membership};
 use serde::{Deserialize, Serialize};
+
+use crate::Identity;
 
 /// Tells clusters apart. A part that is 0 is not known, and contradicts nothing.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +75,12 @@ impl View {
     /// Returns whether the cluster was promoted out of `cluster`.
     pub fn supersedes(&self, cluster: u64) -> bool {
         self.profile.promotion.is_some_and(|it| it.old_cluster == cluster)
+    }
+
+    /// Returns the member with these ids or this name, which `member update` may have given other URLs than its settings have.
+    pub fn moved(&self, own: Identity, name: &str) -> Option<&Member> {
+        let is_own = |it: &&Member| it.has_started() && (it.id == own.member || it.name == name);
+        self.members.members().find(is_own).filter(|_| self.cluster == own.cluster)
     }
 
     /// Returns the peer URLs of all members.

@@ -46,6 +46,7 @@ use crate::node_start::{
 use crate::peer::connect::Connector;
 use crate::peer::handshake::Own;
 use crate::peer::streams::Streams;
+use crate::peer::urls::Urls;
 use crate::peer::{PeerThread, Task, snapshot_receive};
 use crate::repair::{Process, keep_notifying};
 use crate::runtime::backend_thread::BackendThread;
@@ -594,9 +595,16 @@ fn peer_thread(
 ) -> PeerThread {
     let status = &shared.member.handles.status;
     let streams = Arc::<Streams>::default();
+    // After `member update`, the settings may still have the old URLs.
+    let membership = shared.member.handles.reader.membership();
+    let listed = membership.member(status.member()).map(|own| Urls::parse(&own.peer_urls));
+    let mut advertised = listed.unwrap_or_default();
+    advertised.extend(config.urls.advertise_peer.iter().cloned());
+    advertised.sort();
+    advertised.dedup();
     PeerThread {
         own: Own { member: status.member(), cluster: status.cluster() },
-        advertised: texts(&config.urls.advertise_peer).join(","),
+        advertised: texts(&advertised).join(","),
         connector: connector.clone(),
         heartbeat_interval: config.raft.heartbeat_interval,
         shared: shared.clone(),

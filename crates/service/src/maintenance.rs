@@ -115,9 +115,10 @@ pub(crate) async fn expect_replacement(
     database_bytes: u64,
 ) -> Result<(), Status> {
     let status = Arc::clone(context.node.status());
+    let urls = context.cluster().member(member).map(|it| it.peer_urls.clone()).unwrap_or_default();
     let checked = context.workers.short.run(move || {
         let standing = status.standing().filter(|_| status.member() == member);
-        standing.map_or(Ok(()), |it| it.expect_replacement(database_bytes))
+        standing.map_or(Ok(()), |it| it.expect_replacement(urls, database_bytes))
     });
     checked.await?.map_err(|fault| Status::new(Code::FailedPrecondition, fault.to_string()))
 }

@@ -169,8 +169,7 @@ struct Total {
     faults: u64,
     installed: u64,
     read_back: u64,
-    damaged: u64,
-    damage_found: u64,
+    damage: Damage,
     /// In the clusters with authentication.
     auth: sim::auth::Counts,
     /// In the clusters with a noisy client.
@@ -181,6 +180,13 @@ struct Total {
     operator: sim::operator::Counts,
     /// Simulated time.
     hours: f64,
+}
+
+/// Runs in which a file was damaged, and those in which the member noticed it.
+#[derive(Debug, Default)]
+struct Damage {
+    planted: u64,
+    found: u64,
 }
 
 impl Total {
@@ -198,8 +204,8 @@ impl Total {
                 self.faults += u64::from(summary.faults);
                 self.installed += summary.installed;
                 self.read_back += summary.read_back;
-                self.damaged += u64::from(summary.damage_found.is_some());
-                self.damage_found += u64::from(summary.damage_found == Some(true));
+                self.damage.planted += u64::from(summary.damage_found.is_some());
+                self.damage.found += u64::from(summary.damage_found == Some(true));
                 self.auth.add(summary.auth);
                 self.noise.add(summary.noise);
                 self.repairs.add(summary.repairs);

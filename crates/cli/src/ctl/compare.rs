@@ -96,7 +96,7 @@ async fn check_lists(context: &Context, members: &[Member]) -> Result<(), Failur
         else {
             return Ok(());
         };
-        difference = member_lists::complaint(&lists[0].0, other);
+        difference = member_lists::describe_difference(&lists[0].0, other);
         tokio::time::sleep(PAUSE).await;
     }
     Err(Failure::new(ERROR, difference))

@@ -346,7 +346,7 @@ fn at<'a>(
     urls.iter().filter_map(|url| probed.get(address(url))?.as_ref().ok())
 }
 
-/// Leaves out the advertised addresses of a member that has answered elsewhere: from here, they may lead to a stranger.
+/// Leaves out the advertised addresses of a member that has answered elsewhere: from here, they may lead to another server.
 fn answers(given: &[String], probed: &BTreeMap<String, Probed>) -> Vec<Reading> {
     let mut found: Vec<&Reading> = at(given, probed).collect();
     for member in at(given, probed).flat_map(|reading| &reading.members) {

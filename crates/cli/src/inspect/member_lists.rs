@@ -26,7 +26,7 @@ pub(crate) fn have_diverged(one: Samples<'_>, other: Samples<'_>) -> bool {
 }
 
 /// Returns the error for two members whose lists have diverged.
-pub(crate) fn complaint(one: &str, other: &str) -> String {
+pub(crate) fn describe_difference(one: &str, other: &str) -> String {
     format!(
         "{one} and {other} have different member lists: run `member list` at each, and replace the one that differs from the majority of the voters"
     )

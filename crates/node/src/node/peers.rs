@@ -1,5 +1,6 @@
 //! Which messages of other members reach raft.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use machine::{History, Label};
@@ -53,7 +54,27 @@ impl Node {
 
     pub(super) fn admits(&mut self, message: &raftpb::Message) -> bool {
         !self.is_detached()
+            && !self.is_of_rival(message)
             && self.history.admits(message, &self.machine, &mut self.consensus, self.clock.now())
+    }
+
+    /// Returns whether an unknown member claims to lead this lone leader. Their logs may differ at equal indexes and terms, so
+    /// this member waits for the verdict of its [`crate::Standing`]. A restored one gets none beside etcds, and follows them
+    /// as an etcd does.
+    fn is_of_rival(&self, message: &raftpb::Message) -> bool {
+        use raftpb::MessageType::{MsgApp, MsgHeartbeat, MsgSnap};
+        let (membership, history) = (self.machine.membership(), self.machine.history());
+        let is_rival = matches!(message.r#type(), MsgHeartbeat | MsgApp | MsgSnap)
+            && self.status.is_leader()
+            && membership.is_last_voter(self.config.id)
+            && !membership.knows(message.from);
+        if is_rival
+            && message.history == history.to_wire()
+            && let Some(standing) = self.status.standing()
+        {
+            standing.shares_history.store(true, Ordering::Relaxed);
+        }
+        is_rival && (message.history != 0 || history.origin == History::EMPTY_ORIGIN)
     }
 
     /// Stops for good if the member was left behind, or if the log has lost entries: after a restart, another leader would

@@ -95,6 +95,12 @@ impl Evidence {
         members.filter(|it| Some(it.id) != self.member).flat_map(|it| &it.peer_urls)
     }
 
+    /// Returns this member's URLs, unless only a database names the member: that may be another one's.
+    pub(crate) fn own_urls(&self) -> impl Iterator<Item = &String> {
+        let own = self.member.and_then(|id| self.memberships[1].member(id));
+        own.into_iter().flat_map(|it| &it.peer_urls)
+    }
+
     /// Returns whether this member is known to be the only voter.
     pub(crate) fn is_alone(&self) -> bool {
         let newest = self.memberships.iter().rev().find(|it| it.members().len() > 0);

@@ -11,6 +11,7 @@ use storage::datadir::replace_file;
 use storage::{Disk, Fault, LogPosition, OpenMode, OrFault as _};
 
 use super::protocol::Replacement;
+use crate::standing::Forced;
 use crate::{LeftBehind, Lineage, SharedStatus};
 
 const SIGNATURE: &str = "quorate repairs 1";
@@ -110,8 +111,8 @@ pub(crate) struct Verdict {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Finding {
     Removed,
-    /// It was removed by a `member replace` that it has agreed to.
-    Replaced,
+    /// It was removed by a `member replace` that it has agreed to, and its successor has these URLs.
+    Replaced(Vec<String>),
     /// The content of the database is wrong.
     Damaged(String),
     LeftBehind {
@@ -130,7 +131,7 @@ pub(crate) struct Journal {
     pub(crate) verdict: Option<Verdict>,
     /// The files on which an operator has forced a new cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) forced: Option<Owner>,
+    pub(crate) forced: Option<(Owner, Forced)>,
     /// Whether the last node was started with `--force-new-cluster` set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) had_force_flag: bool,

@@ -40,7 +40,7 @@ pub enum Files {
     PromotionOrdered,
     /// No data, and no sign that a member has run.
     Empty,
-    /// No data, but a journal or files that were set aside.
+    /// No data, but a journal, files that were set aside, or an earlier answer show that the member has run.
     Emptied,
     /// No data, and the member has been given its id.
     Placed,
@@ -73,7 +73,7 @@ pub enum Peers {
     Counted,
     /// They list such an id, and have no quorum.
     CountedWithoutQuorum,
-    /// A majority works, and lists no id.
+    /// They list no id. A majority works, or the member is to join anyway.
     Unlisted,
     /// They seem to list no id that has run, but too few answer to be sure.
     Unsure,

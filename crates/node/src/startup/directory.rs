@@ -21,6 +21,7 @@ pub struct Directory {
     /// Empty while the files are sound, because it takes a pass over the log.
     pub(super) evidence: Evidence,
     pub(super) left_behind: Option<LeftBehind>,
+    successor_urls: Vec<String>,
     data_dir: DataDir,
     segment_bytes: u64,
 }
@@ -47,6 +48,7 @@ impl Directory {
             journal,
             evidence: Evidence::default(),
             left_behind: None,
+            successor_urls: Vec::new(),
             data_dir,
             segment_bytes,
         };
@@ -65,7 +67,10 @@ impl Directory {
     pub(super) fn take_finding(&mut self, finding: Finding) {
         match finding {
             Finding::Removed => self.set(Files::Removed, "the member was removed"),
-            Finding::Replaced => self.set(Files::Replaced, "the member was removed"),
+            Finding::Replaced(urls) => {
+                self.successor_urls = urls;
+                self.set(Files::Replaced, "the member was removed");
+            }
             Finding::Damaged(problem) => self.take_loss(Cause::Database, &problem),
             Finding::LeftBehind { other, has_writes } => {
                 let what = match (other.split, has_writes) {
@@ -91,9 +96,9 @@ impl Directory {
         self.evidence = Evidence::default();
         let has_traces = self.journal.shows_a_member() || self.data_dir.has_files_aside(disk)?;
         if self.journal.is_replacing() {
-            self.take_finding(Finding::Replaced);
+            self.take_finding(Finding::Replaced(Vec::new()));
         } else if has_traces {
-            self.set(Files::Emptied, "the data directory is empty, but a member has run there");
+            self.set(Files::Emptied, "the data directory is empty, but this member has run before");
         } else {
             self.set(Files::Empty, "the data directory is empty");
         }
@@ -108,7 +113,7 @@ impl Directory {
         };
         self.read_evidence(disk)?;
         if self.journal.is_replacing() && !self.evidence.has_run {
-            self.take_finding(Finding::Replaced);
+            self.take_finding(Finding::Replaced(Vec::new()));
         } else {
             self.take_loss(cause, &problem);
         }
@@ -135,7 +140,12 @@ impl Directory {
         (self.files, self.problem) = (files, problem.to_owned());
     }
 
-    /// Returns the peer URLs that the files name.
+    /// Returns the member's own peer URLs by its files.
+    pub(super) fn own_urls(&self) -> impl Iterator<Item = &String> {
+        self.successor_urls.iter().chain(self.evidence.own_urls())
+    }
+
+    /// Returns those of the other members.
     pub(super) fn peers(&self) -> impl Iterator<Item = &String> {
         let noted = self.journal.pending.iter().flat_map(|it| &it.peers);
         let others = self.left_behind.iter().flat_map(|it| &it.peers);

@@ -13,7 +13,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +28,9 @@ pub use self::survey::Surveyed;
 use self::survey::{Outcome, Survey};
 use crate::repair::journal::Finding;
 use crate::repair::{self, Cause, CopyRequest, Joining, PlaceRequest, Progress, Repair};
-use crate::{AutoRepair, Bootstrap, Config, FirstStart, StartError, check_command, promote};
+use crate::{
+    AutoRepair, Bootstrap, Config, FirstStart, Identity, StartError, check_command, promote,
+};
 
 /// Time between two rounds through all peers.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -50,8 +52,8 @@ pub struct Startup {
     /// The URLs of callers, and of members that peers have listed.
     heard: Vec<String>,
     outcome: Outcome,
-    /// Whether a survey has shown a cluster that this member cannot found.
-    knows_cluster: bool,
+    /// The callers that were added to the very cluster which this member would found.
+    witnesses: BTreeSet<String>,
     /// What has to precede the next decision.
     pause: Option<Request>,
     repair: Option<Repair>,
@@ -111,7 +113,7 @@ impl Startup {
             failure: None,
             heard: Vec::new(),
             outcome: Outcome::of(Peers::Unasked),
-            knows_cluster: false,
+            witnesses: BTreeSet::new(),
             pause: None,
             repair: None,
             place: None,
@@ -135,7 +137,12 @@ impl Startup {
             }
             self.decision = decide(self.facts());
             match self.decision {
-                Decision::Resume | Decision::Force | Decision::Found => return Ok(self.launch()),
+                Decision::Resume | Decision::Found => return Ok(self.launch()),
+                Decision::Force => {
+                    // The start reports a fault itself.
+                    drop(self.directory.read_evidence(&*self.disk));
+                    return Ok(self.launch());
+                }
                 Decision::LookUp => return Ok(Step::LookUp),
                 Decision::Restore => {
                     self.repair()?.remove_unused()?;
@@ -159,7 +166,7 @@ impl Startup {
                     if !self.contacts().is_empty() || !self.config.repair.listen_time.is_zero() {
                         return Ok(Step::Ask(Request::Survey(self.contacts())));
                     }
-                    self.surveyed(&BTreeMap::new(), Duration::MAX);
+                    self.surveyed(&BTreeMap::new(), Duration::MAX)?;
                 }
                 Decision::Refill => {
                     let peers = self.contacts();
@@ -281,7 +288,7 @@ impl Startup {
 
     /// Returns whether the member has never run, as far as it knows.
     pub fn is_new(&self) -> bool {
-        self.directory.files == Files::Empty && !self.knows_cluster
+        self.directory.files == Files::Empty
     }
 
     /// Returns what is wrong with the member, unless this is an ordinary start.
@@ -289,8 +296,22 @@ impl Startup {
         (!self.is_new() && self.directory.files != Files::Sound).then_some(&self.directory.problem)
     }
 
-    /// Adds the URLs of members that have tried to reach this one.
-    pub fn add_callers(&mut self, urls: impl IntoIterator<Item = String>) {
+    /// Adds the members that have tried to reach this one, by URL.
+    pub fn add_callers(&mut self, callers: BTreeMap<String, Identity>) {
+        let bootstrap = &self.config.bootstrap;
+        let initial: Vec<Identity> =
+            bootstrap.members.iter().filter_map(|it| bootstrap.identity(&it.name).ok()).collect();
+        for (url, caller) in &callers {
+            let is_added =
+                initial.iter().any(|it| it.cluster == caller.cluster) && !initial.contains(caller);
+            if is_added && self.witnesses.len() < HEARD_MAX {
+                self.witnesses.insert(url.clone());
+            }
+        }
+        self.hear_of(callers.into_keys().collect());
+    }
+
+    fn hear_of(&mut self, urls: Vec<String>) {
         let own = self.config.own_urls();
         for url in urls {
             if !own.contains(&url) && !self.heard.contains(&url) {
@@ -318,13 +339,18 @@ impl Startup {
     }
 
     /// Takes the answers to [`Request::Survey`], `None` for silence. The member has been listening for callers for `elapsed`.
-    pub fn surveyed(&mut self, answers: &BTreeMap<String, Option<Surveyed>>, elapsed: Duration) {
+    pub fn surveyed(
+        &mut self,
+        answers: &BTreeMap<String, Option<Surveyed>>,
+        elapsed: Duration,
+    ) -> Result<(), Refused> {
+        self.learn_own_urls(answers);
         let (own_urls, named) = (&self.config.own_urls(), &self.named());
-        let Self { config, directory, .. } = &*self;
-        self.outcome = Survey { config, directory, own_urls, named, answers }.evaluate();
-        self.add_callers(self.outcome.view.urls().cloned().collect::<Vec<_>>());
+        let Self { config, directory, witnesses, .. } = &*self;
+        self.outcome = Survey { config, directory, own_urls, named, witnesses, answers }.evaluate();
+        self.hear_of(self.outcome.view.urls().cloned().collect());
         let timeout = self.config.raft.election_timeout();
-        let patience = match (self.directory.files, self.outcome.peers) {
+        let time_min = match (self.directory.files, self.outcome.peers) {
             (_, Peers::Added | Peers::Counted) => Duration::ZERO,
             (Files::Removed, _) => REMOVED_TIMEOUTS * timeout,
             (Files::Replaced, _) => REPLACED_TIMEOUTS * timeout,
@@ -335,12 +361,38 @@ impl Startup {
             }
             _ => Duration::ZERO,
         };
-        self.knows_cluster =
-            !matches!(self.outcome.peers, Peers::New | Peers::Silent | Peers::Added);
-        let has_unasked = self.contacts().iter().any(|url| !answers.contains_key(url));
-        if elapsed < patience || (has_unasked && self.heard.len() < HEARD_MAX) {
-            self.pause = Some(Request::Wait(patience.saturating_sub(elapsed).min(PAUSE), None));
+        let is_known = matches!(
+            self.outcome.peers,
+            Peers::Counted | Peers::CountedWithoutQuorum | Peers::OtherCluster
+        );
+        if is_known
+            && self.directory.files == Files::Empty
+            && decide(self.facts()) != Decision::Restore
+        {
+            self.note_cluster()?;
         }
+        let has_unasked = self.contacts().iter().any(|url| !answers.contains_key(url));
+        if elapsed < time_min || (has_unasked && self.heard.len() < HEARD_MAX) {
+            self.pause = Some(Request::Wait(time_min.saturating_sub(elapsed).min(PAUSE), None));
+        }
+        Ok(())
+    }
+
+    /// `member update` changes a member's URLs, and not its settings. A peer checks that the member is there before it helps.
+    fn learn_own_urls(&mut self, answers: &BTreeMap<String, Option<Surveyed>>) {
+        let mut urls: BTreeSet<String> = self.directory.own_urls().cloned().collect();
+        let (known, derived) =
+            (self.config.own_urls(), self.config.bootstrap.identity(&self.config.name).ok());
+        for answer in answers.values().flatten() {
+            if let Surveyed::Member(view) = answer
+                && view.members.member_at(&known).is_none()
+                && let Some(own) = derived.and_then(|it| view.moved(it, &self.config.name))
+            {
+                urls.extend(own.peer_urls.iter().cloned());
+            }
+        }
+        urls.extend(known);
+        self.config.repair.peer_urls = urls.into_iter().collect();
     }
 
     /// Takes an id that has never started, and sets any files aside.

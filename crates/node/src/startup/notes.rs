@@ -1,17 +1,18 @@
 //! What a process notes in the journal for later starts.
 
 use std::sync::OnceLock;
-use std::sync::atomic::Ordering;
 
 use machine::Reader;
+use storage::datadir::create_dir_all;
 use storage::{Disk, Fault, wal};
 
-use super::{Decision, Force, Startup};
+use super::{Decision, Files, Force, Startup};
 use crate::repair::evidence::cause_of;
 use crate::repair::journal::{Finding, Journal, Owner, Pending, Verdict};
 use crate::repair::{Cause, Record};
 use crate::standby::{Stage, record};
-use crate::{AutoRepair, Config, Node, Promotion, SharedStatus, Standing, Stop};
+use crate::standing::Forced;
+use crate::{AutoRepair, Config, FirstStart, Node, Promotion, SharedStatus, Standing, Stop};
 
 impl Startup {
     /// Reports that the node has started, and gives it its [`Standing`].
@@ -24,10 +25,14 @@ impl Startup {
                  the flag. To force a new cluster again, stop the other members first"
             );
         }
+        let was_alone = self.directory.evidence.is_alone();
         let journal = Journal::change(&*self.disk, &data_dir.journal(), |journal| {
             journal.had_force_flag = self.config.forces_new_cluster;
             if force == Force::Ordered && self.decision == Decision::Force {
-                journal.forced = Some(Owner::of(&status));
+                journal.forced = Some((
+                    Owner::of(&status),
+                    if was_alone { Forced::Alone } else { Forced::FromOthers },
+                ));
                 journal.verdict = None;
             } else if self.decision == Decision::Found {
                 journal.forced = None;
@@ -43,19 +48,36 @@ impl Startup {
             old_cluster: it.old_cluster_id,
             revision_bump: it.revision_bump,
         });
+        let forced = journal
+            .forced
+            .filter(|(owner, _)| node.machine().label().is_some_and(|it| owner.has(it)));
         status.set_standing(Standing {
             disk: self.disk,
             data_dir,
             segment_bytes: self.config.wal.segment_bytes,
-            was_forced: journal
-                .forced
-                .zip(node.machine().label())
-                .is_some_and(|(it, label)| it.has(label)),
+            forced: forced.map(|(_, forced)| forced),
             promotion,
             awaits_comparison: (status.standby().is_some() || promotion.is_some()).into(),
-            expects_replacement: false.into(),
+            shares_history: false.into(),
+            successor_urls: None.into(),
             left_behind: OnceLock::new(),
         });
+        Ok(())
+    }
+
+    /// Keeps an empty member from founding a cluster when those who know it fall silent. A lone founder stores that, because
+    /// it has nobody to ask at its next start, and nobody calls it after its removal.
+    pub(super) fn note_cluster(&mut self) -> Result<(), Fault> {
+        self.directory.files = Files::Emptied;
+        if !self.facts().is_alone || self.config.repair.first_start == FirstStart::Joins {
+            return Ok(());
+        }
+        let new = Pending::new(Cause::Disk, self.directory.problem.clone(), self.config.unix_ms);
+        let pending = Pending { peers: self.outcome.view.urls().cloned().collect(), ..new };
+        create_dir_all(&*self.disk, &self.config.data_dir)?;
+        let path = self.config.directories().journal();
+        self.directory.journal =
+            Journal::change(&*self.disk, &path, |it| it.pending = Some(pending))?;
         Ok(())
     }
 
@@ -86,14 +108,13 @@ pub fn after_stop(
 ) -> Result<bool, Fault> {
     let (mode, data_dir, membership) =
         (config.repair.mode, config.directories(), reader.membership());
-    let is_replaced =
-        status.standing().is_some_and(|it| it.expects_replacement.load(Ordering::Relaxed));
+    let successor_urls = status.standing().and_then(|it| it.successor_urls.lock().clone());
     let is_alone = membership.is_last_voter(status.member());
     let removed = |finding| (Cause::Removal, "the member was removed".to_owned(), Some(finding));
     let mut begins_again = true;
     let (cause, problem, finding) = match stop {
         Stop::Promotion => return Ok(true),
-        Stop::Removed if is_replaced => removed(Finding::Replaced),
+        Stop::Removed if let Some(urls) = successor_urls => removed(Finding::Replaced(urls)),
         Stop::Removed if mode == AutoRepair::Full => removed(Finding::Removed),
         Stop::LostEntries(_) if mode == AutoRepair::Full => (
             Cause::Log,

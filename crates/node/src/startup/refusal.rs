@@ -1,12 +1,11 @@
 //! Why a member does not start, and what an operator can do about it.
 
+use std::path::PathBuf;
+
 use storage::Fault;
 
-use super::Startup;
-use crate::{FirstStart, Split, check_command};
-
-const ADD_AGAIN: &str = "remove this member from the cluster (`quorate ctl member remove`) and add it again with an empty \
-                         data directory, or start it with --auto-repair=full";
+use super::{Files, Peers, Startup};
+use crate::{AutoRepair, FirstStart, Split, check_command};
 
 /// What keeps a member from starting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,21 +106,22 @@ impl Startup {
     fn text(&self, reason: Reason) -> String {
         let (root, heard) = (self.config.data_dir.display(), &self.outcome.summary);
         let (problem, id) = (&self.directory.problem, self.outcome.listed_id);
+        let (add_again, files) = (self.add_again(), self.places());
         match reason {
             Reason::Files | Reason::LeftBehind => {
                 self.failure.clone().unwrap_or_else(|| self.left_behind())
             }
             Reason::Emptied => format!(
-                "{root} has no data, but a member has run there, so it founds no cluster. Put `member` back, or mount its \
-                 volume. If it is lost, {ADD_AGAIN}. To begin a new cluster, remove `repair` and `member.*` there, too"
+                "{root} has no data, but this member has run before, so it founds no cluster. Put `member` back, or mount its \
+                 volume. If it is lost, {add_again}. To begin a new cluster, empty the whole directory, and start again"
             ),
             Reason::HasRun if self.config.repair.first_start == FirstStart::Joins => format!(
                 "member {id:x} has run before, but has no log: its data was lost, or --data-dir or --wal-dir is wrong; if \
-                 it is lost, {ADD_AGAIN}"
+                 it is lost, {add_again}"
             ),
             Reason::HasRun => format!(
                 "member {id:x} has already been bootstrapped; check --data-dir and its volume. If its data is lost, \
-                 {ADD_AGAIN}. To begin a new cluster, stop the old members first ({heard})"
+                 {add_again}. To begin a new cluster, stop the old members, and empty {root} ({heard})"
             ),
             Reason::NotNew => format!(
                 "this member would found an empty cluster beside one that exists or has restored data ({heard}). To join \
@@ -140,6 +140,9 @@ impl Startup {
                 "no other member has a cluster to join (--initial-cluster-state=existing)"
                     .to_owned()
             }
+            Reason::Silent if self.directory.files == Files::Emptied => {
+                format!("{heard}. {}", self.text(Reason::Emptied))
+            }
             Reason::Silent => format!(
                 "a silent member may have this cluster's data ({heard}); with --auto-repair=full a cluster forms only \
                  when all its members are up. Start them, or list the current members in --initial-cluster"
@@ -151,17 +154,39 @@ impl Startup {
             ),
             Reason::OtherHistory => format!(
                 "{problem}. The member does not repair itself: its data is of another history than that of its peers \
-                 ({heard}). If they run on the wrong directories, correct that. To give up this data, move {root} away"
+                 ({heard}). If they run on the wrong directories, correct that. To give up this data, move {files} away"
             ),
             Reason::Superseded => format!(
                 "{root} is out of date: member {id:x} has replaced this one, and has run on another directory or volume, \
-                 where the newer data is ({heard}). Start the member on that one again. If it is lost, {ADD_AGAIN}"
+                 where the newer data is ({heard}). Start the member on that one again. If it is lost, {add_again}"
             ),
             Reason::RemovalUnexplained => format!(
                 "this member was removed, and no majority says whether it was replaced ({heard}). If it has run on another \
                  directory or volume since, the newer data is there. Otherwise start it again when the cluster serves"
             ),
         }
+    }
+
+    /// Names all that has the member's data. A log that stayed would bring the database back.
+    fn places(&self) -> String {
+        let root = self.config.data_dir.display();
+        let with_log = |dir: &PathBuf| format!("{root} and the files in {}", dir.display());
+        self.config.wal_dir.as_ref().map_or_else(|| root.to_string(), with_log)
+    }
+
+    fn add_again(&self) -> String {
+        let mut text = "stop this member, ".to_owned();
+        if self.config.forces_new_cluster {
+            text += "take --force-new-cluster out of its settings, ";
+        }
+        text += "remove it from the cluster (`quorate ctl member remove`), and add it again with empty directories and the \
+                 settings that `member add` prints";
+        if self.outcome.peers == Peers::CountedWithoutQuorum {
+            text += "; if the others cannot make a majority, first go on with --force-new-cluster on one of them";
+        } else if self.config.repair.mode != AutoRepair::Full {
+            text += "; --auto-repair=full does that by itself if another member is a Quorate";
+        }
+        text
     }
 
     pub(super) fn without_majority(&self) -> String {
@@ -173,20 +198,21 @@ impl Startup {
     }
 
     fn left_behind(&self) -> String {
-        let (root, journal) = (self.config.data_dir.display(), self.config.directories().journal());
+        let (files, journal) = (self.places(), self.config.directories().journal());
         let (problem, journal) = (&self.directory.problem, journal.display());
+        let add_again = self.add_again();
         match self.directory.left_behind.as_ref().map(|it| it.split) {
             Some(Split::Promotion) => format!(
-                "{problem}. Nothing was deleted. To use this member there, move {root} away, run `quorate ctl member add` \
+                "{problem}. Nothing was deleted. To use this member there, move {files} away, run `quorate ctl member add` \
                  there, and start it with the settings that this prints. To give up that cluster instead, stop its \
                  members, and remove {journal}"
             ),
             Some(Split::SecondCluster | Split::OldCopy) => format!(
                 "{problem}. Nothing was deleted. To go on with that cluster, correct --data-dir or mount the volume; if the \
-                 files are lost, move {root} away, then {ADD_AGAIN}. To go on with this member's data instead, stop those \
+                 files are lost, move {files} away, then {add_again}. To go on with this member's data instead, stop those \
                  members, remove {journal}, and start once with --force-new-cluster"
             ),
-            None => format!("{problem}; {ADD_AGAIN}"),
+            None => format!("{problem}; {add_again}"),
         }
     }
 }

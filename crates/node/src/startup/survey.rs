@@ -2,7 +2,7 @@
 //!
 //! Any answer may be out of date, or come from another cluster. So the survey first chooses the one view to go by.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use machine::membership::Member;
 
@@ -57,6 +57,8 @@ pub(super) struct Survey<'a> {
     pub(super) own_urls: &'a [String],
     /// The URLs in settings and files.
     pub(super) named: &'a [String],
+    /// Callers whose ids show that this member's cluster exists, even if they cannot be asked.
+    pub(super) witnesses: &'a BTreeSet<String>,
     /// By URL; `None` for silence.
     pub(super) answers: &'a BTreeMap<String, Option<Surveyed>>,
 }
@@ -81,9 +83,14 @@ impl Survey<'_> {
             Some(view) => self.go_by(view, &trusted),
             None => Outcome::of(self.formation()),
         };
+        let has_silent_witness = self.directory.evidence.member.is_none()
+            && self.witnesses.iter().any(|url| matches!(self.answers.get(url), Some(None)));
         let has_no_cluster = matches!(outcome.peers, Peers::New | Peers::Silent);
         if has_no_cluster && !outcome.view.is_confirmed && !others.is_empty() {
             outcome.peers = Peers::OtherCluster;
+        } else if has_no_cluster && outcome.cluster.is_empty() && has_silent_witness {
+            outcome.peers = Peers::CountedWithoutQuorum;
+            outcome.listed_id = self.derived().map_or(0, |it| it.member);
         }
         Outcome { summary: self.summary(), ..outcome }
     }
@@ -179,11 +186,13 @@ impl Survey<'_> {
     fn classify(&self, view: &View, cluster: &BTreeMap<String, View>) -> Peers {
         let Directory { files, evidence, journal, .. } = self.directory;
         let counted = |works| if works { Peers::Counted } else { Peers::CountedWithoutQuorum };
+        let looks_up = self.config.repair.first_start == FirstStart::Joins
+            && matches!(files, Files::Empty | Files::Emptied);
         let own = match self.listed(view) {
             Some(own) => own,
             // The removal may be the first half of this member's own rejoin.
             None if journal.approved().is_some() => return counted(view.is_confirmed),
-            None if view.is_confirmed => return Peers::Unlisted,
+            None if view.is_confirmed || looks_up => return Peers::Unlisted,
             None => return Peers::Unsure,
         };
         let voters = || view.members.members().filter(|it| !it.is_learner);
@@ -234,7 +243,10 @@ impl Survey<'_> {
             Some(None) | None => self.own_urls.contains(url),
         };
         let members = &self.config.bootstrap.members;
-        if members.iter().all(|it| it.peer_urls.iter().any(is_new)) {
+        let is_initial = |url: &String| members.iter().any(|it| it.peer_urls.contains(url));
+        if members.iter().all(|it| it.peer_urls.iter().any(is_new))
+            && self.named.iter().all(is_initial)
+        {
             Peers::New
         } else {
             Peers::Silent

@@ -1,4 +1,4 @@
-//! Asks other processes for their view of the cluster: before a start, and when a running member meets strangers.
+//! Asks other processes for their view of the cluster: before a start, and when a running member meets unknown peers.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,8 +10,8 @@ use futures_util::future::join_all;
 use http::header::HeaderName;
 use http::{HeaderMap, Method};
 use machine::membership::{Member, Membership};
-use node::View;
 use node::startup::Surveyed;
+use node::{Identity, View};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use service::Services;
@@ -37,7 +37,7 @@ const CALLERS_MAX: usize = 16;
 /// The URLs of members that have tried to reach this one in vain.
 #[derive(Debug, Default)]
 pub struct Callers {
-    urls: Mutex<Vec<String>>,
+    urls: Mutex<BTreeMap<String, Identity>>,
     added: Notify,
 }
 
@@ -45,17 +45,18 @@ impl Callers {
     /// Notes the sender of a request.
     pub fn add(&self, headers: &HeaderMap) {
         let Some(caller) = handshake::introduced(headers) else { return };
+        let cluster = handshake::text(headers, &CLUSTER_ID).and_then(handshake::id).unwrap_or(0);
         let mut urls = self.urls.lock();
         for url in caller.urls.iter().map(ToString::to_string) {
-            if urls.len() < CALLERS_MAX && !urls.contains(&url) {
-                urls.push(url);
+            if urls.len() < CALLERS_MAX {
+                urls.insert(url, Identity { member: caller.id, cluster });
             }
         }
         self.added.notify_one();
     }
 
     /// Returns those since the last call. Members keep calling, so none is missed for long.
-    pub fn take(&self) -> Vec<String> {
+    pub fn take(&self) -> BTreeMap<String, Identity> {
         std::mem::take(&mut self.urls.lock())
     }
 }
@@ -139,7 +140,7 @@ pub(super) async fn watch(connector: Connector, services: Services, callers: Rc<
     let election_timeout = services.options().election_timeout;
     loop {
         let suspects = services.suspects();
-        let urls = suspects.iter().flatten().cloned().chain(callers.take()).collect();
+        let urls = suspects.iter().flatten().cloned().chain(callers.take().into_keys()).collect();
         let answers = ask_all(&connector, urls, election_timeout).await;
         let is_idle = answers.is_empty() && suspects.is_none();
         let views: Vec<View> =

@@ -62,7 +62,7 @@ impl Asker {
                     let answers =
                         survey::ask_all(&self.connector, urls, self.election_timeout).await;
                     startup.add_callers(self.shared.callers.take());
-                    startup.surveyed(&answers, began.elapsed());
+                    startup.surveyed(&answers, began.elapsed())?;
                 }
                 Request::Copy(peer, request) => {
                     let progress = self.copy(startup.repair()?, &peer, &request).await;

@@ -14,7 +14,7 @@ use crate::supervisor::Trouble;
 /// Three election timeouts.
 const SPLIT_MAX: Duration = Duration::from_secs(3);
 /// Ticks in which members have to get on by themselves.
-pub(super) const PATIENCE: u64 = 900;
+pub(super) const TICKS_MAX: u64 = 900;
 /// Ticks for which the operator watches a member exit, and for which they watch it wait.
 const REFUSAL_TICKS: u64 = 30;
 const WAIT_TICKS: u64 = 300;
@@ -80,7 +80,7 @@ impl Operator<'_> {
         let before = clients.kept.len();
         clients.keep_only(before);
         let serves =
-            self.until(PATIENCE, |it| it.supervisor.cluster.clients.kept.len() > before)?;
+            self.until(TICKS_MAX, |it| it.supervisor.cluster.clients.kept.len() > before)?;
         check(serves, || format!("no harm: the cluster is down: {}", self.describe()))
     }
 
@@ -93,10 +93,10 @@ impl Operator<'_> {
                 .into_iter()
                 .find(|machine| matches!(it.advice(*machine), Some((Remedy::Replace, _))))
         };
-        self.until(PATIENCE, |it| it.is_full() || at_limit(it).is_some())?;
+        self.until(TICKS_MAX, |it| it.is_full() || at_limit(it).is_some())?;
         if let Some(machine) = at_limit(self) {
             self.follow(machine, Remedy::Replace)?;
-            self.until(PATIENCE, Self::is_full)?;
+            self.until(TICKS_MAX, Self::is_full)?;
         }
         check(self.is_full(), || format!("no harm: a member stays out: {}", self.describe()))?;
         self.check_kept()
@@ -108,7 +108,7 @@ impl Operator<'_> {
         let mut stuck_for = [0; MACHINES];
         let (mut remedies, mut idle) = (0, 0);
         while !self.is_full() {
-            check(idle < PATIENCE && remedies < REMEDIES_MAX, || {
+            check(idle < TICKS_MAX && remedies < REMEDIES_MAX, || {
                 format!("no way out: {}", self.describe())
             })?;
             self.tick()?;
@@ -143,6 +143,11 @@ impl Operator<'_> {
 
     fn follow(&mut self, machine: usize, remedy: Remedy) -> Result<(), Violation> {
         self.note(&remedy);
+        if remedy == Remedy::AddAgain && self.voters.len() > 2 && self.rng.chance(50) {
+            // The supervisor keeps starting the member meanwhile.
+            self.remove(machine)?;
+            self.wait(40)?;
+        }
         self.stop(machine);
         match remedy {
             Remedy::Replace => self.order_replacement(machine)?,

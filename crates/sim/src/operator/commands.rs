@@ -11,7 +11,7 @@ use proto::etcdserverpb::{MemberAddRequest, MemberPromoteRequest, MemberRemoveRe
 use rpc::Caller;
 use rpc::api::method::Method;
 
-use super::checks::{PATIENCE, Split};
+use super::checks::{Split, TICKS_MAX};
 use super::writes::has;
 use super::{MACHINES, Operator};
 use crate::check::Violation;
@@ -75,7 +75,7 @@ impl Operator<'_> {
             .into_iter()
             .filter_map(|it| Some(self.process(it)?.node.status().applied_index()))
             .max();
-        self.until(PATIENCE, |it| {
+        self.until(TICKS_MAX, |it| {
             it.process(machine).map(|it| it.node.reader().durable_index()) >= applied
         })
         .map(drop)
@@ -151,7 +151,7 @@ impl Operator<'_> {
         method: Method,
         request: impl Fn(Option<Member>) -> Option<M>,
     ) -> Result<BTreeSet<usize>, Violation> {
-        for _ in 0..PATIENCE / RETRY_TICKS {
+        for _ in 0..TICKS_MAX / RETRY_TICKS {
             if let Some(leader) = self.endpoint() {
                 let Some(request) = request(self.entry(machine)) else { return Ok(self.listed()) };
                 let listed = self.listed();
@@ -216,7 +216,7 @@ impl Operator<'_> {
         };
         self.announce(machine, way.0, way.1)?;
         self.start(machine);
-        self.until(PATIENCE, |it| it.is_ready(machine))?;
+        self.until(TICKS_MAX, |it| it.is_ready(machine))?;
         if way == learner && !is_replica {
             let request = |entry: Option<Member>| {
                 Some(MemberPromoteRequest { id: entry.filter(|it| it.is_learner)?.id })

@@ -12,7 +12,7 @@ use rpc::api::method::Method;
 use storage::mem::MemDisk;
 use storage::{Disk, OpenMode, backend};
 
-use super::checks::PATIENCE;
+use super::checks::TICKS_MAX;
 use super::writes::has;
 use super::{Excuse, LEARNERS_MAX, MACHINES, Operator};
 use crate::check::{Violation, check};
@@ -103,6 +103,7 @@ impl Operator<'_> {
         self.start(survivor);
         self.heals()?;
         self.bring_back(&old)?;
+        self.copies.push((survivor, self.files(survivor)?));
         // A template gives the flag to all members.
         let is_flag_everywhere = self.rng.chance(50);
         for voter in lost.into_iter().take(2) {
@@ -169,7 +170,7 @@ impl Operator<'_> {
         let machines: Vec<usize> = self.replicas.iter().copied().collect();
         let without = left_out.map(|machine| self.blank[machine].name.clone());
         let mut last = String::new();
-        for _ in 0..PATIENCE {
+        for _ in 0..TICKS_MAX {
             let mut replicas = Vec::new();
             for machine in &machines {
                 let status = self.call::<StandbyStatus>(

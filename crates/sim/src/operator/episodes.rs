@@ -7,7 +7,7 @@ use proto::etcdserverpb::MemberRemoveRequest;
 use rpc::api::method::Method;
 use storage::{Fault, remedy};
 
-use super::checks::PATIENCE;
+use super::checks::TICKS_MAX;
 use super::{Excuse, MACHINES, Operator};
 use crate::check::{Violation, check};
 use crate::disk::DiskFault;
@@ -169,7 +169,7 @@ impl Operator<'_> {
             self.start(voter);
             let has_failed =
                 |it: &Self| matches!(it.supervisor.troubles.get(&voter), Some(Trouble::Refused(_)));
-            self.until(PATIENCE, |it| it.is_ready(voter) || has_failed(it))?;
+            self.until(TICKS_MAX, |it| it.is_ready(voter) || has_failed(it))?;
             if !self.is_ready(voter) {
                 break;
             }
@@ -249,6 +249,13 @@ impl Operator<'_> {
             self.start(machine);
         }
         self.wait(70)?;
+        if !is_everywhere && self.mode() == AutoRepair::Full {
+            // The empty members must not forget the others while those restart.
+            let others = &self.members() - &volumes.keys().copied().collect();
+            others.iter().for_each(|machine| self.stop(*machine));
+            self.wait(30)?;
+            others.iter().for_each(|machine| self.start(*machine));
+        }
         if is_everywhere && self.voters.len() > 2 && self.mode() == AutoRepair::Full {
             let (early, mut files) = volumes.pop_first().expect("there are voters");
             files.retain(|path, _| !path.starts_with("member/wal"));
@@ -303,7 +310,7 @@ impl Operator<'_> {
         self.serves()?;
         if is_short_of_space {
             let is_listed =
-                self.until(PATIENCE, |it| it.entry(machine).is_some_and(|it| it.id == id))?;
+                self.until(TICKS_MAX, |it| it.entry(machine).is_some_and(|it| it.id == id))?;
             check(is_listed, || {
                 format!("no harm: {machine} was removed, although it cannot return")
             })?;
@@ -360,7 +367,7 @@ impl Operator<'_> {
         let is_alone = |it: &Self| {
             it.process(voter).is_some_and(|it| it.node.machine().membership().members().len() == 1)
         };
-        let serves = self.until(PATIENCE, |it| it.is_ready(voter) && is_alone(it))?;
+        let serves = self.until(TICKS_MAX, |it| it.is_ready(voter) && is_alone(it))?;
         check(serves, || format!("no harm: the unrelated cluster at {voter} does not serve"))?;
         self.remove(voter)?;
         self.heals()

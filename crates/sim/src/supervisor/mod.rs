@@ -42,7 +42,7 @@ pub(crate) struct Supervisor<'a, C> {
     /// When each member may start again, or ask its callers again.
     next_turn: BTreeMap<usize, Duration>,
     /// The URLs whose connections each member has refused.
-    callers: BTreeMap<usize, BTreeSet<String>>,
+    callers: BTreeMap<usize, BTreeMap<String, node::Identity>>,
     /// The open surveys of running members.
     watching: BTreeMap<usize, Survey>,
     /// The members that have not served since their start.

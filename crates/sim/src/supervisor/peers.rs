@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use node::repair::{self, CopyOffer, Place, Progress, Refusal, Repair};
 use node::startup::{Refused, Request, Surveyed};
-use node::{Event, Now, View};
+use node::{Event, Identity, Now, View};
 
 use super::{Starting, Supervisor, Trouble};
 use crate::check::Violation;
@@ -80,10 +80,10 @@ impl<C: Clients> Supervisor<'_, C> {
             } else {
                 process.serving.peers.down(peer.id, clock);
                 if let Some(place) = place {
-                    self.callers
-                        .entry(place)
-                        .or_default()
-                        .extend(own.config.repair.peer_urls.clone());
+                    self.callers.entry(place).or_default().insert(
+                        own.config.repair.peer_urls[0].clone(),
+                        Identity { member: own.id, cluster },
+                    );
                 }
             }
             if other.is_some_and(|other| other.machine().membership().is_removed(own.id)) {
@@ -100,7 +100,8 @@ impl<C: Clients> Supervisor<'_, C> {
             let (suspects, callers) =
                 (process.serving.services().suspects(), self.callers.remove(&member));
             if suspects.is_some() || callers.is_some() || self.unfinished.contains(&member) {
-                let urls = suspects.into_iter().flatten().chain(callers.into_iter().flatten());
+                let urls =
+                    suspects.into_iter().flatten().chain(callers.unwrap_or_default().into_keys());
                 let survey = self.survey(member, urls.collect());
                 self.watching.insert(member, survey);
             }
@@ -185,7 +186,7 @@ impl<C: Clients> Supervisor<'_, C> {
             None => {}
             Some(Asked::Survey(survey)) => {
                 let Some(answers) = survey.finished(now) else { return Ok(()) };
-                startup.surveyed(&answers, now.saturating_sub(*began));
+                startup.surveyed(&answers, now.saturating_sub(*began))?;
             }
             Some(Asked::Help { url, reply, deadline }) => {
                 let is_lost = self.reach(member, url).is_none() || now >= *deadline;

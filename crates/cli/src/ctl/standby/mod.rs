@@ -114,7 +114,7 @@ async fn two_lists(replicas: &Replicas, found: &[Replica]) -> Option<String> {
     suspects.find_map(|pair| {
         let [one, other] = pair.map(|it| it.name.escape_debug().to_string());
         member_lists::have_diverged(samples(pair[0].id)?, samples(pair[1].id)?)
-            .then(|| member_lists::complaint(&one, &other))
+            .then(|| member_lists::describe_difference(&one, &other))
     })
 }
 

@@ -43,7 +43,7 @@ pub(in crate::inspect) fn split(moment: Moment<'_>) -> Option<Finding> {
         })
 }
 
-/// Returns whether members differ in a way that only a third survey can judge.
+/// Returns whether members differ in a way that only a third survey can decide.
 pub(super) fn is_undecided(moment: Moment<'_>) -> bool {
     moment.before.len() < 2
         && pairs(moment.now).any(|[one, other]| {

@@ -121,6 +121,35 @@ async fn a_replaced_member_returns_without_repairs_and_with_authentication() {
     assert!(cluster.data(2).join("member.damaged/snap/db").exists());
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_first_member_remembers_that_it_was_called() {
+    let mut cluster = grown().await;
+    wipe(&mut cluster, 0);
+    cluster.kill(2);
+    cluster.places[0].flags.push(FULL.to_owned());
+    cluster.run(0, &cluster.list(1), "new");
+    server(&cluster, 0).wait_for_line("it has no quorum");
+    (0..2).for_each(|number| cluster.kill(number));
+    cluster.places[0].flags.pop();
+    cluster.run(0, &cluster.list(1), "new");
+    assert_refuses(&mut cluster, 0, "so it founds no cluster");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_returns_at_a_url_that_its_settings_do_not_advertise() {
+    let mut cluster = grown().await;
+    let (id, url) =
+        (cluster.id(0).await, format!("http://127.0.0.1:{}", crate::harness::steady_port()));
+    change(&cluster, 1, &["member", "update", &format!("{id:x}"), "--peer-urls", &url]);
+    wipe(&mut cluster, 0);
+    cluster.places[0].flags.extend([FULL.to_owned(), format!("--listen-peer-urls={url}")]);
+    cluster.run(0, &cluster.list(1), "new");
+    let id = new_voter(&cluster, 0, id).await;
+    change(&cluster, 1, &["--command-timeout=20s", "member", "replace", &format!("{id:x}")]);
+    new_voter(&cluster, 0, id).await;
+    cluster.check_equal().await;
+}
+
 #[test]
 fn a_new_cluster_is_not_forced_on_an_empty_directory() {
     let mut cluster = Cluster::planned(3);
