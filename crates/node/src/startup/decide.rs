@@ -69,6 +69,8 @@ pub enum Peers {
     Silent,
     /// They list an id that has never started.
     Added,
+    /// The same, but it has a vote, and this member has `--replica`.
+    AddedAsVoter,
     /// A majority works, and lists an id that has run.
     Counted,
     /// They list such an id, and have no quorum.
@@ -151,7 +153,7 @@ pub fn decide(facts: Facts) -> Decision {
 fn forced_again(peers: Peers) -> Decision {
     match peers {
         Peers::Unasked => Decision::Ask,
-        Peers::Counted | Peers::Added | Peers::Unlisted => Decision::Resume,
+        Peers::Counted | Peers::Added | Peers::AddedAsVoter | Peers::Unlisted => Decision::Resume,
         Peers::New
         | Peers::Silent
         | Peers::CountedWithoutQuorum
@@ -166,6 +168,7 @@ fn without_data(facts: Facts) -> Decision {
     use FirstStart::{Forms, Joins, Restores};
     match (facts.peers, facts.mode, facts.first_start) {
         (Peers::Unasked, _, _) => Decision::Ask,
+        (Peers::AddedAsVoter, _, _) => Decision::Refuse(Reason::ReplicaVotes),
         (Peers::Counted, Full, _) => Decision::Rejoin,
         (Peers::Counted, Off | Data, _) => Decision::Refuse(Reason::HasRun),
         // The URL may still match by its addresses.
@@ -202,6 +205,7 @@ fn without_id(facts: Facts) -> Decision {
     match facts.peers {
         Peers::Unasked => Decision::Ask,
         Peers::Added => Decision::Join,
+        Peers::AddedAsVoter => Decision::Refuse(Reason::ReplicaVotes),
         Peers::Counted if facts.mode == AutoRepair::Full => Decision::Rejoin,
         Peers::Counted => Decision::Refuse(Reason::Superseded),
         Peers::CountedWithoutQuorum if was_removed => Decision::Wait(Reason::Superseded),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use storage::Fault;
 
 use super::{Files, Peers, Startup};
-use crate::{AutoRepair, FirstStart, Split, check_command};
+use crate::{AutoRepair, FirstStart, Split, StartError, check_command};
 
 /// What keeps a member from starting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +20,8 @@ pub enum Reason {
     NotNew,
     /// It is to force a new cluster of nothing.
     ForcedWithoutData,
+    /// It is a new replica, and was added as a voter.
+    ReplicaVotes,
     /// The cluster does not list it.
     NoMember,
     /// It is to join, but all its peers are empty.
@@ -85,6 +87,7 @@ impl Reason {
             Self::Files
             | Self::Emptied
             | Self::HasRun
+            | Self::ReplicaVotes
             | Self::NoMember
             | Self::OtherHistory
             | Self::Superseded
@@ -132,6 +135,7 @@ impl Startup {
                 "--force-new-cluster is set, but {root} has no data. Remove the flag here, and set it only on the one \
                  member that has the data"
             ),
+            Reason::ReplicaVotes => StartError::ReplicaVotes.to_string(),
             Reason::NoMember => format!(
                 "{problem}, and this member is not part of the cluster: it was removed, or never added ({heard}). Run \
                  `quorate ctl member add`, and start it with the settings that this prints"

@@ -10,7 +10,7 @@ use super::decide::{Files, Peers};
 use super::directory::Directory;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
-use crate::{Config, FirstStart, Identity, View};
+use crate::{Config, FirstStart, Identity, MemberRole, View};
 
 /// What the process at a URL says.
 #[derive(Debug, Clone)]
@@ -213,6 +213,9 @@ impl Survey<'_> {
             _ if has_run => counted(view.is_confirmed),
             _ if self.awaits_founder(view) && view.is_confirmed => Peers::New,
             _ if self.awaits_founder(view) => self.formation(),
+            _ if !own.is_learner && self.config.site.role == MemberRole::Replica => {
+                Peers::AddedAsVoter
+            }
             _ if view.is_confirmed || makes_majority => Peers::Added,
             _ => Peers::Unsure,
         }

@@ -17,11 +17,12 @@ const FILES: [Files; 11] = [
     Files::LeftBehind,
     Files::Unusable,
 ];
-const PEERS: [Peers; 9] = [
+const PEERS: [Peers; 10] = [
     Peers::Unasked,
     Peers::New,
     Peers::Silent,
     Peers::Added,
+    Peers::AddedAsVoter,
     Peers::Counted,
     Peers::CountedWithoutQuorum,
     Peers::Unlisted,
