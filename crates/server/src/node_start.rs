@@ -77,13 +77,12 @@ impl Starter<'_> {
                     match Node::start(self.disk, options, Now(self.origin.elapsed())) {
                         Ok(started) => {
                             startup.started(&started.node).map_err(start_failed)?;
-                            let has_data = !is_new && place.is_none();
-                            if is_refilled
-                                || (has_data
-                                    && config.features.is_enabled(Feature::InitialCorruptCheck))
-                            {
-                                compare_data(&config, connector, &started.node)?;
-                            }
+                            self.check_data(
+                                &config,
+                                &started.node,
+                                is_refilled,
+                                is_new || place.is_some(),
+                            )?;
                             return Ok((started, place.map(|it| it.others).unwrap_or_default()));
                         }
                         Err(error) => startup.failed(&error).map_err(start_failed)?,
@@ -111,6 +110,20 @@ impl Starter<'_> {
                 }
             }
         }
+    }
+
+    /// A new member has no data to compare.
+    fn check_data(
+        &self,
+        config: &Config,
+        node: &Node,
+        is_copy: bool,
+        is_new: bool,
+    ) -> Result<(), Exit> {
+        if is_copy || (!is_new && config.features.is_enabled(Feature::InitialCorruptCheck)) {
+            compare_data(config, self.process.connector, node)?;
+        }
+        Ok(())
     }
 
     /// Returns false if there is no backup yet.

@@ -87,10 +87,14 @@ impl Operator<'_> {
 
     /// Lets machines of the old cluster run for a while, without clients.
     fn bring_back(&mut self, old: &BTreeSet<usize>) -> Result<(), Violation> {
-        old.iter().for_each(|machine| self.start(*machine));
+        for machine in old {
+            self.start(*machine);
+        }
         self.wait(60)?;
         self.heals()?;
-        old.iter().for_each(|machine| self.stop(*machine));
+        for machine in old {
+            self.stop(*machine);
+        }
         Ok(())
     }
 
@@ -144,7 +148,9 @@ impl Operator<'_> {
                 self.name_members(*voter, &replicas, FirstStart::Joins);
             }
         }
-        old.iter().for_each(|voter| self.start(*voter));
+        for voter in &old {
+            self.start(*voter);
+        }
         if let Some(left_out) = left_out {
             self.voters.insert(left_out);
             self.start(left_out);

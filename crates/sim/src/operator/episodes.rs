@@ -226,7 +226,9 @@ impl Operator<'_> {
                 self.supervisor.approved.remove(machine) || (keeps_id && self.excuse.is_some());
             self.mount(*machine, &files)?;
         }
-        volumes.keys().for_each(|machine| self.start(*machine));
+        for machine in volumes.keys() {
+            self.start(*machine);
+        }
         if is_undecidable { self.mend() } else { self.heals() }
     }
 
@@ -252,9 +254,13 @@ impl Operator<'_> {
         if !is_everywhere && self.mode() == AutoRepair::Full {
             // The empty members must not forget the others while those restart.
             let others = &self.members() - &volumes.keys().copied().collect();
-            others.iter().for_each(|machine| self.stop(*machine));
+            for machine in &others {
+                self.stop(*machine);
+            }
             self.wait(30)?;
-            others.iter().for_each(|machine| self.start(*machine));
+            for machine in &others {
+                self.start(*machine);
+            }
         }
         if is_everywhere && self.voters.len() > 2 && self.mode() == AutoRepair::Full {
             let (early, mut files) = volumes.pop_first().expect("there are voters");
