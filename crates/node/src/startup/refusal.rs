@@ -148,8 +148,8 @@ impl Startup {
                 format!("{heard}. {}", self.text(Reason::Emptied))
             }
             Reason::Silent => format!(
-                "a silent member may have this cluster's data ({heard}); with --auto-repair=full a cluster forms only \
-                 when all its members are up. Start them, or list the current members in --initial-cluster"
+                "{problem}, and a member may have this cluster's data but did not answer ({heard}); with --auto-repair=full \
+                 a cluster forms only when all its members are up. Start them, or list the current members in --initial-cluster"
             ),
             Reason::NoQuorum => format!("{heard}. {}", self.without_majority()),
             Reason::OtherCluster => format!(

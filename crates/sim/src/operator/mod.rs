@@ -1,11 +1,11 @@
 //! Seeds in which an operator runs a cluster and makes mistakes (`docs/decisions/0023-one-decision-per-start.md`).
 //!
-//! A seed forms a cluster, and draws some [`episodes`] and [`disasters`]. After each, the operator follows the remedies that
-//! the members name, with the [`commands`] of the manual. Processes are killed, power fails and messages are lost meanwhile.
+//! A seed forms a cluster, and draws some episodes and disasters. After each, the operator follows the remedies that
+//! the members name, with the commands of the manual. Processes are killed, power fails and messages are lost meanwhile.
 //!
 //! | check | |
 //! |---|---|
-//! | one cluster | A member acknowledges a write apart from the cluster only in an [`Excuse`]d case, and for at most three election timeouts beside a member that it reaches |
+//! | one cluster | A member acknowledges a write apart from the cluster only in a case that cannot be decided, and for at most three election timeouts beside a member that it reaches |
 //! | nothing destroyed | The cluster has all its writes, and some file has each of the others |
 //! | no harm | The cluster serves where etcd would, and a corrected mistake needs no remedy |
 //! | a way out | The remedies lead to a full cluster |
