@@ -1,6 +1,6 @@
 //! The way of a process from its settings to a running node (`docs/decisions/0023-one-decision-per-start.md`).
 //!
-//! [`Startup::next`] gathers the [`Facts`], calls [`decide`], and returns one step. Its caller has the network and the clock:
+//! [`Startup::next`] gathers the [`Facts`], calls [`decide()`], and returns one step. Its caller has the network and the clock:
 //! it carries the step out, reports the result, and asks again. The server and the simulator both run that loop.
 
 mod decide;
