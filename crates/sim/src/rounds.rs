@@ -18,6 +18,9 @@ use crate::world::snapshots::{Transfer, made_of, prepare, store};
 /// Rounds between two ticks. A message takes a round or more.
 const ROUNDS_PER_TICK: u32 = 4;
 
+/// The free space of a disk that a scenario has filled. Its member rightly refuses a snapshot.
+pub(crate) const FULL_DISK_BYTES: u64 = 30 << 10;
+
 /// The clients of a cluster, and their checks.
 pub(crate) trait Clients {
     /// Takes the answers of a node, and looks at what it has done.
@@ -223,6 +226,11 @@ impl<'a, C: Clients> Rounds<'a, C> {
             let stored = store(&self.members[to], &transfer);
             let prepared =
                 stored.and_then(|incoming| prepare(&self.members[to], &transfer, incoming));
+            let disk = self.members[to].disk.mount();
+            let free = disk.available_bytes(&self.members[to].config.data_dir);
+            if prepared.is_err() && free.is_ok_and(|bytes| bytes <= FULL_DISK_BYTES) {
+                return self.give(from, Event::SnapshotSent { peer, is_done: false });
+            }
             let prepared = Box::new(prepared.map_err(|fault| Violation(fault.to_string()))?);
             self.give(
                 to,

@@ -1,5 +1,6 @@
 //! Turns a data directory into the fact [`Files`]. Changes nothing.
 
+use machine::Label;
 use storage::datadir::DataDir;
 use storage::{Disk, Fault};
 
@@ -8,6 +9,7 @@ use crate::repair::Cause;
 use crate::repair::evidence::{self, Evidence, cause_of};
 use crate::repair::journal::{Finding, Journal};
 use crate::standby::{Stage, record};
+use crate::start::beginning;
 use crate::{LeftBehind, Split};
 
 /// What is known of a data directory.
@@ -38,7 +40,10 @@ impl Directory {
                 return true;
             }
             let remains = evidence::remains(disk, &data_dir);
-            remains.label.is_some_and(|it| verdict.owner.has(&it))
+            // A database has its whole history only after its first commit.
+            let logged = beginning::label(disk, data_dir.wal(), 0).history;
+            let label = remains.label.map(|it| Label { history: it.history.or(logged), ..it });
+            label.is_some_and(|it| verdict.owner.has(&it))
                 && remains.membership.members().all(|it| verdict.members.contains(&it.id))
         });
         let is_ordered = record::load(disk, &data_dir.standby())?.stage() == Stage::Ordered;

@@ -12,6 +12,7 @@ use super::{Excuse, MACHINES, Operator};
 use crate::check::{Violation, check};
 use crate::disk::DiskFault;
 use crate::repair::harm::{Files, Harm};
+use crate::rounds::FULL_DISK_BYTES;
 use crate::supervisor::Trouble;
 
 #[derive(Debug, Clone, Copy)]
@@ -146,7 +147,7 @@ impl Operator<'_> {
         let is_short_of_space = self.rng.chance(30);
         if is_short_of_space {
             self.supervisor.cut_percent = 0;
-            self.supervisor.cluster.members[voter].disk.arm(DiskFault::Full(30 << 10));
+            self.supervisor.cluster.members[voter].disk.arm(DiskFault::Full(FULL_DISK_BYTES));
         }
         let is_replaced =
             self.call::<()>(other, Method::MemberReplace, &MemberRemoveRequest { id })?.is_some();
@@ -310,7 +311,7 @@ impl Operator<'_> {
             (self.supervisor.cluster.members[machine].id, self.rng.chance(40));
         if is_short_of_space {
             self.calm();
-            self.supervisor.cluster.members[machine].disk.arm(DiskFault::Full(30 << 10));
+            self.supervisor.cluster.members[machine].disk.arm(DiskFault::Full(FULL_DISK_BYTES));
         }
         self.wait(80)?;
         self.serves()?;

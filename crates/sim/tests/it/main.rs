@@ -69,10 +69,10 @@ fn an_operator_who_makes_mistakes_keeps_one_cluster() {
 }
 
 /// A learner loses its files before it has applied anything; a region is lost right after its replica became ready; an
-/// empty replica is listed as a voter.
+/// empty replica is listed as a voter; a volume returns with a database that has no commit yet.
 #[test]
 fn the_operator_finds_a_way_out_of_rare_states() {
-    for seed in [8527, 8489, 18129] {
+    for seed in [8527, 8489, 18129, 65586] {
         if let Err(violation) = runner::run_seed(seed, false).result {
             panic!("{violation}; {}", runner::replay(seed));
         }
