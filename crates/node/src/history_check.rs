@@ -2,8 +2,8 @@
 //!
 //! * A peer with the same ids may belong to another [`History`]. Its messages are dropped.
 //! * A leader may know that this member has acknowledged entries which its log does not have: its disk was wiped, or
-//!   put back to an older copy. Its vote could then elect a leader that lacks committed entries, so it abstains, and
-//!   stops if that lasts. A single such message may be forged.
+//!   put back to an older copy. Its vote could then elect a leader that lacks committed entries, so it votes only
+//!   for that leader, and stops if that lasts. A single such message may be forged.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -65,7 +65,8 @@ impl HistoryCheck {
             self.missing =
                 Some(Missing { leader: from, acknowledged: message.commit, since, last_seen: now });
         }
-        consensus.set_abstains(self.missing.is_some());
+        // That leader has the entries. If it needs this member for its majority, it steps down before this one has stopped.
+        consensus.set_only_candidate(self.missing.map(|it| it.leader));
         self.missing.is_none()
     }
 
@@ -134,7 +135,7 @@ mod tests {
     use crate::{Event, Node};
 
     #[test]
-    fn a_member_does_not_vote_while_a_leader_knows_of_entries_that_it_lacks() {
+    fn a_member_votes_only_for_the_leader_that_knows_of_entries_that_it_lacks() {
         let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
         let mut config = config("m1");
         config.bootstrap.members = (1..=3).map(member).collect();
@@ -160,5 +161,6 @@ mod tests {
         assert!(answers(MessageType::MsgPreVote, peers[1], 0));
         assert!(!answers(MessageType::MsgHeartbeat, peers[0], 4));
         assert!(!answers(MessageType::MsgPreVote, peers[1], 0));
+        assert!(answers(MessageType::MsgPreVote, peers[0], 0));
     }
 }

@@ -117,8 +117,8 @@ pub(crate) struct Consensus {
     pub(crate) degradation: Degradation,
     commits: SentCommits,
     stamps: Stamps,
-    /// Whether this member neither votes nor campaigns.
-    abstains: bool,
+    /// If set, this member does not campaign, and votes for no other member than that one.
+    only_candidate: Option<u64>,
 }
 
 /// Ticks in which a leader applies what its followers have applied.
@@ -304,7 +304,7 @@ impl Consensus {
             degradation: Degradation::default(),
             commits: SentCommits::default(),
             stamps: Stamps::default(),
-            abstains: false,
+            only_candidate: None,
         };
         consensus.set_election_timeout();
         Ok(consensus)
@@ -364,9 +364,9 @@ impl Consensus {
         }
     }
 
-    /// Keeps this member from voting and campaigning, or lets it again.
-    pub(crate) fn set_abstains(&mut self, abstains: bool) {
-        self.abstains = abstains;
+    /// Keeps this member from campaigning, and from voting for any other than `candidate`; `None` lets it again.
+    pub(crate) fn set_only_candidate(&mut self, candidate: Option<u64>) {
+        self.only_candidate = candidate;
     }
 
     /// Starts an election immediately, if this member can win one.
@@ -522,7 +522,11 @@ impl Consensus {
 
     fn step_checked(&mut self, message: raftpb::Message) -> Result<(), InvalidMessage> {
         use raftpb::MessageType::{MsgPreVote, MsgTimeoutNow, MsgVote};
-        if self.abstains && matches!(message.r#type(), MsgPreVote | MsgVote | MsgTimeoutNow) {
+        let abstains = self.only_candidate.is_some_and(|candidate| match message.r#type() {
+            MsgPreVote | MsgVote => message.from != candidate,
+            kind => kind == MsgTimeoutNow,
+        });
+        if abstains {
             return Ok(());
         }
         if let Err(error) = self.raw.step(convert::message_in(message)?) {
@@ -891,7 +895,7 @@ impl Consensus {
     /// durable log. And a member whose state is older than its snapshot must not win: raft would look for the entries
     /// in between, which do not exist.
     fn may_be_elected(&self) -> bool {
-        if self.is_restoring() || self.abstains {
+        if self.is_restoring() || self.only_candidate.is_some() {
             return false;
         }
         let is_leader = self.raw.raft.state == StateRole::Leader;
