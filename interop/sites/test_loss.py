@@ -50,9 +50,12 @@ def test_cut_off():
 
 def test_only_the_arbiter_has_an_entry():
     cluster = three_sites()
+    # Not with `move-leader`, which suspends priorities, and so the arbiter's hand-over, for ten minutes.
+    cluster.stop(members=[WEST])
+    eventually("the east leads", lambda: cluster.leads(EAST), TIMEOUT)
+    cluster.resume([WEST])
     with load(cluster, SERVING, keys=5) as history:
         wait_for_progress(history, SERVING)
-        cluster.move_leader(EAST)
         cluster.stop("kill", [REPLICA])
         cluster.links.cuts["west"].set()
         put = attempt(cluster, EAST, False, "only", TIMEOUT)
