@@ -381,6 +381,8 @@ impl Node {
         if let Some(target) = self.internal.compaction(now, revision, is_leader) {
             self.propose_internal(Purpose::Compaction(target), encode::compaction(target));
         }
+        // The stamps of a member that has stepped down no longer limit its renewals, and one may be the next event.
+        self.observe_leader(effects);
         self.check_health(passed.min(self.config.raft.lease_step()), effects);
     }
 

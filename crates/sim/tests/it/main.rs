@@ -80,6 +80,13 @@ fn the_operator_finds_a_way_out_of_rare_states() {
 }
 
 #[test]
+fn a_leader_renews_no_lease_in_the_turn_in_which_it_steps_down() {
+    if let Err(violation) = runner::run_seed(110, false).result {
+        panic!("{violation}; {}", runner::replay(110));
+    }
+}
+
+#[test]
 fn a_member_that_loses_its_disk_again_while_it_is_replaced_returns_or_stays_out() {
     for seed in [36387, 35637] {
         if let Err(violation) = runner::run_seed(seed, false).result {
