@@ -128,6 +128,13 @@ impl Watcher {
                 watch.request_progress()?;
             }
             let response = watch.next().await?;
+            let lacking = response.events.iter().find(|event| lacks_previous(event));
+            // etcd registers a watcher before it notes `prev_kv`, so the first events can lack it. Like Kubernetes,
+            // the watcher then reads them again.
+            if lacking.is_some() && endpoint.reaches_etcd {
+                return Ok(false);
+            }
+            ensure!(lacking.is_none(), "no previous value in {lacking:?}");
             if response.events.is_empty() {
                 let progress = response.header.unwrap_or_default().revision;
                 self.next_revision = self.next_revision.max(progress + 1);
@@ -154,6 +161,11 @@ fn within(namespace: &str, mut event: Event) -> Option<Event> {
         kv.key = Bytes::copy_from_slice(kv.key.strip_prefix(namespace.as_bytes())?);
     }
     Some(event)
+}
+
+fn lacks_previous(event: &Event) -> bool {
+    let is_creation = event.kv.as_ref().is_some_and(|kv| kv.create_revision == kv.mod_revision);
+    !is_creation && event.prev_kv.is_none()
 }
 
 fn key(event: &Event) -> &[u8] {

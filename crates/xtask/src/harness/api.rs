@@ -31,6 +31,8 @@ pub(crate) struct Api {
     pub(crate) address: SocketAddr,
     /// For all services but Auth.
     pub(crate) token: Token,
+    /// Whether an etcd may make the responses.
+    pub(crate) reaches_etcd: bool,
     channel: Channel,
     timeout: Duration,
 }
@@ -53,7 +55,7 @@ impl Api {
     pub(crate) fn new(address: SocketAddr, timeout: Duration) -> Result<Self> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
         let channel = endpoint.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true).connect_lazy();
-        Ok(Self { address, token: Token(None), channel, timeout })
+        Ok(Self { address, token: Token(None), reaches_etcd: false, channel, timeout })
     }
 
     /// The same member, with another bound.

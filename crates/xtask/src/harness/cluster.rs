@@ -227,10 +227,20 @@ impl Cluster {
 
     /// What clients call: the proxies if there are any, or else the members.
     pub(crate) fn endpoints(&self, proxies: &[Proxy]) -> Vec<Api> {
-        match proxies {
-            [] => self.members.iter().map(|member| member.api.clone()).collect(),
-            _ => proxies.iter().map(|proxy| proxy.api.clone()).collect(),
+        let mut endpoints = Vec::new();
+        for proxy in proxies {
+            let mut api = proxy.api.clone();
+            api.reaches_etcd = self.members.iter().any(|member| !member.software.is_ours);
+            endpoints.push(api);
         }
+        if proxies.is_empty() {
+            for member in &self.members {
+                let mut api = member.api.clone();
+                api.reaches_etcd = !member.software.is_ours;
+                endpoints.push(api);
+            }
+        }
+        endpoints
     }
 
     pub(crate) fn peer_url(&self, number: usize) -> String {
