@@ -27,19 +27,19 @@ const LIST_BYTES_MAX: usize = 64 << 20;
 
 /// Calls to one member. Clones share the connection, which is opened again when it is lost.
 #[derive(Clone, Debug)]
-pub(crate) struct Api {
-    pub(crate) address: SocketAddr,
+pub struct Api {
+    pub address: SocketAddr,
     /// For all services but Auth.
-    pub(crate) token: Token,
+    pub token: Token,
     /// Whether an etcd may make the responses.
-    pub(crate) reaches_etcd: bool,
+    pub reaches_etcd: bool,
     channel: Channel,
     timeout: Duration,
 }
 
 /// An auth token, or none.
 #[derive(Clone, Debug)]
-pub(crate) struct Token(pub(crate) Option<String>);
+pub struct Token(pub Option<String>);
 
 impl Interceptor for Token {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
@@ -52,44 +52,44 @@ impl Interceptor for Token {
 }
 
 impl Api {
-    pub(crate) fn new(address: SocketAddr, timeout: Duration) -> Result<Self> {
+    pub fn new(address: SocketAddr, timeout: Duration) -> Result<Self> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
         let channel = endpoint.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true).connect_lazy();
         Ok(Self { address, token: Token(None), reaches_etcd: false, channel, timeout })
     }
 
     /// The same member, with another bound.
-    pub(crate) fn within(&self, timeout: Duration) -> Self {
+    pub fn within(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
     }
 
-    pub(crate) fn kv(&self) -> KvClient<InterceptedService<Channel, Token>> {
+    pub fn kv(&self) -> KvClient<InterceptedService<Channel, Token>> {
         KvClient::with_interceptor(self.channel.clone(), self.token.clone())
             .max_decoding_message_size(LIST_BYTES_MAX)
     }
 
-    pub(crate) fn lease(&self) -> LeaseClient<InterceptedService<Channel, Token>> {
+    pub fn lease(&self) -> LeaseClient<InterceptedService<Channel, Token>> {
         LeaseClient::with_interceptor(self.channel.clone(), self.token.clone())
     }
 
-    pub(crate) fn lock(&self) -> LockClient<InterceptedService<Channel, Token>> {
+    pub fn lock(&self) -> LockClient<InterceptedService<Channel, Token>> {
         LockClient::with_interceptor(self.channel.clone(), self.token.clone())
     }
 
-    pub(crate) fn cluster(&self) -> ClusterClient<InterceptedService<Channel, Token>> {
+    pub fn cluster(&self) -> ClusterClient<InterceptedService<Channel, Token>> {
         ClusterClient::with_interceptor(self.channel.clone(), self.token.clone())
     }
 
-    pub(crate) fn auth(&self) -> AuthClient<Channel> {
+    pub fn auth(&self) -> AuthClient<Channel> {
         AuthClient::new(self.channel.clone())
     }
 
-    pub(crate) fn maintenance(&self) -> MaintenanceClient<InterceptedService<Channel, Token>> {
+    pub fn maintenance(&self) -> MaintenanceClient<InterceptedService<Channel, Token>> {
         MaintenanceClient::with_interceptor(self.channel.clone(), self.token.clone())
     }
 
     /// Awaits `call` for as long as a call may take.
-    pub(crate) async fn call<T>(
+    pub async fn call<T>(
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Status> {
@@ -100,7 +100,7 @@ impl Api {
     }
 
     /// Puts and returns the revision.
-    pub(crate) async fn put(&self, key: &str, value: &str) -> Result<i64, Status> {
+    pub async fn put(&self, key: &str, value: &str) -> Result<i64, Status> {
         let request = PutRequest {
             key: key.to_owned().into(),
             value: value.to_owned().into(),
@@ -110,23 +110,23 @@ impl Api {
         Ok(answer.header.map_or(0, |header| header.revision))
     }
 
-    pub(crate) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
+    pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
         self.call(self.kv().range(request)).await
     }
 
     /// A linearizable read of `key`.
-    pub(crate) async fn get(&self, key: &str) -> Result<RangeResponse, Status> {
+    pub async fn get(&self, key: &str) -> Result<RangeResponse, Status> {
         self.range(RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() }).await
     }
 
     /// Grants a lease and returns its id.
-    pub(crate) async fn grant(&self, ttl: Duration) -> Result<i64, Status> {
+    pub async fn grant(&self, ttl: Duration) -> Result<i64, Status> {
         let request = LeaseGrantRequest { id: 0, ttl: ttl.as_secs().cast_signed() };
         Ok(self.call(self.lease().lease_grant(request)).await?.id)
     }
 
     /// Renews a lease once, and returns whether it exists.
-    pub(crate) async fn renew(&self, id: i64) -> Result<bool, Status> {
+    pub async fn renew(&self, id: i64) -> Result<bool, Status> {
         // The requests end with this function. Endless ones would keep the stream open as long as the connection.
         let (_open, more) = tokio::sync::mpsc::channel(1);
         let requests =
@@ -138,37 +138,37 @@ impl Api {
         Ok(self.call(first).await?.is_some_and(|response| response.ttl > 0))
     }
 
-    pub(crate) async fn status(&self) -> Result<StatusResponse, Status> {
+    pub async fn status(&self) -> Result<StatusResponse, Status> {
         self.call(self.maintenance().status(StatusRequest {})).await
     }
 
-    pub(crate) async fn hash(&self, revision: i64) -> Result<HashKvResponse, Status> {
+    pub async fn hash(&self, revision: i64) -> Result<HashKvResponse, Status> {
         self.call(self.maintenance().hash_kv(HashKvRequest { revision })).await
     }
 
-    pub(crate) async fn compact(&self, revision: i64) -> Result<(), Status> {
+    pub async fn compact(&self, revision: i64) -> Result<(), Status> {
         self.call(self.kv().compact(CompactionRequest { revision, physical: false }))
             .await
             .map(drop)
     }
 
-    pub(crate) async fn defragment(&self) -> Result<(), Status> {
+    pub async fn defragment(&self) -> Result<(), Status> {
         self.call(self.maintenance().defragment(DefragmentRequest::default())).await.map(drop)
     }
 
-    pub(crate) async fn move_leader(&self, target_id: u64) -> Result<(), Status> {
+    pub async fn move_leader(&self, target_id: u64) -> Result<(), Status> {
         self.call(self.maintenance().move_leader(MoveLeaderRequest { target_id })).await?;
         Ok(())
     }
 
-    pub(crate) async fn add_member(&self, peer_url: &str) -> Result<MemberAddResponse, Status> {
+    pub async fn add_member(&self, peer_url: &str) -> Result<MemberAddResponse, Status> {
         let request = MemberAddRequest { peer_urls: vec![peer_url.to_owned()], is_learner: false };
         self.call(self.cluster().member_add(request)).await
     }
 }
 
 /// Whether a client tries another endpoint after this: the member said so, or the connection was lost.
-pub(crate) fn is_unavailable(status: &Status) -> bool {
+pub fn is_unavailable(status: &Status) -> bool {
     let lost = std::error::Error::source(status).is_some();
     status.code() == Code::Unavailable || lost
 }

@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 type Pairs = Vec<String>;
 
 /// Compares the auth buckets of all `members`, which have to become equal; returns how many pairs they have.
-pub(crate) async fn compare(members: &[Named]) -> Result<usize> {
+pub async fn compare(members: &[Named]) -> Result<usize> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let mut read = Vec::new();

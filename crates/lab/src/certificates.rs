@@ -5,53 +5,43 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Result;
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType,
-};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+use crate::testing::authority::Authority;
 
 const CA: &str = "ca.pem";
 const CERTIFICATE: &str = "peer.pem";
 const KEY: &str = "peer.key";
 
 /// Writes the files into a new directory.
-pub(crate) fn write(directory: &Path, addresses: impl Iterator<Item = IpAddr>) -> Result<()> {
+pub fn write(directory: &Path, addresses: impl Iterator<Item = IpAddr>) -> Result<()> {
     std::fs::create_dir(directory)?;
-    let mut ca = CertificateParams::default();
-    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    ca.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    ca.distinguished_name.push(DnType::CommonName, "xtask");
-    let key = KeyPair::generate()?;
-    std::fs::write(directory.join(CA), ca.self_signed(&key)?.pem())?;
-    let issuer = Issuer::new(ca, key);
-    let mut member = CertificateParams::default();
-    member.subject_alt_names = addresses.map(SanType::IpAddress).collect();
-    member.extended_key_usages =
-        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let key = KeyPair::generate()?;
-    std::fs::write(directory.join(CERTIFICATE), member.signed_by(&key, &issuer)?.pem())?;
-    std::fs::write(directory.join(KEY), key.serialize_pem())?;
+    let hosts: Vec<String> = addresses.map(|address| address.to_string()).collect();
+    let authority = Authority::new();
+    authority.sign_member("peer", &hosts.iter().map(String::as_str).collect::<Vec<_>>(), 1);
+    for name in [CA, CERTIFICATE, KEY] {
+        std::fs::copy(authority.path(name), directory.join(name))?;
+    }
     Ok(())
 }
 
 /// Returns the flags of a listener that uses the files. Their names begin with `prefix`.
-pub(crate) fn flags(directory: &Path, prefix: &str) -> [String; 3] {
+pub fn flags(directory: &Path, prefix: &str) -> [String; 3] {
     [("cert-file", CERTIFICATE), ("key-file", KEY), ("trusted-ca-file", CA)]
         .map(|(flag, name)| format!("{prefix}{flag}={}", directory.join(name).display()))
 }
 
 /// Returns the flags of `ctl` and `bench` for the files.
-pub(crate) fn client_flags(directory: &Path) -> [String; 3] {
+pub fn client_flags(directory: &Path) -> [String; 3] {
     [("cert", CERTIFICATE), ("key", KEY), ("cacert", CA)]
         .map(|(flag, name)| format!("--{flag}={}", directory.join(name).display()))
 }
 
 /// Returns a client of HTTP/2 that presents the certificate.
-pub(crate) fn connector(directory: &Path) -> Result<TlsConnector> {
+pub fn connector(directory: &Path) -> Result<TlsConnector> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(directory.join(CA))?)?;
     let chain = vec![CertificateDer::from_pem_file(directory.join(CERTIFICATE))?];

@@ -33,23 +33,23 @@ const MOVES_MAX: usize = 10;
 
 /// A binary and its version.
 #[derive(Debug)]
-pub(crate) struct Software {
+pub struct Software {
     binary: PathBuf,
-    pub(crate) version: String,
+    pub version: String,
     /// Major and minor version.
-    pub(crate) release: String,
-    pub(crate) is_ours: bool,
+    pub release: String,
+    pub is_ours: bool,
     /// An earlier release of Quorate, in the same cluster as the current one.
     is_former: bool,
 }
 
 impl Software {
-    pub(crate) fn of(binary: &Path) -> Result<Rc<Self>> {
+    pub fn of(binary: &Path) -> Result<Rc<Self>> {
         Ok(Rc::new(Self::read(binary)?))
     }
 
     /// An earlier release of Quorate, instead of an etcd.
-    pub(crate) fn former(binary: &Path) -> Result<Rc<Self>> {
+    pub fn former(binary: &Path) -> Result<Rc<Self>> {
         let software = Self::read(binary)?;
         ensure!(software.is_ours, "{} is no release of ours", binary.display());
         Ok(Rc::new(Self { is_former: true, ..software }))
@@ -67,17 +67,17 @@ impl Software {
         Ok(Self { binary, version: version.trim().to_owned(), release, is_ours, is_former: false })
     }
 
-    pub(crate) fn binary(&self) -> &Path {
+    pub fn binary(&self) -> &Path {
         &self.binary
     }
 
     /// Whether this is the release that is tested, not another one in the same cluster.
-    pub(crate) fn is_subject(&self) -> bool {
+    pub fn is_subject(&self) -> bool {
         self.is_ours && !self.is_former
     }
 
     /// The name in tables.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         match (self.is_ours, self.is_former) {
             (true, false) => "ours".to_owned(),
             (true, true) => "former release".to_owned(),
@@ -96,36 +96,36 @@ impl Software {
 }
 
 /// One member, whether it runs or not.
-pub(crate) struct Member {
-    pub(crate) name: String,
-    pub(crate) software: Rc<Software>,
-    pub(crate) api: Api,
-    pub(crate) log: PathBuf,
-    pub(crate) data: PathBuf,
+pub struct Member {
+    pub name: String,
+    pub software: Rc<Software>,
+    pub api: Api,
+    pub log: PathBuf,
+    pub data: PathBuf,
     /// Further flags of this member.
-    pub(crate) flags: Vec<String>,
+    pub flags: Vec<String>,
     /// Its further environment.
-    pub(crate) variables: Vec<(&'static str, String)>,
+    pub variables: Vec<(&'static str, String)>,
     child: Option<Child>,
 }
 
 impl Member {
     /// The name in messages.
-    pub(crate) fn title(&self) -> String {
+    pub fn title(&self) -> String {
         format!("{} ({})", self.name, self.software.name())
     }
 }
 
 /// Members of one cluster, their network and their data.
-pub(crate) struct Cluster {
-    pub(crate) members: Vec<Member>,
-    pub(crate) network: Network,
+pub struct Cluster {
+    pub members: Vec<Member>,
+    pub network: Network,
     /// Further flags of all members.
-    pub(crate) flags: Vec<String>,
+    pub flags: Vec<String>,
     /// Further flags of the members of this release.
-    pub(crate) own_flags: Vec<String>,
+    pub own_flags: Vec<String>,
     /// Where the certificates for TLS between members are, if there is TLS.
-    pub(crate) certificates: Option<PathBuf>,
+    pub certificates: Option<PathBuf>,
     directory: PathBuf,
     /// How many entries of the log members keep; etcd's own default if none.
     entries: Option<u64>,
@@ -133,7 +133,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// A cluster whose data and logs are in `directory`; nothing runs yet.
-    pub(crate) fn new(network: Network, directory: &Path, entries: Option<u64>) -> Self {
+    pub fn new(network: Network, directory: &Path, entries: Option<u64>) -> Self {
         Self {
             members: Vec::new(),
             network,
@@ -146,7 +146,7 @@ impl Cluster {
     }
 
     /// Lets `count` members use TLS between each other.
-    pub(crate) fn use_peer_tls(&mut self, count: usize) -> Result<()> {
+    pub fn use_peer_tls(&mut self, count: usize) -> Result<()> {
         let directory = self.directory.join("certificates");
         let addresses = (0..count).map(|number| self.network.place(number).peer.ip());
         certificates::write(&directory, addresses)?;
@@ -155,7 +155,7 @@ impl Cluster {
     }
 
     /// Adds a member that does not run yet; returns its number.
-    pub(crate) fn add(&mut self, software: &Rc<Software>) -> Result<usize> {
+    pub fn add(&mut self, software: &Rc<Software>) -> Result<usize> {
         let number = self.members.len();
         let name = format!("m{}", number + 1);
         self.members.push(Member {
@@ -172,7 +172,7 @@ impl Cluster {
     }
 
     /// Starts all members as a new cluster and waits until they serve.
-    pub(crate) async fn start(&mut self) -> Result<()> {
+    pub async fn start(&mut self) -> Result<()> {
         let all: Vec<usize> = (0..self.members.len()).collect();
         for number in &all {
             self.run(*number, &all, "new")?;
@@ -182,7 +182,7 @@ impl Cluster {
     }
 
     /// Starts a member; `others` and `state` are its flags for the first start.
-    pub(crate) fn run(&mut self, number: usize, others: &[usize], state: &str) -> Result<()> {
+    pub fn run(&mut self, number: usize, others: &[usize], state: &str) -> Result<()> {
         let list = others
             .iter()
             .map(|other| format!("{}={}", self.members[*other].name, self.peer_url(*other)));
@@ -215,18 +215,18 @@ impl Cluster {
     }
 
     /// Starts a member that was there before.
-    pub(crate) fn rerun(&mut self, number: usize) -> Result<()> {
+    pub fn rerun(&mut self, number: usize) -> Result<()> {
         let all: Vec<usize> = (0..self.members.len()).collect();
         self.run(number, &all, "new")
     }
 
     /// Where the members listen for clients.
-    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
+    pub fn addresses(&self) -> Vec<SocketAddr> {
         self.members.iter().map(|member| member.api.address).collect()
     }
 
     /// What clients call: the proxies if there are any, or else the members.
-    pub(crate) fn endpoints(&self, proxies: &[Proxy]) -> Vec<Api> {
+    pub fn endpoints(&self, proxies: &[Proxy]) -> Vec<Api> {
         let mut endpoints = Vec::new();
         for proxy in proxies {
             let mut api = proxy.api.clone();
@@ -243,7 +243,7 @@ impl Cluster {
         endpoints
     }
 
-    pub(crate) fn peer_url(&self, number: usize) -> String {
+    pub fn peer_url(&self, number: usize) -> String {
         let scheme = if self.certificates.is_some() { "https" } else { "http" };
         format!("{scheme}://{}", self.network.place(number).peer)
     }
@@ -251,7 +251,7 @@ impl Cluster {
     /// Kills a member's process with SIGKILL.
     ///
     /// The load continues: on a busy machine it can take many seconds until all threads of a killed process are gone.
-    pub(crate) async fn kill(&mut self, number: usize) -> Result<()> {
+    pub async fn kill(&mut self, number: usize) -> Result<()> {
         let mut child = self.taken(number)?;
         child.kill()?;
         while child.try_wait()?.is_none() {
@@ -266,7 +266,7 @@ impl Cluster {
     }
 
     /// Waits until a member has exited. Returns how, unless it did not run.
-    pub(crate) async fn wait_for_end(&mut self, number: usize) -> Result<Option<ExitStatus>> {
+    pub async fn wait_for_end(&mut self, number: usize) -> Result<Option<ExitStatus>> {
         let deadline = Instant::now() + HEAL_TIMEOUT;
         let member = &mut self.members[number];
         while let Some(child) = &mut member.child {
@@ -280,14 +280,14 @@ impl Cluster {
         Ok(None)
     }
 
-    pub(crate) fn signal(&self, number: usize, signal: Signal) -> Result<()> {
+    pub fn signal(&self, number: usize, signal: Signal) -> Result<()> {
         let child = self.members[number].child.as_ref();
         let child = child.with_context(|| format!("m{} does not run", number + 1))?;
         Ok(kill_process(Pid::from_child(child), signal)?)
     }
 
     /// Cuts a member off from all others, in both directions.
-    pub(crate) fn isolate(&self, number: usize) {
+    pub fn isolate(&self, number: usize) {
         for other in (0..self.members.len()).filter(|other| *other != number) {
             self.network.set(number, other, Link::Cut);
             self.network.set(other, number, Link::Cut);
@@ -295,17 +295,17 @@ impl Cluster {
     }
 
     /// The numbers of the members that should run.
-    pub(crate) fn running(&self) -> Vec<usize> {
+    pub fn running(&self) -> Vec<usize> {
         (0..self.members.len()).filter(|number| self.members[*number].child.is_some()).collect()
     }
 
     /// The ids of the processes that should run.
-    pub(crate) fn pids(&self) -> impl Iterator<Item = u32> {
+    pub fn pids(&self) -> impl Iterator<Item = u32> {
         self.members.iter().filter_map(|member| Some(member.child.as_ref()?.id()))
     }
 
     /// Fails if a member has exited.
-    pub(crate) fn check_processes(&mut self) -> Result<()> {
+    pub fn check_processes(&mut self) -> Result<()> {
         for member in &mut self.members {
             let Some(child) = &mut member.child else { continue };
             if let Some(status) = child.try_wait()? {
@@ -320,7 +320,7 @@ impl Cluster {
     }
 
     /// Returns the status of each running member that responds.
-    pub(crate) async fn statuses(&self) -> Vec<(usize, StatusResponse)> {
+    pub async fn statuses(&self) -> Vec<(usize, StatusResponse)> {
         let mut statuses = Vec::new();
         for number in self.running() {
             let answer = self.members[number].api.within(LOOK_TIMEOUT).status().await;
@@ -330,7 +330,7 @@ impl Cluster {
     }
 
     /// Returns the leader of the latest term that any member knows.
-    pub(crate) async fn leader(&self) -> Option<usize> {
+    pub async fn leader(&self) -> Option<usize> {
         let statuses = self.statuses().await;
         let (_, newest) = statuses.iter().max_by_key(|(_, status)| status.raft_term)?;
         let leader = newest.leader;
@@ -339,7 +339,7 @@ impl Cluster {
     }
 
     /// Waits for a leader and returns its number.
-    pub(crate) async fn wait_for_leader(&self) -> Result<usize> {
+    pub async fn wait_for_leader(&self) -> Result<usize> {
         let deadline = Instant::now() + HEAL_TIMEOUT;
         loop {
             if let Some(leader) = self.leader().await {
@@ -351,7 +351,7 @@ impl Cluster {
     }
 
     /// Makes the member `number` lead.
-    pub(crate) async fn lead(&self, number: usize) -> Result<()> {
+    pub async fn lead(&self, number: usize) -> Result<()> {
         let mut refusal = None;
         for _ in 0..MOVES_MAX {
             let leader = self.wait_for_leader().await?;
@@ -369,7 +369,7 @@ impl Cluster {
     }
 
     /// Waits until every running member serves linearizable reads; returns how long that took.
-    pub(crate) async fn wait_until_healthy(&mut self) -> Result<Duration> {
+    pub async fn wait_until_healthy(&mut self) -> Result<Duration> {
         let started = Instant::now();
         for number in self.running() {
             loop {
@@ -404,7 +404,7 @@ impl Drop for Cluster {
 }
 
 /// Returns the flags that every member needs: its client and peer URLs, and the `list` and `state` of its initial cluster.
-pub(crate) fn member_flags(
+pub fn member_flags(
     name: &str,
     data: &Path,
     client: &str,
@@ -425,25 +425,25 @@ pub(crate) fn member_flags(
 }
 
 /// A member's own id.
-pub(crate) fn own_id(status: &StatusResponse) -> u64 {
+pub fn own_id(status: &StatusResponse) -> u64 {
     status.header.map_or(0, |header| header.member_id)
 }
 
 /// The directory for data and logs. It is removed after a successful run.
-pub(crate) struct Directory(TempDir);
+pub struct Directory(TempDir);
 
 impl Directory {
-    pub(crate) fn new(purpose: &str) -> Result<Self> {
+    pub fn new(purpose: &str) -> Result<Self> {
         let prefix = format!("quorate-{purpose}-");
         Ok(Self(tempfile::Builder::new().prefix(&prefix).tempdir()?))
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         self.0.path()
     }
 
     /// Keeps the directory and prints its path.
-    pub(crate) fn keep(self) {
+    pub fn keep(self) {
         workspace::warn(&format!("data and logs stay in {}", self.0.keep().display()));
     }
 }

@@ -10,7 +10,7 @@ use super::process::Process;
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Delays each sync of the processes by `delay`, until the result is dropped.
-pub(crate) async fn delay_syncs(pids: &[u32], delay: Duration) -> Result<Vec<Process>> {
+pub async fn delay_syncs(pids: &[u32], delay: Duration) -> Result<Vec<Process>> {
     let mut tracers = Vec::new();
     for pid in pids {
         let tracer = Command::new("strace")

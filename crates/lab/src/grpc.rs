@@ -16,22 +16,22 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 /// How long an answer may take before it counts as none.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 const DEADLINE_EXCEEDED: &str = "4";
 const WINDOW_BYTES: u32 = 1 << 24;
 
 /// What a server said to one call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
-    pub(crate) code: String,
-    pub(crate) text: String,
+pub struct Answer {
+    pub code: String,
+    pub text: String,
     /// The messages, still encoded.
-    pub(crate) messages: Vec<Bytes>,
+    pub messages: Vec<Bytes>,
 }
 
 impl Answer {
     /// Whether the call ran out of time. At the deadline etcd resets the stream or cancels the call's context.
-    pub(crate) fn is_late(&self) -> bool {
+    pub fn is_late(&self) -> bool {
         const CANCELED: &str = "1";
         self.code == DEADLINE_EXCEEDED || (self.code == CANCELED && self.text == "context canceled")
     }
@@ -45,7 +45,7 @@ impl fmt::Display for Answer {
 
 /// One connection to one server. Cloning shares the connection.
 #[derive(Clone)]
-pub(crate) struct Connection {
+pub struct Connection {
     sender: SendRequest<Bytes>,
     authority: String,
     /// The auth token of its calls.
@@ -53,11 +53,11 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) async fn open(port: u16) -> Result<Self> {
+    pub async fn open(port: u16) -> Result<Self> {
         Self::open_at((Ipv4Addr::LOCALHOST, port).into(), None).await
     }
 
-    pub(crate) async fn open_at(address: SocketAddr, tls: Option<&TlsConnector>) -> Result<Self> {
+    pub async fn open_at(address: SocketAddr, tls: Option<&TlsConnector>) -> Result<Self> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
         match tls {
@@ -81,7 +81,7 @@ impl Connection {
     }
 
     /// Returns the same connection for calls with another token, or without one.
-    pub(crate) fn with_token(&self, token: Option<String>) -> Self {
+    pub fn with_token(&self, token: Option<String>) -> Self {
         Self { token, ..self.clone() }
     }
 
@@ -104,12 +104,7 @@ impl Connection {
     }
 
     /// Sends one message, closes the sending side, and returns all that comes back.
-    pub(crate) async fn call(
-        &self,
-        path: &str,
-        message: &[u8],
-        timeout: Option<&str>,
-    ) -> Result<Answer> {
+    pub async fn call(&self, path: &str, message: &[u8], timeout: Option<&str>) -> Result<Answer> {
         let answer = tokio::time::timeout(TIMEOUT, self.exchange(path, message, timeout))
             .await
             .with_context(|| format!("no answer within {TIMEOUT:?}"))?;
@@ -126,7 +121,7 @@ impl Connection {
 
     /// Sends one message, and lets go of what comes back; returns how many bytes that were. An error unless the call
     /// succeeds.
-    pub(crate) async fn drain(&self, path: &str, message: &[u8]) -> Result<usize> {
+    pub async fn drain(&self, path: &str, message: &[u8]) -> Result<usize> {
         let (response, mut stream) = self.start(path, None).await?;
         stream.send_data(frame(message), true)?;
         let mut body = response.await?.into_body();
@@ -166,34 +161,34 @@ impl Connection {
     }
 
     /// Opens a stream in both directions.
-    pub(crate) async fn stream(&self, path: &str) -> Result<(Sender, ResponseFuture)> {
+    pub async fn stream(&self, path: &str) -> Result<(Sender, ResponseFuture)> {
         let (response, stream) = self.start(path, None).await?;
         Ok((Sender(stream), response))
     }
 }
 
 /// The sending side of a stream.
-pub(crate) struct Sender(SendStream<Bytes>);
+pub struct Sender(SendStream<Bytes>);
 
 impl Sender {
-    pub(crate) fn send(&mut self, message: &[u8]) -> Result<()> {
+    pub fn send(&mut self, message: &[u8]) -> Result<()> {
         Ok(self.0.send_data(frame(message), false)?)
     }
 }
 
 /// The receiving side of a stream, message by message.
-pub(crate) struct Frames {
+pub struct Frames {
     body: RecvStream,
     buffer: BytesMut,
 }
 
 impl Frames {
-    pub(crate) fn new(body: RecvStream) -> Self {
+    pub fn new(body: RecvStream) -> Self {
         Self { body, buffer: BytesMut::new() }
     }
 
     /// Returns the next message, `None` at the end.
-    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>> {
         loop {
             if let Some(message) = self.take()? {
                 return Ok(Some(message));
@@ -211,7 +206,7 @@ impl Frames {
     }
 
     /// Returns the status that ended the stream.
-    pub(crate) async fn status(&mut self) -> Result<Answer> {
+    pub async fn status(&mut self) -> Result<Answer> {
         let trailers = self.body.trailers().await?.context("no trailers")?;
         status(&trailers, Vec::new())
     }
@@ -237,7 +232,7 @@ fn is_canceled(error: &anyhow::Error) -> bool {
 }
 
 /// Returns a message with its prefix of five bytes.
-pub(crate) fn frame(message: &[u8]) -> Bytes {
+pub fn frame(message: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(message.len() + 5);
     frame.put_u8(0);
     frame.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
@@ -246,7 +241,7 @@ pub(crate) fn frame(message: &[u8]) -> Bytes {
 }
 
 /// Reads the status in trailers, or in the headers of a response without a body.
-pub(crate) fn status(headers: &HeaderMap, messages: Vec<Bytes>) -> Result<Answer> {
+pub fn status(headers: &HeaderMap, messages: Vec<Bytes>) -> Result<Answer> {
     let code = headers.get("grpc-status").context("no grpc-status")?.to_str()?.to_owned();
     let text = headers.get("grpc-message").map_or(&b""[..], |text| text.as_bytes());
     Ok(Answer { code, text: String::from_utf8_lossy(&unescape(text)).into_owned(), messages })

@@ -14,20 +14,17 @@ const DEPTH: i64 = 300;
 
 /// What one comparison found equal.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Equal {
-    pub(crate) revision: i64,
-    pub(crate) members: usize,
+pub struct Equal {
+    pub revision: i64,
+    pub members: usize,
 }
 
 /// A member's name and its API.
-pub(crate) type Named = (String, Api);
+pub type Named = (String, Api);
 
 /// Compares the hashes of those `members` that answer, at a revision all of them have: the newest, or with `random` one
 /// near it. An error if they differ, `None` if fewer than two can be compared now.
-pub(crate) async fn compare(
-    members: &[Named],
-    random: Option<&mut Random>,
-) -> Result<Option<Equal>> {
+pub async fn compare(members: &[Named], random: Option<&mut Random>) -> Result<Option<Equal>> {
     let mut newest = Vec::new();
     for (name, api) in members {
         if let Ok(status) = api.within(Duration::from_secs(1)).status().await {

@@ -1,18 +1,30 @@
-//! What the tests of whole clusters share: members and proxies as processes, a network that can fail, loads, and checks.
+//! The harness of all Rust tests that start processes: members and proxies, networks and disks that can fail, loads, and checkers.
 //!
-//! Everything here runs in one thread, on a `LocalSet`: state that tasks share is in cells, and no borrow lives across an
-//! await.
+//! The commands of the binary `lab` run it in one thread, on a `LocalSet`: state that tasks share is in cells, and no borrow
+//! lives across an await. `#[test]` functions start from [`testing`].
 
-pub(crate) mod api;
-pub(crate) mod buckets;
-pub(crate) mod certificates;
-pub(crate) mod cluster;
-pub(crate) mod disk;
-pub(crate) mod hashes;
-pub(crate) mod load;
-pub(crate) mod logs;
-pub(crate) mod network;
-pub(crate) mod process;
-pub(crate) mod proxy;
-pub(crate) mod registers;
-pub(crate) mod watch;
+#![expect(
+    missing_docs,
+    missing_debug_implementations,
+    reason = "only our own tests use this crate"
+)]
+
+pub mod api;
+pub mod buckets;
+pub mod certificates;
+pub mod cluster;
+pub mod disk;
+pub mod frames;
+pub mod grpc;
+pub mod hashes;
+pub mod history;
+pub mod load;
+pub mod logs;
+pub mod network;
+pub mod ports;
+pub mod process;
+pub mod proxy;
+pub mod random;
+pub mod testing;
+pub mod watch;
+pub mod workspace;

@@ -32,10 +32,10 @@ struct Allowed {
 }
 
 /// Errors, and how often each was logged.
-pub(crate) type Problems = BTreeMap<String, usize>;
+pub type Problems = BTreeMap<String, usize>;
 
 /// Returns the errors in a member's log that are not [`ALLOWED`].
-pub(crate) fn problems(log: &Path) -> Result<Problems> {
+pub fn problems(log: &Path) -> Result<Problems> {
     let text = std::fs::read(log).with_context(|| format!("reading {}", log.display()))?;
     let mut problems = Problems::new();
     for line in String::from_utf8_lossy(&text).lines() {
@@ -47,7 +47,7 @@ pub(crate) fn problems(log: &Path) -> Result<Problems> {
 }
 
 /// How many snapshots of another member a member has installed.
-pub(crate) fn snapshots_installed(log: &Path) -> usize {
+pub fn snapshots_installed(log: &Path) -> usize {
     // Who says this as a message of its own has nothing before it.
     let text = std::fs::read(log).unwrap_or_default();
     String::from_utf8_lossy(&text).matches("\"msg\":\"applied snapshot\"").count()

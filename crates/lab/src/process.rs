@@ -14,7 +14,8 @@ use crate::grpc::TIMEOUT;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// A child that is killed when it is dropped.
-pub(crate) struct Process(pub(crate) Child);
+#[derive(Debug)]
+pub struct Process(pub Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
@@ -23,22 +24,27 @@ impl Drop for Process {
 }
 
 /// Lets this process and its children open as many descriptors as the hard limit allows, and returns that number.
-pub(crate) fn use_all_descriptors() -> Result<u64> {
+pub fn use_all_descriptors() -> Result<u64> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;
     Ok(maximum.unwrap_or(u64::MAX))
 }
 
 /// Returns a field of a process's status, such as `VmRSS:`, in MiB.
-pub(crate) fn status_mib(pid: u32, name: &str) -> Result<f64> {
+pub fn status_mib(pid: u32, name: &str) -> Result<f64> {
+    Ok(f64::from(status_kib(pid, name)?) / 1024.0)
+}
+
+/// Like [`status_mib`], in KiB.
+pub fn status_kib(pid: u32, name: &str) -> Result<u32> {
     read(pid, "status", |status| {
         let line = status.lines().find_map(|line| line.strip_prefix(name))?;
-        Some(line.trim().strip_suffix(" kB")?.parse::<f64>().ok()? / 1024.0)
+        line.trim().strip_suffix(" kB")?.parse().ok()
     })
 }
 
 /// Returns user and system time.
-pub(crate) fn cpu_seconds(pid: u32) -> Result<f64> {
+pub fn cpu_seconds(pid: u32) -> Result<f64> {
     read(pid, "stat", |stat| {
         // The name, in parentheses, may contain anything.
         let ticks = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
@@ -46,23 +52,18 @@ pub(crate) fn cpu_seconds(pid: u32) -> Result<f64> {
     })
 }
 
-fn read(pid: u32, file: &str, parse: impl Fn(&str) -> Option<f64>) -> Result<f64> {
+fn read<T>(pid: u32, file: &str, parse: impl Fn(&str) -> Option<T>) -> Result<T> {
     let path = format!("/proc/{pid}/{file}");
     parse(&std::fs::read_to_string(&path)?).with_context(|| format!("reading {path}"))
 }
 
 /// Returns the response to a GET, like [`request`].
-pub(crate) async fn page(address: SocketAddr, path: &str) -> Result<String> {
+pub async fn page(address: SocketAddr, path: &str) -> Result<String> {
     request(address, "GET", path, "").await
 }
 
 /// Returns the response to a request, with its head. Fails unless the status is 200 or 204.
-pub(crate) async fn request(
-    address: SocketAddr,
-    method: &str,
-    path: &str,
-    body: &str,
-) -> Result<String> {
+pub async fn request(address: SocketAddr, method: &str, path: &str, body: &str) -> Result<String> {
     let mut socket = TcpStream::connect(address).await?;
     // HTTP/1.0 has no chunks.
     let head =
@@ -78,7 +79,7 @@ pub(crate) async fn request(
 }
 
 /// Returns the value of a series, which is named with its labels, on a page of metrics.
-pub(crate) fn metric(page: &str, series: &str) -> Result<f64> {
+pub fn metric(page: &str, series: &str) -> Result<f64> {
     let value = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
     Ok(value.with_context(|| format!("no metric {series}"))?.parse()?)
 }

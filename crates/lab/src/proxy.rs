@@ -10,31 +10,31 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 
 use super::api::Api;
-use super::network;
+use super::ports::free_address;
 use super::process::{self, Process};
 use crate::grpc::TIMEOUT;
 use crate::workspace;
 
 /// Makes Quorate's proxy share every watch stream that has no token.
-pub(crate) const SHARE_ALL: &str = "--shared-watch-streams-min=0";
+pub const SHARE_ALL: &str = "--shared-watch-streams-min=0";
 const SHARE_NONE: &str = "--shared-watch-streams-min=1000000";
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The options `--through` and `--namespace`.
 #[derive(Clone, clap::Args)]
-pub(crate) struct Through {
+pub struct Through {
     /// Clients go through proxies, which relay or share their watches.
     #[arg(long = "through", value_name = "MODE", required = false, action = clap::ArgAction::Set)]
     #[arg(value_parser = PossibleValuesParser::new(["relayed", "shared"]).map(|it| it == "shared"))]
-    pub(crate) is_shared: bool,
+    pub is_shared: bool,
     /// The key prefix of the proxies; empty for none.
     #[arg(long, default_value = "", requires = "is_shared")]
-    pub(crate) namespace: String,
+    pub namespace: String,
 }
 
 impl Through {
     /// Starts as many proxies as there are members, each in front of all of them, and waits until they are healthy.
-    pub(crate) async fn start(
+    pub async fn start(
         &self,
         binary: &Path,
         members: &[SocketAddr],
@@ -53,23 +53,23 @@ impl Through {
 }
 
 /// One proxy, whether it runs or not. Dropping it kills the process.
-pub(crate) struct Proxy {
-    pub(crate) address: SocketAddr,
-    pub(crate) api: Api,
-    pub(crate) log: PathBuf,
+pub struct Proxy {
+    pub address: SocketAddr,
+    pub api: Api,
+    pub log: PathBuf,
     command: Command,
     process: Process,
 }
 
 impl Proxy {
     /// Starts a proxy with its log in `directory`, and waits until it listens.
-    pub(crate) async fn start(
+    pub async fn start(
         binary: &Path,
         members: &[SocketAddr],
         flags: &[String],
         directory: &Path,
     ) -> Result<Self> {
-        let address = network::port();
+        let address = free_address();
         let log = directory.join(format!("proxy-{}.log", address.port()));
         let file = OpenOptions::new().create(true).append(true).open(&log)?;
         let members: Vec<String> = members.iter().map(ToString::to_string).collect();
@@ -90,23 +90,23 @@ impl Proxy {
         Ok(proxy)
     }
 
-    pub(crate) fn pid(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.process.0.id()
     }
 
     /// Waits until the proxy has a member.
-    pub(crate) async fn wait_until_healthy(&mut self) -> Result<()> {
+    pub async fn wait_until_healthy(&mut self) -> Result<()> {
         self.wait_until(async |proxy| process::page(proxy.address, "/health").await).await
     }
 
     /// Returns how many events were sent from a shared watch.
-    pub(crate) async fn shared_events(&self) -> Result<f64> {
+    pub async fn shared_events(&self) -> Result<f64> {
         let page = process::page(self.address, "/proxy/metrics").await?;
         process::metric(&page, "etcd_grpc_proxy_events_coalescing_total")
     }
 
     /// Fails unless watch streams are open, and the metrics show that all of them are shared, or that none is.
-    pub(crate) async fn check_sharing(&mut self, is_shared: bool) -> Result<()> {
+    pub async fn check_sharing(&mut self, is_shared: bool) -> Result<()> {
         self.wait_until(async |proxy| {
             let page = process::page(proxy.address, "/proxy/metrics").await?;
             let shared = process::metric(&page, r#"quorate_proxy_watch_streams{mode="shared"}"#)?;
@@ -122,19 +122,19 @@ impl Proxy {
     }
 
     /// Fails if the proxy has exited.
-    pub(crate) fn check_process(&mut self) -> Result<()> {
+    pub fn check_process(&mut self) -> Result<()> {
         let Some(status) = self.process.0.try_wait()? else { return Ok(()) };
         bail!("the proxy has ended: {status}; its log ends:\n{}", workspace::end_of_log(&self.log));
     }
 
     /// Sends SIGKILL.
-    pub(crate) fn kill(&mut self) -> Result<()> {
+    pub fn kill(&mut self) -> Result<()> {
         self.check_process()?;
         Ok(self.process.0.kill()?)
     }
 
     /// Starts a killed proxy again, on the same port.
-    pub(crate) fn rerun(&mut self) -> Result<()> {
+    pub fn rerun(&mut self) -> Result<()> {
         self.process.0.wait()?;
         self.process = Process(self.command.spawn()?);
         Ok(())

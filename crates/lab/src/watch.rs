@@ -9,17 +9,17 @@ use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest
 
 use crate::grpc::{self, Answer, Connection, Frames, Sender};
 
-pub(crate) const PATH: &str = "/etcdserverpb.Watch/Watch";
+pub const PATH: &str = "/etcdserverpb.Watch/Watch";
 const UNAVAILABLE: &str = "14";
 
-pub(crate) struct Watch {
+pub struct Watch {
     sender: Sender,
     responses: Frames,
 }
 
 /// The error of [`Watch::next`] for a response that cancels or refuses a watcher.
 #[derive(Debug)]
-pub(crate) struct Canceled(pub(crate) WatchResponse);
+pub struct Canceled(pub WatchResponse);
 
 impl fmt::Display for Canceled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -29,7 +29,7 @@ impl fmt::Display for Canceled {
 
 impl Watch {
     /// Opens a stream, and waits until the watcher is created.
-    pub(crate) async fn open(connection: &Connection, create: WatchCreateRequest) -> Result<Self> {
+    pub async fn open(connection: &Connection, create: WatchCreateRequest) -> Result<Self> {
         let (mut sender, response) = connection.stream(PATH).await?;
         sender.send(&request(RequestUnion::CreateRequest(create)))?;
         let (head, body) = response.await?.into_parts();
@@ -43,7 +43,7 @@ impl Watch {
     }
 
     /// Returns the next response. The end of the stream or of the watcher is an error.
-    pub(crate) async fn next(&mut self) -> Result<WatchResponse> {
+    pub async fn next(&mut self) -> Result<WatchResponse> {
         let Some(message) = self.responses.next().await? else {
             bail!(self.responses.status().await?);
         };
@@ -53,23 +53,23 @@ impl Watch {
     }
 
     /// Requests another watcher on this stream. If the stream has ended, [`Self::next`] returns the reason.
-    pub(crate) fn add(&mut self, create: WatchCreateRequest) {
+    pub fn add(&mut self, create: WatchCreateRequest) {
         let _has_ended = self.sender.send(&request(RequestUnion::CreateRequest(create)));
     }
 
-    pub(crate) fn request_progress(&mut self) -> Result<()> {
+    pub fn request_progress(&mut self) -> Result<()> {
         let progress = request(RequestUnion::ProgressRequest(WatchProgressRequest {}));
         self.sender.send(&progress).context("requesting progress")
     }
 }
 
 /// Encodes a request.
-pub(crate) fn request(union: RequestUnion) -> Vec<u8> {
+pub fn request(union: RequestUnion) -> Vec<u8> {
     WatchRequest { request_union: Some(union) }.encode_to_vec()
 }
 
 /// Whether a client resumes its watch after this error: the connection was lost, or the status is `Unavailable`.
-pub(crate) fn is_resumable(error: &anyhow::Error) -> bool {
+pub fn is_resumable(error: &anyhow::Error) -> bool {
     error.is::<std::io::Error>()
         || error.downcast_ref().is_some_and(|error: &h2::Error| !error.is_reset())
         || error.downcast_ref().is_some_and(|answer: &Answer| answer.code == UNAVAILABLE)

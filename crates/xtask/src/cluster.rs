@@ -12,7 +12,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::builder::RangedU64ValueParser;
 
-use crate::harness::cluster::member_flags;
 use crate::workspace;
 
 /// The ports of a seventh member would be above 65535.
@@ -87,7 +86,15 @@ impl Plan {
         let (client, peer) = (client_url(number), peer_url(number));
         let (data, list) = (self.dir.join(name(number)), members.join(","));
         let mut command = Command::new(binary);
-        command.args(member_flags(&name(number), &data, &client, &peer, &list, "new"));
+        command.args([
+            format!("--name={}", name(number)),
+            format!("--data-dir={}", data.display()),
+            format!("--listen-client-urls={client}"),
+            format!("--advertise-client-urls={client}"),
+            format!("--listen-peer-urls={peer}"),
+            format!("--initial-advertise-peer-urls={peer}"),
+            format!("--initial-cluster={list}"),
+        ]);
         command.args(&self.flags);
         command
     }

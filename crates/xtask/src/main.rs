@@ -1,34 +1,21 @@
 //! The project's own tools: `cargo xtask <subcommand>`. One file per subcommand.
 
-mod abuse;
 mod ci;
 mod cluster;
 mod codegen;
-mod diff;
-mod faults;
-mod grpc;
-mod harness;
-mod migrate;
-mod mixed;
+mod lab;
 mod package;
-mod perf;
-mod random;
-mod snapshot;
 mod tidy;
-mod watchers;
 mod workspace;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::Parser;
 
 #[derive(Parser)]
-#[command(bin_name = "cargo xtask")]
+#[command(bin_name = "cargo xtask", after_help = lab::HELP)]
 enum Task {
-    /// Measure ordinary clients while another one misbehaves.
-    Abuse(abuse::Options),
-    #[command(name = abuse::ATTACKER, hide = true)]
-    Attacker { arguments: Vec<String> },
     /// Check everything that a change has to pass.
     Ci {
         #[arg(long)]
@@ -42,79 +29,32 @@ enum Task {
         #[arg(long)]
         check: bool,
     },
-    /// Compare our binary with the real etcd, request by request.
-    Diff(diff::Options),
-    /// Check a cluster whose disks, network and processes fail.
-    Faults(faults::Options),
-    /// Turn a cluster of etcds into ours and back while clients write.
-    Migrate(migrate::Options),
-    /// Check a cluster of ours and real etcds under load and faults.
-    Mixed(mixed::Plan),
     /// Build everything that users install.
     Package(package::Options),
-    /// Measure Quorate beside etcd; without arguments, or with only --subject, update docs/performance.md.
-    Perf(perf::Options),
     /// Build and sign the packages of this commit, and record the data that later releases must open.
     Release(package::release::Options),
-    /// Write a snapshot of any size.
-    Snapshot(snapshot::Options),
-    /// Run a cluster with all features under load and faults for hours, and report its resources.
-    Soak(faults::soak::Options),
     /// Check the rules of the project that the compiler does not know.
     Tidy,
-    /// Watch with 100,000 connections through proxies, while the leader and a proxy are killed.
-    Watchers(watchers::Options),
-    #[command(name = watchers::CLIENTS, hide = true)]
-    Clients { arguments: Vec<String> },
+    #[command(external_subcommand)]
+    Lab(Vec<OsString>),
 }
 
 fn main() -> ExitCode {
     let result = match Task::parse() {
-        Task::Abuse(options) => abuse::run(&options),
-        Task::Attacker { arguments } => abuse::attack(&arguments),
         Task::Ci { skip_tests } => ci::run(skip_tests),
         Task::Cluster(plan) => cluster::run(&plan),
         Task::Codegen { check: false } => codegen::write(),
         Task::Codegen { check: true } => codegen::check(),
-        Task::Diff(options) => diff::run(&options),
-        Task::Faults(options) => faults::run(&options),
-        Task::Migrate(options) => migrate::run(&options),
-        Task::Mixed(plan) => mixed::run(&plan),
         Task::Package(options) => package::run(&options).map(drop),
-        Task::Perf(options) => perf::run(&options),
         Task::Release(options) => package::release::run(&options),
-        Task::Snapshot(options) => snapshot::run(&options),
-        Task::Soak(options) => faults::soak::run(&options),
         Task::Tidy => tidy::run(),
-        Task::Watchers(options) => watchers::run(&options),
-        Task::Clients { arguments } => watchers::run_clients(&arguments),
+        Task::Lab(arguments) => lab::run(&arguments),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             workspace::warn(&format!("{error:#}"));
             ExitCode::FAILURE
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn options_are_known_typed_and_given_once() {
-        <Task as clap::CommandFactory>::command().debug_assert();
-        let parse = |line| Task::try_parse_from(format!("xtask faults {line}").split(' '));
-        assert!(parse("--server q --duration 10m --seed 7 --users yes").is_ok());
-        for bad in [
-            "--seed 7",
-            "--server",
-            "--server q --seed 10m",
-            "--server q --c 1",
-            "--server q --server r",
-        ] {
-            assert!(parse(bad).is_err(), "{bad}");
         }
     }
 }

@@ -1,10 +1,8 @@
 //! Where the workspace is, what cargo knows of it, and how its tools talk.
 
 use std::ffi::OsString;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use serde_json::Value;
@@ -70,45 +68,4 @@ pub(crate) fn say(text: &str) {
 #[expect(clippy::print_stderr, reason = "the errors of a command line tool")]
 pub(crate) fn warn(text: &str) {
     eprintln!("{text}");
-}
-
-/// Gives the calling thread the least priority.
-pub(crate) fn least_priority() -> Result<()> {
-    Ok(rustix::process::setpriority_process(None, 19)?)
-}
-
-/// Returns unused ports. All are held until all are known, so that they differ.
-pub(crate) fn free_ports(count: usize) -> Result<Vec<u16>> {
-    let listeners =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
-    listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
-}
-
-/// Returns the end of a server's log, for an error message.
-pub(crate) fn end_of_log(path: &Path) -> String {
-    let log = std::fs::read(path).unwrap_or_default();
-    String::from_utf8_lossy(&log[log.len().saturating_sub(4000)..]).into_owned()
-}
-
-/// Parses the value of an option like `--duration`.
-pub(crate) fn duration(text: &str) -> Result<Duration> {
-    let seconds = [('s', 1), ('m', 60), ('h', 3600)].into_iter().find_map(|(unit, seconds)| {
-        text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds)
-    });
-    seconds.map(Duration::from_secs).context("expected a time like 90s, 10m or 2h")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_has_a_unit() {
-        for (text, seconds) in [("90s", 90), ("10m", 600), ("2h", 7200)] {
-            assert_eq!(duration(text).unwrap(), Duration::from_secs(seconds));
-        }
-        for bad in ["", "s", "10", "10d", "-1s", "9999999999999999999h"] {
-            assert!(duration(bad).is_err(), "{bad}");
-        }
-    }
 }

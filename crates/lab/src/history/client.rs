@@ -12,8 +12,8 @@ use proto::etcdserverpb::{
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use crate::harness::api::Api;
-use crate::harness::registers::{Effect, Operation, Value};
+use super::registers::{Effect, Operation, Value};
+use crate::api::Api;
 use crate::random::Random;
 
 const CLIENTS: usize = 9;

@@ -13,7 +13,7 @@ use proto::etcdserverpb::LeaseRevokeRequest;
 use proto::v3lockpb::LockRequest;
 use tokio::task::JoinSet;
 
-use crate::harness::api::Api;
+use crate::api::Api;
 use crate::random::Random;
 
 const CLIENTS: u64 = 3;

@@ -10,9 +10,9 @@ use proto::etcdserverpb::WatchCreateRequest;
 use proto::mvccpb::Event;
 use tokio::task::JoinSet;
 
+use crate::api::Api;
 use crate::grpc::{Connection, TIMEOUT};
-use crate::harness::api::Api;
-use crate::harness::watch::{self, Watch};
+use crate::watch::{self, Watch};
 
 /// The watchers of each endpoint: their prefix, and after how many responses they move on, which makes them read history.
 const KINDS: [(&str, usize); 3] = [("", usize::MAX), ("register/", usize::MAX), ("", 40)];

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 type Value = Option<String>;
 
 /// All that is known of all writes.
-pub(crate) struct Ledger {
+pub struct Ledger {
     keys: BTreeMap<String, Key>,
     counters: BTreeMap<String, Counter>,
-    pub(crate) acknowledged: u64,
-    pub(crate) failed: u64,
-    pub(crate) compactions: u64,
+    pub acknowledged: u64,
+    pub failed: u64,
+    pub compactions: u64,
     newest_revision: i64,
     last: Instant,
     gap: Duration,
@@ -96,14 +96,14 @@ impl Ledger {
     }
 
     /// Returns the longest time without an acknowledged write since this was last asked.
-    pub(crate) fn take_gap(&mut self) -> Duration {
+    pub fn take_gap(&mut self) -> Duration {
         let gap = self.present_gap();
         self.longest_gap = self.longest_gap.max(gap);
         self.gap = Duration::ZERO;
         gap
     }
 
-    pub(crate) fn longest_gap(&self) -> Duration {
+    pub fn longest_gap(&self) -> Duration {
         self.longest_gap
     }
 

@@ -16,7 +16,7 @@ use proto::etcdserverpb::{
 use tokio::task::JoinSet;
 use tonic::Status;
 
-pub(crate) use self::ledger::Ledger;
+pub use self::ledger::Ledger;
 use super::api::Api;
 use crate::random::Random;
 
@@ -63,7 +63,7 @@ enum Kind {
 }
 
 /// Running writers.
-pub(crate) struct Load {
+pub struct Load {
     shared: Rc<Shared>,
     tasks: JoinSet<()>,
 }
@@ -78,7 +78,7 @@ struct Shared {
 
 impl Load {
     /// Starts writers, each with a member of its own to go to while that serves.
-    pub(crate) fn start(members: &[Api], rest: Duration, seed: u64) -> Self {
+    pub fn start(members: &[Api], rest: Duration, seed: u64) -> Self {
         let shared = Rc::new(Shared {
             ledger: RefCell::new(Ledger::new()),
             members: members.iter().map(|api| api.within(TIMEOUT)).collect(),
@@ -96,23 +96,23 @@ impl Load {
     }
 
     /// Changes the pause between two writes.
-    pub(crate) fn rest(&self, rest: Duration) {
+    pub fn rest(&self, rest: Duration) {
         self.shared.rest.set(rest);
     }
 
     /// Reads or changes the ledger.
-    pub(crate) fn ledger<T>(&self, look: impl FnOnce(&mut Ledger) -> T) -> T {
+    pub fn ledger<T>(&self, look: impl FnOnce(&mut Ledger) -> T) -> T {
         look(&mut self.shared.ledger.borrow_mut())
     }
 
     /// Ends the writers and waits for their last answers.
-    pub(crate) async fn stop(&mut self) {
+    pub async fn stop(&mut self) {
         self.shared.is_over.set(true);
         while self.tasks.join_next().await.is_some() {}
     }
 
     /// Reads all keys through `api` and returns the acknowledged writes that are missing.
-    pub(crate) async fn verify(&self, api: &Api) -> Result<Vec<String>> {
+    pub async fn verify(&self, api: &Api) -> Result<Vec<String>> {
         let mut found = Vec::new();
         let mut from = "load/".to_owned();
         loop {

@@ -10,17 +10,18 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 
+use crate::ports::free_address;
 use crate::random::Random;
 use crate::workspace;
 
@@ -36,14 +37,14 @@ const NAME: &str = "quorate-";
 
 /// Where a member listens.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
-    pub(crate) client: SocketAddr,
-    pub(crate) peer: SocketAddr,
+pub struct Place {
+    pub client: SocketAddr,
+    pub peer: SocketAddr,
 }
 
 /// What happens to packets from one member to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Link {
+pub enum Link {
     Whole,
     Cut,
     /// Each packet takes a random time up to this, so that later ones overtake.
@@ -51,7 +52,7 @@ pub(crate) enum Link {
 }
 
 /// The network between members.
-pub(crate) enum Network {
+pub enum Network {
     /// Loopback ports: links never fail.
     Loopback(Vec<Place>),
     Switched(Switch),
@@ -59,21 +60,23 @@ pub(crate) enum Network {
 
 impl Network {
     /// A network for `count` members on the loopback interface.
-    pub(crate) fn loopback(count: usize) -> Self {
-        Self::Loopback((0..count).map(|_| Place { client: port(), peer: port() }).collect())
+    pub fn loopback(count: usize) -> Self {
+        Self::Loopback(
+            (0..count).map(|_| Place { client: free_address(), peer: free_address() }).collect(),
+        )
     }
 
     /// A network for `count` members that can fail, if this machine and this user can have one.
-    pub(crate) fn switched(count: usize) -> Result<Self> {
+    pub fn switched(count: usize) -> Result<Self> {
         Ok(Self::Switched(Switch::new(count)?))
     }
 
     /// Whether links can fail.
-    pub(crate) fn can_fail(&self) -> bool {
+    pub fn can_fail(&self) -> bool {
         matches!(self, Self::Switched(_))
     }
 
-    pub(crate) fn place(&self, number: usize) -> Place {
+    pub fn place(&self, number: usize) -> Place {
         match self {
             Self::Loopback(places) => places[number],
             Self::Switched(switch) => switch.place(number),
@@ -81,7 +84,7 @@ impl Network {
     }
 
     /// Returns a command that runs `binary` in the network of member `number`.
-    pub(crate) fn command(&self, number: usize, binary: &Path) -> Command {
+    pub fn command(&self, number: usize, binary: &Path) -> Command {
         match self {
             Self::Loopback(_) => Command::new(binary),
             Self::Switched(_) => {
@@ -93,14 +96,14 @@ impl Network {
     }
 
     /// Changes what happens to packets in one direction. Loopback links cannot be changed.
-    pub(crate) fn set(&self, from: usize, to: usize, link: Link) {
+    pub fn set(&self, from: usize, to: usize, link: Link) {
         if let Self::Switched(switch) = self {
             switch.rules.set(from, to, link);
         }
     }
 
     /// Repairs all links.
-    pub(crate) fn heal(&self) {
+    pub fn heal(&self) {
         if let Self::Switched(switch) = self {
             for number in 0..switch.count * switch.count {
                 switch.rules.set(number / switch.count, number % switch.count, Link::Whole);
@@ -109,21 +112,8 @@ impl Network {
     }
 }
 
-/// An address whose port no outgoing connection gets.
-pub(super) fn port() -> SocketAddr {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = u16::try_from(std::process::id() % 10_000).unwrap_or(0);
-    loop {
-        let port = 20_000 + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % 12_000;
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        if TcpListener::bind(address).is_ok() {
-            return address;
-        }
-    }
-}
-
 /// Namespaces with tunnel devices, and the threads that carry packets between them.
-pub(crate) struct Switch {
+pub struct Switch {
     count: usize,
     net: [u8; 3],
     rules: Arc<Rules>,
@@ -319,7 +309,7 @@ fn carry_late(ports: &[File], later: &Receiver<Late>) {
 }
 
 /// Fails unless this machine and this user can have a network that fails.
-pub(crate) fn check() -> Result<()> {
+pub fn check() -> Result<()> {
     if let Err(error) = Switch::new(1) {
         bail!("no network namespaces here: {error:#}");
     }

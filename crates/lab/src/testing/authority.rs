@@ -18,10 +18,10 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::{PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use crate::harness::{Setup, free_port};
+use super::server::{Setup, free_port};
 
 /// A certificate authority and what it has signed, as files.
-pub(crate) struct Authority {
+pub struct Authority {
     directory: TempDir,
     issuer: Issuer<'static, KeyPair>,
     algorithm: &'static SignatureAlgorithm,
@@ -29,18 +29,24 @@ pub(crate) struct Authority {
 }
 
 /// A certificate and its key.
-pub(crate) struct Pair {
+pub struct Pair {
     certificate: Certificate,
     key: KeyPair,
 }
 
+impl Default for Authority {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Authority {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self::with_keys(&PKCS_ECDSA_P256_SHA256)
     }
 
     /// An authority with keys of this kind, for itself and for what it signs.
-    pub(crate) fn with_keys(algorithm: &'static SignatureAlgorithm) -> Self {
+    pub fn with_keys(algorithm: &'static SignatureAlgorithm) -> Self {
         let hosts = ["localhost", "127.0.0.1"].map(str::to_owned);
         let mut params = CertificateParams::new(hosts).expect("valid names");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -57,15 +63,15 @@ impl Authority {
         authority
     }
 
-    pub(crate) fn write(&self, name: &str, text: &str) {
+    pub fn write(&self, name: &str, text: &str) {
         std::fs::write(self.path(name), text).expect("written");
     }
 
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    pub(crate) fn sign(&self, name: &str, usage: ExtendedKeyUsagePurpose) -> Pair {
+    pub fn sign(&self, name: &str, usage: ExtendedKeyUsagePurpose) -> Pair {
         self.signed(name, &["localhost", "127.0.0.1"], vec![usage], 1)
     }
 
@@ -85,7 +91,7 @@ impl Authority {
     }
 
     /// Signs a certificate that expires soon.
-    pub(crate) fn sign_for(&self, name: &str, validity: Duration) -> Pair {
+    pub fn sign_for(&self, name: &str, validity: Duration) -> Pair {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.not_after = (SystemTime::now() + validity).into();
@@ -99,7 +105,7 @@ impl Authority {
     }
 
     /// Signs the certificate of a member, which both serves and connects, and writes it into files with its name.
-    pub(crate) fn sign_member(&self, name: &str, hosts: &[&str], serial: u64) -> Pair {
+    pub fn sign_member(&self, name: &str, hosts: &[&str], serial: u64) -> Pair {
         let both = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let pair = self.signed(name, hosts, both, serial);
         self.write(&format!("{name}.pem"), &pair.certificate.pem());
@@ -108,7 +114,7 @@ impl Authority {
     }
 
     /// Writes a revocation list.
-    pub(crate) fn revoke(&self, serials: &[u64]) {
+    pub fn revoke(&self, serials: &[u64]) {
         let time = rcgen::date_time_ymd(2026, 1, 1);
         let entry = |serial: &u64| RevokedCertParams {
             serial_number: SerialNumber::from(*serial),
@@ -129,7 +135,7 @@ impl Authority {
     }
 
     /// A member with TLS and, if `mutual`, client certificates.
-    pub(crate) fn setup(&self, mutual: bool) -> Setup {
+    pub fn setup(&self, mutual: bool) -> Setup {
         let pair = self.sign("server", ExtendedKeyUsagePurpose::ServerAuth);
         self.write("server.pem", &pair.certificate.pem());
         self.write("server.key", &pair.key.serialize_pem());
@@ -146,7 +152,7 @@ impl Authority {
     }
 
     /// Connects, trusting this authority, with or without a certificate.
-    pub(crate) async fn connect(
+    pub async fn connect(
         &self,
         address: SocketAddr,
         pair: Option<&Pair>,

@@ -19,34 +19,34 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use crate::harness::{Server, TIMEOUT};
+use super::server::{Server, TIMEOUT};
 
 /// Answers may be as large as the server makes them.
 const ANSWER_BYTES_MAX: usize = 1 << 30;
 
 /// One connection.
 #[derive(Debug, Clone)]
-pub(crate) struct Client {
+pub struct Client {
     channel: Channel,
 }
 
 impl Client {
-    pub(crate) async fn connect(server: &Server) -> Self {
+    pub async fn connect(server: &Server) -> Self {
         Self::connect_to(server.url()).await
     }
 
-    pub(crate) async fn connect_to(url: &str) -> Self {
+    pub async fn connect_to(url: &str) -> Self {
         Self::try_connect(url).await.expect("it serves")
     }
 
     /// Connects to a process that may have ended.
-    pub(crate) async fn try_connect(url: &str) -> Result<Self, tonic::transport::Error> {
+    pub async fn try_connect(url: &str) -> Result<Self, tonic::transport::Error> {
         let endpoint = Endpoint::from_shared(url.to_owned()).expect("a URL").timeout(TIMEOUT);
         endpoint.connect().await.map(Self::over)
     }
 
     /// Speaks over a connection whose handshake is done.
-    pub(crate) async fn over_tls(stream: Box<TlsStream<TcpStream>>) -> Self {
+    pub async fn over_tls(stream: Box<TlsStream<TcpStream>>) -> Self {
         let mut stream = Some(TokioIo::new(stream));
         let connector = tower::service_fn(move |_: http::Uri| {
             let stream = stream.take().ok_or(io::ErrorKind::NotConnected);
@@ -57,67 +57,63 @@ impl Client {
         Self::over(connecting.await.expect("it serves"))
     }
 
-    pub(crate) fn over(channel: Channel) -> Self {
+    pub fn over(channel: Channel) -> Self {
         Self { channel }
     }
 
-    pub(crate) fn kv(&self) -> KvClient<Channel> {
+    pub fn kv(&self) -> KvClient<Channel> {
         KvClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    pub(crate) fn lease(&self) -> LeaseClient<Channel> {
+    pub fn lease(&self) -> LeaseClient<Channel> {
         LeaseClient::new(self.channel.clone())
     }
 
-    pub(crate) fn auth(&self) -> AuthClient<Channel> {
+    pub fn auth(&self) -> AuthClient<Channel> {
         AuthClient::new(self.channel.clone())
     }
 
     /// The connection, for calls that no other method makes.
-    pub(crate) fn channel(&self) -> Channel {
+    pub fn channel(&self) -> Channel {
         self.channel.clone()
     }
 
-    pub(crate) fn cluster(&self) -> ClusterClient<Channel> {
+    pub fn cluster(&self) -> ClusterClient<Channel> {
         ClusterClient::new(self.channel.clone())
     }
 
-    pub(crate) fn maintenance(&self) -> MaintenanceClient<Channel> {
+    pub fn maintenance(&self) -> MaintenanceClient<Channel> {
         MaintenanceClient::new(self.channel.clone())
     }
 
-    pub(crate) fn lock(&self) -> LockClient<Channel> {
+    pub fn lock(&self) -> LockClient<Channel> {
         LockClient::new(self.channel.clone())
     }
 
-    pub(crate) fn election(&self) -> ElectionClient<Channel> {
+    pub fn election(&self) -> ElectionClient<Channel> {
         ElectionClient::new(self.channel.clone())
     }
 
-    pub(crate) fn watch(&self) -> WatchClient<Channel> {
+    pub fn watch(&self) -> WatchClient<Channel> {
         WatchClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     /// Puts and gives the revision.
-    pub(crate) async fn put(
-        &self,
-        key: impl Into<Bytes>,
-        value: impl Into<Bytes>,
-    ) -> Result<i64, Status> {
+    pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<i64, Status> {
         let request = PutRequest { key: key.into(), value: value.into(), ..Default::default() };
         let response = self.kv().put(request).await?.into_inner();
         Ok(response.header.expect("always there").revision)
     }
 
     /// Reads one key.
-    pub(crate) async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Status> {
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Status> {
         let request = RangeRequest { key: key.into(), ..Default::default() };
         let response = self.kv().range(request).await?.into_inner();
         Ok(response.kvs.into_iter().next().map(|kv| kv.value))
     }
 
     /// Reads all keys below `prefix`.
-    pub(crate) async fn list(&self, prefix: &str) -> Result<RangeResponse, Status> {
+    pub async fn list(&self, prefix: &str) -> Result<RangeResponse, Status> {
         let mut end = prefix.as_bytes().to_vec();
         *end.last_mut().expect("not empty") += 1;
         let request = RangeRequest {
@@ -130,16 +126,16 @@ impl Client {
 }
 
 /// Whether a call failed because its connection or the member ended, not because it was refused.
-pub(crate) fn is_lost(status: &Status) -> bool {
+pub fn is_lost(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled | Code::Internal)
 }
 
 /// Waits for `future` no longer than anything may take.
-pub(crate) async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
+pub async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
     within(TIMEOUT, what, future).await
 }
 
 /// Waits for `future` for at most `timeout`.
-pub(crate) async fn within<T>(timeout: Duration, what: &str, future: impl Future<Output = T>) -> T {
+pub async fn within<T>(timeout: Duration, what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(timeout, future).await.unwrap_or_else(|_| panic!("took too long: {what}"))
 }

@@ -6,25 +6,25 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::client::in_time;
+use super::client::in_time;
 
 /// A whole response.
 #[derive(Debug)]
-pub(crate) struct Response {
-    pub(crate) status: u16,
+pub struct Response {
+    pub status: u16,
     head: String,
-    pub(crate) body: String,
+    pub body: String,
 }
 
 impl Response {
     /// A header's value; `name` in lower case.
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+    pub fn header(&self, name: &str) -> Option<&str> {
         let lines = self.head.lines().filter_map(|line| line.split_once(": "));
         lines.filter(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value).next()
     }
 
     /// The body without the lengths of its chunks, if it came in chunks and to its end.
-    pub(crate) fn unchunked(&self) -> Option<String> {
+    pub fn unchunked(&self) -> Option<String> {
         let mut rest = &self.body[..];
         let mut whole = String::new();
         loop {
@@ -39,13 +39,13 @@ impl Response {
     }
 
     /// The body as JSON.
-    pub(crate) fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 }
 
 /// Sends `head` (request line and headers, without the empty line) and `body`; reads until the server closes.
-pub(crate) async fn exchange(
+pub async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     head: &str,
     body: &str,
@@ -56,7 +56,7 @@ pub(crate) async fn exchange(
 }
 
 /// Sends bytes and reads until the server closes; `None` when it says nothing.
-pub(crate) async fn raw(
+pub async fn raw(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     request: &[u8],
 ) -> Option<Response> {
@@ -66,7 +66,7 @@ pub(crate) async fn raw(
 }
 
 /// Reads until the server closes; `None` when it says nothing.
-pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Option<Response> {
+pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Option<Response> {
     let mut answer = Vec::new();
     // Data before an unexpected end counts too.
     drop(in_time("an HTTP response", stream.read_to_end(&mut answer)).await);
@@ -77,17 +77,17 @@ pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Option<Respon
 }
 
 /// One request on a connection of its own.
-pub(crate) async fn request(address: SocketAddr, head: &str, body: &str) -> Response {
+pub async fn request(address: SocketAddr, head: &str, body: &str) -> Response {
     let stream = TcpStream::connect(address).await.expect("it listens");
     exchange(stream, head, body).await
 }
 
 /// `GET path`.
-pub(crate) async fn get(address: SocketAddr, path: &str) -> Response {
+pub async fn get(address: SocketAddr, path: &str) -> Response {
     request(address, &format!("GET {path} HTTP/1.1\r\nHost: {address}"), "").await
 }
 
 /// `POST path` with a JSON body.
-pub(crate) async fn post(address: SocketAddr, path: &str, body: &str) -> Response {
+pub async fn post(address: SocketAddr, path: &str, body: &str) -> Response {
     request(address, &format!("POST {path} HTTP/1.1\r\nHost: {address}"), body).await
 }

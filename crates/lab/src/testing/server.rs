@@ -1,27 +1,28 @@
 //! Starts the built binary, waits for what it says, and ends it.
 
 use std::io::{BufRead, BufReader};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit};
 use tempfile::TempDir;
 
+use super::turns;
+pub use crate::ports::free_port;
+use crate::process;
+
 /// How long anything may take that is expected to happen: generous, the machine may be busy with other tests.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// The line after which clients are served.
 const READY: &str = "ready to serve client requests";
-/// Attempts to start with new ports, since another process may take one.
-const PORT_ATTEMPTS: usize = 5;
 
 /// How a process is to be started.
-#[derive(Debug, Clone)]
-pub(crate) struct Setup {
+#[derive(Debug, Clone, Default)]
+pub struct Setup {
     data_dir: Option<PathBuf>,
     client_url: Option<String>,
     flags: Vec<String>,
@@ -34,73 +35,59 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    pub(crate) fn new() -> Self {
-        Self {
-            data_dir: None,
-            client_url: None,
-            flags: Vec::new(),
-            is_exact: false,
-            environment: Vec::new(),
-            working_directory: None,
-            shell: None,
-        }
+    pub fn new() -> Self {
+        Self::default()
     }
 
     /// Uses exactly these flags; the others are not added.
-    pub(crate) fn exact(flags: Vec<String>) -> Self {
+    pub fn exact(flags: Vec<String>) -> Self {
         Self { flags, is_exact: true, ..Self::new() }
     }
 
     /// Sets an environment variable.
-    pub(crate) fn variable(mut self, name: &str, value: &str) -> Self {
+    pub fn variable(mut self, name: &str, value: &str) -> Self {
         self.environment.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    pub(crate) fn in_directory(mut self, path: &Path) -> Self {
+    pub fn in_directory(mut self, path: &Path) -> Self {
         self.working_directory = Some(path.to_owned());
         self
     }
 
-    pub(crate) fn flag(mut self, flag: impl Into<String>) -> Self {
+    pub fn flag(mut self, flag: impl Into<String>) -> Self {
         self.flags.push(flag.into());
         self
     }
 
     /// Uses this data directory, which outlives the process.
-    pub(crate) fn data_dir(mut self, path: &Path) -> Self {
+    pub fn data_dir(mut self, path: &Path) -> Self {
         self.data_dir = Some(path.to_owned());
         self
     }
 
     /// Listens for clients here; otherwise on a free port of the loopback address.
-    pub(crate) fn client_url(mut self, url: impl Into<String>) -> Self {
+    pub fn client_url(mut self, url: impl Into<String>) -> Self {
         self.client_url = Some(url.into());
         self
     }
 
     /// Runs the process from a shell, after `line`.
-    pub(crate) fn after_shell(mut self, line: &str) -> Self {
+    pub fn after_shell(mut self, line: &str) -> Self {
         self.shell = Some(format!("{line}; exec \"$@\""));
         self
     }
 
     /// Starts and waits until clients are served.
-    pub(crate) fn start(&self) -> Server {
-        for _ in 1..PORT_ATTEMPTS {
-            let server = self.spawn();
-            match server.log.wait(|lines| contains(lines, READY), TIMEOUT) {
-                Waited::Found => return server,
-                Waited::Ended if server.log.text().contains("address already in use") => {}
-                Waited::Ended | Waited::Late => panic!("did not start:\n{}", server.log.text()),
-            }
-            assert!(self.client_url.is_none(), "port in use:\n{}", server.log.text());
-        }
-        panic!("no free ports")
+    pub fn start(&self) -> Server {
+        let server = self.spawn();
+        assert!(server.serves(), "did not start:\n{}", server.log());
+        server
     }
 
     /// Starts without waiting.
-    pub(crate) fn spawn(&self) -> Server {
+    pub fn spawn(&self) -> Server {
+        turns::wait();
         let temporary = TempDir::new().expect("a temporary directory");
         let data_dir = self.data_dir.clone().unwrap_or_else(|| temporary.path().join("data"));
         let client =
@@ -137,13 +124,14 @@ impl Setup {
 }
 
 /// What is tested: the built binary, or what `QUORATE_BINARY` names, such as a release build, or etcd for comparison.
-pub(crate) fn binary() -> PathBuf {
-    std::env::var_os("QUORATE_BINARY")
-        .map_or_else(|| env!("CARGO_BIN_EXE_quorate").into(), PathBuf::from)
+pub fn binary() -> PathBuf {
+    let path =
+        std::env::var_os("QUORATE_BINARY").or_else(|| std::env::var_os("CARGO_BIN_EXE_quorate"));
+    path.expect("run the test with cargo, or set QUORATE_BINARY").into()
 }
 
 /// Runs the binary with exactly `flags` to its end; returns its exit code and what it wrote on standard error.
-pub(crate) fn run_to_end(flags: &[&str]) -> (Option<i32>, String) {
+pub fn run_to_end(flags: &[&str]) -> (Option<i32>, String) {
     let mut command = Command::new(binary());
     command.args(flags).env_clear();
     let (mut child, log) = launch(command);
@@ -172,27 +160,9 @@ fn launch(mut command: Command) -> (Child, Arc<Log>) {
     (child, log)
 }
 
-/// A port that was free a moment ago.
-pub(crate) fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("it is bound").port()
-}
-
-/// A port for a process that is restarted later. It is below the range from which the system assigns ports.
-pub(crate) fn steady_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let base = (std::process::id() % 150) as u16 * 64;
-    loop {
-        let port = 20_000 + (base + NEXT.fetch_add(1, Ordering::Relaxed)) % 12_000;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-}
-
 /// A running process; dropping it kills it.
 #[derive(Debug)]
-pub(crate) struct Server {
+pub struct Server {
     child: Child,
     log: Arc<Log>,
     client: String,
@@ -203,17 +173,17 @@ pub(crate) struct Server {
 
 impl Server {
     /// The URL for clients.
-    pub(crate) fn url(&self) -> &str {
+    pub fn url(&self) -> &str {
         &self.client
     }
 
     /// The address for clients, if they come over TCP.
-    pub(crate) fn address(&self) -> SocketAddr {
+    pub fn address(&self) -> SocketAddr {
         let (_, address) = self.client.split_once("://").expect("a URL");
         address.parse().expect("a TCP address")
     }
 
-    pub(crate) fn data_dir(&self) -> &Path {
+    pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
@@ -222,7 +192,7 @@ impl Server {
     }
 
     /// Sends a signal. Returns after a stop has taken effect: on a busy machine, some threads run a little longer.
-    pub(crate) fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         kill_process(self.pid(), signal).expect("it runs");
         if signal == Signal::STOP {
             eventually("all threads are stopped", || self.is_stopped());
@@ -238,48 +208,45 @@ impl Server {
     }
 
     /// Ends it without warning, as a crash does.
-    pub(crate) fn kill(&mut self) {
+    pub fn kill(&mut self) {
         self.child.kill().expect("it can be killed");
         self.child.wait().expect("it is our child");
     }
 
     /// Waits until it has ended by itself.
-    pub(crate) fn wait(&mut self) -> ExitStatus {
+    pub fn wait(&mut self) -> ExitStatus {
         let status = wait_for_exit(&mut self.child, TIMEOUT);
         status.unwrap_or_else(|| panic!("did not end:\n{}", self.log.text()))
     }
 
     /// Waits until it has ended by itself and gives the signal that ended it, or the exit code.
-    pub(crate) fn wait_code(&mut self) -> i32 {
+    pub fn wait_code(&mut self) -> i32 {
         let status = self.wait();
         self.log.wait(|_| false, TIMEOUT);
         status.code().or_else(|| status.signal().map(|signal| 128 + signal)).expect("either")
     }
 
     /// Returns the kilobytes of a line in the process's `status`, such as `RssAnon`.
-    pub(crate) fn kilobytes(&self, name: &str) -> u64 {
-        let status =
-            std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("it runs");
-        let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        line.and_then(|line| line.trim_end_matches("kB").trim().parse().ok()).expect("a number")
+    pub fn kilobytes(&self, name: &str) -> u64 {
+        process::status_kib(self.child.id(), &format!("{name}:")).expect("it runs").into()
     }
 
-    pub(crate) fn is_running(&mut self) -> bool {
+    pub fn is_running(&mut self) -> bool {
         self.child.try_wait().expect("it is our child").is_none()
     }
 
     /// Waits until clients are served, or the process has ended.
-    pub(crate) fn serves(&self) -> bool {
+    pub fn serves(&self) -> bool {
         matches!(self.log.wait(|lines| contains(lines, READY), TIMEOUT), Waited::Found)
     }
 
     /// Waits for a line of the log that contains `text`.
-    pub(crate) fn wait_for_line(&self, text: &str) {
+    pub fn wait_for_line(&self, text: &str) {
         self.wait_for_any_line(&[text]);
     }
 
     /// Waits for a line of the log that contains one of `texts`.
-    pub(crate) fn wait_for_any_line(&self, texts: &[&str]) {
+    pub fn wait_for_any_line(&self, texts: &[&str]) {
         match self.log.wait(|lines| texts.iter().any(|text| contains(lines, text)), TIMEOUT) {
             Waited::Found => {}
             Waited::Ended | Waited::Late => panic!("no line with {texts:?}:\n{}", self.log.text()),
@@ -287,24 +254,24 @@ impl Server {
     }
 
     /// All lines so far.
-    pub(crate) fn log(&self) -> String {
+    pub fn log(&self) -> String {
         self.log.text()
     }
 
     /// Resident memory now and at its highest, in bytes.
-    pub(crate) fn memory(&self) -> Memory {
+    pub fn memory(&self) -> Memory {
         Memory { resident: self.kilobytes("VmRSS") << 10, highest: self.kilobytes("VmHWM") << 10 }
     }
 
     /// Changes how many file descriptors the running process may have open; `None` for as many as this one.
-    pub(crate) fn limit_descriptors(&self, max: Option<u64>) {
+    pub fn limit_descriptors(&self, max: Option<u64>) {
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         let limit = Rlimit { current: max.or(current), maximum };
         prlimit(Some(self.pid()), Resource::Nofile, limit).expect("it is our child");
     }
 
     /// Open file descriptors.
-    pub(crate) fn descriptors(&self) -> usize {
+    pub fn descriptors(&self) -> usize {
         let path = format!("/proc/{}/fd", self.child.id());
         std::fs::read_dir(path).expect("it runs").count()
     }
@@ -326,9 +293,9 @@ impl Drop for Server {
 
 /// Resident memory in bytes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Memory {
-    pub(crate) resident: u64,
-    pub(crate) highest: u64,
+pub struct Memory {
+    pub resident: u64,
+    pub highest: u64,
 }
 
 fn wait_for_exit(child: &mut Child, timeout: Duration) -> Option<ExitStatus> {
@@ -350,7 +317,7 @@ fn pause() {
 }
 
 /// Looks until `is_so` holds.
-pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
+pub fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !is_so() {
         assert!(Instant::now() < deadline, "never came about: {what}");

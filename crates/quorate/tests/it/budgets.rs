@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use lab::frames::{DATA, END_HEADERS, END_STREAM, HEADERS, SETTINGS};
+use lab::frames::{block, call, frame, message};
+use lab::testing::client::{Client, within};
+use lab::testing::cluster::Cluster;
+use lab::testing::http1;
+use lab::testing::http2::Connection;
+use lab::testing::server::{Setup, TIMEOUT};
 use prost::Message as _;
 use proto::etcdserverpb::{HashKvRequest, LeaseGrantRequest, LeaseKeepAliveRequest, RangeRequest};
 
-use crate::client::{Client, within};
-use crate::cluster::Cluster;
-use crate::frames::{Connection, DATA, END_HEADERS, END_STREAM, HEADERS, SETTINGS};
-use crate::frames::{block, call, frame, message};
-use crate::harness::{Setup, TIMEOUT};
 use crate::healthy_clients::with_healthy_clients;
-use crate::http1;
 use crate::slow::{MIB, fill};
 
 /// A call of an ordinary client takes less, also on a busy machine.
@@ -70,7 +71,11 @@ async fn a_client_that_finishes_no_request_does_not_block_others() {
 }
 
 /// Opens a connection that lets the server send nothing, and asks `count` times for `key`.
-async fn unread_gets(server: &crate::harness::Server, key: &'static str, count: u32) -> Connection {
+async fn unread_gets(
+    server: &lab::testing::server::Server,
+    key: &'static str,
+    count: u32,
+) -> Connection {
     let mut connection = Connection::open(server.address()).await;
     assert!(connection.send(&frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0])).await);
     let request = message(&RangeRequest { key: key.into(), ..Default::default() }.encode_to_vec());

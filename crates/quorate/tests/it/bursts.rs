@@ -5,15 +5,14 @@ use std::io::Write as _;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use lab::frames::{DATA, END_HEADERS, END_STREAM, HEADERS, block, call, frame, message};
+use lab::testing::client::Client;
+use lab::testing::http2::Connection;
+use lab::testing::server::{Server, Setup};
 use prost::Message as _;
 use proto::etcdserverpb::PutRequest;
 use tokio::task::JoinSet;
 
-use crate::client::Client;
-use crate::frames::{
-    Connection, DATA, END_HEADERS, END_STREAM, HEADERS, block, call, frame, message,
-};
-use crate::harness::{Server, Setup};
 use crate::proxy::proxy;
 
 /// The queue before the log then holds 16 MiB, and incomplete requests 64 MiB.

@@ -7,17 +7,16 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::{HeaderMap, Request};
+use lab::frames::{DATA, END_HEADERS, END_STREAM, HEADERS, RST_STREAM, call, frame, message};
+use lab::testing::client::{Client, in_time};
+use lab::testing::http1;
+use lab::testing::http2::Connection;
+use lab::testing::server::Setup;
 use prost::Message;
 use proto::etcdserverpb::{AuthenticateRequest, PutRequest, RequestOp, TxnRequest, request_op};
 use tokio::net::TcpStream;
 
-use crate::client::{Client, in_time};
-use crate::frames::{
-    Connection, DATA, END_HEADERS, END_STREAM, HEADERS, RST_STREAM, call, frame, message,
-};
-use crate::harness::Setup;
 use crate::healthy_clients::with_healthy_clients;
-use crate::http1;
 
 /// How a call ended.
 #[derive(Debug, PartialEq, Eq)]

@@ -4,13 +4,12 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use h2::{Reason, SendStream};
 use http::Request;
+use lab::testing::authority::Authority;
+use lab::testing::client::{Client, in_time};
+use lab::testing::cluster::PAUSE;
+use lab::testing::http1;
+use lab::testing::server::Server;
 use tokio::task::JoinHandle;
-
-use crate::authority::Authority;
-use crate::client::{Client, in_time};
-use crate::cluster::PAUSE;
-use crate::harness::Server;
-use crate::http1;
 
 /// Requests that keep a watcher each. The last one waits before the head of its response, the others after it.
 const WAITING: [(&str, &str, &str); 3] = [

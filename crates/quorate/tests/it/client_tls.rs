@@ -3,12 +3,11 @@
 use std::fs::{self, File};
 use std::time::Duration;
 
+use lab::testing::authority::{Authority, Pair};
+use lab::testing::client::{Client, in_time};
+use lab::testing::http1;
+use lab::testing::server::{Server, run_to_end};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
-use crate::authority::{Authority, Pair};
-use crate::client::{Client, in_time};
-use crate::harness::{Server, run_to_end};
-use crate::http1;
 
 const HOSTS: &[&str] = &["localhost"];
 

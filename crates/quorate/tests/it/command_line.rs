@@ -4,7 +4,7 @@
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-use crate::harness::binary;
+use lab::testing::server::binary;
 
 /// Exit code, standard output and standard error of the binary, called `name`.
 fn run(name: &str, line: &[&str]) -> (Option<i32>, String, String) {

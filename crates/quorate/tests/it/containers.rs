@@ -3,6 +3,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::server::Setup;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
@@ -14,8 +16,6 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tonic::Code;
 
-use crate::client::{Client, in_time};
-use crate::harness::Setup;
 use crate::slow::fill;
 
 const LIMIT_KILOBYTES: u64 = 128 << 10;

@@ -6,6 +6,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use lab::testing::client::Client;
+use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::server::TIMEOUT;
 use machine::schema;
 use prost::Message as _;
 use proto::etcdserverpb::{
@@ -17,10 +20,6 @@ use storage::backend::{Backend, Op, Options, WriteBatch};
 use storage::datadir::DataDir;
 use storage::os::OsDisk;
 use tonic::Code;
-
-use crate::client::Client;
-use crate::cluster::{Cluster, PAUSE};
-use crate::harness::TIMEOUT;
 
 /// Gives `key` another value in the data of a member that does not run, as a damaged disk could.
 fn spoil(data: &Path, key: &str) {

@@ -7,23 +7,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use lab::random::Random;
+use lab::testing::client::{Client, is_lost};
 use proto::etcdserverpb::{
     DeleteRangeRequest, LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, PutRequest, RequestOp, TxnRequest, request_op,
 };
 use tonic::Status;
 
-use crate::client::{Client, is_lost};
-use crate::random::Random;
-
 /// Keys of one writer: few, so that they are written over, deleted and made again.
-const KEYS: u64 = 12;
+const KEYS: usize = 12;
 /// Leases of one writer at a time.
 const LEASES_MAX: usize = 4;
 /// Long enough never to expire during a test.
 const TTL: i64 = 9000;
 /// One write in so many is large, so that segments, commits and the tail are exercised too.
-const LARGE_ONE_IN: u64 = 40;
+const LARGE_ONE_IN: usize = 40;
 const LARGE_BYTES: usize = 100_000;
 
 /// What a writer may ask for.
@@ -141,9 +140,7 @@ impl Writer {
                 self.made += 1;
                 Op::Grant(((self.number + 1) << 32 | self.made).cast_signed())
             }
-            2 if !leases.is_empty() => {
-                Op::Revoke(leases[self.random.below(leases.len() as u64) as usize])
-            }
+            2 if !leases.is_empty() => Op::Revoke(leases[self.random.below(leases.len())]),
             3..=9 => {
                 let count = 2 + self.random.below(4);
                 Op::Write((0..count).map(|_| self.choose_change()).collect())
@@ -164,7 +161,7 @@ impl Writer {
         }
         let leases: Vec<i64> = self.acknowledged.leases.iter().copied().collect();
         let lease = match self.random.below(3) {
-            0 if !leases.is_empty() => leases[self.random.below(leases.len() as u64) as usize],
+            0 if !leases.is_empty() => leases[self.random.below(leases.len())],
             _ => 0,
         };
         (key, Some(Stored { value: value.into(), lease }))

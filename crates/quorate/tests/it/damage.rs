@@ -2,10 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use lab::testing::client::Client;
+use lab::testing::server::{Server, Setup, run_to_end};
 use rustix::process::Signal;
-
-use crate::client::Client;
-use crate::harness::{Server, Setup, run_to_end};
 
 const KEYS: usize = 300;
 

@@ -2,12 +2,11 @@
 
 use std::net::SocketAddr;
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::server::{Server, Setup, eventually};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
-
-use crate::client::{Client, in_time};
-use crate::harness::{Server, Setup, eventually};
 
 /// With a log segment of 64 MB, so many of these begin a new one.
 const LARGE_VALUES: usize = 70;

@@ -3,11 +3,10 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::server::{Server, Setup, eventually, free_port, run_to_end};
 use tempfile::TempDir;
 use tokio::net::UdpSocket;
-
-use crate::client::{Client, in_time};
-use crate::harness::{Server, Setup, eventually, run_to_end, steady_port};
 
 /// A member that is to be.
 struct Seeker {
@@ -21,7 +20,7 @@ impl Seeker {
     fn new(number: usize, directory: &Path) -> Self {
         let name = format!("m{number}");
         let data = directory.join(&name);
-        let peer = format!("http://127.0.0.1:{}", steady_port());
+        let peer = format!("http://127.0.0.1:{}", free_port());
         Self { name, advertised: peer.clone(), peer, data }
     }
 
@@ -50,7 +49,7 @@ impl Seeker {
 
     /// Starts what is not to start, and returns what it says.
     async fn fail(&self, more: &[String]) -> String {
-        let client = format!("http://127.0.0.1:{}", steady_port());
+        let client = format!("http://127.0.0.1:{}", free_port());
         let mut flags = self.flags(more);
         flags.push(format!("--listen-client-urls={client}"));
         flags.push(format!("--advertise-client-urls={client}"));
@@ -156,7 +155,7 @@ async fn a_cluster_that_was_not_announced_is_not_formed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_wait_for_a_service_that_comes_later() {
     let directory = TempDir::new().expect("a temporary directory");
-    let url = format!("http://127.0.0.1:{}", steady_port());
+    let url = format!("http://127.0.0.1:{}", free_port());
     let flags = [format!("--discovery-endpoints={url}"), "--discovery-token=t".to_owned()];
     let impatient = [&flags[..], &["--discovery-request-timeout=500ms".to_owned()]].concat();
     let member = Seeker::new(0, directory.path()).start(&impatient);

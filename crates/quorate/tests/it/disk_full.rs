@@ -7,12 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::server::{Server, Setup};
 use tempfile::TempDir;
 use tokio::sync::Mutex;
 use tonic::Code;
-
-use crate::client::{Client, in_time};
-use crate::harness::{Server, Setup};
 
 /// Room for the two segments that a log prepares, and not much more.
 const TMPFS: &str = "size=160m";

@@ -1,12 +1,11 @@
 //! Kubernetes distributions start etcd in their own ways: flags, variables or a file, always with certificates. The same starts
 //! this server. Only addresses and paths are the test's.
 
+use lab::testing::authority::Authority;
+use lab::testing::client::Client;
+use lab::testing::server::{Setup, free_port};
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use tempfile::TempDir;
-
-use crate::authority::Authority;
-use crate::client::Client;
-use crate::harness::{Setup, free_port};
 
 const HOSTS: &[&str] = &["127.0.0.1", "localhost"];
 

@@ -2,15 +2,14 @@
 
 use std::time::Instant;
 
+use lab::testing::client::Client;
+use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::http1::exchange;
+use lab::testing::server::TIMEOUT;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::{DowngradeRequest, StatusRequest, StatusResponse};
 use tokio::net::TcpStream;
 use tonic::{Code, Status};
-
-use crate::client::Client;
-use crate::cluster::{Cluster, PAUSE};
-use crate::harness::TIMEOUT;
-use crate::http1::exchange;
 
 async fn ask(client: &Client, action: DowngradeAction, version: &str) -> Result<String, Status> {
     let request = DowngradeRequest { action: action.into(), version: version.to_owned() };

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use lab::random::Random;
+use lab::testing::client::{Client, in_time};
+use lab::testing::server::{Server, Setup, free_port};
 use proto::etcdserverpb::{CompactionRequest, DefragmentRequest, HashKvRequest, HashKvResponse};
 use tempfile::TempDir;
 
-use crate::client::{Client, in_time};
 use crate::crash_writer::Writer;
-use crate::harness::{Server, Setup, steady_port};
-use crate::random::Random;
 
 const WRITERS: u64 = 24;
 const CONNECTIONS: usize = 4;
@@ -79,14 +79,14 @@ async fn check_restarts(
     stats: &mut Stats,
 ) -> Server {
     // A first start that was killed is repeated only for the same member, whose ID follows from this URL.
-    let peer = format!("http://127.0.0.1:{}", steady_port());
+    let peer = format!("http://127.0.0.1:{}", free_port());
     let setup = Setup::new()
         .data_dir(data_dir)
         .flag(format!("--initial-advertise-peer-urls={peer}"))
         .flag(format!("--initial-cluster=default={peer}"));
     if random.below(3) == 0 {
         let mut server = setup.spawn();
-        tokio::time::sleep(Duration::from_micros(random.below(40_000))).await;
+        tokio::time::sleep(Duration::from_micros(random.below(40_000) as u64)).await;
         server.kill();
         stats.start_kills += 1;
     }
@@ -143,14 +143,14 @@ async fn run_storm(
         });
     }
     let upkeep = tokio::spawn(upkeep(clients[0].clone(), Arc::clone(storm)));
-    let enough = 1 + random.below(ACKNOWLEDGEMENTS_MAX);
+    let enough = 1 + random.next() % ACKNOWLEDGEMENTS_MAX;
     in_time("acknowledgements", async {
         while storm.acknowledgements.load(Ordering::Relaxed) < enough {
             tokio::time::sleep(Duration::from_micros(200)).await;
         }
     })
     .await;
-    tokio::time::sleep(Duration::from_micros(random.below(5000))).await;
+    tokio::time::sleep(Duration::from_micros(random.below(5000) as u64)).await;
     server.kill();
     storm.is_over.store(true, Ordering::Relaxed);
     in_time("upkeep", upkeep).await.expect("no panic");

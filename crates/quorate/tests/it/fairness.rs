@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::cluster::Cluster;
+use lab::testing::http1;
 use proto::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest,
     PutRequest,
 };
 use rustix::process::Signal;
 use tokio::task::JoinSet;
-
-use crate::client::{Client, in_time};
-use crate::cluster::Cluster;
-use crate::http1;
 
 /// Enables authentication, and returns a token for each of the administrators `names`.
 async fn tokens(client: &Client, names: [&str; 2]) -> Vec<String> {

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use lab::frames::{
+    CONTINUATION, DATA, END_HEADERS, END_STREAM, ENHANCE_YOUR_CALM, HEADERS, PING, PRIORITY,
+    RST_STREAM, SETTINGS, WINDOW_UPDATE, block, call, frame, message,
+};
+use lab::testing::client::{Client, in_time};
+use lab::testing::http2::Connection;
+use lab::testing::server::Setup;
 use proto::etcdserverpb::WatchCreateRequest;
 use rustix::process::Signal;
 use tokio::task::JoinSet;
 
-use crate::client::{Client, in_time};
-use crate::frames::{
-    CONTINUATION, Connection, DATA, END_HEADERS, END_STREAM, ENHANCE_YOUR_CALM, HEADERS, PING,
-    PRIORITY, RST_STREAM, SETTINGS, WINDOW_UPDATE, block, call, frame, message,
-};
-use crate::harness::Setup;
 use crate::healthy_clients::with_healthy_clients;
 use crate::watch::open_watch;
 

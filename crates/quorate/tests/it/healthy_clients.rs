@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::client::{Client, within};
-use crate::harness::Server;
+use lab::testing::client::{Client, within};
+use lab::testing::server::Server;
 
 /// A put and a linearizable get together never take longer. Generous: tests share two cores with each other.
 const ROUND_MAX: Duration = Duration::from_secs(5);

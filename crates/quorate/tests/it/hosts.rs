@@ -1,5 +1,8 @@
 //! What scripts and service managers on real hosts rely on. Tests that need networks of their own are in `interop/networks`.
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::http1;
+use lab::testing::server::{Setup, free_port};
 use proto::etcdserverpb::DefragmentRequest;
 use proto::health::HealthCheckRequest;
 use proto::health::health_check_response::ServingStatus;
@@ -8,10 +11,6 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-
-use crate::client::{Client, in_time};
-use crate::harness::{Setup, free_port};
-use crate::http1;
 
 #[tokio::test]
 async fn a_client_that_has_stopped_sending_gets_its_response_in_the_spelling_of_go() {
@@ -120,7 +119,7 @@ async fn a_websocket_ends_its_watch_when_it_breaks_the_protocol() {
     }
 }
 
-async fn break_websocket(server: &crate::harness::Server, frames: &[u8]) {
+async fn break_websocket(server: &lab::testing::server::Server, frames: &[u8]) {
     let handshake = "GET /v3/watch HTTP/1.1\r\nHost: a\r\nUpgrade: WebSocket\r\nConnection: Upgrade\r\n\
                      Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
     let create = br#"{"create_request":{"key":"YQ=="}}"#;

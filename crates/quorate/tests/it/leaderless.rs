@@ -2,6 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::http1;
+use lab::testing::server::TIMEOUT;
 use proto::etcdserverpb::{
     AlarmRequest, LeaseGrantRequest, LeaseKeepAliveRequest, MemberAddRequest, MemberPromoteRequest,
     MoveLeaderRequest, RangeRequest, SnapshotRequest, StatusRequest, WatchCreateRequest,
@@ -10,11 +14,6 @@ use proto::etcdserverpb::{
 use rustix::process::Signal;
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Request, Status, Streaming};
-
-use crate::client::{Client, in_time};
-use crate::cluster::{Cluster, PAUSE};
-use crate::harness::TIMEOUT;
-use crate::http1;
 
 /// Marks a request as one that needs a leader.
 fn led<T>(message: T) -> Request<T> {

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use lab::testing::client::{Client, in_time, is_lost};
+use lab::testing::server::{Server, Setup, eventually, run_to_end};
 use proto::etcdserverpb::{
     CompactionRequest, StatusRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
     watch_request,
@@ -14,8 +16,6 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::client::{Client, in_time, is_lost};
-use crate::harness::{Server, Setup, eventually, run_to_end};
 use crate::watch::open_watch;
 
 /// Flags with which a member waits a minute for its clients at the end.

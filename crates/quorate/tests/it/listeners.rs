@@ -4,16 +4,15 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use hyper_util::rt::TokioIo;
+use lab::testing::authority::Authority;
+use lab::testing::client::{Client, in_time};
+use lab::testing::http1;
+use lab::testing::server::{Setup, free_port, run_to_end};
 use rcgen::ExtendedKeyUsagePurpose;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tonic::transport::{Channel, Endpoint};
-
-use crate::authority::Authority;
-use crate::client::{Client, in_time};
-use crate::harness::{Setup, free_port, run_to_end};
-use crate::http1;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_port_serves_grpc_and_http() {

@@ -1,15 +1,16 @@
 //! Lists of all sizes and orders: their content, and their memory while clients do not read them.
 
+use lab::frames::message;
+use lab::testing::client::{Client, in_time};
+use lab::testing::http1;
+use lab::testing::http2::Connection;
+use lab::testing::server::{Setup, TIMEOUT};
 use prost::Message;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest, request_op};
 use tonic::{Code, Status};
 
-use crate::client::{Client, in_time};
-use crate::frames::{Connection, message};
-use crate::harness::{Setup, TIMEOUT};
 use crate::healthy_clients::with_healthy_clients;
-use crate::http1;
 use crate::slow::{MIB, fill, list_without_window, silent};
 
 /// `list/` to `list0`.
@@ -63,7 +64,10 @@ fn keys(response: &RangeResponse) -> Vec<&[u8]> {
 }
 
 /// Connections with calls whose responses are not read.
-async fn unread(server: &crate::harness::Server, requests: &[RangeRequest]) -> Vec<Connection> {
+async fn unread(
+    server: &lab::testing::server::Server,
+    requests: &[RangeRequest],
+) -> Vec<Connection> {
     let mut held = Vec::new();
     for request in requests {
         let request = message(&request.encode_to_vec());

@@ -8,12 +8,10 @@
 )]
 
 mod auth;
-mod authority;
 mod budgets;
 mod bursts;
 mod calls;
 mod canceled_requests;
-mod client;
 mod client_tls;
 mod cluster;
 mod command_line;
@@ -30,11 +28,8 @@ mod downgrade;
 mod durability;
 mod fairness;
 mod floods;
-mod frames;
-mod harness;
 mod healthy_clients;
 mod hosts;
-mod http1;
 mod leaderless;
 mod lifecycle;
 mod listeners;
@@ -45,7 +40,6 @@ mod metrics;
 mod peer_port;
 mod peer_tls;
 mod proxy;
-mod random;
 mod recipes;
 mod recovery;
 mod releases;

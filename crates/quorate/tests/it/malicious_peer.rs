@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::server::{Setup, TIMEOUT, free_port, run_to_end};
 use proto::etcdserverpb::LeaseGrantRequest;
 use proto::etcdserverpb::{LeaseTimeToLiveRequest, MoveLeaderRequest, StatusRequest};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::client::{Client, in_time};
-use crate::harness::{Setup, TIMEOUT, run_to_end, steady_port};
 use crate::healthy_clients::with_healthy_clients;
 use crate::peer_port::Place;
 use crate::slow::MIB;
@@ -155,11 +155,11 @@ async fn a_joining_member_limits_endless_responses() {
     ] {
         let fake = Fake::start(manner).await;
         let directory = tempfile::TempDir::new().expect("a temporary directory");
-        let own = format!("http://127.0.0.1:{}", steady_port());
+        let own = format!("http://127.0.0.1:{}", free_port());
         let flags = [
             "--name=new".to_owned(),
             format!("--data-dir={}", directory.path().join("data").display()),
-            format!("--listen-client-urls=http://127.0.0.1:{}", steady_port()),
+            format!("--listen-client-urls=http://127.0.0.1:{}", free_port()),
             "--advertise-client-urls=http://127.0.0.1:1".to_owned(),
             format!("--listen-peer-urls={own}"),
             format!("--initial-advertise-peer-urls={own}"),
@@ -200,14 +200,14 @@ async fn followers_limit_endless_responses_of_the_leader() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let advertised = format!("http://{}", listener.local_addr().expect("it is bound"));
     let address = |port: u16| format!("http://127.0.0.1:{port}");
-    let (leader_url, follower_url) = (address(steady_port()), address(steady_port()));
+    let (leader_url, follower_url) = (address(free_port()), address(free_port()));
     let is_honest = Arc::<AtomicUsize>::default();
     let to = leader_url.trim_start_matches("http://").to_owned();
     let detour = tokio::spawn(detour(listener, to, Arc::clone(&is_honest)));
     let members = format!("m0={advertised},m1={follower_url}");
     let start = |name: &str, listen: &str, advertise: &str| {
         Setup::new()
-            .client_url(address(steady_port()))
+            .client_url(address(free_port()))
             .flag(format!("--name={name}"))
             .flag(format!("--listen-peer-urls={listen}"))
             .flag(format!("--initial-advertise-peer-urls={advertise}"))

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::harness::Setup;
-use crate::http1;
+use lab::testing::http1;
+use lab::testing::server::Setup;
 
 const PREFIXES: [&str; 4] = ["etcd_", "grpc_server_", "process_", "quorate_"];
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use crate::cluster::{Cluster, PAUSE};
-use crate::harness::{Setup, TIMEOUT};
-use crate::http1;
+use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::http1;
+use lab::testing::server::{Setup, TIMEOUT};
 
 const RECORDED: &str = include_str!("../../../server/testdata/metrics/recorded");
 const OMITTED: &str = include_str!("../../../server/testdata/metrics/omitted");

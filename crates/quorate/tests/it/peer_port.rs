@@ -5,18 +5,18 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use lab::testing::client::{Client, in_time, within};
+use lab::testing::cluster::Cluster;
+use lab::testing::http1::{self, Response};
+use lab::testing::server::{Server, Setup, TIMEOUT, eventually, free_port};
 use prost::Message as _;
 use proto::etcdserverpb::{MemberAddRequest, PutRequest};
 use proto::raftpb::{self, MessageType};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::client::{Client, in_time, within};
-use crate::cluster::Cluster;
 use crate::disk_full::Tmpfs;
-use crate::harness::{Server, Setup, TIMEOUT, eventually, steady_port};
 use crate::healthy_clients::with_healthy_clients;
-use crate::http1::{self, Response};
 use crate::slow::MIB;
 
 /// More than connections may be at the peer port.
@@ -41,7 +41,7 @@ impl Place {
     }
 
     async fn start_as(setup: Setup, other: &str) -> Self {
-        let url = format!("http://127.0.0.1:{}", steady_port());
+        let url = format!("http://127.0.0.1:{}", free_port());
         let server = setup
             .flag(format!("--listen-peer-urls={url}"))
             .flag(format!("--initial-advertise-peer-urls={url}"))
@@ -103,7 +103,7 @@ fn framed(message: &raftpb::Message, database: &[u8]) -> Bytes {
 
 /// A URL at which no process listens.
 pub(crate) fn nowhere() -> String {
-    format!("http://127.0.0.1:{}", steady_port())
+    format!("http://127.0.0.1:{}", free_port())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use lab::testing::authority::Authority;
+use lab::testing::client::Client;
+use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::http1;
 use proto::etcdserverpb::{MemberUpdateRequest, RangeRequest, StatusRequest};
 use rcgen::PKCS_ECDSA_P521_SHA512;
 use tokio::task::JoinSet;
-
-use crate::authority::Authority;
-use crate::client::Client;
-use crate::cluster::{Cluster, PAUSE};
-use crate::http1;
 
 const HOSTS: &[&str] = &["127.0.0.1", "localhost"];
 

@@ -3,6 +3,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use lab::testing::client::{Client, in_time};
+use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::http1;
+use lab::testing::server::{Server, Setup};
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, StatusRequest, WatchCreateRequest,
 };
@@ -14,10 +18,6 @@ use rustix::process::Signal;
 use tokio::task::JoinHandle;
 use tonic::Status;
 
-use crate::client::{Client, in_time};
-use crate::cluster::{Cluster, PAUSE};
-use crate::harness::{Server, Setup};
-use crate::http1;
 use crate::watch::{Watch, open_watch};
 
 /// The sessions: ids of leases.

@@ -10,6 +10,9 @@ use std::path::{Path, PathBuf};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
+use lab::testing::client::Client;
+use lab::testing::http1;
+use lab::testing::server::{Server, Setup};
 use proto::authpb::{Permission, permission};
 use proto::etcdserverpb::{
     AlarmRequest, AlarmType, AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest,
@@ -21,10 +24,6 @@ use proto::etcdserverpb::{
 };
 use rustix::process::Signal;
 use tempfile::TempDir;
-
-use crate::client::Client;
-use crate::harness::{Server, Setup};
-use crate::http1;
 
 /// Names the release whose data is to be recorded, with the binary of `QUORATE_BINARY`.
 const RECORD: &str = "QUORATE_RELEASE";

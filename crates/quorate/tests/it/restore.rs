@@ -5,10 +5,9 @@ use std::fs;
 use std::io::{Cursor, Write as _};
 use std::path::Path;
 
+use lab::testing::client::Client;
+use lab::testing::server::{Server, Setup, run_to_end};
 use proto::etcdserverpb::{CompactionRequest, HashKvRequest};
-
-use crate::client::Client;
-use crate::harness::{Server, Setup, run_to_end};
 
 /// Hash, compacted revision, last revision.
 async fn state(client: &Client) -> (u32, i64, i64) {

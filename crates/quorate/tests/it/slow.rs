@@ -2,6 +2,12 @@
 
 use std::net::SocketAddr;
 
+use lab::frames::{DATA, END_HEADERS, END_STREAM, HEADERS, WINDOW_UPDATE, call, frame, message};
+use lab::testing::authority::Authority;
+use lab::testing::client::{Client, in_time, within};
+use lab::testing::http1;
+use lab::testing::http2::Connection;
+use lab::testing::server::{Setup, TIMEOUT, eventually};
 use prost::Message;
 use proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
@@ -10,14 +16,7 @@ use proto::etcdserverpb::{
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::authority::Authority;
-use crate::client::{Client, in_time, within};
-use crate::frames::{
-    Connection, DATA, END_HEADERS, END_STREAM, HEADERS, WINDOW_UPDATE, call, frame, message,
-};
-use crate::harness::{Setup, TIMEOUT, eventually};
 use crate::healthy_clients::with_healthy_clients;
-use crate::http1;
 use crate::watch::open_watch;
 
 pub(crate) const MIB: u64 = 1 << 20;

@@ -1,9 +1,8 @@
 //! Lines that operators and scripts look for, read as JSON. With etcd as `QUORATE_BINARY` the same texts are asked of it.
 
+use lab::testing::http1;
+use lab::testing::server::{Server, Setup};
 use serde_json::{Value, json};
-
-use crate::harness::{Server, Setup};
-use crate::http1;
 
 const APPLY: &str = "apply request took too long";
 const STATS: &str = "request stats";
@@ -26,7 +25,7 @@ fn line(server: &Server, message: &str, text: &str) -> Value {
         let mut lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         lines.find(|line| line["msg"] == message && line.to_string().contains(text))
     };
-    crate::harness::eventually("a line", || find().is_some());
+    lab::testing::server::eventually("a line", || find().is_some());
     find().expect("it was there")
 }
 

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::cluster::Cluster;
+use lab::testing::server::{Memory, Setup};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
 };
 use tonic::{Code, Status};
 
-use crate::client::{Client, in_time};
-use crate::cluster::Cluster;
-use crate::harness::{Memory, Setup};
 use crate::slow::{MIB, fill};
 
 const KEYS: usize = 20_000;

@@ -1,13 +1,12 @@
 //! Requests that etcd's gRPC server accepts although HTTP/2 calls them malformed, at a member and at a proxy.
 
+use lab::frames::{DATA, END_HEADERS, END_STREAM, HEADERS, RST_STREAM, block, frame, message};
+use lab::testing::client::Client;
+use lab::testing::http2::Connection;
+use lab::testing::server::{Server, Setup};
 use prost::Message as _;
 use proto::etcdserverpb::PutRequest;
 
-use crate::client::Client;
-use crate::frames::{
-    Connection, DATA, END_HEADERS, END_STREAM, HEADERS, RST_STREAM, block, frame, message,
-};
-use crate::harness::{Server, Setup};
 use crate::proxy::proxy;
 
 /// A literal header that is added to the table, with the name `:authority` by its index.

@@ -8,6 +8,10 @@ mod users;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::http1;
+use lab::testing::server::{Server, Setup, free_port};
 use proto::etcdserverpb::{
     DeleteRangeRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, MoveLeaderRequest,
 };
@@ -15,11 +19,6 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-
-use crate::client::{Client, in_time};
-use crate::cluster::{Cluster, PAUSE};
-use crate::harness::{Server, Setup, steady_port};
-use crate::http1;
 
 const V2: &str = "--enable-v2";
 
@@ -312,7 +311,7 @@ async fn clients_of_the_leader_do_not_starve_those_of_a_distant_follower() {
     for place in &mut cluster.places {
         place.flags = vec![V2.to_owned()];
     }
-    let (distant, port) = (&mut cluster.places[2], steady_port());
+    let (distant, port) = (&mut cluster.places[2], free_port());
     distant.flags.push(format!("--listen-peer-urls=http://127.0.0.1:{port}"));
     let proxy = TcpListener::bind(&distant.peer["http://".len()..]).await.expect("a free port");
     tokio::spawn(async move {

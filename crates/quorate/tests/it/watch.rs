@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use lab::random::Random;
+use lab::testing::client::{Client, in_time};
+use lab::testing::server::Setup;
 use proto::etcdserverpb::{
     CompactionRequest, WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
 };
@@ -9,10 +12,6 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
-
-use crate::client::{Client, in_time};
-use crate::harness::Setup;
-use crate::random::Random;
 
 /// A watch stream.
 #[derive(Debug)]
@@ -147,10 +146,10 @@ async fn follow(server: String, number: usize) -> Seen {
             left -= 1;
             if left == 0 && number % 4 == 1 {
                 // Away for a while, so that history may be gone.
-                tokio::time::sleep(Duration::from_millis(random.below(300))).await;
+                tokio::time::sleep(Duration::from_millis(random.below(300) as u64)).await;
             }
             if number.is_multiple_of(3) {
-                tokio::time::sleep(Duration::from_millis(random.below(4))).await;
+                tokio::time::sleep(Duration::from_millis(random.below(4) as u64)).await;
             }
         }
     }
@@ -194,7 +193,7 @@ async fn a_watch_resumes_after_a_crash_without_loss() {
             ..Default::default()
         };
         let mut watch = open_watch(&client, request).await;
-        let end = written + 100 + random.below(200) as usize;
+        let end = written + 100 + random.below(200);
         while written < end {
             client.put("watched/1", format!("{written:08}")).await.expect("acknowledged");
             written += 1;

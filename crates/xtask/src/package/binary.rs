@@ -6,8 +6,8 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{dependencies, licenses, training};
-use crate::workspace;
+use super::{dependencies, licenses};
+use crate::{lab, workspace};
 
 /// What a binary is built for. musl, since a static glibc still loads libraries of its own release to resolve names.
 pub(crate) struct Platform {
@@ -82,11 +82,19 @@ impl Platform {
 
     /// Builds a binary that counts what it runs, and records its `profile`.
     pub(super) fn train(&self, target_dir: &Path, profile: &Path) -> Result<()> {
-        training::merger()?;
+        let merger = merger()?;
         let counts = target_dir.join("counts");
         let binary =
             self.compile(target_dir, vec![format!("-Cprofile-generate={}", counts.display())])?;
-        training::train(&binary, &counts, profile)
+        if counts.exists() {
+            std::fs::remove_dir_all(&counts)?;
+        }
+        ensure!(
+            lab::command()?.arg("train").arg(binary).status()?.success(),
+            "the training failed"
+        );
+        workspace::output(Command::new(merger).args(["merge", "-o"]).args([profile, &counts]))
+            .map(drop)
     }
 
     /// Returns the path of the binary. A `profile` fits only the platform that it was recorded on.
@@ -136,4 +144,14 @@ impl Platform {
         ensure!(status.success(), "building for {} failed", self.target);
         Ok(target_dir.join(self.target).join("dist/quorate"))
     }
+}
+
+/// Returns the program that merges profiles, which has to be the compiler's own.
+fn merger() -> Result<PathBuf> {
+    let mut rustc = Command::new("rustc");
+    let library =
+        workspace::output(rustc.current_dir(workspace::root()).arg("--print=target-libdir"))?;
+    let merger = Path::new(library.trim()).with_file_name("bin/llvm-profdata");
+    ensure!(merger.exists(), "run: rustup component add llvm-tools");
+    Ok(merger)
 }

@@ -9,7 +9,6 @@ mod dependencies;
 mod image;
 mod licenses;
 pub(crate) mod release;
-mod training;
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::workspace;
 
 /// Our crates, without `quorate-`, and which of them each may use.
-const EDGES: [(&str, &[&str]); 17] = [
+const EDGES: [(&str, &[&str]); 18] = [
     ("proto", &[]),
     ("gofail", &[]),
     ("storage", &["gofail", "proto"]),
@@ -48,7 +48,8 @@ const EDGES: [(&str, &[&str]); 17] = [
         ],
     ),
     ("quorate", &["gofail", "server", "cli"]),
-    ("xtask", &["proto", "storage", "client"]),
+    ("lab", &["proto", "storage"]),
+    ("xtask", &[]),
 ];
 
 /// External crates that only some of ours may use directly.
@@ -57,15 +58,15 @@ const OWNERS: [(&str, &[&str]); 10] = [
     ("redb", &["storage"]),
     ("object_store", &["backup"]),
     ("tokio", SHELL),
-    ("tonic", &["proto", "port", "server", "client", "cli", "xtask"]),
+    ("tonic", &["proto", "port", "server", "client", "cli", "lab"]),
     ("h2", SHELL),
     ("hyper", SHELL),
     ("rustls", SHELL),
     ("tokio-rustls", SHELL),
-    ("anyhow", &["cli", "quorate", "sim", "xtask"]),
+    ("anyhow", &["cli", "quorate", "sim", "lab", "xtask"]),
 ];
 const SHELL: &[&str] =
-    &["backup", "port", "server", "proxy", "client", "cli", "quorate", "fuzzing", "xtask"];
+    &["backup", "port", "server", "proxy", "client", "cli", "quorate", "fuzzing", "lab"];
 
 /// Crates without a runtime for asynchronous code, including all their dependencies.
 const SYNCHRONOUS: [&str; 6] = ["storage", "machine", "node", "rpc", "service", "sim"];

@@ -15,17 +15,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::builder::BoolishValueParser;
+use lab::api::{Api, is_unavailable};
+use lab::cluster::{Cluster, Directory, Member, Software, own_id};
+use lab::hashes::{self, Named};
+use lab::logs;
+use lab::network::Network;
+use lab::workspace;
 use proto::etcdserverpb::{MemberListRequest, MemberRemoveRequest};
 use rustix::process::Signal;
 use tokio::task::{JoinSet, LocalSet};
 use tonic::Code;
-
-use crate::harness::api::{Api, is_unavailable};
-use crate::harness::cluster::{Cluster, Directory, Member, Software, own_id};
-use crate::harness::hashes::{self, Named};
-use crate::harness::logs;
-use crate::harness::network::Network;
-use crate::workspace;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {

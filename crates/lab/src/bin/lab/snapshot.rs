@@ -4,12 +4,11 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use bytes::Bytes;
+use lab::workspace;
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
 use storage::bolt::{Planner, Writer, writer::PAGE_BYTES};
 use storage::{Fault, OsDisk};
-
-use crate::workspace;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {

@@ -1,15 +1,13 @@
 //! Records which code runs under `quorate bench`, so that the compiler can optimize for it.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
+use lab::cluster::{Cluster, Directory, Software};
+use lab::network::Network;
+use lab::workspace;
 use rustix::process::Signal;
-
-use crate::harness::cluster::{Cluster, Directory, Software};
-use crate::harness::network::Network;
-use crate::workspace;
 
 /// The compiler optimizes code that never runs for size, so these cover more than the most frequent requests. Their keys
 /// together exceed the value cache.
@@ -27,28 +25,14 @@ const LOADS: [&str; 11] = [
     "kubernetes --duration=6s --compact",
 ];
 
-/// Returns the program that merges profiles, which has to be the compiler's own.
-pub(super) fn merger() -> Result<PathBuf> {
-    let mut rustc = Command::new("rustc");
-    let library =
-        workspace::output(rustc.current_dir(workspace::root()).arg("--print=target-libdir"))?;
-    let merger = Path::new(library.trim()).with_file_name("bin/llvm-profdata");
-    ensure!(merger.exists(), "run: rustup component add llvm-tools");
-    Ok(merger)
-}
-
-/// Loads clusters of `binary`, which writes its counts to the directory `counts`, and merges those into `profile`.
-pub(super) fn train(binary: &Path, counts: &Path, profile: &Path) -> Result<()> {
-    if counts.exists() {
-        fs::remove_dir_all(counts)?;
-    }
+/// Loads clusters of `binary`, which counts what it runs.
+pub(crate) fn run(binary: &Path) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     for members in [1, 3] {
         workspace::warn(&format!("training with a cluster of {members}"));
         runtime.block_on(load(binary, members))?;
     }
-    workspace::output(Command::new(merger()?).args(["merge", "-o"]).args([profile, counts]))
-        .map(drop)
+    Ok(())
 }
 
 async fn load(binary: &Path, members: usize) -> Result<()> {

@@ -1,5 +1,6 @@
 //! etcd's advisories about permissions, each as a test (`docs/reference/auth.md`).
 
+use lab::testing::client::in_time;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::request_op::Request as Op;
 use proto::etcdserverpb::{
@@ -9,7 +10,6 @@ use proto::etcdserverpb::{
 use tonic::Status;
 
 use super::{Place, Token, assert_refused, signed};
-use crate::client::in_time;
 
 const DENIED: &str = "permission denied";
 

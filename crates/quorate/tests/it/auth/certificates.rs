@@ -1,13 +1,13 @@
 //! The common name of a client's certificate as its user.
 
+use lab::testing::authority::Authority;
+use lab::testing::client::Client;
+use lab::testing::http1;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{AuthUserAddRequest, PutRequest};
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 
 use super::{Place, assert_refused, role, signed, user};
-use crate::authority::Authority;
-use crate::client::Client;
-use crate::http1;
 
 fn put(key: &'static str) -> PutRequest {
     PutRequest { key: key.into(), ..PutRequest::default() }

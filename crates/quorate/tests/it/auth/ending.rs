@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use lab::testing::authority::Authority;
+use lab::testing::client::{Client, in_time};
+use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::http1;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{
     AlarmRequest, AuthEnableRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest,
@@ -17,10 +21,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Place, Token, assert_refused, authenticate, cheap_hashes, role, signed, token, user};
-use crate::authority::Authority;
-use crate::client::{Client, in_time};
-use crate::cluster::{Cluster, PAUSE};
-use crate::http1;
 
 /// Starts a member that signs its tokens.
 async fn with_signed_tokens() -> (Place, TempDir) {

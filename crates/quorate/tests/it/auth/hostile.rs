@@ -1,5 +1,7 @@
 //! What clients without a password, or with few rights, can use up. etcd has none of these bounds.
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::server::Setup;
 use proto::etcdserverpb::{
     PutRequest, StatusRequest, WatchCancelRequest, WatchCreateRequest, WatchRequest, watch_request,
 };
@@ -8,8 +10,6 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::{Place, assert_refused, authenticate, cheap_hashes, signed, token, user};
-use crate::client::{Client, in_time};
-use crate::harness::Setup;
 
 const MEMORY_MAX: u64 = 100 << 20;
 

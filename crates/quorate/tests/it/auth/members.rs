@@ -2,6 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::cluster::Cluster;
+use lab::testing::http1;
+use lab::testing::server::Setup;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{
     AuthDisableRequest, AuthRoleRevokePermissionRequest, AuthStatusRequest,
@@ -15,10 +19,6 @@ use proto::v3lockpb::{LockRequest, UnlockRequest};
 use super::{
     PASSWORD, Place, Token, assert_refused, authenticate, cheap_hashes, signed, token, user,
 };
-use crate::client::{Client, in_time};
-use crate::cluster::Cluster;
-use crate::harness::Setup;
-use crate::http1;
 
 fn get(key: &'static str) -> RangeRequest {
     RangeRequest { key: key.into(), ..RangeRequest::default() }

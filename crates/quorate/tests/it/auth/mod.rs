@@ -12,6 +12,8 @@ mod raw;
 mod table;
 mod web_tokens;
 
+use lab::testing::client::Client;
+use lab::testing::server::{Server, Setup};
 use proto::authpb::{Permission, permission};
 use proto::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
@@ -19,9 +21,6 @@ use proto::etcdserverpb::{
 };
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Request, Status};
-
-use crate::client::Client;
-use crate::harness::{Server, Setup};
 
 /// The password of every user.
 const PASSWORD: &str = "secret";

@@ -1,10 +1,10 @@
 //! Behind a proxy, only the member decides about permissions.
 
+use lab::testing::authority::Authority;
 use proto::etcdserverpb::{MemberListRequest, RangeRequest};
 use tonic::Code;
 
 use super::*;
-use crate::authority::Authority;
 use crate::proxy::{SHARED, from, next, proxy, shared_streams};
 use crate::watch::{open_watch, open_watch_with};
 

@@ -3,6 +3,9 @@
 use std::fmt;
 use std::net::SocketAddr;
 
+use lab::testing::authority::{Authority, Pair};
+use lab::testing::client::{Client, in_time};
+use lab::testing::server::{binary, free_port};
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, DynamicMessage};
 use proto::authpb::permission::Type;
@@ -15,9 +18,6 @@ use tokio_rustls::client::TlsStream;
 use tonic::Request;
 
 use super::{Place, Token, raw, signed};
-use crate::authority::{Authority, Pair};
-use crate::client::{Client, in_time};
-use crate::harness::{binary, free_port};
 
 /// A lease whose keys begin with `k`.
 const LEASE: i64 = 7;

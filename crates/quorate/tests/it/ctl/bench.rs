@@ -1,11 +1,11 @@
 //! `quorate bench` measures, and leaves the cluster as it found it.
 
+use lab::testing::authority::Authority;
+use lab::testing::server::{Setup, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use super::Ctl;
-use crate::authority::Authority;
-use crate::harness::{Setup, eventually};
 
 impl Ctl {
     /// `quorate bench` with the same options.

@@ -1,10 +1,10 @@
 //! Errors name their cause, not only the deadline.
 
+use lab::testing::authority::Authority;
+use lab::testing::server::Setup;
 use rustix::process::Signal;
 
 use super::{Ctl, endpoints, member, without_quorum};
-use crate::authority::Authority;
-use crate::harness::Setup;
 
 #[tokio::test]
 async fn a_missed_deadline_names_what_is_wrong_with_each_endpoint() {

@@ -1,20 +1,16 @@
 //! Command lines that need no server, run as processes; expectations are what etcdctl 3.7.1 says.
 
+#![expect(clippy::unwrap_used, reason = "a helper that fails is a test that fails")]
+
 use std::io::Write as _;
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-/// The example that is nothing but `ctl`, built along with this test.
-fn ctl() -> PathBuf {
-    let mut path = std::env::current_exe().unwrap();
-    path.pop();
-    path.pop();
-    path.join("examples/ctl")
-}
+use lab::testing::server::binary;
 
 /// Exit code, standard output and standard error.
 fn run(line: &[&str], input: &str) -> (Option<i32>, String, String) {
-    let mut child = Command::new(ctl())
+    let mut child = Command::new(binary())
+        .arg("ctl")
         .args(line)
         .env_clear()
         .stdin(Stdio::piped())

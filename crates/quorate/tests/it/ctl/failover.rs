@@ -5,11 +5,11 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use lab::testing::cluster::Cluster;
+use lab::testing::server::{Setup, eventually};
 use rustix::process::Signal;
 
 use super::{Ctl, endpoints, member, while_frozen, without_quorum};
-use crate::cluster::Cluster;
-use crate::harness::{Setup, eventually};
 use crate::leaderless::with_learner;
 
 /// Runs a command of each kind, and checks that each write is applied once.

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use lab::testing::server::{Setup, eventually};
+
 use super::Ctl;
-use crate::harness::{Setup, eventually};
 
 #[test]
 fn a_command_is_stopped_when_its_lock_is_lost() {

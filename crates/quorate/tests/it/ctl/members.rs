@@ -1,5 +1,8 @@
 //! Commands about single members report on each, whatever is wrong with another.
 
+use lab::testing::client::Client;
+use lab::testing::cluster::Cluster;
+use lab::testing::server::Setup;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
 use proto::health::HealthCheckRequest;
@@ -7,9 +10,6 @@ use proto::health::health_client::HealthClient;
 use rustix::process::Signal;
 
 use super::{Ctl, endpoints, member, without_quorum};
-use crate::client::Client;
-use crate::cluster::Cluster;
-use crate::harness::Setup;
 use crate::leaderless::with_learner;
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 mod bench;
 mod causes;
+mod command_line;
 mod failover;
 mod locks;
 mod members;
@@ -13,11 +14,10 @@ use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
+use lab::testing::cluster::Cluster;
+use lab::testing::server::{Server, binary, eventually};
 use rustix::process::Signal;
 use tempfile::TempDir;
-
-use crate::cluster::Cluster;
-use crate::harness::{Server, binary, eventually};
 
 /// How the client is called.
 #[derive(Debug, Clone)]

@@ -1,10 +1,10 @@
 //! Command lines of scripts that were written for etcdctl 3.4 and 3.5.
 
+use lab::testing::client::Client;
+use lab::testing::server::Setup;
 use tempfile::TempDir;
 
 use super::Ctl;
-use crate::client::Client;
-use crate::harness::Setup;
 
 #[test]
 fn snapshots_are_checked_and_restored() {
@@ -25,7 +25,7 @@ fn snapshots_are_checked_and_restored() {
 
 #[test]
 fn endpoints_may_have_every_form_that_scripts_write() {
-    let port = crate::harness::free_port();
+    let port = lab::testing::server::free_port();
     let _server = Setup::new().client_url(format!("http://[127.0.0.1]:{port}")).start();
     for form in
         [":P", "127.0.0.1:P,", "\"127.0.0.1:P\"", "[127.0.0.1]:P", "HTTP://[127.0.0.1]:P", "[::]:P"]

@@ -1,8 +1,9 @@
 //! The commands of the v2 API.
 
+use lab::testing::cluster::Cluster;
+use lab::testing::server::Setup;
+
 use super::{Ctl, endpoints, member, while_frozen};
-use crate::cluster::Cluster;
-use crate::harness::Setup;
 
 #[tokio::test]
 async fn commands_avoid_a_frozen_member() {

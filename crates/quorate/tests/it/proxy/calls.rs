@@ -1,5 +1,7 @@
 //! Relayed and merged calls.
 
+use lab::testing::client::Client;
+use lab::testing::server::Setup;
 use proto::etcdserverpb::{AuthenticateRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest};
 use rustix::process::Signal;
 use tokio::task::JoinSet;
@@ -8,8 +10,6 @@ use tonic::Code;
 use super::{
     RELAYED, expect_revisions, from, grant, keep_alive, metric, proxy, until, waiting_calls,
 };
-use crate::client::Client;
-use crate::harness::Setup;
 use crate::watch::open_watch;
 
 #[tokio::test]

@@ -1,5 +1,9 @@
 //! Members that are absent, lost, silent, without a quorum, or replaced.
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::cluster::Cluster;
+use lab::testing::http1;
+use lab::testing::server::{Server, Setup, free_port};
 use proto::etcdserverpb::{CompactionRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest};
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -10,10 +14,6 @@ use super::{
     SHARED, expect_revisions, from, grant, keep_alive, next, proxy, shared_streams, start, until,
     waiting_calls,
 };
-use crate::client::{Client, in_time};
-use crate::cluster::Cluster;
-use crate::harness::{Server, Setup, steady_port};
-use crate::http1;
 use crate::watch::{open_watch, open_watch_with};
 
 fn endpoints(cluster: &Cluster) -> String {
@@ -34,7 +34,7 @@ async fn until_healthy(proxy: &Server) {
 
 #[tokio::test]
 async fn without_a_member_http_is_served_and_calls_are_unavailable() {
-    let url = format!("http://127.0.0.1:{}", steady_port());
+    let url = format!("http://127.0.0.1:{}", free_port());
     let (proxy, client) = proxy(&url, &[]).await;
     for (path, status) in [
         ("/health", 503),
@@ -114,7 +114,7 @@ async fn without_a_quorum_only_streams_that_require_a_leader_end() {
 async fn the_feed_resumes_at_its_next_revision_unless_that_is_compacted() {
     let directory = TempDir::new().unwrap();
     let hidden = Setup::new().data_dir(directory.path());
-    let reachable = hidden.clone().client_url(format!("http://127.0.0.1:{}", steady_port()));
+    let reachable = hidden.clone().client_url(format!("http://127.0.0.1:{}", free_port()));
     let mut member = reachable.start();
     let (proxy, client) = proxy(member.url(), &[SHARED]).await;
     let mut watch = open_watch(&client, from(0)).await;
@@ -211,7 +211,7 @@ async fn a_list_whose_member_is_lost_ends_with_a_reset_that_clients_repeat() {
     let request = request.header("content-type", "application/grpc").body(()).unwrap();
     let (response, mut body) = sender.send_request(request, false).unwrap();
     let list = RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
-    body.send_data(crate::frames::message(&prost::Message::encode_to_vec(&list)).into(), true)
+    body.send_data(lab::frames::message(&prost::Message::encode_to_vec(&list)).into(), true)
         .unwrap();
     // Nothing is read yet, so most of the list is still at the member.
     let mut data = in_time("the list", response).await.unwrap().into_body();

@@ -7,6 +7,9 @@ mod watches;
 
 use std::time::Duration;
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::http1;
+use lab::testing::server::{Server, Setup, free_port};
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, WatchCreateRequest,
     WatchResponse,
@@ -15,16 +18,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
-use crate::client::{Client, in_time};
-use crate::harness::{Server, Setup, steady_port};
-use crate::http1;
 use crate::watch::Watch;
 
 pub(crate) const SHARED: &str = "--shared-watch-streams-min=0";
 const RELAYED: &str = "--shared-watch-streams-min=1000000";
 
 fn start(command: &str, endpoints: &str, flags: &[&str]) -> Server {
-    let address = format!("127.0.0.1:{}", steady_port());
+    let address = format!("127.0.0.1:{}", free_port());
     let words = [command, "start", "--listen-addr", &address, "--endpoints", endpoints];
     let setup = Setup::exact(words.iter().chain(flags).map(|word| (*word).to_owned()).collect());
     let process = setup.client_url(format!("http://{address}")).spawn();

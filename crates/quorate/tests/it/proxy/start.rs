@@ -1,17 +1,17 @@
 //! Command lines, the gateway, registration, and the manual.
 
+use lab::testing::client::Client;
+use lab::testing::http1;
+use lab::testing::server::{Setup, binary, free_port, run_to_end};
 use proto::etcdserverpb::MemberListRequest;
 use rustix::process::Signal;
 
 use super::{from, proxy, start, until};
-use crate::client::Client;
-use crate::harness::{Setup, binary, run_to_end, steady_port};
-use crate::http1;
 use crate::watch::open_watch;
 
 #[test]
 fn settings_that_cannot_work_stop_the_start() {
-    let own = format!("127.0.0.1:{}", steady_port());
+    let own = format!("127.0.0.1:{}", free_port());
     for (command, flag, text) in [
         ("grpc-proxy", "--experimental-leasing-prefix=/l", "stale data"),
         ("grpc-proxy", "--resolver-prefix=/p", "invalid resolver-ttl 0"),
@@ -31,7 +31,7 @@ fn settings_that_cannot_work_stop_the_start() {
 
 #[tokio::test]
 async fn the_gateway_skips_dead_endpoints_and_tries_them_again_if_no_other_is_left() {
-    let [first, second] = [(); 2].map(|()| format!("http://127.0.0.1:{}", steady_port()));
+    let [first, second] = [(); 2].map(|()| format!("http://127.0.0.1:{}", free_port()));
     let gateway = start("gateway", &format!("{first},{second}"), &["--retry-delay=1h"]);
     for url in [second, first] {
         let _member = Setup::new().client_url(url).start();
@@ -69,7 +69,7 @@ async fn the_member_list_names_the_running_proxies_and_has_the_id_of_the_cluster
 #[tokio::test]
 async fn a_full_proxy_answers_probes_and_is_not_ready() {
     let member = Setup::new().start();
-    let [clients, probes] = [(); 2].map(|()| format!("127.0.0.1:{}", steady_port()));
+    let [clients, probes] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
     let line = format!(
         "grpc-proxy start --endpoints={} --listen-addr={clients} --metrics-addr=http://{probes}",
         member.url()

@@ -1,5 +1,7 @@
 //! Shared watches behave like those of a member.
 
+use lab::testing::client::Client;
+use lab::testing::server::Setup;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
@@ -7,8 +9,6 @@ use proto::etcdserverpb::{
 use tonic::Code;
 
 use super::{RELAYED, SHARED, expect_revisions, from, metric, next, proxy, shared_streams};
-use crate::client::Client;
-use crate::harness::Setup;
 use crate::watch::open_watch;
 
 async fn delete_all(client: &Client) {

@@ -8,14 +8,14 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use lab::random::Random;
+use lab::testing::client::Client;
+use lab::testing::cluster::Cluster;
+use lab::testing::server::Setup;
 use proto::etcdserverpb::{CompactionRequest, HashKvRequest, MemberAddRequest};
 use tempfile::TempDir;
 
 use super::directory::{Directory, check, stamp, text, utl};
-use crate::client::Client;
-use crate::cluster::Cluster;
-use crate::harness::Setup;
-use crate::random::Random;
 
 const DATABASE: &str = "member/snap/db";
 
@@ -140,7 +140,7 @@ fn restore(file: &Path, to: &Path, flags: &[&str]) -> Result<String, String> {
 /// Returns a damaged directory. Its `in_database` is that of the file which it has now.
 fn damaged(lives: &[Life], seed: u64) -> Sample {
     let mut random = Random::new(seed);
-    let mut pick = |len: usize| random.below(len as u64) as usize;
+    let mut pick = |len: usize| random.below(len);
     let own = pick(lives.len());
     let mut sample = lives[own].subjects[pick(4)].clone();
     // The two files that matter are hit more often than the others.

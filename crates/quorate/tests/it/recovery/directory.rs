@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
-use crate::harness::binary;
+use lab::testing::server::binary;
 
 /// A file without the zeros at its end, of which a log has many.
 #[derive(Debug, Clone, PartialEq, Eq)]

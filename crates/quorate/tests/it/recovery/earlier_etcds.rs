@@ -3,12 +3,12 @@
 
 use std::path::Path;
 
+use lab::testing::client::Client;
+use lab::testing::http1;
+use lab::testing::server::Setup;
 use tempfile::TempDir;
 
 use super::directory::{check, text, utl};
-use crate::client::Client;
-use crate::harness::Setup;
-use crate::http1;
 use crate::releases::unpack_directory;
 
 fn recorded(name: &str) -> TempDir {

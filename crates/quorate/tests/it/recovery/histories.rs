@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use lab::testing::client::Client;
+use lab::testing::cluster::Cluster;
+use lab::testing::server::{Server, run_to_end};
+
 use super::directory::{Directory, check, text, utl};
-use crate::client::Client;
-use crate::cluster::Cluster;
-use crate::harness::{Server, run_to_end};
 
 const OTHER_HISTORY: &str = "its data belongs to another history";
 const READY: &str = "ready to serve";

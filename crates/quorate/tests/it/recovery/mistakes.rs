@@ -2,13 +2,13 @@
 
 use std::fs;
 
+use lab::testing::cluster::Cluster;
 use rustix::process::Signal;
 
 use super::directory::check;
 use super::repair::{
     FULL, change, enable_authentication, filled, launch, new_voter, page, server, wipe,
 };
-use crate::cluster::Cluster;
 
 /// Grows a cluster from its first member, as kubeadm does.
 async fn grown() -> Cluster {
@@ -139,7 +139,7 @@ async fn an_empty_first_member_remembers_that_it_was_called() {
 async fn a_member_returns_at_a_url_that_its_settings_do_not_advertise() {
     let mut cluster = grown().await;
     let (id, url) =
-        (cluster.id(0).await, format!("http://127.0.0.1:{}", crate::harness::steady_port()));
+        (cluster.id(0).await, format!("http://127.0.0.1:{}", lab::testing::server::free_port()));
     change(&cluster, 1, &["member", "update", &format!("{id:x}"), "--peer-urls", &url]);
     wipe(&mut cluster, 0);
     cluster.places[0].flags.extend([FULL.to_owned(), format!("--listen-peer-urls={url}")]);

@@ -1,11 +1,10 @@
 //! A process that was paused handles nothing with the time from before.
 
+use lab::testing::client::in_time;
+use lab::testing::cluster::{Cluster, PAUSE};
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest};
 use rustix::process::Signal;
 use tokio_stream::wrappers::ReceiverStream;
-
-use crate::client::in_time;
-use crate::cluster::{Cluster, PAUSE};
 
 /// The serving thread and the node thread race after the pause, so there are several rounds.
 const ROUNDS: i64 = 4;

@@ -5,17 +5,17 @@ use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use lab::testing::authority::Authority;
+use lab::testing::client::Client;
+use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::http1;
+use lab::testing::server::{Server, binary};
 use proto::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, StatusRequest,
 };
 use rustix::process::Signal;
 
 use super::directory::stamp;
-use crate::authority::Authority;
-use crate::client::Client;
-use crate::cluster::{Cluster, PAUSE};
-use crate::harness::{Server, binary};
-use crate::http1;
 
 pub(super) const FULL: &str = "--auto-repair=full";
 const COLD: &str = "a value that no client reads";
@@ -104,7 +104,7 @@ fn ctl(cluster: &Cluster, number: usize, arguments: &[&str]) -> Result<String, S
 /// Repeats a change of the membership until the members have been connected for long enough.
 pub(super) fn change(cluster: &Cluster, number: usize, arguments: &[&str]) -> String {
     let mut result = Err(String::new());
-    crate::harness::eventually("the change", || {
+    lab::testing::server::eventually("the change", || {
         result = ctl(cluster, number, arguments);
         result.as_ref().err().is_none_or(|error| !error.contains("healthy"))
     });
@@ -273,7 +273,7 @@ async fn a_replacement_goes_on_when_its_caller_stops_waiting() {
 async fn a_copy_of_a_running_member_does_not_take_its_place() {
     let cluster = filled(Cluster::planned(3), &[FULL]).await;
     let (before, original) = (cluster.members(0).await, &cluster.places[2]);
-    let copy = crate::harness::Setup::new()
+    let copy = lab::testing::server::Setup::new()
         .flag(FULL)
         .flag("--name=m2")
         .flag(format!("--initial-cluster={}", cluster.list(3)));

@@ -5,11 +5,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::Command;
 
+use lab::testing::client::Client;
+use lab::testing::server::{Setup, binary};
 use tempfile::TempDir;
 
 use super::directory::{check, stamp, text, utl};
-use crate::client::Client;
-use crate::harness::{Setup, binary};
 
 /// Leaves 200 keys, of which `twice` has two revisions, and `last` is only in the log.
 async fn write(root: &Path, has_snapshots: bool) {

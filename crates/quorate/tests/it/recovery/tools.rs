@@ -5,14 +5,14 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::process::Command;
 
+use lab::testing::client::Client;
+use lab::testing::http1;
+use lab::testing::server::{Server, Setup, binary};
 use proto::etcdserverpb::{AlarmRequest, AlarmType, alarm_request};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::directory::{Directory, check, stamp, text, utl};
-use crate::client::Client;
-use crate::harness::{Server, Setup, binary};
-use crate::http1;
 
 async fn fill(server: &Server) {
     let client = Client::connect(server).await;

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use lab::testing::server::{Server, Setup};
 use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpSocket, TcpStream};
@@ -10,7 +11,6 @@ use tokio::task::JoinSet;
 
 use super::users::send_as;
 use super::{V2, send};
-use crate::harness::{Server, Setup};
 use crate::slow::MIB;
 
 /// The memory for responses in these tests.

@@ -1,12 +1,12 @@
 //! A proxy that shares watches, in front of a member whose authentication of v2 is switched on and off.
 
 use bytes::Bytes;
+use lab::testing::client::Client;
+use lab::testing::server::Setup;
 use proto::etcdserverpb::WatchCreateRequest;
 
 use super::V2;
 use super::users::{ROOT, send_as};
-use crate::client::Client;
-use crate::harness::Setup;
 use crate::proxy::{SHARED, from, next, proxy, shared_streams};
 use crate::watch::open_watch;
 

@@ -2,6 +2,10 @@
 
 use std::net::SocketAddr;
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::cluster::PAUSE;
+use lab::testing::http1;
+use lab::testing::server::Setup;
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, PutRequest,
@@ -13,10 +17,6 @@ use tokio::task::JoinSet;
 
 use super::users::{ROOT, USER, send_as, with_users};
 use super::{V2, get, send};
-use crate::client::{Client, in_time};
-use crate::cluster::PAUSE;
-use crate::harness::Setup;
-use crate::http1;
 
 /// Waits until a member has `count` leases.
 async fn leases_become(address: SocketAddr, count: u64) {

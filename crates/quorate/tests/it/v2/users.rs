@@ -2,6 +2,9 @@
 
 use std::net::SocketAddr;
 
+use lab::testing::client::{Client, in_time};
+use lab::testing::http1;
+use lab::testing::server::{Server, Setup};
 use proto::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest, Compare,
     HashKvRequest, MemberAddRequest, PutRequest, RangeRequest, RequestOp, SnapshotRequest,
@@ -12,9 +15,6 @@ use serde_json::{Value, json};
 use tonic::Request;
 
 use super::{V2, get, send};
-use crate::client::{Client, in_time};
-use crate::harness::{Server, Setup};
-use crate::http1;
 
 /// `root:p` and `u:q`.
 pub(super) const ROOT: &str = "cm9vdDpw";

@@ -6,6 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
+use lab::frames::{
+    CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, PRIORITY, RST_STREAM, SETTINGS,
+    UNKNOWN, WINDOW_UPDATE, call, frame, message, opening,
+};
+use lab::grpc;
 use prost::Message as _;
 use proto::etcdserverpb::{
     RangeRequest, ResponseHeader, StatusResponse, WatchCreateRequest, WatchRequest, watch_request,
@@ -14,13 +19,8 @@ use proto::raftpb;
 use tokio::task::JoinSet;
 
 use super::clients::{PUT, RANGE, TXN, WATCH, fill, put};
-use super::frames::{
-    CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, PRIORITY, RST_STREAM, SETTINGS,
-    UNKNOWN, WINDOW_UPDATE, call, frame, message, opening,
-};
 use super::hostile::{Call, Connection, PAUSE, Raw, flood, hold_calls};
 use super::v2;
-use crate::grpc;
 
 /// One way to misbehave.
 #[derive(Debug)]

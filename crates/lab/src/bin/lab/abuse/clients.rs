@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use lab::grpc::{Connection, Frames, Sender};
 use prost::Message;
 use proto::etcdserverpb::{
     Compare, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest,
@@ -14,8 +15,6 @@ use proto::etcdserverpb::{
 };
 use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 use tokio::task::JoinSet;
-
-use crate::grpc::{Connection, Frames, Sender};
 
 pub(super) const PUT: &str = "/etcdserverpb.KV/Put";
 pub(super) const RANGE: &str = "/etcdserverpb.KV/Range";

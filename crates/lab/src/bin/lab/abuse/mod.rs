@@ -7,7 +7,6 @@
 
 mod attacks;
 mod clients;
-pub(crate) mod frames;
 mod hostile;
 mod v2;
 
@@ -18,13 +17,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use lab::cluster::{Cluster, Directory, Software};
+use lab::network::Network;
+use lab::workspace;
 use tokio::task::LocalSet;
 
 use self::attacks::{ATTACKS, Attack};
 use self::clients::{Clients, Stats};
-use crate::harness::cluster::{Cluster, Directory, Software};
-use crate::harness::network::Network;
-use crate::workspace;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {

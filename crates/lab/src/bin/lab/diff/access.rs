@@ -9,6 +9,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use http::Method as Verb;
+use lab::grpc::{Answer, Connection, TIMEOUT};
+use lab::random::Random;
+use lab::watch::{Canceled, Watch, is_resumable};
 use prost::Message;
 use proto::etcdserverpb::{
     AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest, AuthenticateResponse,
@@ -22,9 +25,6 @@ use super::generate::ROOT;
 use super::member::Member;
 use super::method::{self, Method};
 use super::seed::{Plan, Tally};
-use crate::grpc::{Answer, Connection, TIMEOUT};
-use crate::harness::watch::{Canceled, Watch, is_resumable};
-use crate::random::Random;
 
 const OPEN: &str = "no authentication";
 const MARKER: &str = "marker";

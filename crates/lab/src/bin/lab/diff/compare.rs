@@ -15,6 +15,7 @@
 //! | `RangeStream` of keys only | all chunks as one | for the same reason, they are cut elsewhere |
 
 use bytes::Bytes;
+use lab::grpc;
 use prost::Message as _;
 use prost_reflect::DynamicMessage;
 use proto::etcdserverpb::request_op::Request;
@@ -28,7 +29,6 @@ use proto::mvccpb::KeyValue;
 use super::gateway;
 use super::generate::Call;
 use super::method::Descriptors;
-use crate::grpc;
 
 /// One request with both answers.
 pub(crate) enum Exchange<'a> {

@@ -7,11 +7,10 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use lab::grpc::TIMEOUT;
 use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde_json::Value;
 use tokio::net::TcpStream;
-
-use crate::grpc::TIMEOUT;
 
 /// What the gateway said to one call.
 #[derive(Clone, Debug, PartialEq)]

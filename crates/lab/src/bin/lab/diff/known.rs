@@ -2,9 +2,10 @@
 //!
 //! They are looked at only after a strict comparison failed, and counted, so that a run shows how often each occurred.
 
+use lab::grpc::Answer;
+
 use super::compare::Exchange;
 use super::generate::Call;
-use crate::grpc::Answer;
 
 const INTERNAL: &str = "13";
 /// What our protobuf library says of a known field with another wire type.

@@ -3,6 +3,7 @@
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
+use lab::grpc::{Answer, Connection};
 use prost::Message as _;
 use proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 use proto::v3electionpb::CampaignRequest;
@@ -10,7 +11,6 @@ use proto::v3lockpb::{LockRequest, LockResponse};
 
 use super::generate::Call;
 use super::method;
-use crate::grpc::{Answer, Connection};
 
 /// Returns the key that the subject writes once more if `call` succeeds, before the reference is sent the call.
 pub(crate) async fn rewritten_key(reference: &Connection, call: &Call) -> Result<Option<Bytes>> {

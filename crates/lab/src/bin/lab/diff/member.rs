@@ -5,17 +5,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use http::Method;
+use lab::api;
+use lab::cluster::{Cluster, Software};
+use lab::grpc::Connection;
+use lab::network::{Network, Place};
+use lab::proxy::{Proxy, Through};
+use lab::workspace;
 use proto::etcdserverpb::MemberAddRequest;
 use tempfile::TempDir;
 
 use super::gateway::Gateway;
 use super::seed::Plan;
-use crate::grpc::Connection;
-use crate::harness::api;
-use crate::harness::cluster::{Cluster, Software};
-use crate::harness::network::{Network, Place};
-use crate::harness::proxy::{Proxy, Through};
-use crate::workspace;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The storage version once the leader has decided; etcd begins with an older one.
@@ -95,10 +95,7 @@ impl Member {
         let memory = Path::new("/dev/shm");
         let parent = if memory.is_dir() { memory.to_path_buf() } else { std::env::temp_dir() };
         let dir = tempfile::Builder::new().prefix("quorate-diff-").tempdir_in(parent)?;
-        let ports = workspace::free_ports(4)?;
-        let address = |index: usize| ([127, 0, 0, 1], ports[index]).into();
-        let places = [0, 2].map(|index| Place { client: address(index), peer: address(index + 1) });
-        let network = Network::Loopback(places.into());
+        let network = Network::loopback(2);
         let mut cluster = Cluster::new(network, dir.path(), None);
         cluster.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
         let number = cluster.add(&Software::of(binary)?)?;

@@ -27,9 +27,9 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::builder::BoolishValueParser;
+use lab::proxy::Through;
+use lab::workspace;
 
-use crate::harness::proxy::Through;
-use crate::workspace;
 use seed::{Plan, Tally};
 
 #[derive(clap::Parser)]

@@ -1,13 +1,13 @@
 //! A subject behind a proxy with a namespace. To its clients it must look like the reference, which has the same keys without a prefix.
 
 use anyhow::{Result, ensure};
+use lab::grpc::{Answer, Connection};
 use prost::Message as _;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{HashKvResponse, PutRequest, RequestOp, TxnRequest};
 
 use super::generate::{Call, prefix_end};
 use super::method;
-use crate::grpc::{Answer, Connection};
 
 /// A member's limits on a request, and on a gRPC message.
 const LIMITS_BYTES: [usize; 2] = [3 << 19, 4 << 19];

@@ -12,6 +12,8 @@
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
+use lab::api::Api;
+use lab::grpc::Answer;
 use prost::Message as _;
 use proto::etcdserverpb::{
     self, MemberListRequest, MemberListResponse, ResponseHeader, StatusResponse,
@@ -20,8 +22,6 @@ use proto::etcdserverpb::{
 use super::gateway;
 use super::generate::Call;
 use super::member::Member;
-use crate::grpc::Answer;
-use crate::harness::api::Api;
 
 /// The tag of a message in field 1, which is the header of most responses.
 const FIRST_FIELD: u8 = 0x0a;

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
+use lab::grpc::{Answer, Connection};
+use lab::proxy::Through;
 use prost::Message as _;
 use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, HashKvRequest, HashKvResponse, LeaseGrantRequest,
@@ -24,8 +26,6 @@ use super::namespace::{Namespace, without_hash};
 use super::rephrase;
 use super::replica::Replica;
 use super::watches::Stream;
-use crate::grpc::{Answer, Connection};
-use crate::harness::proxy::Through;
 
 /// So many steps from one look at the whole store to the next.
 const CHECKPOINT_STEPS: usize = 1000;

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use anyhow::{Context as _, Result, bail};
+use lab::grpc::{Answer, Connection};
 use prost::Message as _;
 use proto::etcdserverpb::{
     AuthEnableRequest, AuthRoleDeleteRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
@@ -20,7 +21,6 @@ use super::method::{self, Descriptors};
 use super::rephrase;
 use super::replica::Replica;
 use super::seed::{Plan, Tally};
-use crate::grpc::{Answer, Connection};
 
 /// Permissions of a role. Above 12, equal keys are in an order that only Go's unstable sort gives.
 const GRANTS_MAX: usize = 10;

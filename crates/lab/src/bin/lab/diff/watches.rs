@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use h2::client::ResponseFuture;
+use lab::grpc::{Connection, Frames, Sender};
+use lab::watch::PATH;
 use prost::Message as _;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
@@ -22,8 +24,6 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::replica::Replica;
-use crate::grpc::{Connection, Frames, Sender};
-use crate::harness::watch::PATH;
 
 /// A watcher that never gets an event keeps progress answers coming.
 const ANCHOR: i64 = 1_000_000;

@@ -4,12 +4,12 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use lab::network::Link;
 use rustix::process::Signal;
 
 use super::probe::Probe;
 use super::table::Figures;
 use super::{CALM, MEMBERS, Run};
-use crate::harness::network::Link;
 
 /// How long a fault lasts if no write is acknowledged during it.
 const FAULT_TIMEOUT: Duration = Duration::from_secs(15);

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use lab::api::Api;
+use lab::cluster::own_id;
 use tokio::time::sleep;
 
 use super::lasting::Role;
 use super::probe::Probe;
 use super::table::Figures;
 use super::{CALM, MEMBERS, Run};
-use crate::harness::api::Api;
-use crate::harness::cluster::own_id;
 
 /// The flags of members of this release. Most of the log is not needed for a start, so the database cannot be made of it.
 /// Without compression, a key can be found in the file.
@@ -260,7 +260,7 @@ fn copy_directory(from: &Path, to: &Path) -> Result<()> {
         fs::remove_dir_all(to)?;
     }
     fs::create_dir(to)?;
-    crate::workspace::output(
+    lab::workspace::output(
         std::process::Command::new("cp").arg("-a").arg(from.join("member")).arg(to),
     )
     .map(drop)

@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use lab::cluster::{Cluster, own_id};
+use lab::process;
 use proto::etcdserverpb::MemberUpdateRequest;
 use tokio::time::sleep;
 
 use super::probe::Probe;
 use super::table::Figures;
 use super::{CALM, MEMBERS, Run};
-use crate::harness::cluster::{Cluster, own_id};
-use crate::harness::process;
 
 /// The log that members keep. A follower that misses a few times as much needs a snapshot.
 pub(super) const LOG_ENTRIES: u64 = 100;

@@ -6,10 +6,9 @@ use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
-
-use crate::harness::api::Api;
-use crate::harness::process::Process;
-use crate::workspace;
+use lab::api::Api;
+use lab::process::Process;
+use lab::workspace;
 
 /// The time without a failed put after which the client counts as having left a member.
 const QUIET: Duration = Duration::from_secs(1);

@@ -4,6 +4,11 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use lab::api::Api;
+use lab::cluster::own_id;
+use lab::disk::delay_syncs;
+use lab::network::Link;
+use lab::process::Process;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
@@ -11,11 +16,6 @@ use super::go_client::GoClient;
 use super::probe::Probe;
 use super::table::{DURATION_MAX, Figures};
 use super::{CALM, MEMBERS, Run};
-use crate::harness::api::Api;
-use crate::harness::cluster::own_id;
-use crate::harness::disk::delay_syncs;
-use crate::harness::network::Link;
-use crate::harness::process::Process;
 
 const HUNG_SYNC: Duration = Duration::from_mins(10);
 const SLOW_SYNC: Duration = Duration::from_millis(400);

@@ -9,44 +9,38 @@
 //! With `--through`, all of these clients use three proxies instead of the members, and proxies are killed too.
 
 mod brief;
-mod client;
 mod damage;
 mod failpoints;
 mod go_client;
 mod lasting;
-mod locks;
 mod probe;
 pub(crate) mod soak;
 mod table;
 mod users;
-mod watchers;
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::builder::BoolishValueParser;
+use lab::api::Api;
+use lab::cluster::{Cluster, Directory, Software};
+use lab::hashes::{self, Named};
+use lab::history::{Checked, History};
+use lab::logs;
+use lab::network::Network;
+use lab::proxy::{Proxy, Through};
+use lab::random::Random;
+use lab::workspace;
 use tokio::task::LocalSet;
 
 use self::brief::Fault;
-use self::client::Clients;
 use self::damage::Damage;
 use self::go_client::GoClient;
 use self::lasting::{Lasting, Role};
-use self::locks::Locks;
 use self::probe::Probe;
 use self::table::{Table, seconds};
-use self::watchers::Watchers;
-use crate::harness::api::Api;
-use crate::harness::cluster::{Cluster, Directory, Software};
-use crate::harness::hashes::{self, Named};
-use crate::harness::network::Network;
-use crate::harness::proxy::{Proxy, Through};
-use crate::harness::registers::Operation;
-use crate::harness::{logs, registers};
-use crate::random::Random;
-use crate::workspace;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -98,7 +92,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     if options.check {
-        return crate::harness::network::check();
+        return lab::network::check();
     }
     let mut columns = Vec::new();
     if let Some(reference) = &options.reference {
@@ -181,7 +175,7 @@ async fn check(
     }
     run.print(started.elapsed(), seed);
     outcome?;
-    ensure!(run.holds > 0, "no client has got the lock");
+    ensure!(run.checked.lock_holds > 0, "no client has got the lock");
     run.check_logs()?;
     Ok(run.table)
 }
@@ -237,17 +231,12 @@ struct Run {
     go_client: Option<PathBuf>,
     table: Table,
     rounds: u64,
-    operations: u64,
-    unknown: u64,
-    events: usize,
-    holds: usize,
+    checked: Checked,
 }
 
 /// The clients of one round.
 struct Load {
-    watchers: Watchers,
-    clients: Clients,
-    locks: Locks,
+    history: History,
     /// Writes outside the namespace, which no watcher may see.
     outside: Option<Probe>,
 }
@@ -264,10 +253,7 @@ impl Run {
             go_client: None,
             table: Table::new(),
             rounds: 0,
-            operations: 0,
-            unknown: 0,
-            events: 0,
-            holds: 0,
+            checked: Checked::default(),
         }
     }
 
@@ -318,10 +304,8 @@ impl Run {
         self.rounds += 1;
         let members = self.cluster.endpoints(&[]);
         Ok(Load {
-            watchers: Watchers::start(apis, &members[0]).await?,
+            history: History::start(apis, &members[0], self.rounds, &mut self.random).await?,
             outside: (!self.namespace.is_empty()).then(|| Probe::start(&members, self.rounds)),
-            clients: Clients::start(apis, self.rounds, self.random.next()),
-            locks: Locks::start(apis, self.random.next()),
         })
     }
 
@@ -334,25 +318,15 @@ impl Run {
     }
 
     /// Ends the clients, and checks what they have seen.
-    async fn check_load(&mut self, mut load: Load, has_lost_proxy: bool) -> Result<()> {
+    async fn check_load(&mut self, load: Load, has_lost_proxy: bool) -> Result<()> {
         if let Some(outside) = load.outside {
             outside.stop(Instant::now());
         }
-        self.holds += load.locks.stop().await?;
-        let histories = load.clients.stop().await;
-        let is_open = |operation: &&Operation| operation.end.is_none();
-        self.unknown += histories.iter().flatten().filter(is_open).count() as u64;
-        self.operations += histories.iter().flatten().count() as u64;
-        for (key, history) in histories.iter().enumerate() {
-            let Err(problem) = registers::check(history) else { continue };
-            let file = self.directory.join(format!("history-{key}"));
-            std::fs::write(&file, format!("{history:#?}"))?;
-            bail!("register {key} is not linearizable: {problem}; see {}", file.display());
-        }
-        let seen = load.watchers.stop(&self.namespace).await?;
+        let checked = load.history.check(&self.namespace, &self.directory).await?;
+        let broken = checked.broken_streams;
         let may_break = !self.is_shared || has_lost_proxy;
-        ensure!(may_break || seen.breaks == 0, "{} shared watch streams ended", seen.breaks);
-        self.events += seen.events;
+        ensure!(may_break || broken == 0, "{broken} shared watch streams ended");
+        self.checked += checked;
         self.compare_all().await
     }
 
@@ -388,10 +362,9 @@ impl Run {
 
     fn print(&self, took: Duration, seed: u64) {
         let names: Vec<String> = self.cluster.members.iter().map(|it| it.software.name()).collect();
-        let Self { rounds, operations, unknown, events, holds, .. } = self;
+        let Self { rounds, checked, .. } = self;
         workspace::say(&format!(
-            "\n{}; {rounds} rounds in {} s, seed {seed}: {operations} operations on registers, {unknown} of them open; \
-             {events} events at watchers; a lock held {holds} times\n",
+            "\n{}; {rounds} rounds in {} s, seed {seed}: {checked}\n",
             names.join(", "),
             took.as_secs(),
         ));

@@ -4,10 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use lab::api::Api;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
-
-use crate::harness::api::Api;
 
 /// What passes between two attempts.
 const INTERVAL: Duration = Duration::from_millis(10);

@@ -3,11 +3,10 @@
 use std::path::Path;
 
 use anyhow::{Result, ensure};
+use lab::api::Api;
 use proto::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest,
 };
-
-use crate::harness::api::Api;
 
 const ROOT: &str = "root";
 

@@ -13,19 +13,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::builder::{BoolishValueParser, RangedU64ValueParser};
+use lab::buckets;
+use lab::cluster::{Cluster, Directory, Software};
+use lab::hashes::{self, Named};
+use lab::load::Load;
+use lab::logs;
+use lab::network::Network;
+use lab::proxy::{Proxy, Through};
+use lab::random::Random;
+use lab::workspace;
 use tokio::task::LocalSet;
 
 use self::auth::requests::{Client, Counts};
 use self::phase::{Fault, Phase, Side};
-use crate::harness::buckets;
-use crate::harness::cluster::{Cluster, Directory, Software};
-use crate::harness::hashes::{self, Named};
-use crate::harness::load::Load;
-use crate::harness::logs;
-use crate::harness::network::Network;
-use crate::harness::proxy::{Proxy, Through};
-use crate::random::Random;
-use crate::workspace;
 
 const MEMBERS: usize = 3;
 /// Entries of the log that members keep: few enough to force snapshots, enough for a short absence without one.

@@ -4,13 +4,13 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use lab::cluster::Cluster;
+use lab::load::Load;
+use lab::logs;
+use lab::random::Random;
 use rustix::process::Signal;
 
 use super::ENTRIES_KEPT;
-use crate::harness::cluster::Cluster;
-use crate::harness::load::Load;
-use crate::harness::logs;
-use crate::random::Random;
 
 /// How often is looked whether enough is written.
 const PAUSE: Duration = Duration::from_millis(50);

@@ -9,6 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use lab::grpc::Connection;
+use lab::random::Random;
+use lab::workspace;
 use prost::Message;
 use proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, PutRequest, RangeRequest, RangeResponse, SnapshotRequest,
@@ -18,9 +21,6 @@ use tokio::task::LocalSet;
 use super::Pair;
 use super::server::{Server, Target};
 use super::table::{Row, Table, percentile_ms};
-use crate::grpc::Connection;
-use crate::random::Random;
-use crate::workspace;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const PREFIX: &str = "/registry/pods/";

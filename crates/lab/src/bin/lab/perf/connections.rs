@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use lab::grpc::{Connection, TIMEOUT};
+use lab::watch::Watch;
 use prost::Message as _;
 use proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
 
 use super::Pair;
 use super::server::{Server, Target};
 use super::table::{Row, Table};
-use crate::grpc::{Connection, TIMEOUT};
-use crate::harness::watch::Watch;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const CONNECTIONS: u32 = 2000;

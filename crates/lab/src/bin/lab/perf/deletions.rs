@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use lab::api::Api;
 use proto::etcdserverpb::{
     DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, RangeRequest,
 };
@@ -17,7 +18,6 @@ use tonic::{Code, Status};
 use super::Pair;
 use super::server::{Server, Target};
 use super::table::{Table, percentile_ms};
-use crate::harness::api::Api;
 
 const KEYS: usize = 500_000;
 const LEASE: i64 = 1;

@@ -6,14 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use anyhow::{Result, bail, ensure};
 use bytes::{Buf as _, BytesMut};
+use lab::frames::{
+    self, ACK, DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PING, SETTINGS, WINDOW_UPDATE,
+};
+use lab::grpc::TIMEOUT;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
-
-use crate::abuse::frames::{
-    self, ACK, DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PING, SETTINGS, WINDOW_UPDATE,
-};
-use crate::grpc::TIMEOUT;
 
 /// Its calls are pairs of messages on one stream per connection.
 pub(super) const WATCH: &str = "/etcdserverpb.Watch/Watch";

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use lab::grpc::Connection;
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -17,7 +18,6 @@ use super::Pair;
 use super::flood_sender::{Flood, Progress, WATCH};
 use super::server::{Server, Target};
 use super::table::{Table, percentile_ms};
-use crate::grpc::Connection;
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use lab::workspace;
 use proto::etcdserverpb::CompactionRequest;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -11,7 +12,6 @@ use super::Pair;
 use super::large::{database_megabytes, evict, fill};
 use super::server::{Server, Target};
 use super::table::{Row, Table};
-use crate::workspace;
 
 /// 100 GB of values.
 pub(super) const SUSTAINED_KEYS: u64 = 22_300_000;

@@ -7,6 +7,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use lab::process::{self, Process};
+use lab::workspace;
 use proto::etcdserverpb::{MemberAddRequest, MemberRemoveRequest};
 use rustix::fs::{Advice, fadvise};
 use rustix::process::Signal;
@@ -15,8 +17,6 @@ use serde_json::Value;
 use super::Pair;
 use super::server::{Server, Target};
 use super::table::{Row, Table};
-use crate::harness::process::{self, Process};
-use crate::workspace;
 
 pub(super) const KEYS: u64 = 1_500_000;
 const WRITING_TIME: Duration = Duration::from_secs(3);

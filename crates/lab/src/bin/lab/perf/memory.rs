@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use lab::grpc::{Connection, Frames};
 use prost::Message as _;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse};
@@ -11,7 +12,6 @@ use rustix::process::Signal;
 use super::Pair;
 use super::server::{Server, Target};
 use super::table::{Row, Table};
-use crate::grpc::{Connection, Frames};
 
 const LOAD: &str = "put --keys=1000000 --total=1000000 --clients=512 --connections=32";
 /// Freed memory takes a second to go back to the system. The caches are still full after this time.

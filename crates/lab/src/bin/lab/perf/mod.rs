@@ -25,12 +25,12 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use lab::cluster::Software;
+use lab::process;
+use lab::workspace;
 use tokio::task::LocalSet;
 
 use self::table::Table;
-use crate::harness::cluster::Software;
-use crate::harness::process;
-use crate::workspace;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -134,10 +134,10 @@ async fn measure(group: &str, pair: &Pair, options: &Options) -> Result<Table> {
 
 fn build_subject() -> Result<PathBuf> {
     let build = ["build", "--profile=dist", "--locked", "--package=quorate"];
-    ensure!(workspace::cargo().args(build).status()?.success(), "building Quorate failed");
-    let metadata = workspace::metadata()?;
-    let target = metadata["target_directory"].as_str().context("no target directory")?;
-    Ok(Path::new(target).join("dist/quorate"))
+    let status = Command::new("cargo").current_dir(workspace::root()).args(build).status()?;
+    ensure!(status.success(), "building Quorate failed");
+    // This program is in the same target directory.
+    Ok(std::env::current_exe()?.with_file_name("../dist/quorate"))
 }
 
 /// Returns a release of etcd, which is built from its Go module if it is not there yet.

@@ -5,11 +5,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use lab::cluster::Software;
+use lab::workspace;
 
 use super::table::Table;
 use super::{chart, floods};
-use crate::harness::cluster::Software;
-use crate::workspace;
 
 const PAGE: &str = "docs/performance.md";
 const FURTHER_PAGE: &str = "docs/internals/measurements.md";

@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
+use lab::api::Api;
+use lab::cluster::{Cluster, Directory, Software};
+use lab::grpc::Connection;
+use lab::network::Network;
+use lab::proxy::{self, Proxy};
+use lab::workspace;
+use lab::{certificates, process};
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op};
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio_rustls::TlsConnector;
 
 use super::Pair;
-use crate::grpc::Connection;
-use crate::harness::api::Api;
-use crate::harness::cluster::{Cluster, Directory, Software};
-use crate::harness::network::Network;
-use crate::harness::proxy::{self, Proxy};
-use crate::harness::{certificates, process};
-use crate::workspace;
 
 /// Large enough for every load. Everything else has its default.
 const QUOTA: &str = "--quota-backend-bytes=1000000000000";

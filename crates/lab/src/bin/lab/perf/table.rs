@@ -49,7 +49,7 @@ impl Table {
     }
 
     pub(super) fn push(&mut self, name: String, figures: Vec<[f64; 2]>) {
-        crate::workspace::warn(&format!("  {name}: {figures:.2?}"));
+        lab::workspace::warn(&format!("  {name}: {figures:.2?}"));
         self.rows.push((name, figures));
     }
 

@@ -11,6 +11,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use lab::grpc;
+use lab::random::Random;
+use lab::watch;
+use lab::workspace;
 use prost::Message as _;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
@@ -20,10 +24,6 @@ use tokio::sync::Semaphore;
 use tokio::task::{JoinSet, LocalSet};
 
 use super::KEY;
-use crate::grpc;
-use crate::harness::watch;
-use crate::random::Random;
-use crate::workspace;
 
 /// Each client has a loopback address of its own, so that ports do not run out.
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 0);

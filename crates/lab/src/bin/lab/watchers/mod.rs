@@ -11,15 +11,15 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use lab::cluster::{Cluster, Directory, Software};
+use lab::network::Network;
+use lab::process::{self, Process};
+use lab::proxy::Proxy;
+use lab::workspace::say;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::LocalSet;
 
 pub(crate) use self::clients::run as run_clients;
-use crate::harness::cluster::{Cluster, Directory, Software};
-use crate::harness::network::Network;
-use crate::harness::process::{self, Process};
-use crate::harness::proxy::Proxy;
-use crate::workspace::say;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {

@@ -1,8 +1,7 @@
 //! Keys, ends of ranges, values and lease ids: few, so that requests meet.
 
 use bytes::Bytes;
-
-use crate::random::Random;
+use lab::random::Random;
 
 /// Leases that come and go.
 const LEASES: [i64; 10] = [1, 2, 3, 4, 5, 6, 7, 1 << 40, i64::MAX, -5];

@@ -12,13 +12,13 @@ mod watch;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use lab::random::Random;
 use prost::Message;
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, HashKvRequest, PutRequest, RangeRequest,
 };
 
 use super::method::{self, Method};
-use crate::random::Random;
 pub(crate) use keys::prefix_end;
 pub(crate) use users::{PASSWORDS, ROOT};
 pub(crate) use watch::{FIRST_OF_FUTURE, STREAMS, WatchStep};

@@ -1,5 +1,6 @@
 //! Changes of users and roles, and requests that are made in the name of one of them.
 
+use lab::random::Random;
 use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthRoleDeleteRequest,
@@ -11,7 +12,6 @@ use proto::etcdserverpb::{
 
 use super::{Call, Generator, Step, View, keys};
 use crate::diff::method;
-use crate::random::Random;
 
 pub(crate) const ROOT: &str = "root";
 const USERS: [&str; 7] = ["ann", "ben", "cid", "dan", "eve", ROOT, ""];

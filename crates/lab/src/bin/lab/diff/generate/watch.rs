@@ -5,10 +5,10 @@
 //! back.
 
 use bytes::Bytes;
+use lab::random::Random;
 use proto::etcdserverpb::WatchCreateRequest;
 
 use super::{View, keys};
-use crate::random::Random;
 
 /// How many streams a seed has.
 pub(crate) const STREAMS: usize = 4;

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use http::Method;
+use lab::random::Random;
 use serde_json::{Value, json};
-
-use crate::random::Random;
 
 /// `root:p`, `a:p`, `b:p` and `root:x`, the last with a wrong password.
 const CREDENTIALS: [&str; 4] = ["cm9vdDpw", "YTpw", "Yjpw", "cm9vdDp4"];

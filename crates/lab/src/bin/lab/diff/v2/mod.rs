@@ -13,12 +13,12 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
 use http::Method;
+use lab::random::Random;
 use serde_json::Value;
 
 use super::gateway::{Answer, Gateway};
 use super::member::Member;
 use super::seed::{Plan, Tally};
-use crate::random::Random;
 
 const FORM: &str = "application/x-www-form-urlencoded";
 /// So many of the last requests are shown with a difference.

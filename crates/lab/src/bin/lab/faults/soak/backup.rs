@@ -5,13 +5,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use lab::cluster::Cluster;
+use lab::network::Network;
+use lab::workspace;
 use proto::etcdserverpb::RangeRequest;
 use tokio::time::sleep;
 
 use crate::faults::users;
-use crate::harness::cluster::Cluster;
-use crate::harness::network::Network;
-use crate::workspace;
 
 /// 32 bytes in Base64.
 const KEY: &str = "dGhlIGtleSBvZiB0aGUgYmFja3VwIG9mIGEgc29hay4=";

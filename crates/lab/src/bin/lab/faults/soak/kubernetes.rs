@@ -5,12 +5,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use lab::certificates;
+use lab::cluster::Cluster;
+use lab::workspace;
 use serde_json::Value;
 
 use super::secured;
-use crate::harness::certificates;
-use crate::harness::cluster::Cluster;
-use crate::workspace;
 
 const OBJECTS: [&str; 3] = ["--objects", "--keys=5000", "--value-bytes=4500"];
 

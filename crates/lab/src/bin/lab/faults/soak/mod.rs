@@ -13,6 +13,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use lab::certificates;
+use lab::cluster::{Cluster, Software};
+use lab::disk::delay_syncs;
+use lab::network::Network;
+use lab::proxy::Proxy;
+use lab::workspace;
 use proto::etcdserverpb::{DeleteRangeRequest, MemberAddRequest};
 use rustix::process::Signal;
 use tokio::time::{sleep, sleep_until};
@@ -22,12 +28,6 @@ use self::kubernetes::Kubernetes;
 use self::resources::Resources;
 use super::brief::Fault;
 use super::{CALM, MEMBERS, Run, SETTLE_TIMEOUT, in_directory, users};
-use crate::harness::certificates;
-use crate::harness::cluster::{Cluster, Software};
-use crate::harness::disk::delay_syncs;
-use crate::harness::network::Network;
-use crate::harness::proxy::Proxy;
-use crate::workspace;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {

@@ -5,11 +5,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
+use lab::process;
+use lab::workspace;
 
 use super::REPLICA;
 use crate::faults::Run;
-use crate::harness::process;
-use crate::workspace;
 
 /// Periods in the report.
 const COLUMNS: usize = 8;

@@ -12,18 +12,18 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use lab::buckets;
+use lab::cluster::{Cluster, Member, Software};
+use lab::hashes::{self, Named};
+use lab::logs;
+use lab::network::Network;
+use lab::random::Random;
+use lab::workspace;
 use proto::etcdserverpb::{LeaseGrantRequest, PutRequest, RangeRequest};
 use rustix::process::Signal;
 
 use self::requests::{Avoided, Client, Counts, with_token};
 use super::{MEMBERS, Plan};
-use crate::harness::buckets;
-use crate::harness::cluster::{Cluster, Member, Software};
-use crate::harness::hashes::{self, Named};
-use crate::harness::logs;
-use crate::harness::network::Network;
-use crate::random::Random;
-use crate::workspace;
 
 /// Members that join at the end: one of ours, and an etcd.
 const JOINING: usize = 2;

@@ -6,6 +6,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use lab::api::Api;
+use lab::random::Random;
+use lab::workspace;
 use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb::auth_client::AuthClient;
 use proto::etcdserverpb::request_op::Request as Op;
@@ -21,10 +24,6 @@ use proto::etcdserverpb::{
 };
 use tonic::transport::Channel;
 use tonic::{Request, Status};
-
-use crate::harness::api::Api;
-use crate::random::Random;
-use crate::workspace;
 
 /// Sends a request of the Auth service; only whether it was granted counts.
 macro_rules! send {

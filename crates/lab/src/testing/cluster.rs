@@ -1,0 +1,188 @@
+//! Several [`Server`]s that form a cluster on loopback ports.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use proto::etcdserverpb::{HashKvRequest, Member, MemberListRequest, StatusRequest};
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use super::client::{Client, in_time};
+use super::server::{Server, Setup, TIMEOUT, free_port};
+
+/// Time between two looks.
+pub const PAUSE: Duration = Duration::from_millis(20);
+
+/// One member, whether it runs or not.
+pub struct Place {
+    pub name: String,
+    pub client: String,
+    pub peer: String,
+    pub flags: Vec<String>,
+    pub server: Option<Server>,
+}
+
+/// Members of one cluster; their data outlives them.
+pub struct Cluster {
+    directory: TempDir,
+    pub places: Vec<Place>,
+}
+
+impl Cluster {
+    /// Starts a cluster of `count`.
+    pub async fn start(count: usize) -> Self {
+        let mut cluster = Self::planned(count);
+        cluster.run_all();
+        cluster.wait_for_leader().await;
+        cluster
+    }
+
+    /// Like [`Self::start`], with members that keep few log entries, so that a member that was offline needs a snapshot.
+    pub async fn start_forgetful(count: usize) -> Self {
+        let mut cluster = Self::planned(count);
+        for place in &mut cluster.places {
+            let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=5"];
+            place.flags = flags.map(str::to_owned).into();
+        }
+        cluster.run_all();
+        cluster.wait_for_leader().await;
+        cluster
+    }
+
+    pub fn planned(count: usize) -> Self {
+        super::turns::wait();
+        let directory = TempDir::new().expect("a temporary directory");
+        let places = (0..count).map(Place::new).collect();
+        Self { directory, places }
+    }
+
+    pub fn run_all(&mut self) {
+        let all = self.list(self.places.len());
+        for number in 0..self.places.len() {
+            self.run(number, &all, "new");
+        }
+        for place in &self.places {
+            assert!(place.server.as_ref().expect("it runs").serves(), "{}", place.name);
+        }
+    }
+
+    /// Where a member's data is.
+    pub fn data(&self, number: usize) -> PathBuf {
+        self.directory.path().join(number.to_string())
+    }
+
+    /// Ends a member in order.
+    pub fn stop(&mut self, number: usize) {
+        let mut server = self.places[number].server.take().expect("it runs");
+        server.signal(Signal::TERM);
+        server.wait();
+    }
+
+    /// The id of a member that is in the cluster.
+    pub async fn id(&self, number: usize) -> u64 {
+        let status = self.client(number).await.maintenance().status(StatusRequest {}).await;
+        status.expect("it serves").into_inner().header.expect("always there").member_id
+    }
+
+    /// `--initial-cluster` of the first `count`.
+    pub fn list(&self, count: usize) -> String {
+        let members = self.places[..count].iter();
+        let members: Vec<_> =
+            members.map(|place| format!("{}={}", place.name, place.peer)).collect();
+        members.join(",")
+    }
+
+    /// Starts a member without waiting for it.
+    pub fn run(&mut self, number: usize, members: &str, state: &str) {
+        let data = self.data(number);
+        let place = &mut self.places[number];
+        place.server = Some(place.setup(&data, members, state).spawn());
+    }
+
+    /// Starts a member that was there before.
+    pub fn rerun(&mut self, number: usize) {
+        let members = self.list(1);
+        self.run(number, &members, "new");
+        assert!(self.places[number].server.as_ref().expect("it runs").serves());
+    }
+
+    pub fn kill(&mut self, number: usize) {
+        self.places[number].server.take().expect("it runs").kill();
+    }
+
+    pub async fn client(&self, number: usize) -> Client {
+        Client::connect_to(&self.places[number].client).await
+    }
+
+    pub fn running(&self) -> impl Iterator<Item = usize> {
+        (0..self.places.len()).filter(|number| self.places[*number].server.is_some())
+    }
+
+    /// Waits until those that run agree on a leader among them; returns its number.
+    pub async fn wait_for_leader(&self) -> usize {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            if let Some(leader) = self.leader().await {
+                return leader;
+            }
+            assert!(Instant::now() < deadline, "no leader");
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn leader(&self) -> Option<usize> {
+        let mut leaders = Vec::new();
+        let mut ids = Vec::new();
+        for number in self.running() {
+            let status = self.client(number).await.maintenance().status(StatusRequest {}).await;
+            let status = status.ok()?.into_inner();
+            ids.push((status.header?.member_id, number));
+            leaders.push(status.leader);
+        }
+        leaders.dedup();
+        let [leader] = leaders[..] else { return None };
+        ids.into_iter().find(|(id, _)| *id == leader).map(|(_, number)| number)
+    }
+
+    /// Checks that all that run come to the same state.
+    pub async fn check_equal(&self) {
+        let numbers: Vec<usize> = self.running().collect();
+        // A read through each member: it has applied all that was acknowledged before.
+        let mut hashes = Vec::new();
+        for &number in &numbers {
+            let client = self.client(number).await;
+            in_time("a linearizable read", client.get("any")).await.expect("it serves");
+            let hash = client.maintenance().hash_kv(HashKvRequest { revision: 0 }).await;
+            let hash = hash.expect("it serves").into_inner();
+            hashes.push((hash.header.expect("always there").revision, hash.hash));
+        }
+        assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "{hashes:?}");
+    }
+
+    pub async fn members(&self, number: usize) -> Vec<Member> {
+        let mut cluster = self.client(number).await.cluster();
+        let listed = cluster.member_list(MemberListRequest { linearizable: true }).await;
+        listed.expect("it serves").into_inner().members
+    }
+}
+
+impl Place {
+    pub fn new(number: usize) -> Self {
+        let url = || format!("http://127.0.0.1:{}", free_port());
+        let name = format!("m{number}");
+        Self { name, client: url(), peer: url(), flags: Vec::new(), server: None }
+    }
+
+    pub fn setup(&self, data: &Path, members: &str, state: &str) -> Setup {
+        // Flags that come later count.
+        let setup = Setup::new()
+            .data_dir(data)
+            .client_url(&self.client)
+            .flag(format!("--name={}", self.name))
+            .flag(format!("--listen-peer-urls={}", self.peer))
+            .flag(format!("--initial-advertise-peer-urls={}", self.peer))
+            .flag(format!("--initial-cluster={members}"))
+            .flag(format!("--initial-cluster-state={state}"));
+        self.flags.iter().fold(setup, |setup, flag| setup.flag(flag.clone()))
+    }
+}
