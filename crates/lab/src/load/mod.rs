@@ -74,6 +74,8 @@ struct Shared {
     is_over: Cell<bool>,
     /// The pause between two writes.
     rest: Cell<Duration>,
+    /// No compaction goes beyond this revision.
+    kept_from: Cell<i64>,
 }
 
 impl Load {
@@ -84,6 +86,7 @@ impl Load {
             members: members.iter().map(|api| api.within(TIMEOUT)).collect(),
             is_over: Cell::new(false),
             rest: Cell::new(rest),
+            kept_from: Cell::new(i64::MAX),
         });
         let mut tasks = JoinSet::new();
         for number in 0..WRITERS {
@@ -98,6 +101,11 @@ impl Load {
     /// Changes the pause between two writes.
     pub fn rest(&self, rest: Duration) {
         self.shared.rest.set(rest);
+    }
+
+    /// Keeps the history from the present revision on, until the next call.
+    pub fn keep_history(&self) {
+        self.shared.kept_from.set(self.shared.ledger.borrow().newest_revision());
     }
 
     /// Reads or changes the ledger.
@@ -140,6 +148,7 @@ async fn compact(shared: Rc<Shared>) {
     while !shared.is_over.get() {
         tokio::time::sleep(COMPACT_INTERVAL).await;
         let revision = shared.ledger.borrow().newest_revision() - HISTORY_KEPT;
+        let revision = revision.min(shared.kept_from.get());
         if revision <= 0 {
             continue;
         }

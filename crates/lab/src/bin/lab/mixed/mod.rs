@@ -1,7 +1,8 @@
 //! `cargo xtask mixed`: a cluster of ours and real etcds, or an earlier release, under load and faults, with equal hashes all the time.
 //!
-//! Each side leads in turn, and each fault happens under each leader, in an order that a seed gives. At the end nothing
-//! acknowledged may be lost, and no etcd may have logged errors that it does not log in clusters of its own.
+//! Each side leads in turn, and each fault happens under each leader, in an order that a seed gives. Registers, watches and
+//! a lock are checked after each fault. At the end nothing acknowledged may be lost, and no etcd may have logged errors that
+//! it does not log in clusters of its own.
 
 mod auth;
 mod phase;
@@ -16,6 +17,7 @@ use clap::builder::{BoolishValueParser, RangedU64ValueParser};
 use lab::buckets;
 use lab::cluster::{Cluster, Directory, Software};
 use lab::hashes::{self, Named};
+use lab::history::{Checked, History};
 use lab::load::Load;
 use lab::logs;
 use lab::network::Network;
@@ -43,8 +45,6 @@ const LAST_COMPARISONS: usize = 10;
 const SHOWN_MAX: usize = 20;
 
 pub(crate) fn run(plan: &Plan) -> Result<()> {
-    let is_shared = plan.through.as_ref().is_some_and(|through| through.is_shared);
-    ensure!(!is_shared, "the load has no watches to share: use `--through relayed`");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     LocalSet::new().block_on(&runtime, check(plan))
 }
@@ -142,6 +142,9 @@ async fn check_in(plan: &Plan, directory: &Path) -> Result<()> {
         random: Random::new(plan.seed),
         auth: Rc::default(),
         faults: 0,
+        checked: Checked::default(),
+        directory: directory.to_owned(),
+        namespace: plan.through.clone().map(|through| through.namespace).unwrap_or_default(),
         started: Instant::now(),
     };
     let comparing = tokio::task::spawn_local(compare_always(
@@ -192,6 +195,9 @@ struct Round {
     random: Random,
     auth: Rc<Counts>,
     faults: u64,
+    checked: Checked,
+    directory: PathBuf,
+    namespace: String,
     started: Instant,
 }
 
@@ -226,10 +232,15 @@ impl Round {
         let (began, acknowledged) =
             (Instant::now(), self.load.ledger(|ledger| ledger.acknowledged));
         self.load.ledger(|ledger| ledger.take_gap());
+        let history = self.start_history(phase).await?;
         let victim = phase.happen(&mut self.cluster, &self.load, &mut self.random).await?;
         self.faults += 1;
         self.cluster.network.heal();
         self.cluster.wait_until_healthy().await?;
+        for proxy in &mut self.proxies {
+            proxy.wait_until_healthy().await?;
+        }
+        self.checked += history.check(&self.namespace, &self.directory).await?;
         let equal = self.compare_all().await?;
         self.exchange_auth().await?;
         let written = self.load.ledger(|ledger| ledger.acknowledged) - acknowledged;
@@ -242,6 +253,16 @@ impl Round {
             equal.revision,
         ));
         Ok(())
+    }
+
+    async fn start_history(&mut self, phase: Phase) -> Result<History> {
+        self.load.keep_history();
+        let endpoints = self.cluster.endpoints(&self.proxies);
+        let member = &self.cluster.endpoints(&[])[0];
+        let history = History::start(&endpoints, member, self.faults, &mut self.random).await?;
+        // When a paused leader of etcd resumes, it can revoke leases that its successor has renewed.
+        let may_revoke = phase.leads == Side::Other && phase.fault == Fault::PauseLeader;
+        Ok(if may_revoke { history.without_lock() } else { history })
     }
 
     /// Sends some requests of the Auth service and compares what they leave. Authentication stays disabled: the load writes without a
@@ -278,6 +299,7 @@ impl Round {
 
     /// Ends the load and looks whether everything is there.
     async fn finish(&mut self) -> Result<()> {
+        ensure!(self.checked.lock_holds > 0, "no client has got the lock");
         self.load.stop().await;
         self.cluster.wait_until_healthy().await?;
         for proxy in &mut self.proxies {
@@ -321,6 +343,7 @@ impl Round {
         };
         let seconds = self.started.elapsed().as_secs();
         let (faults, equal) = (self.faults, self.hashes.borrow().equal);
+        let checked = self.checked;
         let row = self.load.ledger(|ledger| {
             format!(
                 "| {} | {} | {} | {faults} | {} | {} | {equal} | {:.2} s |",
@@ -333,7 +356,7 @@ impl Round {
             )
         });
         workspace::say(&format!(
-            "\n{about}, {seconds} s\n\n\
+            "\n{about}, {seconds} s: {checked}\n\n\
              | writes acknowledged | unknown | compactions | faults | snapshots installed by ours | by the others | hashes compared | longest write gap |\n\
              |---|---|---|---|---|---|---|---|\n{row}\n"
         ));
