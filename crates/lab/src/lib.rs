@@ -13,6 +13,7 @@ pub mod api;
 pub mod buckets;
 pub mod certificates;
 pub mod cluster;
+pub mod device;
 pub mod disk;
 pub mod frames;
 pub mod grpc;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use lab::api::Api;
 use lab::cluster::own_id;
+use lab::device::Condition;
 use lab::disk::delay_syncs;
 use lab::network::Link;
 use lab::process::Process;
@@ -149,6 +150,9 @@ impl Run {
             );
         }
         drop(tracers);
+        if let Some(device) = self.devices.get(victim) {
+            device.set(Condition::Healthy);
+        }
         self.cluster.network.heal();
         Ok(figures)
     }
@@ -156,6 +160,12 @@ impl Run {
     async fn begin_lasting(&self, fault: Lasting, victim: usize) -> Result<Vec<Process>> {
         let pids: Vec<u32> = self.cluster.pids().collect();
         match fault {
+            Lasting::Hung(_) if let Some(device) = self.devices.get(victim) => {
+                device.set(Condition::Hung)
+            }
+            Lasting::Slow(_) if let Some(device) = self.devices.get(victim) => {
+                device.set(Condition::Slow(SLOW_SYNC))
+            }
             Lasting::Hung(_) => return delay_syncs(&[pids[victim]], HUNG_SYNC).await,
             Lasting::Slow(_) => return delay_syncs(&[pids[victim]], SLOW_SYNC).await,
             Lasting::AllSlow => return delay_syncs(&pids, SLOW_SYNC).await,

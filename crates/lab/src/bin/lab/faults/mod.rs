@@ -10,6 +10,7 @@
 
 mod brief;
 mod damage;
+mod device;
 mod failpoints;
 mod go_client;
 mod lasting;
@@ -26,6 +27,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::builder::BoolishValueParser;
 use lab::api::Api;
 use lab::cluster::{Cluster, Directory, Software};
+use lab::device::Device;
 use lab::hashes::{self, Named};
 use lab::history::{Checked, History};
 use lab::logs;
@@ -37,6 +39,7 @@ use tokio::task::LocalSet;
 
 use self::brief::Fault;
 use self::damage::Damage;
+use self::device::DeviceFault;
 use self::go_client::GoClient;
 use self::lasting::{Lasting, Role};
 use self::probe::Probe;
@@ -64,7 +67,7 @@ pub(crate) struct Options {
     /// etcd's Go client has to leave a hung member.
     #[arg(long, num_args = 0..=1, value_name = "yes", value_parser = BoolishValueParser::new())]
     go_client: bool,
-    /// Two members are this etcd, or this earlier release; with damage, one.
+    /// Two members are this etcd, or this earlier release; with damage or devices, one.
     #[arg(long)]
     beside: Option<PathBuf>,
     /// Measure a cluster of this binary, too.
@@ -81,6 +84,8 @@ enum Kind {
     Lasting,
     /// Members repair damaged files and empty disks.
     Damage,
+    /// Block devices hang, fail, lose power and get bad sectors. It needs FUSE and loop devices.
+    Device,
     /// Each failpoint delays and crashes a member. The server needs the feature `failpoints`.
     Failpoints,
 }
@@ -140,7 +145,7 @@ async fn check(
     let entries = has_failpoints.then_some(failpoints::LOG_ENTRIES);
     let mut cluster = Cluster::new(Network::switched(MEMBERS)?, directory, entries);
     // A repair needs a peer of this release.
-    let has_damage = options.only == Some(Kind::Damage);
+    let has_damage = matches!(options.only, Some(Kind::Damage | Kind::Device));
     for software in
         if has_damage { [beside, software, software] } else { [software, beside, beside] }
     {
@@ -153,6 +158,8 @@ async fn check(
     if has_failpoints {
         failpoints::listen(&mut cluster);
     }
+    let has_devices = options.only == Some(Kind::Device);
+    let devices = if has_devices { device::attach(&cluster)? } else { Vec::new() };
     cluster.start().await?;
     let rounds = Round::all(options, &cluster, !Rc::ptr_eq(software, beside)).await?;
     let mut proxies = Vec::new();
@@ -163,6 +170,7 @@ async fn check(
         is_shared: !has_users && through.as_ref().is_some_and(|through| through.is_shared),
         namespace: through.clone().map(|through| through.namespace).unwrap_or_default(),
         go_client,
+        devices,
         ..Run::new(cluster, proxies, directory, seed)
     };
     if has_users {
@@ -185,6 +193,7 @@ async fn check(
 enum Round {
     Failpoint(String),
     Brief(Fault),
+    Device(DeviceFault),
     /// With the member that it strikes.
     Lasting(Lasting, usize),
     /// The same.
@@ -210,6 +219,12 @@ impl Round {
                 .into_iter()
                 .map(|(damage, role, victim)| Self::Damage(damage, role, victim))
                 .collect(),
+            Some(Kind::Device) => {
+                lasting.retain(|round| {
+                    matches!(round, Self::Lasting(Lasting::Hung(_) | Lasting::Slow(_), _))
+                });
+                [lasting, DeviceFault::ALL.map(Self::Device).to_vec()].concat()
+            }
             Some(Kind::Failpoints) => {
                 failpoints::names(cluster).await?.into_iter().map(Self::Failpoint).collect()
             }
@@ -224,6 +239,8 @@ struct Run {
     /// Whether the proxies must share all watch streams, or none.
     is_shared: bool,
     namespace: String,
+    /// One for each member or none. They are dropped before the cluster, which waits for its processes.
+    devices: Vec<Device>,
     cluster: Cluster,
     directory: PathBuf,
     random: Random,
@@ -251,6 +268,7 @@ impl Run {
             directory: directory.to_path_buf(),
             random: Random::new(seed),
             go_client: None,
+            devices: Vec::new(),
             table: Table::new(),
             rounds: 0,
             checked: Checked::default(),
@@ -274,6 +292,7 @@ impl Run {
             let (name, figures) = match round {
                 Round::Failpoint(name) => (name.clone(), self.failpoint_round(&name).await),
                 Round::Brief(fault) => (fault.to_string(), self.brief_round(fault).await),
+                Round::Device(fault) => (fault.to_string(), self.device_round(fault).await),
                 Round::Damage(damage, role, victim) => {
                     let member = if role == Role::Leader { "the leader" } else { "a follower" };
                     (format!("{damage} at {member}"), self.damage_round(damage, role, victim).await)

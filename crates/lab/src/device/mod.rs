@@ -1,0 +1,95 @@
+//! ext4 on a block device that hangs, slows down, has bad sectors or loses power. It needs root, FUSE and loop devices.
+//!
+//! The device is a loop device on a file that this process serves from memory. Faults therefore reach a member through the
+//! page cache and the journal, as real ones do.
+
+mod fuse;
+mod medium;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use anyhow::{Context as _, Result, ensure};
+
+pub use self::medium::Condition;
+use self::medium::{BLOCK_BYTES, Medium};
+use crate::random::Random;
+use crate::workspace;
+
+/// A mounted file system. Its content is gone when it is dropped.
+pub struct Device {
+    medium: Arc<Mutex<Medium>>,
+    image: PathBuf,
+    mount_point: PathBuf,
+    _session: fuser::BackgroundSession,
+}
+
+impl Device {
+    /// Creates the directory `mount_point`, with an empty file system on it.
+    pub fn new(mount_point: &Path) -> Result<Self> {
+        let image = mount_point.with_extension("image");
+        fs::write(&image, "")?;
+        fs::create_dir(mount_point)?;
+        let medium = Arc::<Mutex<Medium>>::default();
+        let session =
+            fuser::spawn_mount(fuse::Image(Arc::clone(&medium)), &image, &fuser::Config::default())
+                .context("a faulty device needs root and FUSE")?;
+        let device = Self { medium, image, mount_point: mount_point.to_owned(), _session: session };
+        let options =
+            ["-q", "-b4096", "-N1024", "-Enodiscard,lazy_itable_init=0,lazy_journal_init=1"];
+        workspace::output(Command::new("mkfs.ext4").args(options).arg(&device.image))?;
+        device.mount()?;
+        Ok(device)
+    }
+
+    pub fn set(&self, condition: Condition) {
+        self.medium().condition = condition;
+    }
+
+    /// Does what a restart of the machine does: empties the page cache, and replays the journal. If the device has failed,
+    /// a random half of the blocks that were not flushed is lost. No process may use the file system.
+    pub fn reboot(&self, random: &mut Random) -> Result<()> {
+        workspace::output(Command::new("umount").arg(&self.mount_point))?;
+        self.medium().power_cycle(random);
+        self.mount()
+    }
+
+    /// Makes the blocks of `file` that contain `text` unreadable until they are written again.
+    pub fn spoil(&self, file: &Path, text: &str) -> Result<()> {
+        let mut spoiled = 0;
+        for block in fs::read(file)?.chunks(BLOCK_BYTES) {
+            if String::from_utf8_lossy(block).contains(text) {
+                spoiled += self.medium().spoil(block);
+            }
+        }
+        ensure!(spoiled > 0, "no block of {} on the device contains {text}", file.display());
+        Ok(())
+    }
+
+    /// Returns how many reads have met a bad sector.
+    pub fn bad_reads(&self) -> usize {
+        self.medium().bad_reads
+    }
+
+    fn mount(&self) -> Result<()> {
+        let paths = [&self.image, &self.mount_point];
+        workspace::output(Command::new("mount").args(["-text4", "-oloop"]).args(paths)).map(drop)
+    }
+
+    fn medium(&self) -> MutexGuard<'_, Medium> {
+        self.medium.lock().expect("no panic")
+    }
+}
+
+impl Drop for Device {
+    fn drop(&mut self) {
+        // A process that waits for a hung device cannot be killed.
+        self.set(Condition::Healthy);
+        let paths = [&self.mount_point, &self.image];
+        if let Err(error) = workspace::output(Command::new("umount").arg("--lazy").args(paths)) {
+            workspace::warn(&format!("{error:#}"));
+        }
+    }
+}
