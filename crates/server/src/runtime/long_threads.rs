@@ -42,8 +42,10 @@ impl LongThreads {
     pub fn new() -> io::Result<Self> {
         let count =
             thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
-        let runtimes = Some([runtime("long-work", count)?, runtime("passwords", 1)?]);
-        Ok(Self { count, runtimes })
+        let steps = pool("long-work", count).on_thread_start(scheduling::background).build()?;
+        // Clients give a login two seconds. With a low priority, other programs on the machine would make it fail.
+        let passwords = pool("passwords", 1).build()?;
+        Ok(Self { count, runtimes: Some([steps, passwords]) })
     }
 
     /// Returns how many there are for steps.
@@ -65,12 +67,10 @@ impl Drop for LongThreads {
     }
 }
 
-fn runtime(name: &str, threads: usize) -> io::Result<Runtime> {
-    Builder::new_current_thread()
-        .thread_name(name)
-        .max_blocking_threads(threads)
-        .on_thread_start(scheduling::background)
-        .build()
+fn pool(name: &str, threads: usize) -> Builder {
+    let mut builder = Builder::new_current_thread();
+    builder.thread_name(name).max_blocking_threads(threads);
+    builder
 }
 
 /// Runs `step` on one of the threads, and `then` when that is free again.
