@@ -11,7 +11,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "runner"))
 from clusters import ETCD, OURS, REFERENCE, WORK, Cluster, eventually, run
 
 __all__ = ["ETCD", "OPENER", "OURS", "PROGRAMS", "WORK", "Cluster", "Lab", "eventually", "http", "run"]

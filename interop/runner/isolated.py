@@ -15,8 +15,8 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import hosts
 from clusters import OURS, REFERENCE, WORK
-from networks import hosts
 
 # The namespace for process ids ends all processes of a test with it.
 UNSHARE = ["unshare", "--map-root-user", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]

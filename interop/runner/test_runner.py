@@ -46,7 +46,6 @@ class Command(unittest.TestCase):
         # Inside the checkout, because --within reads the commit.
         self.folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(dir=CACHE)))
         shutil.copytree(INTEROP / "runner", self.folder / "runner")
-        shutil.copy(INTEROP / "clusters.py", self.folder)
         (self.folder / "suites.toml").write_text(table)
         command = [sys.executable, self.folder / "runner/main.py", *arguments, os.environ["SERVER"]]
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)

@@ -1,4 +1,4 @@
-//! Verifies the chains of `interop/certificates`. Each case on standard input follows its length in four bytes, lowest
+//! Verifies the chains of `interop/networks/certificates`. Each case on standard input follows its length in four bytes, lowest
 //! first, and gets one line: `accepted`, or the refusal.
 
 use std::io::{self, Read as _, Write as _};

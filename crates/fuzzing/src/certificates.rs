@@ -11,7 +11,7 @@ use rustls_pki_types::UnixTime;
 
 use crate::input::Input;
 
-/// The time of all checks, 2027-01-15T08:00:00Z. `interop/certificates` has the same.
+/// The time of all checks, 2027-01-15T08:00:00Z. `interop/networks/certificates` has the same.
 const NOW: i64 = 1_800_000_000;
 
 /// A host name or nothing for a client, the number of trusted certificates, these, and the shown ones.

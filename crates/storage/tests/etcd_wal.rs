@@ -1,6 +1,6 @@
 //! etcd's own log package reads what we write, and we read what it writes.
 //!
-//! Needs the program in `interop/wal`, built, its path in `QUORATE_ETCD_WALTOOL`; without it these tests are skipped.
+//! Needs the program in `interop/migration/wal`, built, its path in `QUORATE_ETCD_WALTOOL`; without it these tests are skipped.
 
 #![expect(
     clippy::unwrap_used,
@@ -31,7 +31,7 @@ impl Tool {
         let path = std::env::var_os("QUORATE_ETCD_WALTOOL");
         if path.is_none() {
             eprintln!(
-                "skipped: QUORATE_ETCD_WALTOOL does not name the built program of interop/wal"
+                "skipped: QUORATE_ETCD_WALTOOL does not name the built program of interop/migration/wal"
             );
         }
         path.map(|path| Self(path.into()))

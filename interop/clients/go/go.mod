@@ -1,4 +1,4 @@
-module quorate/interop/go
+module quorate/interop/clients/go
 
 go 1.26
 

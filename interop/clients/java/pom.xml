@@ -7,7 +7,7 @@
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <build.dir>${project.basedir}/../.cache/java</build.dir>
+    <build.dir>${project.basedir}/../../.cache/java</build.dir>
   </properties>
   <dependencies>
     <dependency>

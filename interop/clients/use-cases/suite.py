@@ -23,7 +23,7 @@ import time
 import urllib.parse
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import OURS, WORK, Cluster, eventually, ports
 
 EXAMPLES, SECONDS, PLANTED = pathlib.Path(sys.argv[1]).absolute(), float(sys.argv[3]), sys.argv[4:] == ["planted"]

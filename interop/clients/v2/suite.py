@@ -11,7 +11,7 @@ import signal
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import OURS, REFERENCE, TIMEOUT, WORK, Cluster, eventually
 
 THEIR_CTL, OWN_CTL = REFERENCE / "etcdctl-2.0", WORK / "etcdctl"

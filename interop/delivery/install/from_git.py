@@ -7,10 +7,10 @@ import re
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).absolute().parent.parent))
+sys.path.insert(0, str(pathlib.Path(__file__).absolute().parents[2] / "runner"))
 from clusters import WORK, Cluster, run  # noqa: E402
 
-ROOT = pathlib.Path(__file__).absolute().parents[2]
+ROOT = pathlib.Path(__file__).absolute().parents[3]
 
 (line,) = re.findall(r"^cargo install .*? quorate", (ROOT / "README.md").read_text(), re.M)
 command = [ROOT.as_uri() if word == "URL" else word for word in line.split()]

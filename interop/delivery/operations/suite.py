@@ -33,7 +33,7 @@ def blocks():
     """The pages' commands by name."""
     found = {}
     for page in PAGES:
-        markdown = (HERE / f"../../docs/{page}.md").read_text()
+        markdown = (HERE / f"../../../docs/{page}.md").read_text()
         for name, text in re.findall(r"(?:^<!-- (\S+) -->\n)?^```sh\n(.*?)^```", markdown, re.MULTILINE | re.DOTALL):
             assert name, f"commands without a name, which are not tested:\n{text}"
             assert name not in found, f"two blocks are called {name}"
@@ -185,7 +185,7 @@ def take_over(machines, spare):
     keys.check()
     downgrade(machines, keys)
     everywhere(machines, lambda machine: machine.shell("systemctl stop quorate; systemctl stop etcd"))
-    # `v2/import` tests what becomes of the data.
+    # `interop/clients/v2/import_keys.py` tests what becomes of the data.
     machines[2].run("from-v2")
     machines[2].shell("ls /var/lib/quorate/member/snap/db")
     everywhere(machines, Machine.lose)

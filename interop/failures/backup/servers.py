@@ -60,7 +60,7 @@ class Minio(Server):
             "-keyout", certificates / "private.key", "-out", certificates / "public.crt")
         os.environ.update(MINIO_ROOT_USER="dummy", MINIO_ROOT_PASSWORD=SECRET, MINIO_UPDATE="off", MINIO_BROWSER="off")
         self.url = s3_url(f"https://127.0.0.1:{self.port}&cacert={certificates}/public.crt")
-        self.command = [f"{HERE}/../.cache/minio/bin/minio", "server", f"--address=127.0.0.1:{self.port}",
+        self.command = [f"{HERE}/../../.cache/minio/bin/minio", "server", f"--address=127.0.0.1:{self.port}",
                         f"--certs-dir={certificates}", f"{WORK}/minio"]
         self.start()
 

@@ -6,7 +6,7 @@ the suite's own. What follows are modules or single tests, as `isolated.py` desc
 import pathlib
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from isolated import main
 
 main(jobs=4)

@@ -14,7 +14,7 @@ import struct
 import time
 
 from clusters import run
-from networks.hosts import Host
+from hosts import Host
 
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
 # Large packets save the relay's CPU time.

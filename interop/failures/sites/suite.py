@@ -7,6 +7,7 @@ import pathlib
 import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from isolated import main
 
 main(jobs=1 if any(selector.startswith("measure") for selector in sys.argv[3:]) else 3)

@@ -6,7 +6,7 @@ $WORK a directory of its own. Ours through a real etcd, ours and a real one thro
 import pathlib
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import ETCD, OURS, Cluster, eventually
 
 

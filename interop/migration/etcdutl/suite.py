@@ -13,7 +13,7 @@ import shutil
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import ETCD, OURS, REFERENCE, WORK, Cluster, eventually
 
 FORMATS = ["simple", "json", "fields", "table", "protobuf", "yaml", ""]

@@ -15,7 +15,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 
-sys.path.insert(0, str(pathlib.Path(__file__).absolute().parent.parent))
+sys.path.insert(0, str(pathlib.Path(__file__).absolute().parents[2] / "runner"))
 from clusters import OURS, REFERENCE, TIMEOUT, WORK, Cluster, eventually, fill, run
 
 VOTERS = [0, 1, 2]

@@ -8,7 +8,7 @@ import itertools
 import pathlib
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import ETCD, OURS, REFERENCE, UTL, WORK, Cluster, fill, run
 
 SERVERS = {"etcd": ETCD, "ours": [OURS]}

@@ -9,7 +9,7 @@ import re
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).absolute().parent.parent))
+sys.path.insert(0, str(pathlib.Path(__file__).absolute().parents[2] / "runner"))
 from clusters import OURS, REFERENCE, WORK, Cluster, eventually, ports, run  # noqa: E402
 
 CERT, KEY = WORK / "cert.pem", WORK / "key.pem"
@@ -90,7 +90,7 @@ def outcome(flag: str, value: str) -> str:
     return "warns" if "has no effect" in log else "works"
 
 
-REFUSED = (pathlib.Path(__file__).parents[2] / "docs/compatibility.md").read_text().split("## Settings that are refused")[1].split("\n## ")[0]
+REFUSED = (pathlib.Path(__file__).parents[3] / "docs/compatibility.md").read_text().split("## Settings that are refused")[1].split("\n## ")[0]
 run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=a", "-keyout", KEY, "-out", CERT)
 (WORK / "index").touch()
 (WORK / "ca.cnf").write_text(f"[ca]\ndefault_ca=c\n[c]\ndatabase={WORK}/index\ndefault_md=sha256\ndefault_crl_days=1\n")

@@ -9,7 +9,7 @@ import os
 import pathlib
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import ETCD, REFERENCE, WORK, Cluster, run
 
 ours = functools.partial(run, REFERENCE / "etcdctl", f"--endpoints={os.environ['ENDPOINT']}")

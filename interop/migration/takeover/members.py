@@ -11,7 +11,7 @@ import re
 import shutil
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import OURS, REFERENCE, UTL, WORK, Cluster, eventually, fill, run
 
 # The release from which each one is upgraded.

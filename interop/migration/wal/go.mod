@@ -1,4 +1,4 @@
-module quorate/interop/wal
+module quorate/interop/migration/wal
 
 go 1.26
 

@@ -140,7 +140,7 @@ func (c chain) restriction(refusal string) string {
 }
 
 func TestRestrictionsAreDocumented(t *testing.T) {
-	page := string(must(os.ReadFile("../../docs/compatibility.md")))
+	page := string(must(os.ReadFile("../../../docs/compatibility.md")))
 	for rule := range restrictions {
 		if !strings.Contains(page, "| `"+rule+"` |") {
 			t.Errorf("docs/compatibility.md does not list %q", rule)

@@ -1,4 +1,4 @@
-module quorate/interop/certificates
+module quorate/interop/networks/certificates
 
 go 1.26.0
 

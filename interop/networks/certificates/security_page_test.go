@@ -20,7 +20,7 @@ func TestSecurityPage(t *testing.T) {
 	here := strings.NewReplacer("10.0.0.", network, ":2379", ":"+ports[0], ":2380", ":"+ports[1])
 	blocks := map[string]string{}
 	pattern := regexp.MustCompile("(?ms)(?:^<!-- (\\S+) -->\n)?^```sh\n(.*?)^```")
-	for _, match := range pattern.FindAllStringSubmatch(string(must(os.ReadFile("../../docs/security.md"))), -1) {
+	for _, match := range pattern.FindAllStringSubmatch(string(must(os.ReadFile("../../../docs/security.md"))), -1) {
 		blocks[match[1]] = here.Replace(match[2])
 	}
 	block := func(name string) string {

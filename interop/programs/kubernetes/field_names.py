@@ -11,7 +11,7 @@ import re
 import subprocess
 
 HEAD = """\
-# The fields of Kubernetes' built-in objects. Written by interop/kubernetes/field_names.py from k8s.io/api and
+# The fields of Kubernetes' built-in objects. Written by interop/programs/kubernetes/field_names.py from k8s.io/api and
 # k8s.io/apimachinery {version}, copyright The Kubernetes Authors, Apache-2.0.
 #
 # A line has a message, and its fields as NUMBER=NAME:TYPE. A field without a name belongs to its parent, and one whose name

@@ -1,4 +1,4 @@
-module quorate/interop/kubernetes
+module quorate/interop/programs/kubernetes
 
 go 1.26.0
 

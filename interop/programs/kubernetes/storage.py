@@ -25,7 +25,7 @@ import sys
 import time
 
 HERE = pathlib.Path(__file__).absolute().parent
-CACHE = HERE.parent / ".cache" / "kubernetes"
+CACHE = HERE.parents[1] / ".cache" / "kubernetes"
 MODULE = "k8s.io/apiserver"
 SOURCE = CACHE / "apiserver"
 SERVER_STARTED = "started the server under test"

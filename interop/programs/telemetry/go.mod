@@ -1,4 +1,4 @@
-module quorate/interop/telemetry
+module quorate/interop/programs/telemetry
 
 go 1.26.0
 

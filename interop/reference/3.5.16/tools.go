@@ -1,6 +1,6 @@
 //go:build tools
 
-// Package reference pins an etcd 3.5 whose bucket of members misses promotions. The script ../reference/build-older
+// Package reference pins an etcd 3.5 whose bucket of members misses promotions. The script ../build-older
 // makes its binaries.
 package reference
 

@@ -1,4 +1,4 @@
-module quorate/interop/reference-3.5
+module quorate/interop/reference/3.5
 
 go 1.26.0
 

@@ -1,6 +1,6 @@
 //go:build tools
 
-// Package reference pins the real etcd 3.5 that clusters of ours are mixed with. The script ../reference/build-older
+// Package reference pins the real etcd 3.5 that clusters of ours are mixed with. The script ../build-older
 // makes its binaries.
 package reference
 

@@ -1,4 +1,4 @@
-module quorate/interop/reference-3.6
+module quorate/interop/reference/3.6
 
 go 1.26.0
 

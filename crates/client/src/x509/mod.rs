@@ -2,7 +2,7 @@
 //!
 //! Private CAs issue certificates that the rules of the public web refuse, and the CA files of etcd's users hold
 //! certificates that must not sign. So nothing is accepted here that Go refuses, and what only Go accepts is a
-//! [`Restriction`]. `interop/certificates` compares the two. Signatures are left to `aws-lc-rs`.
+//! [`Restriction`]. `interop/networks/certificates` compares the two. Signatures are left to `aws-lc-rs`.
 
 mod certificate;
 mod constraints;

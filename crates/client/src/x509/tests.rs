@@ -1,4 +1,4 @@
-//! The main rules, one chain each. `interop/certificates` compares all of them with Go.
+//! The main rules, one chain each. `interop/networks/certificates` compares all of them with Go.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
 //! Snapshots become new clusters, and data directories go to etcd's format and back; what would lose something is refused.
-//! With real etcds: `interop/restore`.
+//! With real etcds: `interop/migration/restore`.
 
 use std::fs;
 use std::io::{Cursor, Write as _};

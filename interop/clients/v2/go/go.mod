@@ -1,4 +1,4 @@
-module quorate/interop/v2/go
+module quorate/interop/clients/v2/go
 
 go 1.26.0
 

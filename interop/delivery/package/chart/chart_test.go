@@ -19,7 +19,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-const path = "../../../packaging/chart/quorate"
+const path = "../../../../packaging/chart/quorate"
 
 type values = map[string]any
 

@@ -1,4 +1,4 @@
-module quorate/interop/package/chart
+module quorate/interop/delivery/package/chart
 
 go 1.26.0
 

@@ -111,7 +111,7 @@ func checkFields(t testing.TB, config *embed.Config) {
 		// Two feature gates are never deeply equal, but they print their settings.
 		actual, expected := value.Interface(), defaults.FieldByIndex(field.Index).Interface()
 		if !reflect.DeepEqual(actual, expected) && fmt.Sprint(actual) != fmt.Sprint(expected) {
-			t.Fatalf("the test sets %s, which interop/kubernetes/testserver does not pass to the server", field.Name)
+			t.Fatalf("the test sets %s, which interop/programs/kubernetes/testserver does not pass to the server", field.Name)
 		}
 	}
 }

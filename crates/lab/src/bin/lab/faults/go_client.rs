@@ -1,4 +1,4 @@
-//! etcd's Go client with all endpoints, as a process that writes all the time (`interop/go/failover`).
+//! etcd's Go client with all endpoints, as a process that writes all the time (`interop/clients/go/failover`).
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,8 @@ impl GoClient {
         let interop = workspace::root().join("interop");
         let binary = interop.join(".cache/bin/failover");
         let mut go = Command::new("go");
-        go.current_dir(interop.join("go")).args(["build", "-o"]).arg(&binary).arg("./failover");
+        go.current_dir(interop.join("clients/go"));
+        go.args(["build", "-o"]).arg(&binary).arg("./failover");
         workspace::output(&mut go).context("--go-client needs Go")?;
         Ok(binary)
     }

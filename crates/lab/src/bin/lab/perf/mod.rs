@@ -86,7 +86,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         }
         let reference = match (options.reference.clone(), *group) {
             (Some(given), _) => given,
-            (None, "v2") => etcd("etcd-2.0", "reference-2.0")?,
+            (None, "v2") => etcd("etcd-2.0", "reference/2.0")?,
             (None, _) => etcd("etcd", "reference")?,
         };
         pairs.push([Software::of(&reference)?, Rc::clone(&subject)]);
