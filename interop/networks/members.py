@@ -1,22 +1,13 @@
 """Clusters with a host for each member."""
 
-from collections.abc import Callable
-
 from clusters import OURS, REFERENCE, Cluster, eventually, run
 from hosts import IPV4, Host, with_port
 from name_server import NameServer
 
 IS_ETCD = OURS.samefile(REFERENCE / "etcd")
 CTL = [str(REFERENCE / "etcdctl")] if IS_ETCD else [str(OURS), "ctl"]
-OURS_ONLY: list[Callable[[], None]] = []
 # Generous: several tests share a machine that may be busy.
 TIMEOUT = 60
-
-
-def ours_only(test: Callable[[], None]) -> Callable[[], None]:
-    """Marks a test that etcd fails."""
-    OURS_ONLY.append(test)
-    return test
 
 
 def put(endpoint: str, *enter: str) -> None:

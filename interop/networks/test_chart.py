@@ -9,9 +9,9 @@ import urllib.request
 import grpc
 
 from authority import issue
-from clusters import eventually, run
+from clusters import eventually, ours_only, run
 from hosts import IPV4, IPV6
-from members import TIMEOUT, ours_only
+from members import TIMEOUT
 from release import CHART, Pod, Release
 
 README = (CHART / "README.md").read_text().replace("NAMESPACE", "data")

@@ -3,8 +3,9 @@
 import os
 
 import proxy
+from clusters import ours_only
 from hosts import BOTH, IPV4, IPV6, SILENT
-from members import Members, ours_only, put
+from members import Members, put
 from name_server import NameServer
 
 

@@ -8,9 +8,9 @@ import urllib.request
 import grpc
 import pyseccomp
 
-from clusters import OURS, WORK, Cluster, eventually
+from clusters import OURS, WORK, Cluster, eventually, ours_only
 from hosts import BOTH, IPV6, NAME_SERVER, configure, with_port
-from members import CTL, TIMEOUT, Members, ours_only, put
+from members import CTL, TIMEOUT, Members, put
 from name_server import NameServer
 
 

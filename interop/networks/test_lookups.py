@@ -4,9 +4,9 @@ import time
 
 import dns.rcode
 
-from clusters import eventually
+from clusters import eventually, ours_only
 from hosts import IPV4, NAME_SERVER, OTHER_NAME_SERVER, configure
-from members import TIMEOUT, Members, ours_only, put
+from members import TIMEOUT, Members, put
 from name_server import TTL, NameServer
 
 OTHER = f"{IPV4}{OTHER_NAME_SERVER}"

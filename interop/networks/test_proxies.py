@@ -12,9 +12,9 @@ import urllib.error
 import urllib.request
 
 from authority import issue
-from clusters import ETCD, OURS, REFERENCE, WORK, Cluster, eventually, run
+from clusters import ETCD, OURS, REFERENCE, WORK, Cluster, eventually, ours_only, run
 from hosts import BRIDGE, IPV4, SILENT, serve, silence
-from members import TIMEOUT, Members, ours_only
+from members import TIMEOUT, Members
 from name_server import NameServer
 
 PORT, OTHER_PORT = 23790, 23791

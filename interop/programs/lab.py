@@ -1,20 +1,17 @@
-"""A cluster of three members, and the programs beside it. The network is the suite's own, so ports are fixed."""
+"""A cluster of three members, and the programs beside it. The network is the test's own, so ports are fixed."""
 
 import contextlib
-import json
 import os
 import pathlib
 import ssl
 import subprocess
-import sys
 import urllib.error
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "runner"))
 from clusters import ETCD, OURS, REFERENCE, WORK, Cluster, eventually, run
 
-__all__ = ["ETCD", "OPENER", "OURS", "PROGRAMS", "WORK", "Cluster", "Lab", "eventually", "http", "run"]
+__all__ = ["ETCD", "OPENER", "OURS", "PROGRAMS", "WORK", "Cluster", "Lab", "eventually", "http", "in_lab", "run"]
 
 PROGRAMS = REFERENCE.parent / "programs"
 PROXY = "127.0.0.1:23790"
@@ -66,7 +63,7 @@ class Lab:
     @contextlib.contextmanager
     def without_leader(self) -> Iterator[None]:
         """Kills the leader, waits for the next one, and starts it again afterwards. No program may exit meanwhile."""
-        statuses = [answer["Status"] for answer in json.loads(self.cluster.ctl("endpoint", "status", "-w", "json"))]
+        statuses = self.cluster.statuses()
         leader = [status["header"]["member_id"] == status["leader"] for status in statuses].index(True)
         self.cluster.stop("kill", members=[leader])
         eventually("the others have a leader", self.cluster.serves)
@@ -80,3 +77,15 @@ class Lab:
             process.kill()
             process.wait()
         self.cluster.remove()
+
+
+def in_lab(test: Callable[..., None], **arguments: object) -> Callable[[], None]:
+    """Returns a function that calls `test` with a new lab, and prints the logs of its programs if it fails."""
+    def call() -> None:
+        with contextlib.closing(Lab("lab")) as lab:
+            try:
+                test(lab, **arguments)
+            except Exception:
+                print(*(f"--- {program}\n{lab.log(program)[-1500:]}" for program in lab.programs), sep="\n")
+                raise
+    return call

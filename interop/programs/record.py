@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Records what a Kubernetes control plane asks of its store. `quorate bench kubernetes` is derived from the output.
 
-    unshare --map-root-user --net record.py REFERENCE SERVER
+    unshare --map-root-user --net interop/runner/env interop/programs/record.py
 
 It needs the package grpcio, and the programs that `install` installs. The calls stay in $WORK, and a second run there only prints them again.
 

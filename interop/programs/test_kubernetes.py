@@ -2,7 +2,6 @@
 
 import concurrent.futures
 import contextlib
-import functools
 import itertools
 import json
 import re
@@ -11,7 +10,7 @@ import subprocess
 import threading
 import time
 
-from lab import OURS, PROGRAMS, eventually, http, run
+from lab import OURS, PROGRAMS, eventually, http, in_lab, run
 
 URL = "https://127.0.0.1:6443"
 CORE = "/api/v1/namespaces/default"
@@ -164,8 +163,8 @@ def undo(lab, release="1.34.3"):
     print(f"  {len(before)} objects have come back and stayed")
 
 
-TESTS = {"kubernetes-undo": undo} | {
-    f"kubernetes-{release}{'-proxy' if has_proxy else ''}": functools.partial(control_plane, release=release, has_proxy=has_proxy)
+TESTS = {"kubernetes-undo": in_lab(undo)} | {
+    f"kubernetes-{release}{'-proxy' if has_proxy else ''}": in_lab(control_plane, release=release, has_proxy=has_proxy)
     for release in ["1.22.4", "1.34.3"]
     for has_proxy in [False, True]
 }

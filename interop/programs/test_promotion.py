@@ -2,14 +2,13 @@
 
 import concurrent.futures
 import datetime
-import functools
 import json
 import subprocess
 import threading
 import time
 import urllib.request
 
-from lab import OPENER, OURS, Cluster, eventually, run
+from lab import OPENER, OURS, Cluster, eventually, in_lab, run
 from test_kubernetes import CORE, DEPLOYMENTS, URL, api, change, names, start, wait_for_pods
 
 VOTERS, REPLICAS = [0, 1, 2], [3, 4, 5]
@@ -88,6 +87,6 @@ def promotion(lab, loses_writes):
 
 
 TESTS = {
-    "kubernetes-promotion-current": functools.partial(promotion, loses_writes=False),
-    "kubernetes-promotion-lagging": functools.partial(promotion, loses_writes=True),
+    "kubernetes-promotion-current": in_lab(promotion, loses_writes=False),
+    "kubernetes-promotion-lagging": in_lab(promotion, loses_writes=True),
 }

@@ -1,12 +1,11 @@
 """Programs that keep their configuration or their metadata in etcd, and the releases of its Go client."""
 
-import functools
 import json
 import socket
 import sys
 import time
 
-from lab import PROGRAMS, eventually, http, run
+from lab import PROGRAMS, eventually, http, in_lab, run
 
 
 def go_clients(lab, has_proxy):
@@ -107,10 +106,10 @@ def vip_manager(lab):
 
 
 TESTS = {
-    "go-clients": functools.partial(go_clients, has_proxy=False),
-    "go-clients-proxy": functools.partial(go_clients, has_proxy=True),
-    "coredns": coredns,
-    "traefik": traefik,
-    "seaweedfs": seaweedfs,
-    "vip-manager": vip_manager,
+    "go-clients": in_lab(go_clients, has_proxy=False),
+    "go-clients-proxy": in_lab(go_clients, has_proxy=True),
+    "coredns": in_lab(coredns),
+    "traefik": in_lab(traefik),
+    "seaweedfs": in_lab(seaweedfs),
+    "vip-manager": in_lab(vip_manager),
 }

@@ -1,7 +1,6 @@
 """The manual's commands for an upgrade and for the way back, under Kubernetes. $FORMER is the binary of the last release."""
 
 import concurrent.futures
-import functools
 import itertools
 import os
 import pathlib
@@ -11,7 +10,7 @@ import shutil
 import threading
 import time
 
-from lab import ETCD, OURS, Cluster, eventually, run
+from lab import ETCD, OURS, Cluster, eventually, in_lab, run
 from test_kubernetes import CORE, DEPLOYMENTS, api, change, start, wait_for_pods, writing
 
 MANUAL = (pathlib.Path(__file__).resolve().parents[2] / "docs/operations.md").read_text()
@@ -82,5 +81,5 @@ FORMER = os.environ.get("FORMER")
 THERE_AND_BACK = [("upgrade", "upgrade"), ("restart", "upgrade"), ("rollback", "rollback")]
 TESTS = {}
 for size in [1, 3] if FORMER else []:
-    TESTS[f"upgrade-{size}"] = functools.partial(roll, size=size, old=FORMER, new=OURS, steps=THERE_AND_BACK)
-    TESTS[f"upgrade-{size}-etcd"] = functools.partial(roll, size=size, old=ETCD[0], new=ETCD[0], steps=[("restart", "upgrade")])
+    TESTS[f"upgrade-{size}"] = in_lab(roll, size=size, old=FORMER, new=OURS, steps=THERE_AND_BACK)
+    TESTS[f"upgrade-{size}-etcd"] = in_lab(roll, size=size, old=ETCD[0], new=ETCD[0], steps=[("restart", "upgrade")])

@@ -1,12 +1,14 @@
-"""Clusters of etcd and of ours: $1 is the directory of the reference's binaries, $2 our binary, $WORK a directory of the suite's own.
+"""Clusters of etcd and of ours: $BIN is the directory of the reference's binaries, $SERVER our binary, $WORK a directory of the suite's own.
 
-As a program, it starts one member that logs to $3, and runs the command from $4 on with its $ENDPOINT and two free $PORTS.
+As a program, it starts one member that logs to $1, and runs the command from $2 on with its $ENDPOINT and two free $PORTS.
 """
 
 import atexit
+import base64
 import json
 import os
 import pathlib
+import re
 import shutil
 import signal
 import socket
@@ -14,12 +16,15 @@ import subprocess
 import sys
 import time
 import urllib.request
+from collections.abc import Callable
+from typing import Any
 
-REFERENCE, OURS = pathlib.Path(sys.argv[1]).absolute(), pathlib.Path(sys.argv[2]).absolute()
+REFERENCE, OURS = pathlib.Path(os.environ["BIN"]).absolute(), pathlib.Path(os.environ["SERVER"]).absolute()
 WORK = pathlib.Path(os.environ["WORK"]).absolute()
 ETCD = [REFERENCE / "etcd"]
 UTL = [OURS, "utl"]
 TIMEOUT = 30
+OURS_ONLY: list[Callable[[], None]] = []
 
 # So that a suite that runs out of time ends its servers, too.
 signal.signal(signal.SIGTERM, lambda *_: sys.exit("out of time"))
@@ -155,6 +160,10 @@ class Cluster:
         assert done.returncode != 0, f"{arguments} was not refused: {done.stdout}"
         return done.stderr
 
+    def statuses(self, members: list[int] | None = None) -> list[Any]:
+        """Returns what `endpoint status` reports for these members, for all that run by default."""
+        return [answer["Status"] for answer in json.loads(self.ctl("endpoint", "status", "-w", "json", members=members))]
+
     def hashes(self, *options):
         """The one hash of all members, once they agree on the revision."""
         def agreed():
@@ -162,6 +171,27 @@ class Cluster:
             found = {(answer["hash"], answer.get("compact_revision", 0), answer["header"]["revision"]) for answer in answers}
             return found.pop() if len(found) == 1 else None
         return eventually("members have the same hash", agreed)
+
+
+def page(cluster: Cluster, path: str, body: str | None = None, method: str | None = None, member: int | None = None) -> str:
+    address = cluster.clients[min(cluster.processes) if member is None else member]
+    request = urllib.request.Request(f"http://{address}{path}", None if body is None else body.encode(), method=method)
+    with urllib.request.urlopen(request, timeout=30) as response:
+        return str(response.read(), "utf-8")
+
+
+def metric(cluster: Cluster, name: str, member: int = 0) -> float:
+    return float(re.findall(rf"^{re.escape(name)} (\S+)", page(cluster, "/metrics", member=member), re.MULTILINE)[0])
+
+
+def encoded(data: bytes) -> str:
+    return base64.b64encode(data).decode()
+
+
+def ours_only(test: Callable[[], None]) -> Callable[[], None]:
+    """Marks a test that etcd fails."""
+    OURS_ONLY.append(test)
+    return test
 
 
 def fill(cluster):
@@ -192,4 +222,4 @@ def with_member(log: str, *command: str) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(with_member(*sys.argv[3:]))
+    sys.exit(with_member(*sys.argv[1:]))

@@ -19,7 +19,7 @@ numbers = itertools.count(126)
 
 def set_up() -> None:
     """Prepares new namespaces for network and mounts."""
-    assert os.getpid() == 1, "only suite.py may call this: it covers files of the system"
+    assert os.getpid() == 1, "only functions.py may call this: it covers files of the system"
     # This also hides the sockets of the machine's caches of names.
     run("mount", "-t", "tmpfs", "tmpfs", "/run")
     for name, text in [("hosts", "127.0.0.1 localhost\n"), ("nsswitch.conf", "hosts: files dns\n"), ("resolv.conf", "")]:

@@ -85,9 +85,9 @@ class Run:
 
     def execute(self, suite: Step) -> None:
         server_log = LOGS / f"{suite.name}.server.log"
-        with_member = [sys.executable, str(INTEROP / "runner/clusters.py"), self.variables["BIN"], self.variables["SERVER"], str(server_log)]
+        with_member = [sys.executable, str(INTEROP / "runner/clusters.py"), str(server_log)]
         with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as work:
-            variables = self.variables | {"WORK": work, "TMPDIR": work}
+            variables = self.variables | {"WORK": work, "TMPDIR": work, "PYTHONPATH": str(INTEROP / "runner")}
             processes.shell("the suite", suite.run, suite.limit, variables, LOGS / f"{suite.name}.log", with_member)
 
 

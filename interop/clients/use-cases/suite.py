@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""The programs of `examples` on several hosts each, while the leader of three members is killed again and again: $1 is the directory of
-their binaries, $2 our binary, $3 the number of seconds, $WORK a directory of the suite's own. What only one host may do at a time locks a
+"""The programs of `examples` on several hosts each, while the leader of three members is killed again and again: $BIN/examples is the directory of
+their binaries, $SERVER our binary, $1 the number of seconds, $WORK a directory of the suite's own. What only one host may do at a time locks a
 file (see `hold`), so that the kernel notices if two do it.
 
-With `planted` as $4, a proxy removes the conditions from all requests, and the suite has to notice what follows from that.
+With `planted` as $2, a proxy removes the conditions from all requests, and the suite has to notice what follows from that.
 """
 
 import atexit
@@ -23,10 +23,9 @@ import time
 import urllib.parse
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
-from clusters import OURS, WORK, Cluster, eventually, ports
+from clusters import OURS, REFERENCE, WORK, Cluster, eventually, ports
 
-EXAMPLES, SECONDS, PLANTED = pathlib.Path(sys.argv[1]).absolute(), float(sys.argv[3]), sys.argv[4:] == ["planted"]
+EXAMPLES, SECONDS, PLANTED = REFERENCE / "examples", float(sys.argv[1]), sys.argv[2:] == ["planted"]
 SERVER = [OURS, "--enable-v2", "--log-level=warn"]
 HOLD = pathlib.Path(__file__).resolve().parent / "hold"
 # A host that is silent for so many seconds has failed.

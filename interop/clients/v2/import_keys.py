@@ -1,12 +1,11 @@
 #!/usr/bin/env python3
-"""The keys of the v2 API of a real etcd, converted by `utl convert --from v2`: $1 is the directory of the reference's binaries, $2 our
-binary, $WORK a directory of the suite's own. What follows are the names of the etcds in $1.
+"""The keys of the v2 API of a real etcd, converted by `utl convert --from v2`: $BIN is the directory of the reference's binaries, $SERVER our
+binary, $WORK a directory of the suite's own. The arguments are the names of the etcds in $BIN.
 
 Clients have to find the same nodes with the same indexes, and less time to live.
 """
 
 import json
-import pathlib
 import random
 import shutil
 import subprocess
@@ -16,10 +15,9 @@ import urllib.error
 import urllib.parse
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import OURS, REFERENCE, UTL, Cluster, eventually, run
 
-RELEASES = sys.argv[3:]
+RELEASES = sys.argv[1:]
 # Above an empty directory, so that a snapshot has some entries before it, and the log some after it.
 SNAPSHOT_COUNT = 150
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The etcdctl of etcd 2.0: $1 is a directory with etcd-2.0 and etcdctl-2.0, $2 our binary, $WORK a directory of its own. The same commands
+"""The etcdctl of etcd 2.0: $BIN is a directory with etcd-2.0 and etcdctl-2.0, $SERVER our binary, $WORK a directory of its own. The same commands
 go to both servers, and have to print the same, except for indexes and times. So do the commands of ours with ETCDCTL_API=2.
 """
 
@@ -9,9 +9,7 @@ import pathlib
 import re
 import signal
 import subprocess
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import OURS, REFERENCE, TIMEOUT, WORK, Cluster, eventually
 
 THEIR_CTL, OWN_CTL = REFERENCE / "etcdctl-2.0", WORK / "etcdctl"

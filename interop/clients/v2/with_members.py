@@ -1,14 +1,12 @@
 #!/usr/bin/env python3
 """Runs a client's tests where they expect etcd: on a machine of its own, with three members at localhost:4001 to 4003, and the first at
-etcd:2379, too. $1 and $2 are those of clusters.py, what follows is the command; $WORK is a directory of the suite's own.
+etcd:2379, too. $BIN and $SERVER are those of clusters.py, the arguments are the command; $WORK is a directory of the suite's own.
 """
 
 import os
-import pathlib
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import OURS, WORK, Cluster, run
 
 if os.getpid() != 1:
@@ -28,4 +26,4 @@ for member in range(3):
     # A member can be added at once, not only after five seconds.
     cluster.launch([OURS], "--enable-v2", "--strict-reconfig-check=false", *listen, member=member)
 cluster.wait_for_http("/v2/keys/?quorum=true")
-sys.exit(subprocess.call(sys.argv[3:], cwd=WORK))
+sys.exit(subprocess.call(sys.argv[1:], cwd=WORK))

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Patroni keeps two PostgreSQL servers available, with its `etcd:` client, which speaks v2: $1 is the directory of the reference's
-binaries, $2 our binary, $WORK a directory of the suite's own.
+"""Patroni keeps two PostgreSQL servers available, with its `etcd:` client, which speaks v2: $BIN is the directory of the reference's
+binaries, $SERVER our binary, $WORK a directory of the suite's own.
 
 The machine of the primary fails, and the leader of our three members at the same moment. No row may be lost.
 """
@@ -15,7 +15,6 @@ import urllib.request
 
 import psycopg
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import OURS, WORK, Cluster, eventually, ports
 
 BINARIES = max(pathlib.Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name))

@@ -5,10 +5,8 @@ import os
 import pathlib
 import re
 import subprocess
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).absolute().parents[2] / "runner"))
-from clusters import WORK, Cluster, run  # noqa: E402
+from clusters import WORK, Cluster, run
 
 ROOT = pathlib.Path(__file__).absolute().parents[3]
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Runs the commands of the manual's PAGES as they stand there: $1 is the directory of the reference's
-binaries, $2 our binary, $3 the name of the etcd to take over from, $WORK a directory of its own. $4 and $5 may give the
+"""Runs the commands of the manual's PAGES as they stand there: $BIN is the directory of the reference's
+binaries, $SERVER our binary, $1 the name of the etcd to take over from, $WORK a directory of its own. $2 and $3 may give the
 mode of --auto-repair, and whether clusters are formed `at-once` or `grown` from one member.
 
 The pages' machines are directories with the programs, settings and data of each; `Machine.here` is the one place that says what
@@ -20,10 +20,10 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-REFERENCE, OURS = pathlib.Path(sys.argv[1]).resolve(), pathlib.Path(sys.argv[2]).resolve()
+REFERENCE, OURS = pathlib.Path(os.environ["BIN"]).resolve(), pathlib.Path(os.environ["SERVER"]).resolve()
 WORK = pathlib.Path(os.environ["WORK"]).resolve()
 HERE = pathlib.Path(__file__).resolve().parent
-MODE, FORMATION = sys.argv[4:] or ["full", "at-once"]
+MODE, FORMATION = sys.argv[2:] or ["full", "at-once"]
 # Installation, TLS and the chart have tests of their own.
 PAGES = ["operations", "migration", "backup", "monitoring", "console", "troubleshooting", "v2"]
 NETWORK = f"127.{random.randrange(1, 255)}.{random.randrange(1, 255)}"
@@ -57,7 +57,7 @@ class Machine:
         self.number, self.root = number, WORK / f"machine-{number}"
         for path in ["etc/default", "home", "run", "usr/bin", "var/lib/etcd", "var/lib/quorate"]:
             (self.root / path).mkdir(parents=True)
-        programs = {"quorate": OURS, "etcd": REFERENCE / sys.argv[3], "systemctl": HERE / "systemctl"}
+        programs = {"quorate": OURS, "etcd": REFERENCE / sys.argv[1], "systemctl": HERE / "systemctl"}
         for name, path in programs.items():
             (self.root / "usr/bin" / name).symlink_to(path)
         # What an operator has downloaded.

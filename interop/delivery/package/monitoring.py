@@ -1,14 +1,12 @@
 #!/usr/bin/env python3
 """Every metric that an alert or the dashboard names is one that a member shows, or that etcd's recording has for members with
-peers. $1 is the directory of the reference's binaries, $2 the server, $WORK a directory of the suite's own.
+peers. $BIN is the directory of the reference's binaries, $SERVER the server, $WORK a directory of the suite's own.
 """
 
 import pathlib
 import re
-import sys
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import OURS, WORK, Cluster, eventually
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]

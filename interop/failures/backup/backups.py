@@ -1,17 +1,14 @@
 """What the tests of the backup share."""
 
 import atexit
-import base64
 import json
 import os
-import re
 import subprocess
 import time
-import urllib.request
 from collections.abc import Iterable
 from typing import Any
 
-from clusters import ETCD, OURS, REFERENCE, UTL, WORK, Cluster, eventually, run
+from clusters import ETCD, OURS, REFERENCE, UTL, WORK, Cluster, encoded, eventually, metric, page, run
 
 FAST = "--backup-interval=200ms"
 
@@ -33,27 +30,12 @@ def backed_up(url: str, *options: str, size: int = 1) -> Cluster:
     return cluster
 
 
-def page(cluster: Cluster, path: str, body: str | None = None, method: str | None = None, member: int | None = None) -> str:
-    address = cluster.clients[min(cluster.processes) if member is None else member]
-    request = urllib.request.Request(f"http://{address}{path}", None if body is None else body.encode(), method=method)
-    with urllib.request.urlopen(request, timeout=30) as response:
-        return str(response.read(), "utf-8")
-
-
-def metric(cluster: Cluster, name: str, member: int = 0) -> float:
-    return float(re.findall(rf"^{re.escape(name)} (\S+)", page(cluster, "/metrics", member=member), re.MULTILINE)[0])
-
-
 def settle(cluster: Cluster, member: int = 0, timeout: int = 60) -> None:
     """Waits until the backup of `member` has all writes so far."""
     now = time.time()
     # An entry that changes nothing: an idle member confirms only once a minute.
     page(cluster, "/v3/kv/deleterange", json.dumps({"key": encoded(b"absent")}))
     eventually("the backup is current", lambda: metric(cluster, "quorate_backup_confirmed_timestamp_seconds", member) >= now, timeout)
-
-
-def encoded(data: bytes) -> str:
-    return base64.b64encode(data).decode()
 
 
 def put_all(cluster: Cluster, keys: Iterable[str], value_bytes: int = 20, per_request: int = 100) -> None:

@@ -7,9 +7,9 @@ import json
 import os
 import urllib.parse
 
-from backups import backed_up, backup, metric, put_all, refused, settle
+from backups import backed_up, backup, put_all, refused, settle
 from buckets import Bucket, serve
-from clusters import OURS, WORK, eventually, run
+from clusters import OURS, WORK, eventually, metric, run
 from servers import s3_url
 
 

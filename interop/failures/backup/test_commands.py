@@ -3,8 +3,8 @@
 import json
 import time
 
-from backups import FAST, backed_up, backup, content, directory, in_etcd, key_file, load, page, put_all, refused, settle
-from clusters import ETCD, OURS, UTL, WORK, Cluster, eventually, fill, run
+from backups import FAST, backed_up, backup, content, directory, in_etcd, key_file, load, put_all, refused, settle
+from clusters import ETCD, OURS, UTL, WORK, Cluster, eventually, fill, page, run
 
 
 def revert(cluster, *arguments):

@@ -4,8 +4,8 @@ import json
 import random
 import time
 
-from backups import backup, content, in_etcd, key_file, load, page, put_all, settle
-from clusters import OURS, Cluster
+from backups import backup, content, in_etcd, key_file, load, put_all, settle
+from clusters import OURS, Cluster, page
 from servers import Minio
 
 NODES = "/v2/keys/?recursive=true&sorted=true&quorum=true"

@@ -6,8 +6,8 @@ import http.server
 import threading
 import time
 
-from backups import FAST, metric, put_all
-from clusters import OURS, Cluster, eventually
+from backups import FAST, put_all
+from clusters import OURS, Cluster, eventually, metric
 from servers import SECRET, azure_url, s3_url
 
 

@@ -9,8 +9,8 @@ import signal
 import subprocess
 import time
 
-from backups import FAST, backed_up, backup, content, directory, load, metric, put_all, refused, settle
-from clusters import OURS, UTL, WORK, Cluster, eventually, run
+from backups import FAST, backed_up, backup, content, directory, load, put_all, refused, settle
+from clusters import OURS, UTL, WORK, Cluster, eventually, metric, run
 
 
 def now():

@@ -7,8 +7,8 @@ import statistics
 import subprocess
 import time
 
-from backups import directory, key_file, load, metric, put_all, settle
-from clusters import OURS, UTL, Cluster
+from backups import directory, key_file, load, put_all, settle
+from clusters import OURS, UTL, Cluster, metric
 from servers import s3_url
 
 ROUNDS = 5

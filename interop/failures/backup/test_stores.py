@@ -6,8 +6,8 @@ import os
 import signal
 import time
 
-from backups import backed_up, backup, content, encoded, in_etcd, key_file, metric, page, put_all, refused, settle
-from clusters import WORK, eventually, fill, run
+from backups import backed_up, backup, content, in_etcd, key_file, put_all, refused, settle
+from clusters import WORK, encoded, eventually, fill, metric, page, run
 from servers import SECRET, Azurite, Minio
 from test_disaster import disaster
 

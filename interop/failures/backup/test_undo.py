@@ -10,8 +10,8 @@ import subprocess
 import threading
 import time
 
-from backups import backed_up, content, directory, encoded, key_file, page, put_all, refused, settle
-from clusters import OURS, WORK, Cluster, run
+from backups import backed_up, content, directory, key_file, put_all, refused, settle
+from clusters import OURS, WORK, Cluster, encoded, page, run
 from test_commands import revert, values
 
 

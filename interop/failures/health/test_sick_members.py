@@ -1,11 +1,10 @@
 #!/usr/bin/env python3
-"""One member is sick for as long as a test lasts, and the other two serve. $1 is the directory of the reference's binaries, $2
-the server, $WORK a directory of the suite's own; names of tests may follow.
+"""One member is sick for as long as a test lasts, and the other two serve. $BIN is the directory of the reference's binaries, $SERVER
+the server, $WORK a directory of the suite's own; arguments select tests by name.
 
 It needs root, FUSE and `bindfs`. Every call to a file system hangs while its `bindfs` is stopped.
 """
 
-import base64
 import contextlib
 import fcntl
 import json
@@ -20,8 +19,7 @@ import time
 import urllib.error
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
-from clusters import OURS, REFERENCE, WORK, Cluster, eventually, ports, run
+from clusters import OURS, REFERENCE, WORK, Cluster, encoded, eventually, ports, run
 
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 # So that a test writes more than the buffers hold.
@@ -41,12 +39,8 @@ def http(address, path, body=None, timeout=10):
         return 0, str(error)
 
 
-def b64(data):
-    return base64.b64encode(data).decode()
-
-
 def puts(address, value=b"value", key=b"key"):
-    return http(address, "/v3/kv/put", {"key": b64(key), "value": b64(value)})[0] == 200
+    return http(address, "/v3/kv/put", {"key": encoded(key), "value": encoded(value)})[0] == 200
 
 
 def status(cluster, member):
@@ -121,8 +115,8 @@ def test_a_member_with_a_hung_file_system_sheds_its_clients_until_it_recovers():
     puts(cluster.clients[1])
     eventually("the probe fails", lambda: "disk of this member is stalled" in http(sick, "/readyz")[1], 10)
     assert http(sick, "/livez")[0] == 200
-    assert http(sick, "/v3/kv/range", {"key": b64(b"key"), "serializable": True, "count_only": True})[0] == 200
-    code, text = http(sick, "/v3/kv/put", {"key": b64(b"refused")})
+    assert http(sick, "/v3/kv/range", {"key": encoded(b"key"), "serializable": True, "count_only": True})[0] == 200
+    code, text = http(sick, "/v3/kv/put", {"key": encoded(b"refused")})
     assert code == 503 and "use another member" in text, text
     assert http(sick, "/v2/keys/key?wait=true")[0] == 500
     assert not cluster.succeeds("snapshot", "save", WORK / "stale.db", members=[0])
@@ -166,8 +160,8 @@ def test_a_leader_that_blocks_while_it_applies_is_replaced_and_fails_its_probe()
     with open(cluster.dirs[0] / "member/snap/db", "rb") as database:
         os.posix_fadvise(database.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
     disk.send_signal(signal.SIGSTOP)
-    compare = {"key": b64(b"cold"), "range_end": b64(b"cole"), "target": "VALUE", "result": "NOT_EQUAL", "value": b64(b"x")}
-    http(cluster.clients[1], "/v3/kv/txn", {"compare": [compare], "success": [{"request_put": {"key": b64(b"a")}}]})
+    compare = {"key": encoded(b"cold"), "range_end": encoded(b"cole"), "target": "VALUE", "result": "NOT_EQUAL", "value": encoded(b"x")}
+    http(cluster.clients[1], "/v3/kv/txn", {"compare": [compare], "success": [{"request_put": {"key": encoded(b"a")}}]})
     check_the_others_serve(cluster)
     eventually("the probe fails", lambda: http(cluster.clients[0], "/livez", timeout=1)[0] != 200)
 
@@ -197,7 +191,7 @@ def test_a_leader_with_a_full_disk_exits():
 def test_a_leader_that_is_short_of_memory_refuses_only_its_own_clients():
     cluster = new_cluster("memory")
     start(cluster, f"--memory-limit-bytes={64 << 20}")
-    while "short of memory" not in http(cluster.clients[0], "/v3/kv/put", {"key": b64(b"key")})[1]:
+    while "short of memory" not in http(cluster.clients[0], "/v3/kv/put", {"key": encoded(b"key")})[1]:
         assert puts(cluster.clients[1], key=os.urandom(300_000))
     check_the_others_serve(cluster)
 
@@ -211,7 +205,7 @@ def test_a_shed_waiter_keeps_the_lock_that_it_gets_from_etcd():
 
     def locks(address, lease, timeout=20):
         http(etcd, "/v3/lease/grant", {"ID": lease, "TTL": 300})
-        return http(address, "/v3/lock/lock", {"name": b64(b"lock"), "lease": lease}, timeout)[0] == 200
+        return http(address, "/v3/lock/lock", {"name": encoded(b"lock"), "lease": lease}, timeout)[0] == 200
 
     assert locks(etcd, 1)
     waiter = threading.Thread(target=locks, args=(sick, 2, 60))
@@ -268,7 +262,7 @@ def test_priorities_choose_the_successor_and_yield_to_an_operator():
 
 
 for name, test in list(globals().items()):
-    if name.startswith("test_") and any(word in name for word in sys.argv[3:] or [""]):
+    if name.startswith("test_") and any(word in name for word in sys.argv[1:] or [""]):
         began = time.monotonic()
         with CLEANUP:
             test()

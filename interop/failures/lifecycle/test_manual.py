@@ -3,12 +3,10 @@
 import os
 import pathlib
 
-from clusters import OURS, REFERENCE
-
 VALUES = {"mode": ["off", "data", "full"], "formation": ["at-once", "grown"]}
 
 
 def test_blocks(mode: str, formation: str) -> None:
     suite = pathlib.Path(__file__).parents[2] / "delivery/operations/suite.py"
     # The members become children of the first process. Unlike Python, Bash collects them when they end.
-    os.execvp("bash", ["bash", "-c", '"$@" >/dev/null; exit', "-", *map(str, [suite, REFERENCE, OURS]), "etcd", mode, formation])
+    os.execvp("bash", ["bash", "-c", '"$@" >/dev/null; exit', "-", str(suite), "etcd", mode, formation])

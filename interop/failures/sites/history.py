@@ -12,8 +12,7 @@ import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from backup.backups import encoded
-from clusters import eventually
+from clusters import encoded, eventually
 from layouts import ALL_KEYS, TIMEOUT, Sites
 
 # The key and the value that each revision has written.

@@ -7,8 +7,7 @@ import urllib.request
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from backup.backups import encoded
-from clusters import OURS, Cluster, eventually, run
+from clusters import OURS, Cluster, encoded, eventually, run
 from links import Links
 
 # Generous: several tests share a machine that may be busy.

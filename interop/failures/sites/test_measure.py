@@ -12,8 +12,7 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from backup.backups import metric
-from clusters import OURS, eventually, run
+from clusters import OURS, eventually, metric, run
 from history import attempt
 from layouts import ARBITER, EAST, REPLICAS, TIMEOUT, VOTERS, three_sites, two_regions
 

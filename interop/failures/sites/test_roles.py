@@ -42,7 +42,7 @@ def test_lagging_replica():
     assert "attached" in slow_disk.stderr.readline()
     cluster.ctl("put", "key", "new", members=[0])
     assert "no leader" in watch.communicate(timeout=TIMEOUT)[1]
-    assert json.loads(cluster.ctl("endpoint", "status", "-w", "json", members=[1]))[0]["Status"]["leader"]
+    assert cluster.statuses([1])[0]["leader"]
     assert "replica-lag" in rules(cluster)
     slow_disk.kill()
     eventually("the replica catches up", cluster.serves)

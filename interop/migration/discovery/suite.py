@@ -1,12 +1,10 @@
 #!/usr/bin/env python3
-"""Members that find each other through keys of another cluster: $1 is a directory with a real etcd and etcdctl, $2 our binary,
+"""Members that find each other through keys of another cluster: $BIN is a directory with a real etcd and etcdctl, $SERVER our binary,
 $WORK a directory of its own. Ours through a real etcd, ours and a real one through a real one, and both through ours.
 """
 
 import pathlib
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import ETCD, OURS, Cluster, eventually
 
 

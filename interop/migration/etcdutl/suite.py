@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The same command lines to etcdutl and to ours: $1 is the directory of the reference's binaries, $2 our binary, $ENDPOINT a server
+"""The same command lines to etcdutl and to ours: $BIN is the directory of the reference's binaries, $SERVER our binary, $ENDPOINT a server
 of ours, $WORK a directory of its own.
 
 Each tool works in its own copy of the same files. Standard output, exit code and the line that begins with "Error:" have to be the
@@ -8,12 +8,10 @@ same, and after commands that write, what `hashkv` and `snapshot status` find.
 
 import json
 import os
-import pathlib
 import shutil
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import ETCD, OURS, REFERENCE, WORK, Cluster, eventually
 
 FORMATS = ["simple", "json", "fields", "table", "protobuf", "yaml", ""]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""make-mirror beside etcdctl's: $1 is a directory with a real etcdctl, $2 our binary, $ENDPOINT the source. Both copy the same source
+"""make-mirror beside etcdctl's: $BIN is a directory with a real etcdctl, $SERVER our binary, $ENDPOINT the source. Both copy the same source
 into a server each; then both destinations have the same keys with the same values, revisions and versions.
 """
 
@@ -8,12 +8,9 @@ import functools
 import itertools
 import json
 import os
-import pathlib
 import re
 import subprocess
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import OURS, REFERENCE, Cluster, eventually, run
 
 SOURCE = f"--endpoints={os.environ['ENDPOINT']}"

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """One replica beside three etcd voters: it serves, is removed, joins again, and is promoted when they are lost.
 
-    suite.py BIN SERVER ETCD...    ETCD names a binary in the directory BIN; $WORK is a directory of the suite's own
+    suite.py ETCD...    ETCD names a binary in the directory $BIN; $WORK is a directory of the suite's own
 """
 
 import contextlib
@@ -15,7 +15,6 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 
-sys.path.insert(0, str(pathlib.Path(__file__).absolute().parents[2] / "runner"))
 from clusters import OURS, REFERENCE, TIMEOUT, WORK, Cluster, eventually, fill, run
 
 VOTERS = [0, 1, 2]
@@ -123,7 +122,7 @@ class Trial:
         assert "All 4 members have the same keys" in run(*self.quorate_ctl("compare"))
 
     def new_leader(self) -> None:
-        statuses = [each["Status"] for each in json.loads(self.cluster.ctl("endpoint", "status", "-w", "json", members=VOTERS))]
+        statuses = self.cluster.statuses(VOTERS)
         follower = next(each["header"]["member_id"] for each in statuses if each["header"]["member_id"] != each["leader"])
         self.cluster.ctl("move-leader", f"{follower:x}", members=VOTERS)
         self.replica("lease", "keep-alive", "--once", self.lease)
@@ -171,7 +170,7 @@ class Trial:
 
 
 def main() -> None:
-    for etcd in sys.argv[3:]:
+    for etcd in sys.argv[1:]:
         trial = Trial(etcd)
         serving = [trial.writes, trial.reads, trial.watches, trial.leases, trial.locks, trial.compare]
         for check in [trial.join, *serving, trial.new_leader, trial.authentication, *serving,

@@ -1,14 +1,11 @@
 #!/usr/bin/env python3
-"""Snapshots between etcd and ours: $1 is the directory of the reference's binaries, $2 our binary, $WORK a directory of its own.
+"""Snapshots between etcd and ours: $BIN is the directory of the reference's binaries, $SERVER our binary, $WORK a directory of its own.
 
 Snapshots of both, restored by the tools of both, start the servers of both, as one member and as three, with the same hash.
 """
 
 import itertools
-import pathlib
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import ETCD, OURS, REFERENCE, UTL, WORK, Cluster, fill, run
 
 SERVERS = {"etcd": ETCD, "ours": [OURS]}

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Starts ours with every flag and feature gate in the `--help` of etcd's releases, which follow the two usual arguments.
+"""Starts ours with every flag and feature gate in the `--help` of etcd's releases, which the arguments name.
 
 Each starts and serves a put, unless docs/compatibility.md lists it as refused. That each flag then has an effect or gets a
 warning is tested with the table of flags, in `crates/server/src/config`."""
@@ -9,8 +9,7 @@ import re
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).absolute().parents[2] / "runner"))
-from clusters import OURS, REFERENCE, WORK, Cluster, eventually, ports, run  # noqa: E402
+from clusters import OURS, REFERENCE, WORK, Cluster, eventually, ports, run
 
 CERT, KEY = WORK / "cert.pem", WORK / "key.pem"
 HTTPS = "--listen-metrics-urls=https://127.0.0.1:0"
@@ -97,7 +96,7 @@ run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=a"
 run("openssl", "ca", "-gencrl", "-config", WORK / "ca.cnf", "-keyfile", KEY, "-cert", CERT, "-out", WORK / "crl.pem")
 
 outcomes: dict[str, list[str]] = {"works": [], "warns": [], "refused": []}
-for setting in sorted({setting for release in sys.argv[3:] for setting in settings(release).items()}):
+for setting in sorted({setting for release in sys.argv[1:] for setting in settings(release).items()}):
     outcomes[outcome(*setting)].append("=".join(filter(None, setting)))
 for kind, flags in outcomes.items():
     print(f"{kind}: {len(flags)}", *([] if kind == "works" else flags))

@@ -1,15 +1,12 @@
 #!/usr/bin/env python3
-"""A snapshot of ours becomes a member of real etcd with the same contents: $1 is the directory of the reference's binaries,
-$2 our binary, $ENDPOINT our server, $WORK a directory of its own.
+"""A snapshot of ours becomes a member of real etcd with the same contents: $BIN is the directory of the reference's binaries,
+$SERVER our binary, $ENDPOINT our server, $WORK a directory of its own.
 """
 
 import functools
 import json
 import os
-import pathlib
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import ETCD, REFERENCE, WORK, Cluster, run
 
 ours = functools.partial(run, REFERENCE / "etcdctl", f"--endpoints={os.environ['ENDPOINT']}")

@@ -1,15 +1,12 @@
 #!/usr/bin/env python3
-"""Starts on etcd's data directory are killed 100 times while they convert it, and each next one goes on: $1 is the directory of the
-reference's binaries, $2 our binary, $WORK a directory of the suite's own.
+"""Starts on etcd's data directory are killed 100 times while they convert it, and each next one goes on: $BIN is the directory of the
+reference's binaries, $SERVER our binary, $WORK a directory of the suite's own.
 """
 
-import pathlib
 import random
 import shutil
-import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import ETCD, OURS, Cluster, eventually, fill
 
 KILLS = 100

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """A snapshot of 8 GB in 2,000,000 keys is restored, and converted by the first start: at 100 MB/s or more, in less than 500 MB of
-memory. $1 is the directory of the reference's binaries, $2 our binary, $WORK a directory of the suite's own on a disk with 30 GB free,
+memory. $BIN is the directory of the reference's binaries, $SERVER our binary, $WORK a directory of the suite's own on a disk with 30 GB free,
 and $XTASK the binary of xtask.
 """
 
@@ -8,10 +8,8 @@ import os
 import pathlib
 import re
 import subprocess
-import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import OURS, UTL, WORK, Cluster, eventually, run
 
 KEYS = int(os.environ.get("KEYS", 2_000_000))

@@ -1,17 +1,15 @@
 #!/usr/bin/env python3
-"""Ours takes over clusters whose members an etcd has changed: $1 is the directory of the reference's binaries, $2 our binary, $WORK a
-directory of the suite's own. What follows are the names of the etcds in $1.
+"""Ours takes over clusters whose members an etcd has changed: $BIN is the directory of the reference's binaries, $SERVER our binary, $WORK a
+directory of the suite's own. The arguments are the names of the etcds in $BIN.
 
 Afterwards the members and the hash are those that etcd has reported. Each history runs with snapshot files and without.
 """
 
 import json
-import pathlib
 import re
 import shutil
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import OURS, REFERENCE, UTL, WORK, Cluster, eventually, fill, run
 
 # The release from which each one is upgraded.
@@ -166,8 +164,8 @@ def same_ids(name):
 
 
 def main():
-    for release in sys.argv[3:]:
-        can_upgrade = EARLIER.get(release) in sys.argv[3:]
+    for release in sys.argv[1:]:
+        can_upgrade = EARLIER.get(release) in sys.argv[1:]
         for history in [grown, promoted, shrunk, restored, *[upgraded] * can_upgrade]:
             for count in [10, 100_000]:
                 flags = [*FLAGS, f"--snapshot-count={count}"]

@@ -1,20 +1,18 @@
 #!/usr/bin/env python3
-"""A killed etcd leaves 1,000,000 keys to ours: $1 is the directory of the reference's binaries, $2 our binary, $WORK a directory of
-the suite's own. What follows are the names of the etcds in $1.
+"""A killed etcd leaves 1,000,000 keys to ours: $BIN is the directory of the reference's binaries, $SERVER our binary, $WORK a directory of
+the suite's own. The arguments are the names of the etcds in $BIN.
 """
 
-import pathlib
 import subprocess
 import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import OURS, REFERENCE, Cluster
 
 KEYS = 1_000_000
 KEYS_PER_TXN = 10_000
 
-for release in sys.argv[3:]:
+for release in sys.argv[1:]:
     cluster = Cluster(release, 1)
     cluster.start([REFERENCE / release], f"--max-txn-ops={KEYS_PER_TXN}")
     for first in range(0, KEYS, KEYS_PER_TXN):

@@ -1,23 +1,21 @@
 #!/usr/bin/env python3
-"""Ours starts on data directories that etcd has left, and etcd on what `utl convert` makes of them: $1 is the directory of the
-reference's binaries, $2 our binary, $WORK a directory of the suite's own. What follows are the names of the etcds in $1.
+"""Ours starts on data directories that etcd has left, and etcd on what `utl convert` makes of them: $BIN is the directory of the
+reference's binaries, $SERVER our binary, $WORK a directory of the suite's own. The arguments are the names of the etcds in $BIN.
 
 Before and after, everything that clients and operators can see has to be the same.
 """
 
 import hashlib
 import json
-import pathlib
 import re
 import shutil
 import subprocess
 import sys
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "runner"))
 from clusters import ETCD, OURS, REFERENCE, UTL, Cluster, eventually, fill, run
 
-RELEASES = sys.argv[3:]
+RELEASES = sys.argv[1:]
 ROOT = "--user=root:secret"
 
 
