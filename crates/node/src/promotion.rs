@@ -35,10 +35,11 @@ pub fn promote(disk: &Arc<dyn Disk>, config: &Config) -> Result<Option<Joining>,
     let Some(own) = plan.members.iter().find(is_own) else { return Ok(None) };
     let identity = Identity { member: own.id, cluster: plan.cluster_id };
     if stored.stage() == Stage::Ordered {
-        let _locked = if *own == plan.members[0] {
-            found(disk, config, plan, identity)?
+        let is_founder = *own == plan.members[0];
+        let _locked = if is_founder {
+            become_only_voter(disk, config, plan, identity)?
         } else {
-            empty(disk, config, identity)?
+            set_data_aside(disk, config, identity)?
         };
         let promoted =
             StandbyRecord { member_id: own.id, stage: Stage::Promoted.into(), ..stored.clone() };
@@ -57,7 +58,7 @@ pub fn promote(disk: &Arc<dyn Disk>, config: &Config) -> Result<Option<Joining>,
 }
 
 /// Makes this member the only voter of the new cluster.
-fn found(
+fn become_only_voter(
     disk: &Arc<dyn Disk>,
     config: &Config,
     plan: &PromotionPlan,
@@ -149,7 +150,11 @@ fn rewrite_database(
 }
 
 /// Sets the data aside, and leaves the empty log of a member that joins.
-fn empty(disk: &Arc<dyn Disk>, config: &Config, identity: Identity) -> Result<DataDir, Fault> {
+fn set_data_aside(
+    disk: &Arc<dyn Disk>,
+    config: &Config,
+    identity: Identity,
+) -> Result<DataDir, Fault> {
     let data_dir = DataDir::open(&**disk, &config.data_dir, config.wal_dir.as_deref())?;
     if may_have_run(&**disk, &data_dir)? {
         for aside in data_dir.before_promotion(identity.cluster) {

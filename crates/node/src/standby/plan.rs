@@ -21,9 +21,10 @@ pub enum Refusal {
     #[error("{0} does not belong to the cluster or the promotion of the other replicas")]
     Foreign(String),
     #[error(
-        "{0} has been without a leader for only {1} s, counted since its start at most; a promotion needs {2} s"
+        "{replica} has been without a leader for only {leaderless_seconds} s, counted since its start at most; \
+         a promotion needs {needed_seconds} s"
     )]
-    TooEarly(String, u64, u64),
+    TooEarly { replica: String, leaderless_seconds: u64, needed_seconds: u64 },
     #[error("the cluster of {0} has a leader, so a promotion would split it")]
     HasLeader(String),
     #[error(
@@ -134,11 +135,11 @@ pub fn choose(
         } else if replica.plan().is_none() && leaderless_ms == 0 {
             return Err(Refusal::HasLeader(name));
         } else if replica.plan().is_none() && leaderless_ms < leaderless_min_ms {
-            return Err(Refusal::TooEarly(
-                name,
-                leaderless_ms / 1000,
-                leaderless_min_ms.div_ceil(1000),
-            ));
+            return Err(Refusal::TooEarly {
+                replica: name,
+                leaderless_seconds: leaderless_ms / 1000,
+                needed_seconds: leaderless_min_ms.div_ceil(1000),
+            });
         }
     }
     let (plan, learners) = if let Some(plan) = replicas.iter().find_map(Replica::plan) {
@@ -317,7 +318,14 @@ mod tests {
         all[1].status.is_corrupt = true;
         assert_eq!(founder(&all, &[]), Ok(3));
         all[0].status.leaderless_ms = 29_999;
-        assert_eq!(founder(&all, &[]), Err(Refusal::TooEarly("r1".to_owned(), 29, 30)));
+        assert_eq!(
+            founder(&all, &[]),
+            Err(Refusal::TooEarly {
+                replica: "r1".to_owned(),
+                leaderless_seconds: 29,
+                needed_seconds: 30
+            })
+        );
     }
 
     #[test]

@@ -2,6 +2,9 @@
 
 use super::status::{Code, Status};
 
+/// Precedes the activity in the status of a member that is being repaired. `doctor` looks for it, also in earlier releases.
+pub const REPAIRING_PREFIX: &str = "the member repairs itself: ";
+
 macro_rules! table {
     ($($(#[$doc:meta])* $name:ident = $code:ident, $text:literal;)+) => {
         $($(#[$doc])* pub const $name: Status = Status::fixed(Code::$code, $text);)+

@@ -158,7 +158,7 @@ struct Unavailable {
 impl Unavailable {
     fn status(&self) -> Status {
         let activity = self.shared.describe();
-        Status::new(Code::Unavailable, format!("quorate: the member repairs itself: {activity}"))
+        Status::new(Code::Unavailable, format!("quorate: {}{activity}", errors::REPAIRING_PREFIX))
     }
 
     /// Calls about this member learn why. All others get the text after which etcd's Go client tries another member.

@@ -163,7 +163,7 @@ impl Drill<'_> {
                 continue;
             }
             let plan = match plan::choose(&replicas, &[], || self.rng.word()) {
-                Err(Refusal::HasLeader(_) | Refusal::TooEarly(..)) => continue,
+                Err(Refusal::HasLeader(_) | Refusal::TooEarly { .. }) => continue,
                 plan => plan.map_err(|refusal| Violation(refusal.to_string()))?,
             };
             let step = plan::next_step(&replicas, &plan)

@@ -1,5 +1,7 @@
 //! Rules about which members are up, which reach each other, and which one leads.
 
+use rpc::api::errors;
+
 use super::{Case, Finding, HOUR_MS, warning};
 use crate::inspect::cluster::{Reading, Survey, address};
 use crate::inspect::health::Moment;
@@ -18,7 +20,7 @@ pub(super) fn members_down(moment: Moment<'_>) -> impl Iterator<Item = Finding> 
     moment.now.members.iter().filter_map(move |member| {
         let why = &member.reading.as_ref().err()?.0;
         let text = format!("Is down or out of reach ({why})");
-        let found = if let Some((_, activity)) = why.split_once("the member repairs itself: ") {
+        let found = if let Some((_, activity)) = why.split_once(errors::REPAIRING_PREFIX) {
             let remedy = "Wait while it copies. If it waits for other members, start those, or follow its reasons.";
             warning("repairing", format!("Repairs itself: {activity}"), remedy)
         } else if member.is_leaderless() {
