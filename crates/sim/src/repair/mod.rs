@@ -41,6 +41,8 @@ pub struct Counts {
     pub rejoins: u64,
     /// Power cuts during a repair or the start after it.
     pub interrupted: u64,
+    /// Disks that were lost again after the rejoin of their member had been approved.
+    pub lost_approvals: u64,
 }
 
 impl Counts {
@@ -50,6 +52,7 @@ impl Counts {
         self.refills += other.refills;
         self.rejoins += other.rejoins;
         self.interrupted += other.interrupted;
+        self.lost_approvals += other.lost_approvals;
     }
 }
 
@@ -199,7 +202,9 @@ impl<'a> Drill<'a> {
             match self.rng.below(5) {
                 _ if may_strike_again && self.supervisor.is_repairing(first) => {
                     may_strike_again = false;
-                    self.forgetful.extend(self.supervisor.approved.take(&first));
+                    let approved = self.supervisor.approved.take(&first);
+                    self.supervisor.counts.lost_approvals += u64::from(approved.is_some());
+                    self.forgetful.extend(approved);
                     self.strike(first, Harm::DiskWiped, &old[first])?;
                 }
                 0 => self.supervisor.end(first),

@@ -89,9 +89,13 @@ fn a_leader_renews_no_lease_in_the_turn_in_which_it_steps_down() {
 #[test]
 fn a_member_that_loses_its_disk_again_while_it_is_replaced_returns_or_stays_out() {
     for seed in [36387, 35637] {
-        if let Err(violation) = runner::run_seed(seed, false).result {
-            panic!("{violation}; {}", runner::replay(seed));
-        }
+        let summary = runner::run_seed(seed, false).result;
+        let summary =
+            summary.unwrap_or_else(|violation| panic!("{violation}; {}", runner::replay(seed)));
+        assert!(
+            summary.repairs.lost_approvals > 0,
+            "seed {seed} no longer reaches the case: pin one that does"
+        );
     }
 }
 
