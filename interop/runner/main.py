@@ -1,8 +1,8 @@
 """Runs real clients, real programs and the real etcd against our binary.
 
-Without options, runs the suites of [always] in interop/suites.toml. Prints one line per suite, and then
-"N passed, N failed, N skipped". A suite whose prerequisite cannot be built has failed. With --all, --only or --within,
-a skipped suite fails the command too. The log of each suite's last run is in interop/.cache/logs.
+Without options, runs the suites of [always] in interop/suites.toml. Prints one line per suite, then the suites that it has
+left out, and then "N passed, N failed, N skipped". A suite whose prerequisite cannot be built has failed. If an option selects
+the suites, a skipped one fails the command too. The log of each suite's last run is in interop/.cache/logs.
 """
 
 import argparse
@@ -15,9 +15,10 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Sequence
 
+import checkout
 import processes
-import turns
 from processes import Failure
 from table import Step, Table, load
 
@@ -31,11 +32,16 @@ class Skipped(Exception):
     """This machine or this user cannot run a suite."""
 
 
+class OutOfTime(Exception):
+    """The time of --cut-off is over."""
+
+
 class Run:
     """The suites that have run so far, and their prerequisites."""
 
-    def __init__(self, table: Table, server: pathlib.Path) -> None:
+    def __init__(self, table: Table, server: pathlib.Path, cut_off: float) -> None:
         self.table = table
+        self.deadline = time.monotonic() + cut_off
         self.outcomes: dict[str, str] = {}
         self.prepared: dict[str, Failure | Skipped | None] = {}
         self.variables = {
@@ -43,23 +49,34 @@ class Run:
             "CACHE": str(CACHE),
             "BIN": str(CACHE / "bin"),
             "CARGO_TARGET_DIR": str(TARGET),
-            "XTASK": str(TARGET / "debug/xtask"),
+            "LAB": str(TARGET / "debug/lab"),
+            "SEED": os.environ.get("SEED") or str(checkout.seed()),
             # Go compiles a package again for other settings, so all prerequisites have those of the reference.
             "CGO_ENABLED": "0",
             "GOFLAGS": f"{subprocess.getoutput('go env GOFLAGS 2>/dev/null')} -trimpath",
             "CHROMIUM": os.environ.get("CHROMIUM", "/usr/bin/chromium"),
         }
+        self.passes = checkout.Passes(CACHE / "passed", server, self.variables["SEED"])
 
-    def cost(self, suite: Step) -> float:
-        """Returns the seconds that a suite is expected to take from now on."""
-        return suite.seconds + sum(step.seconds for step in self.table.needed_by(suite) if step.name not in self.prepared)
+    def shell(self, name: str, step: Step, variables: dict[str, str], log: pathlib.Path, wrapper: Sequence[str] = ()) -> None:
+        left = self.deadline - time.monotonic()
+        if left <= 0:
+            raise OutOfTime
+        try:
+            processes.shell(name, step.run, math.ceil(min(step.limit, left)), self.variables | variables, log, wrapper)
+        except Failure:
+            if time.monotonic() >= self.deadline:
+                raise OutOfTime from None
+            raise
 
     def suite(self, suite: Step) -> None:
+        self.passes.discard(suite.name)
         try:
             for prerequisite in self.table.needed_by(suite):
                 self.prepare(prerequisite)
             started = time.monotonic()
             self.execute(suite)
+            self.passes.add(suite.name)
             outcome, detail = "passed", f" ({time.monotonic() - started:.0f} s)"
         except Skipped as reason:
             outcome, detail = "skipped", f": {reason}"
@@ -73,7 +90,7 @@ class Run:
         if step.name not in self.prepared:
             started = time.monotonic()
             try:
-                processes.shell(f"the prerequisite {step.name}", step.run, step.limit, self.variables, LOGS / f"{step.name}.build.log")
+                self.shell(f"the prerequisite {step.name}", step, {}, LOGS / f"{step.name}.build.log")
             except Failure as failure:
                 self.prepared[step.name] = Skipped(step.skip) if step.skip else failure
             else:
@@ -87,8 +104,8 @@ class Run:
         server_log = LOGS / f"{suite.name}.server.log"
         with_member = [sys.executable, str(INTEROP / "runner/clusters.py"), str(server_log)]
         with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as work:
-            variables = self.variables | {"WORK": work, "TMPDIR": work, "PYTHONPATH": str(INTEROP / "runner")}
-            processes.shell("the suite", suite.run, suite.limit, variables, LOGS / f"{suite.name}.log", with_member)
+            variables = {"SIZE": suite.size, "WORK": work, "TMPDIR": work, "PYTHONPATH": str(INTEROP / "runner")}
+            self.shell("the suite", suite, variables, LOGS / f"{suite.name}.log", with_member)
 
 
 def command_line() -> argparse.ArgumentParser:
@@ -97,50 +114,98 @@ def command_line() -> argparse.ArgumentParser:
     choice = parser.add_mutually_exclusive_group()
     choice.add_argument("--all", action="store_true", help="run every suite")
     choice.add_argument("--only", metavar="NAME,...", help="run these suites; a name may contain *")
-    choice.add_argument("--within", metavar="SECONDS", type=int, help="also run suites of [turns] until this time is used, and at least one")
-    choice.add_argument("--list", action="store_true", help="print the suites and their usual times")
-    cut_off = f"with --within: start no suite of [turns], not even the first, that would not end by then at {turns.SLOWEST_MACHINE} times its usual time"
-    parser.add_argument("--cut-off", metavar="SECONDS", type=int, default=math.inf, help=cut_off)
+    choice.add_argument("--group", metavar="NAME", help="run the suites of one group, or those of `always` or `release`")
+    choice.add_argument("--ci", action="store_true", help="run [always] and the group whose turn it is")
+    choice.add_argument("--list", action="store_true", help="print the groups, their suites and their usual times")
+    parser.add_argument("--turn", metavar="N", type=int, help="with --ci: the number of this run; by default, the number of commits")
+    parser.add_argument("--resume", action="store_true", help="leave out what has passed with the same sources and the same server")
+    parser.add_argument("--cut-off", metavar="SECONDS", type=int, default=math.inf, help="stop after this time, and fail as incomplete")
     return parser
 
 
+def selected(table: Table, arguments: argparse.Namespace) -> list[Step] | None:
+    """Returns the suites that an option selects, if there is one."""
+    if arguments.all:
+        return table.suites
+    if arguments.only is not None:
+        return table.select(arguments.only.split(","))
+    if arguments.group is not None:
+        if arguments.group not in table.tiers:
+            raise ValueError(f"no group is named {arguments.group}; there are {', '.join(table.tiers)}")
+        return table.tiers[arguments.group]
+    if arguments.ci:
+        if not table.groups:
+            raise ValueError("--ci needs a group")
+        turn = checkout.turn() if arguments.turn is None else arguments.turn
+        name = list(table.groups)[turn % len(table.groups)]
+        print(f"turn {turn}: the group {name}", flush=True)
+        return table.always + table.groups[name]
+    return None
+
+
+def print_list(table: Table) -> None:
+    for name, suites in table.tiers.items():
+        seconds = table.seconds(suites) if name == "always" else table.seconds_after_always(suites)
+        print(f"{name}: {seconds / 60:.0f} minutes with prerequisites")
+        for suite in suites:
+            print(f"  {suite.name:32}{suite.seconds:5} s")
+
+
+def run_all(run: Run, suites: list[Step], resume: bool) -> None:
+    for suite in suites:
+        if resume and suite.name in run.passes:
+            run.outcomes[suite.name] = "passed"
+            print(f"passed  {suite.name} (in an earlier run)", flush=True)
+    try:
+        for suite in suites:
+            if suite.name not in run.outcomes:
+                run.suite(suite)
+    except OutOfTime:
+        pass
+
+
+def report(run: Run, suites: list[Step], may_skip: bool) -> int:
+    """Prints the end of a run, and returns its exit status."""
+    for name, tier in run.table.tiers.items():
+        if left_out := [suite.name for suite in tier if suite not in suites]:
+            print(f"left out of {name}:", *left_out)
+    unfinished = [suite.name for suite in suites if suite.name not in run.outcomes]
+    if unfinished:
+        print("INCOMPLETE at the cut-off; --resume continues with:", *unfinished)
+    failed = [name for name, outcome in run.outcomes.items() if outcome == "FAILED"]
+    if failed:
+        print(f"to repeat the failures: SEED={run.variables['SEED']} interop/run --only {','.join(failed)}")
+    counts = collections.Counter(run.outcomes.values())
+    print(f"{counts['passed']} passed, {len(failed)} failed, {counts['skipped']} skipped")
+    return int(bool(failed or unfinished) or (counts["skipped"] > 0 and not may_skip))
+
+
 def main() -> int:
-    started, parser = time.monotonic(), command_line()
+    parser = command_line()
     arguments = parser.parse_args()
-    if arguments.cut_off != math.inf and arguments.within is None:
-        parser.error("--cut-off needs --within")
-    patterns = "*" if arguments.all else arguments.only
+    if arguments.turn is not None and not arguments.ci:
+        parser.error("--turn needs --ci")
+    server = arguments.server.resolve()
+    os.chdir(INTEROP)
     try:
         table = load(INTEROP / "suites.toml")
-        suites = table.always if patterns is None else table.select(patterns.split(","))
+        selection = selected(table, arguments)
     except ValueError as error:
         parser.error(f"suites.toml: {error}")
     if arguments.list:
-        for suite in table.suites:
-            print(f"{suite.name:32}{'always' if suite in table.always else 'turns':8}{suite.seconds:5} s")
+        print_list(table)
         return 0
-    server = arguments.server.resolve()
     if not (server.is_file() and os.access(server, os.X_OK)):
         parser.error(f"no server binary at {server}; `cargo build --profile quick` builds one, and --only selects suites")
 
     # An exception, so that the processes of the current suite are stopped.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit("interrupted"))
-    os.chdir(INTEROP)
     LOGS.mkdir(parents=True, exist_ok=True)
-    run = Run(table, server)
-    commit = "" if arguments.within is None else subprocess.check_output(["git", "rev-parse", "HEAD"], text=True).strip()
-    for suite in suites:
-        run.suite(suite)
-    if commit:
-        end, cut_off = started + arguments.within, started + arguments.cut_off
-        for suite in turns.take(table.turns, commit, run.cost, lambda: end - time.monotonic(), lambda: cut_off - time.monotonic()):
-            run.suite(suite)
-        print("left for other commits:", *(suite.name for suite in table.turns if suite.name not in run.outcomes))
-    counts = collections.Counter(run.outcomes.values())
-    print(f"{counts['passed']} passed, {counts['FAILED']} failed, {counts['skipped']} skipped")
-    may_skip = patterns is None and arguments.within is None
-    return int(counts["FAILED"] > 0 or (counts["skipped"] > 0 and not may_skip))
+    run = Run(table, server, arguments.cut_off)
+    suites = table.always if selection is None else selection
+    run_all(run, suites, arguments.resume)
+    return report(run, suites, may_skip=selection is None)
 
 
 if __name__ == "__main__":

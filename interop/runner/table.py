@@ -6,6 +6,8 @@ import graphlib
 import pathlib
 import tomllib
 
+SECTIONS = ["prerequisites", "always", "groups", "release"]
+
 
 @dataclasses.dataclass(frozen=True)
 class Step:
@@ -16,10 +18,11 @@ class Step:
     needs: list[str] = dataclasses.field(default_factory=list)
     seconds: int = 1
     limit: int = 900
+    size: str = ""
     skip: str = ""
 
     def __post_init__(self) -> None:
-        for field, kind in {"run": str, "needs": list, "seconds": int, "limit": int, "skip": str}.items():
+        for field, kind in {"run": str, "needs": list, "seconds": int, "limit": int, "size": str, "skip": str}.items():
             if not isinstance(getattr(self, field), kind):
                 raise TypeError(f"{field} is no {kind.__name__}")
         if not self.run.strip() or min(self.seconds, self.limit) < 1:
@@ -30,11 +33,24 @@ class Step:
 class Table:
     prerequisites: dict[str, Step]
     always: list[Step]
-    turns: list[Step]
+    groups: dict[str, list[Step]]
+    release: list[Step]
+
+    @property
+    def tiers(self) -> dict[str, list[Step]]:
+        return {"always": self.always, **self.groups, "release": self.release}
 
     @property
     def suites(self) -> list[Step]:
-        return self.always + self.turns
+        return [suite for tier in self.tiers.values() for suite in tier]
+
+    def seconds(self, suites: list[Step]) -> int:
+        """Returns the usual time of the suites and their prerequisites."""
+        prerequisites = {step.name: step for suite in suites for step in self.needed_by(suite)}
+        return sum(step.seconds for step in [*prerequisites.values(), *suites])
+
+    def seconds_after_always(self, suites: list[Step]) -> int:
+        return self.seconds(self.always + suites) - self.seconds(self.always)
 
     def needed_by(self, step: Step) -> list[Step]:
         """Returns all prerequisites of a step, each after its own."""
@@ -58,26 +74,47 @@ class Table:
         return list(found.values())
 
 
+def steps(section: str, rows: object, earlier: dict[str, Step]) -> list[Step]:
+    """Reads one table, and adds its steps to `earlier`."""
+    if not isinstance(rows, dict):
+        raise ValueError(f"{section} is no table")
+    for name, fields in rows.items():
+        if name in earlier:
+            raise ValueError(f"two suites are named {name}")
+        if not isinstance(fields, dict):
+            raise ValueError(f"{name} in [{section}] is no table")
+        if like := str(fields.pop("like", "")):
+            if like not in earlier:
+                raise ValueError(f"{name} is like {like}, which is no earlier suite")
+            fields = {"run": earlier[like].run, "needs": earlier[like].needs, **fields}
+        try:
+            earlier[name] = Step(name, **fields)
+        except TypeError as error:
+            raise ValueError(f"{name} in [{section}]: {error}") from error
+    return [earlier[name] for name in rows]
+
+
 def load(path: pathlib.Path) -> Table:
     """Raises ValueError for a mistake anywhere in the table, so that it does not wait for its suite's turn."""
-    sections: dict[str, list[Step]] = {"prerequisites": [], "always": [], "turns": []}
-    for section, rows in tomllib.loads(path.read_text(encoding="utf-8-sig")).items():
-        if section not in sections or not isinstance(rows, dict):
-            raise ValueError(f"[{section}] is none of the tables {', '.join(sections)}")
-        for name, fields in rows.items():
-            try:
-                sections[section].append(Step(name, **fields))
-            except TypeError as error:
-                raise ValueError(f"{name} in [{section}]: {error}") from error
-    table = Table({step.name: step for step in sections["prerequisites"]}, sections["always"], sections["turns"])
+    sections = tomllib.loads(path.read_text(encoding="utf-8-sig"))
+    for section, rows in sections.items():
+        if section not in SECTIONS or not isinstance(rows, dict):
+            raise ValueError(f"[{section}] is none of the tables {', '.join(SECTIONS)}")
+    suites: dict[str, Step] = {}
+    table = Table(
+        prerequisites={step.name: step for step in steps("prerequisites", sections.get("prerequisites", {}), {})},
+        always=steps("always", sections.get("always", {}), suites),
+        groups={name: steps(f"groups.{name}", rows, suites) for name, rows in sections.get("groups", {}).items()},
+        release=steps("release", sections.get("release", {}), suites),
+    )
     if not table.always:
         raise ValueError("[always] has no suite")
+    for name, group in table.groups.items():
+        if not group or name in SECTIONS:
+            raise ValueError(f"[groups.{name}] needs a suite, and a name that no other table has")
     # A cycle raises a ValueError.
     graphlib.TopologicalSorter({name: step.needs for name, step in table.prerequisites.items()}).prepare()
-    names = [suite.name for suite in table.suites]
     for suite in table.suites:
-        if names.count(suite.name) > 1:
-            raise ValueError(f"two suites are named {suite.name}")
         if suite.skip:
             raise ValueError(f"{suite.name} has `skip`, which is for prerequisites")
         table.needed_by(suite)

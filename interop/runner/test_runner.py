@@ -1,6 +1,5 @@
 """The runner, on tables of its own. $SERVER is our binary."""
 
-import collections
 import os
 import pathlib
 import shutil
@@ -10,44 +9,31 @@ import tempfile
 import time
 import unittest
 
-import turns
-from main import CACHE, INTEROP, Run
-from table import Step, load
+from main import CACHE, INTEROP
+from table import load
+
+# What is left of 75 minutes after the builds, tests and lints of .ci/run.
+SUITE_SECONDS_MAX = 42 * 60
 
 
-class Turns(unittest.TestCase):
-    def test_every_suite_gets_a_turn_on_a_machine_without_spare_time(self):
+class Groups(unittest.TestCase):
+    def test_each_group_fits_into_a_run_and_comes_up_in_twelve(self):
         table = load(INTEROP / "suites.toml")
-        run, taken = Run(table, pathlib.Path()), collections.Counter()
-        costs = {suite.name: run.cost(suite) for suite in table.turns}
-        for commit in range(50_000):
-            taken.update(suite.name for suite in turns.take(table.turns, str(commit), lambda suite: costs[suite.name], lambda: -1))
-        self.assertEqual(set(taken), {suite.name for suite in table.turns})
-        self.assertEqual(taken.total(), 50_000)
-
-    def test_a_run_fills_its_time_and_does_not_exceed_it(self):
-        suites = [Step(str(seconds), "true", seconds=seconds) for seconds in (90, 10, 60, 20, 30)]
-        for commit in range(50):
-            taken = []
-            for suite in turns.take(suites, str(commit), lambda suite: suite.seconds, lambda: 100 - sum(taken)):
-                taken.append(suite.seconds)
-            shortest_other = min(suite.seconds for suite in suites if suite.seconds not in taken)
-            self.assertTrue(100 - shortest_other < sum(taken) <= 100, taken)
-
-    def test_the_cut_off_also_holds_for_later_turns(self):
-        suites, taken = [Step(name, "true", seconds=30) for name in "abc"], []
-        for suite in turns.take(suites, "commit", lambda suite: suite.seconds, lambda: 1000, lambda: 100 - sum(taken)):
-            taken.append(suite.seconds)
-        self.assertEqual(taken, [30])
+        self.assertLessEqual(len(table.groups), 12)
+        for name, suites in table.groups.items():
+            self.assertLessEqual(table.seconds(table.always + suites), SUITE_SECONDS_MAX, name)
 
 
 class Command(unittest.TestCase):
     def run_table(self, table, *arguments):
-        # Inside the checkout, because --within reads the commit.
+        # Inside the checkout, because the runner reads the commit.
         self.folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(dir=CACHE)))
         shutil.copytree(INTEROP / "runner", self.folder / "runner")
         (self.folder / "suites.toml").write_text(table)
-        command = [sys.executable, self.folder / "runner/main.py", *arguments, os.environ["SERVER"]]
+        return self.run_again(*arguments)
+
+    def run_again(self, *arguments, server=None):
+        command = [sys.executable, self.folder / "runner/main.py", *arguments, server or os.environ["SERVER"]]
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         return done.returncode, done.stdout
 
@@ -72,19 +58,42 @@ class Command(unittest.TestCase):
         self.assertEqual(self.run_table(table), (0, output))
         self.assertEqual(self.run_table(table, "--all"), (1, output))
         self.assertEqual(self.run_table(table, "--only=a"), (1, output))
-        status, output = self.run_table(table, "--within=0")
-        self.assertEqual((status, output.splitlines()[-1]), (1, "0 passed, 0 failed, 1 skipped"))
+        status, output = self.run_table(table + "groups.g.b = { run = 'true' }", "--ci")
+        self.assertEqual((status, output.splitlines()[-1]), (1, "1 passed, 0 failed, 1 skipped"))
 
-    def test_no_turn_begins_that_a_slow_machine_would_not_finish_before_the_cut_off(self):
+    def test_whole_groups_take_turns_and_the_rest_is_named(self):
         table = """
-            prerequisites.build = { run = 'true', seconds = 100_000 }
-            always.a = { run = 'true' }
-            turns.short = { run = 'true', seconds = 100 }
-            turns.long = { run = 'true', needs = ['build'] }
+            always.a = { run = 'printf $SIZE >>ran', size = 'a' }
+            groups.one.b = { like = 'a', size = 'b' }
+            groups.one.c = { like = 'a', size = 'c' }
+            groups.two.d = { like = 'a', size = 'd' }
+            release.e = { like = 'a', size = 'e' }
         """
-        for cut_off, left in [(150_000, "long"), (150, "short long")]:
-            status, output = self.run_table(table, "--within=0", f"--cut-off={cut_off}")
-            self.assertEqual((status, output.splitlines()[-2]), (0, f"left for other commits: {left}"))
+        for turn, ran, left_out in [(6, "abc", "two: d"), (7, "ad", "one: b c")]:
+            status, output = self.run_table(table, "--ci", f"--turn={turn}")
+            self.assertEqual((status, (self.folder / "ran").read_text()), (0, ran))
+            self.assertIn(f"left out of {left_out}\nleft out of release: e\n", output)
+
+    def test_a_run_that_is_cut_off_fails_as_incomplete(self):
+        status, output = self.run_table("always.a = { run = 'sleep 600' }\nalways.b = { run = 'true' }", "--cut-off=2")
+        self.assertEqual(status, 1)
+        self.assertIn("INCOMPLETE at the cut-off; --resume continues with: a b\n0 passed, 0 failed", output)
+
+    def test_resume_repeats_only_what_has_not_passed_with_this_server(self):
+        table = """
+            always.a = { run = 'printf a >>ran' }
+            release.b = { run = 'printf b >>ran; test -e fixed' }
+        """
+        self.assertEqual(self.run_table(table, "--all")[0], 1)
+        (self.folder / "fixed").touch()
+        status, output = self.run_again("--all", "--resume")
+        self.assertEqual((status, output.splitlines()[-1]), (0, "2 passed, 0 failed, 0 skipped"))
+        self.assertEqual((self.folder / "ran").read_text(), "abb")
+        other = shutil.copy(os.environ["SERVER"], self.folder)
+        with open(other, "ab") as binary:
+            binary.write(b"another build")
+        self.assertEqual(self.run_again("--all", "--resume", server=other)[0], 0)
+        self.assertEqual((self.folder / "ran").read_text(), "abbab")
 
     def test_a_suite_that_exceeds_its_limit_leaves_no_process(self):
         status, output = self.run_table("""always.a = { run = '(trap "" TERM; while sleep 0.1; do touch alive; done) & wait', limit = 5 }""")
@@ -101,14 +110,18 @@ class Command(unittest.TestCase):
 
     def test_mistakes_are_refused_before_any_suite_runs(self):
         for table, arguments, expected in [
-            ("turns.b = { run = 'true', needs = ['missing'] }", [], "b needs missing"),
-            ("turns.b = { run = 'true', need = [] }", [], "'need'"),
-            ("turns.b = { run = 'true', limit = '5' }", [], "limit is no int"),
-            ("turns.b = { run = '' }", [], "needs a script"),
+            ("groups.g.b = { run = 'true', needs = ['missing'] }", [], "b needs missing"),
+            ("groups.g.b = { run = 'true', need = [] }", [], "'need'"),
+            ("groups.g.b = { run = 'true', limit = '5' }", [], "limit is no int"),
+            ("groups.g.b = { run = '' }", [], "needs a script"),
             ("prerequisites.p = { run = 'true', needs = ['p'] }", [], "cycle"),
             ("turn.b = { run = 'true' }", [], "[turn]"),
-            ("turns.a = { run = 'true' }", [], "two suites"),
-            ("", ["--cut-off=5"], "needs --within"),
+            ("groups.g.a = { run = 'true' }", [], "two suites"),
+            ("release.b = { like = 'c' }", [], "no earlier suite"),
+            ("groups.b = { run = 'true' }", [], "run in [groups.b] is no table"),
+            ("groups.release.b = { run = 'true' }", [], "no other table"),
+            ("", ["--turn=5"], "needs --ci"),
+            ("", ["--group=b"], "no group is named b"),
             ("", ["--only=a,b"], "no suite is named b"),
         ]:
             status, output = self.run_table(f"always.a = {{ run = 'true' }}\n{table}", *arguments)

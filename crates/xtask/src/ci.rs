@@ -1,4 +1,4 @@
-//! `ci`: the only gate.
+//! `ci`: the checks of the Rust code. `.ci/run` runs them, and the suites of `interop`.
 //!
 //! All steps run, also after one that failed. The summary at the end names the steps that failed, and those
 //! that were skipped because their tool is not installed. Run them all before a release.
@@ -19,7 +19,7 @@ enum Outcome {
 type Step = (&'static str, fn() -> Result<Outcome>);
 
 /// In order: what answers fast comes first.
-const STEPS: [Step; 12] = [
+const STEPS: [Step; 13] = [
     ("fmt", || cargo(&["fmt", "--all", "--check"])),
     ("tidy", || tidy::run().map(|()| Outcome::Passed)),
     ("codegen", || codegen::check().map(|()| Outcome::Passed)),
@@ -32,6 +32,17 @@ const STEPS: [Step; 12] = [
     ("clippy, client stubs", || {
         let package = ["clippy", "--package=quorate-proto", "--features=grpc", "--all-targets"];
         cargo(&[&package[..], &["--locked", "--", "--deny=warnings"]].concat())
+    }),
+    ("clippy, planted faults", || {
+        // The test selects the features of the first step, so only the simulator's crates are checked again.
+        let targets = [
+            "clippy",
+            "--workspace",
+            "--bin=sim",
+            "--test=etcd_wal",
+            "--features=quorate-sim/planted-faults",
+        ];
+        cargo(&[&targets[..], &["--locked", "--", "--deny=warnings"]].concat())
     }),
     ("test", test),
     ("doctest", || cargo(&["test", "--workspace", "--doc", "--locked"])),

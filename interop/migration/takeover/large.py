@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """A snapshot of 8 GB in 2,000,000 keys is restored, and converted by the first start: at 100 MB/s or more, in less than 500 MB of
 memory. $BIN is the directory of the reference's binaries, $SERVER our binary, $WORK a directory of the suite's own on a disk with 30 GB free,
-and $XTASK the binary of xtask.
+and $LAB the binary of crates/lab.
 """
 
 import os
@@ -31,7 +31,7 @@ def judge(what, size, seconds, memory):
 
 def main():
     snapshot = WORK / "large.snapshot"
-    run(os.environ["XTASK"], "snapshot", "--file", snapshot, "--keys", KEYS, "--value-bytes", VALUE_BYTES)
+    run(os.environ["LAB"], "snapshot", "--file", snapshot, "--keys", KEYS, "--value-bytes", VALUE_BYTES)
     size = snapshot.stat().st_size
     cluster = Cluster("large", 1)
 

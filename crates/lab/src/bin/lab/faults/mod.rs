@@ -86,6 +86,8 @@ enum Kind {
     Damage,
     /// Block devices hang, fail, lose power and get bad sectors. It needs FUSE and loop devices.
     Device,
+    /// Only the power cut of `device`.
+    Power,
     /// Each failpoint delays and crashes a member. The server needs the feature `failpoints`.
     Failpoints,
 }
@@ -158,7 +160,7 @@ async fn check(
     if has_failpoints {
         failpoints::listen(&mut cluster);
     }
-    let has_devices = options.only == Some(Kind::Device);
+    let has_devices = matches!(options.only, Some(Kind::Device | Kind::Power));
     let devices = if has_devices { device::attach(&cluster)? } else { Vec::new() };
     cluster.start().await?;
     let rounds = Round::all(options, &cluster, !Rc::ptr_eq(software, beside)).await?;
@@ -225,6 +227,7 @@ impl Round {
                 });
                 [lasting, DeviceFault::ALL.map(Self::Device).to_vec()].concat()
             }
+            Some(Kind::Power) => vec![Self::Device(DeviceFault::PowerCut)],
             Some(Kind::Failpoints) => {
                 failpoints::names(cluster).await?.into_iter().map(Self::Failpoint).collect()
             }
