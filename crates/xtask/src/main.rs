@@ -16,7 +16,7 @@ use clap::Parser;
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask", after_help = lab::HELP)]
 enum Task {
-    /// Check everything that a change has to pass.
+    /// Run the tests and lints of the Rust code.
     Ci {
         #[arg(long)]
         skip_tests: bool,

@@ -167,13 +167,13 @@ impl Cluster {
 }
 
 impl Place {
-    pub fn new(number: usize) -> Self {
+    fn new(number: usize) -> Self {
         let url = || format!("http://127.0.0.1:{}", free_port());
         let name = format!("m{number}");
         Self { name, client: url(), peer: url(), flags: Vec::new(), server: None }
     }
 
-    pub fn setup(&self, data: &Path, members: &str, state: &str) -> Setup {
+    fn setup(&self, data: &Path, members: &str, state: &str) -> Setup {
         // Flags that come later count.
         let setup = Setup::new()
             .data_dir(data)

@@ -1,21 +1,19 @@
 //! Members of one cluster, as processes on one machine: what one acknowledges, all have; any one may go; members come and
 //! leave while the others serve.
 
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lab::testing::client::{Client, in_time};
-use lab::testing::cluster::{Cluster, PAUSE, Place};
+use lab::testing::cluster::{Cluster, PAUSE};
 use lab::testing::http1::exchange;
-use lab::testing::server::{Server, Setup, TIMEOUT, free_port};
+use lab::testing::server::TIMEOUT;
 use proto::etcdserverpb::{
-    HashKvRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest, Member,
-    MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
-    MoveLeaderRequest, PutRequest, StatusRequest, WatchCreateRequest, WatchRequest, watch_request,
+    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest, MemberAddRequest,
+    MemberPromoteRequest, MemberRemoveRequest, MoveLeaderRequest, PutRequest, WatchCreateRequest,
+    WatchRequest, watch_request,
 };
 use rustix::process::Signal;
-use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Response, Status};

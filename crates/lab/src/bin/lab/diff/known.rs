@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn every_known_difference_is_in_the_document() {
-        let document = include_str!("../../../../docs/internals/differences.md");
+        let document = include_str!("../../../../../../docs/internals/differences.md");
         for known in &KNOWN {
             assert!(document.contains(known.name), "{}", known.name);
         }

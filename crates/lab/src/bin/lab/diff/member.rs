@@ -8,7 +8,7 @@ use http::Method;
 use lab::api;
 use lab::cluster::{Cluster, Software};
 use lab::grpc::Connection;
-use lab::network::{Network, Place};
+use lab::network::Network;
 use lab::proxy::{Proxy, Through};
 use lab::workspace;
 use proto::etcdserverpb::MemberAddRequest;
@@ -100,7 +100,8 @@ impl Member {
         cluster.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
         let number = cluster.add(&Software::of(binary)?)?;
         cluster.run(number, &[number], "new")?;
-        Ok(Self { cluster, port: ports[0], proxy: None, dir })
+        let port = cluster.network.place(0).client.port();
+        Ok(Self { cluster, port, proxy: None, dir })
     }
 
     /// A linearizable read has to succeed, and the versions have to be decided.

@@ -103,7 +103,7 @@ async fn soak(options: &Options, directory: &Path) -> Result<()> {
     run.print(started.elapsed(), options.seed);
     workspace::say(&resources.markdown());
     outcome?;
-    ensure!(run.holds > 0, "no client has got the lock");
+    ensure!(run.checked.lock_holds > 0, "no client has got the lock");
     run.check_logs()?;
     backup.restore(&run.cluster, directory).await?;
     resources.check()
