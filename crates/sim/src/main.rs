@@ -140,17 +140,26 @@ fn main() -> Result<()> {
 fn run_planted(seeds_max: u64, name: &str) -> Result<()> {
     // Panics caused by a deliberate bug are reported as violations.
     std::panic::set_hook(Box::new(|_| {}));
-    let mut out = std::io::stdout();
-    let mut missed = 0;
-    let faults = fault_injection::all();
-    for fault in faults.filter(|fault| format!("{fault:?}").contains(name)) {
-        if let Some((seed, violation)) = fault_injection::find(fault, seeds_max) {
-            writeln!(out, "{fault:?}: found by seed {seed}: {violation}")?;
-        } else {
-            missed += 1;
-            writeln!(out, "{fault:?}: NOT FOUND by {seeds_max} seeds")?;
+    let faults = fault_injection::all().filter(|fault| format!("{fault:?}").contains(name));
+    let faults = Mutex::new(faults);
+    let next = || faults.lock().next();
+    let search = || -> Result<usize> {
+        let (mut out, mut missed) = (std::io::stdout(), 0);
+        while let Some(fault) = next() {
+            if let Some((seed, violation)) = fault_injection::find(fault, seeds_max) {
+                writeln!(out, "{fault:?}: found by seed {seed}: {violation}")?;
+            } else {
+                missed += 1;
+                writeln!(out, "{fault:?}: NOT FOUND by {seeds_max} seeds")?;
+            }
         }
-    }
+        Ok(missed)
+    };
+    // A fault is planted for one thread only.
+    let missed = std::thread::scope(|scope| -> Result<usize> {
+        let other = scope.spawn(search);
+        Ok(search()? + other.join().expect("runs catch their panics")?)
+    })?;
     if missed > 0 {
         bail!("{missed} planted faults were not found");
     }
