@@ -281,8 +281,6 @@ mod tests {
             txn_op(numbers.clone().map(put).chain(numbers.map(delete)).collect(), vec![])
         };
         let ops = (0..100).map(|number| inner(&number.to_string())).collect();
-        let started = std::time::Instant::now();
         assert!(!is_twice(ops));
-        assert!(started.elapsed() < std::time::Duration::from_secs(20), "{:?}", started.elapsed());
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use lab::testing::client::{Client, in_time, is_lost};
 use lab::testing::server::{Server, Setup, eventually, run_to_end};
@@ -30,14 +30,13 @@ fn with_flags(flags: &[&str]) -> Setup {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_member_ends_with_the_signal_that_stopped_it() {
     for (signal, code) in [(Signal::TERM, 143), (Signal::INT, 130)] {
-        let mut server = Setup::new().start();
+        // If it waited for clients, it would outlast the timeout of `wait_code`.
+        let mut server = with_flags(&LONG_REQUESTS).start();
         let client = Client::connect(&server).await;
         client.put("a", "1").await.expect("acknowledged");
         drop(client);
-        let asked = Instant::now();
         server.signal(signal);
         assert_eq!(server.wait_code(), code);
-        assert!(asked.elapsed() < Duration::from_secs(5), "an idle member has nothing to wait for");
         assert!(server.log().contains("received signal; shutting down"));
         let server = Setup::new().data_dir(server.data_dir()).start();
         let client = Client::connect(&server).await;

@@ -7,12 +7,19 @@ use sim::lasting::{Lasting, Plan};
 use sim::runner;
 use storage::backend::{Backend, DefragmentFault, Op, Options, TableId, WriteBatch};
 
-/// Few enough for an unoptimized build.
-const SMOKE_SEEDS: std::ops::Range<u64> = 0..12;
+/// Returns whether the loops run enough seeds to check what those reach. An unoptimized seed takes seconds.
+#[expect(clippy::disallowed_methods, reason = "the number of seeds changes no seed")]
+fn is_full_size() -> bool {
+    std::env::var("QUORATE_TEST_SIZE").is_ok_and(|size| size == "full")
+}
+
+fn seed_count(full: usize) -> usize {
+    if is_full_size() { full } else { 3 }
+}
 
 #[test]
 fn smoke_seeds_are_good_and_equal_twice() {
-    runner::smoke(SMOKE_SEEDS).unwrap_or_else(|violation| panic!("{violation}"));
+    runner::smoke(0..seed_count(12) as u64).unwrap_or_else(|violation| panic!("{violation}"));
 }
 
 #[test]
@@ -29,7 +36,7 @@ fn the_cluster_gets_over_each_lasting_fault_of_its_leader() {
 #[test]
 fn the_cluster_survives_a_site_and_its_standby_the_region() {
     let mut counts = sim::sites::Counts::default();
-    for seed in (0..).filter(|seed| sim::sites::is_in(*seed)).take(10) {
+    for seed in (0..).filter(|seed| sim::sites::is_in(*seed)).take(seed_count(10)) {
         let summary = runner::run_seed(seed, false).result;
         counts.add(
             summary
@@ -37,16 +44,16 @@ fn the_cluster_survives_a_site_and_its_standby_the_region() {
                 .sites,
         );
     }
-    assert!(
-        counts.promotions == 10 && counts.interrupted > 5 && counts.late_writes > 20,
-        "{counts:?}"
-    );
+    assert_eq!(counts.promotions, seed_count(10) as u64);
+    if is_full_size() {
+        assert!(counts.interrupted > 5 && counts.late_writes > 20, "{counts:?}");
+    }
 }
 
 #[test]
 fn members_repair_themselves() {
     let mut counts = sim::repair::Counts::default();
-    for seed in (0..).filter(|seed| sim::repair::is_in(*seed)).take(20) {
+    for seed in (0..).filter(|seed| sim::repair::is_in(*seed)).take(seed_count(20)) {
         let summary = runner::run_seed(seed, false).result;
         counts.add(
             summary
@@ -54,18 +61,22 @@ fn members_repair_themselves() {
                 .repairs,
         );
     }
-    assert!(counts.refills > 3 && counts.rejoins > 3 && counts.interrupted > 3, "{counts:?}");
+    if is_full_size() {
+        assert!(counts.refills > 3 && counts.rejoins > 3 && counts.interrupted > 3, "{counts:?}");
+    }
 }
 
 #[test]
 fn an_operator_who_makes_mistakes_keeps_one_cluster() {
     let mut done = sim::operator::Counts::new();
-    for seed in (0..).filter(|seed| sim::operator::is_in(*seed)).take(25) {
+    for seed in (0..).filter(|seed| sim::operator::is_in(*seed)).take(seed_count(25)) {
         let run = runner::run_seed(seed, false);
         run.result.unwrap_or_else(|violation| panic!("{violation}; {}", runner::replay(seed)));
         done.extend(run.operator);
     }
-    assert!(done.len() >= 12, "{done:?}");
+    if is_full_size() {
+        assert!(done.len() >= 12, "{done:?}");
+    }
 }
 
 /// A learner loses its files before it has applied anything; a region is lost right after its replica became ready; an

@@ -49,7 +49,9 @@ struct World {
 
 #[test]
 fn every_answer_equals_the_model_or_is_a_refusal() {
-    let seeds = std::env::var("QUORATE_BACKUP_SEEDS").unwrap_or_else(|_| "0..100".to_owned());
+    let is_full = std::env::var("QUORATE_TEST_SIZE").is_ok_and(|size| size == "full");
+    let usual = if is_full { "0..100" } else { "0..20" };
+    let seeds = std::env::var("QUORATE_BACKUP_SEEDS").unwrap_or_else(|_| usual.to_owned());
     let (first, end) = seeds.split_once("..").unwrap();
     let (mut all, mut failed) = (BTreeMap::<&str, [u64; 2]>::new(), Vec::new());
     for seed in first.parse().unwrap()..end.parse().unwrap() {

@@ -298,7 +298,10 @@ impl Trial {
 }
 
 fn seeds() -> Range<u64> {
-    let Ok(range) = std::env::var("QUORATE_DAMAGE_SEEDS") else { return 0..100 };
+    let Ok(range) = std::env::var("QUORATE_DAMAGE_SEEDS") else {
+        let is_full = std::env::var("QUORATE_TEST_SIZE").is_ok_and(|size| size == "full");
+        return if is_full { 0..100 } else { 0..12 };
+    };
     let (start, end) = range.split_once("..").expect("a range like 0..2000");
     start.parse().expect("a number")..end.parse().expect("a number")
 }
