@@ -41,8 +41,6 @@ pub struct Counts {
     pub rejoins: u64,
     /// Power cuts during a repair or the start after it.
     pub interrupted: u64,
-    /// Disks that were lost again after the rejoin of their member had been approved.
-    pub lost_approvals: u64,
 }
 
 impl Counts {
@@ -52,7 +50,6 @@ impl Counts {
         self.refills += other.refills;
         self.rejoins += other.rejoins;
         self.interrupted += other.interrupted;
-        self.lost_approvals += other.lost_approvals;
     }
 }
 
@@ -79,6 +76,25 @@ pub fn run(seed: u64, trace: &mut Trace) -> Result<Counts, Violation> {
         drill.wipe_majority()?;
     }
     Ok(drill.supervisor.counts)
+}
+
+/// Runs a cluster in which a member loses its disk, and loses it again once its rejoin is approved. Few seeds get there by chance.
+pub fn lose_approval(seed: u64, trace: &mut Trace) -> Result<(), Violation> {
+    let mut drill = Drill::new(cluster(seed, 3, trace), Rng::new(seed).fork(14));
+    drill.wait_until_whole()?;
+    let old = drill.files()?;
+    drill.strike(0, Harm::DiskWiped, &old[0])?;
+    for _ in 0..REPAIR_TICKS_MAX {
+        drill.work(1)?;
+        if drill.supervisor.approved.remove(&0) {
+            let ticks = drill.rng.index(8);
+            drill.work(ticks)?;
+            drill.forgetful.insert(0);
+            drill.strike(0, Harm::DiskWiped, &old[0])?;
+            return drill.wait_until_whole().map(drop);
+        }
+    }
+    Err(Violation("the rejoin is never approved".to_owned()))
 }
 
 pub(crate) fn cluster(seed: u64, size: usize, trace: &mut Trace) -> Rounds<'_, Ledger> {
@@ -202,9 +218,7 @@ impl<'a> Drill<'a> {
             match self.rng.below(5) {
                 _ if may_strike_again && self.supervisor.is_repairing(first) => {
                     may_strike_again = false;
-                    let approved = self.supervisor.approved.take(&first);
-                    self.supervisor.counts.lost_approvals += u64::from(approved.is_some());
-                    self.forgetful.extend(approved);
+                    self.forgetful.extend(self.supervisor.approved.take(&first));
                     self.strike(first, Harm::DiskWiped, &old[first])?;
                 }
                 0 => self.supervisor.end(first),

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use sim::disk::{DiskFault, Loss, SimDisk};
+use sim::history::Trace;
 use sim::lasting::{Lasting, Plan};
 use sim::runner;
 use storage::backend::{Backend, DefragmentFault, Op, Options, TableId, WriteBatch};
@@ -99,14 +100,9 @@ fn a_leader_renews_no_lease_in_the_turn_in_which_it_steps_down() {
 
 #[test]
 fn a_member_that_loses_its_disk_again_while_it_is_replaced_returns_or_stays_out() {
-    for seed in [36387, 35637] {
-        let summary = runner::run_seed(seed, false).result;
-        let summary =
-            summary.unwrap_or_else(|violation| panic!("{violation}; {}", runner::replay(seed)));
-        assert!(
-            summary.repairs.lost_approvals > 0,
-            "seed {seed} no longer reaches the case: pin one that does"
-        );
+    for seed in 0..seed_count(10) as u64 {
+        sim::repair::lose_approval(seed, &mut Trace::new(false))
+            .unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
     }
 }
 
