@@ -52,6 +52,9 @@ impl Device {
     /// a random half of the blocks that were not flushed is lost. No process may use the file system.
     pub fn reboot(&self, random: &mut Random) -> Result<()> {
         workspace::output(Command::new("umount").arg(&self.mount_point))?;
+        let loops =
+            workspace::output(Command::new("losetup").arg("--associated").arg(&self.image))?;
+        ensure!(loops.is_empty(), "another mount namespace keeps the page cache of {loops}");
         self.medium().power_cycle(random);
         self.mount()
     }

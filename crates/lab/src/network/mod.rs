@@ -88,8 +88,9 @@ impl Network {
         match self {
             Self::Loopback(_) => Command::new(binary),
             Self::Switched(_) => {
-                let mut command = Command::new("ip");
-                command.args(["netns", "exec", &Switch::namespace(number)]).arg(binary);
+                // `ip netns exec` would also copy the mounts, and so keep a device's file system alive through its reboot.
+                let mut command = Command::new("nsenter");
+                command.arg(format!("--net=/run/netns/{}", Switch::namespace(number))).arg(binary);
                 command
             }
         }

@@ -56,7 +56,7 @@ pub(super) fn attach(cluster: &Cluster) -> Result<Vec<Device>> {
 impl Run {
     pub(super) async fn device_round(&mut self, fault: DeviceFault) -> Result<Figures> {
         if let DeviceFault::Failure(role) = fault {
-            self.cluster.lead((VICTIM + usize::from(role == Role::Follower)) % MEMBERS).await?;
+            self.give_role(VICTIM, role).await?;
         }
         let load = self.start_load().await?;
         sleep(2 * CALM).await;

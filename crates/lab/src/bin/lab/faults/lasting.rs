@@ -82,20 +82,25 @@ impl fmt::Display for Lasting {
 impl Run {
     /// Runs a round in which `fault` strikes the member `victim`.
     pub(super) async fn lasting_round(&mut self, fault: Lasting, victim: usize) -> Result<Figures> {
-        // Running members would keep the pause after an earlier hand-over.
-        for number in 0..MEMBERS {
-            self.cluster.kill(number).await?;
-        }
-        (0..MEMBERS).try_for_each(|number| self.cluster.rerun(number))?;
-        self.wait_until_healthy().await?;
-        let leader = (victim + usize::from(fault.role() == Some(Role::Follower))) % MEMBERS;
-        self.cluster.lead(leader).await?;
+        self.give_role(victim, fault.role().unwrap_or(Role::Leader)).await?;
         let load = self.start_load().await?;
         let figures = self.endure(fault, victim).await?;
         self.wait_until_healthy().await?;
         sleep(CALM).await;
         self.check_load(load, false).await?;
         Ok(figures)
+    }
+
+    /// Moves the leadership so that the member `victim` has `role`.
+    pub(super) async fn give_role(&mut self, victim: usize, role: Role) -> Result<()> {
+        // Running members would keep the pause after an earlier hand-over.
+        for number in 0..MEMBERS {
+            self.cluster.kill(number).await?;
+        }
+        (0..MEMBERS).try_for_each(|number| self.cluster.rerun(number))?;
+        self.wait_until_healthy().await?;
+        let leader = (victim + usize::from(role == Role::Follower)) % MEMBERS;
+        self.cluster.lead(leader).await
     }
 
     /// Begins the fault, measures, and ends it.
