@@ -225,7 +225,8 @@ suite("commands", { concurrency: 3 }, () => {
     await Promise.all([[OURS, ["compact", "alarm"]], [ETCD, ["compact", "defrag", "alarm"]]].map(async ([program, steps]) => {
       const cluster = await Cluster.of([program], FAST, "--quota-backend-bytes=4000000");
       const client = await cluster.client();
-      const put = () => client.put("rewritten", randomBytes(50_000));
+      // With larger values, etcd's last commits can free so many pages that a defragmentation alone is enough.
+      const put = () => client.put("rewritten", randomBytes(10_000));
       await assert.rejects(async () => {
         for (;;) await put();
       }, /space exceeded/);
