@@ -7,3 +7,5 @@ pub mod http1;
 pub mod http2;
 pub mod server;
 mod turns;
+
+pub use self::turns::heavy;

@@ -1,38 +1,62 @@
 //! Limits how many tests have servers at once, however many threads the tests have.
 //!
-//! Most tests wait for their servers, so several fit on a CPU. With too many, unoptimized members miss their heartbeats.
+//! Most tests wait for their servers, so several fit on a CPU. A heavy test keeps two CPUs busy. With too many of either
+//! kind, unoptimized members miss their timeouts.
 
+use std::cell::OnceCell;
 use std::sync::{Condvar, Mutex};
 use std::thread;
 
-const TESTS_PER_CPU: usize = 3;
+static LIGHT: Pool = Pool::new(3);
+static HEAVY: Pool = Pool::new(1);
 
-static RUNNING: Mutex<usize> = Mutex::new(0);
-static FINISHED: Condvar = Condvar::new();
+thread_local!(static TURN: OnceCell<Turn> = const { OnceCell::new() });
 
-struct Turn;
+struct Pool {
+    tests_per_two_cpus: usize,
+    running: Mutex<usize>,
+    finished: Condvar,
+}
 
-impl Turn {
-    fn take() -> Self {
-        let max = TESTS_PER_CPU * thread::available_parallelism().map_or(1, usize::from);
-        let running = RUNNING.lock().expect("no panic");
-        *FINISHED.wait_while(running, |running| *running >= max).expect("no panic") += 1;
-        Self
+/// A place in a pool, until the test's thread exits.
+struct Turn(&'static Pool);
+
+impl Pool {
+    const fn new(tests_per_two_cpus: usize) -> Self {
+        Self { tests_per_two_cpus, running: Mutex::new(0), finished: Condvar::new() }
+    }
+
+    fn wait(&'static self) {
+        // A test's thread has the test's path as its name. Threads that the test starts must not wait for a second turn.
+        if thread::current().name().is_some_and(|name| name.contains("::")) {
+            TURN.with(|turn| {
+                turn.get_or_init(|| self.take());
+            });
+        }
+    }
+
+    fn take(&'static self) -> Turn {
+        let cpus = thread::available_parallelism().map_or(1, usize::from);
+        let max = (self.tests_per_two_cpus * cpus / 2).max(1);
+        let running = self.running.lock().expect("no panic");
+        *self.finished.wait_while(running, |running| *running >= max).expect("no panic") += 1;
+        Turn(self)
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        *RUNNING.lock().expect("no panic") -= 1;
-        FINISHED.notify_one();
+        *self.0.running.lock().expect("no panic") -= 1;
+        self.0.finished.notify_one();
     }
 }
 
-/// Waits for the turn of the calling test, which lasts until its thread exits.
+/// Waits until there are CPUs for a test that floods or fills its server. Call it before the first server starts.
+pub fn heavy() {
+    HEAVY.wait();
+}
+
+/// Waits for the turn of the calling test, unless it has one.
 pub(super) fn wait() {
-    thread_local!(static TURN: Turn = Turn::take());
-    // A test's thread has the test's path as its name. Threads that the test starts must not wait for a second turn.
-    if thread::current().name().is_some_and(|name| name.contains("::")) {
-        TURN.with(|_| {});
-    }
+    LIGHT.wait();
 }

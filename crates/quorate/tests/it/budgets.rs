@@ -47,6 +47,7 @@ async fn ordinary_calls_succeed(client: &Client) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_finishes_no_request_does_not_block_others() {
+    lab::testing::heavy();
     let cluster = Cluster::start(3).await;
     // Its clients' leases are renewed by the leader.
     let follower = (cluster.wait_for_leader().await + 1) % 3;
@@ -93,6 +94,7 @@ async fn unread_gets(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_reads_no_responses_does_not_block_others() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     client.put("unread", vec![b'v'; VALUE_BYTES]).await.expect("acknowledged");
@@ -106,6 +108,7 @@ async fn a_client_that_reads_no_responses_does_not_block_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_small_responses_are_bounded() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     client.put("unread", vec![b'v'; 16_000]).await.expect("acknowledged");
@@ -121,6 +124,7 @@ async fn unread_small_responses_are_bounded() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transactions_of_a_million_operations_cost_little() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     // `success`, without content.
     let txn = [0x12, 0].repeat(1_000_000);
@@ -151,6 +155,7 @@ async fn transactions_of_a_million_operations_cost_little() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn documents_of_a_million_operations_cost_little() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     let txn = format!("{{\"success\":[{}{{}}]}}", "{},".repeat(1_000_000));
     with_healthy_clients(&server, 64 * MIB, async {
@@ -176,6 +181,7 @@ async fn hash_again_and_again(client: Client) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hashes_do_not_delay_lists() {
     const KEYS: usize = 20_000;
+    lab::testing::heavy();
     let directory = tempfile::TempDir::new().expect("a temporary directory");
     let setup = Setup::new().data_dir(&directory.path().join("data"));
     let mut server = setup.start();

@@ -37,6 +37,7 @@ async fn burst(server: &Server, connections: usize, count: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_of_large_puts_is_slowed_down_and_served() {
+    lab::testing::heavy();
     let member = Setup::new().flag(MEMORY).start();
     burst(&member, 1, 100).await;
     burst(&member, 50, 1).await;
@@ -46,6 +47,7 @@ async fn a_burst_of_large_puts_is_slowed_down_and_served() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_compressed_put_counts_with_its_original_size() {
+    lab::testing::heavy();
     let member = Setup::new().flag(MEMORY).start();
     let put = PutRequest { key: "k".into(), value: vec![0; 500_000].into(), ..Default::default() };
     let mut packed = GzEncoder::new(Vec::new(), Compression::best());

@@ -88,7 +88,13 @@ async fn nothing_acknowledged_is_lost_when_all_crash() {
             let client = cluster.client(number).await;
             writers.spawn(write_on(client, format!("key {round} {number}")));
         }
-        tokio::time::sleep(Duration::from_millis(300)).await;
+        let (reader, prefix) = (cluster.client(0).await, format!("key {round}"));
+        in_time("some writes", async {
+            while reader.list(&prefix).await.expect("it serves").count < 30 {
+                tokio::time::sleep(PAUSE).await;
+            }
+        })
+        .await;
         for number in 0..3 {
             cluster.kill(number);
         }

@@ -22,6 +22,7 @@ const LIMIT_KILOBYTES: u64 = 128 << 10;
 
 #[tokio::test]
 async fn a_member_whose_keys_fill_its_memory_refuses_more_and_can_be_emptied() {
+    lab::testing::heavy();
     let server =
         Setup::new().flag(format!("--memory-limit-bytes={}", LIMIT_KILOBYTES << 10)).start();
     let client = Client::connect(&server).await;
@@ -61,6 +62,7 @@ async fn a_member_whose_keys_fill_its_memory_refuses_more_and_can_be_emptied() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_readers_of_large_values_stay_within_the_limit() {
+    lab::testing::heavy();
     let server =
         Setup::new().flag(format!("--memory-limit-bytes={}", LIMIT_KILOBYTES << 10)).start();
     let client = Client::connect(&server).await;

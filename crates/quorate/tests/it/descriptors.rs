@@ -57,6 +57,7 @@ async fn write_much(server: &Server, client: &Client) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_idle_connections_fit_under_a_low_soft_limit() {
+    lab::testing::heavy();
     let count = (raise_own_limit() - 1000).min(10_000);
     let server = Setup::new().flag("--snapshot-count=20").after_shell("ulimit -Sn 1024").start();
     let client = Client::connect(&server).await;

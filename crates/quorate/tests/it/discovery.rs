@@ -283,7 +283,7 @@ async fn srv_records_without_this_member_are_refused() {
     assert!(refused.contains("no SRV record leads to this member"), "{refused}");
     let unknown = Names::start("other", vec![port(&seeker)]).await;
     // Records may still come, so the member goes on asking.
-    let waiting = Setup::exact(seeker.flags(&unknown.flags())).spawn();
+    let waiting = seeker.start(&unknown.flags());
     let refused = tokio::task::block_in_place(|| {
         eventually("a second attempt", || waiting.log().matches("asking again").count() > 1);
         waiting.log()

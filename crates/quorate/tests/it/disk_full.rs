@@ -136,6 +136,7 @@ async fn a_full_disk_ends_the_member_and_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_that_may_not_grow_ends_the_member_and_loses_nothing() {
+    lab::testing::heavy();
     let directory = TempDir::new().expect("a directory");
     let data_dir = directory.path().join("data");
     // The log's segments have their size from the start; the backend's file grows beyond this.

@@ -42,6 +42,7 @@ struct Stats {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeated_crashes_lose_no_acknowledged_write() {
+    lab::testing::heavy();
     let rounds = std::env::var("QUORATE_KILL_ROUNDS")
         .map_or(ROUNDS, |text| text.parse().expect("QUORATE_KILL_ROUNDS is a number"));
     let seed = std::env::var("QUORATE_KILL_SEED")

@@ -23,6 +23,7 @@ const FLOOD: usize = 200_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ping_flood_ends_its_connection() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     with_healthy_clients(&server, MEMORY_MAX, async {
         let mut connection = Connection::open(server.address()).await;
@@ -44,6 +45,7 @@ async fn a_client_that_pings_too_often_gets_a_goaway() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_settings_flood_ends_its_connection() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     with_healthy_clients(&server, MEMORY_MAX, async {
         let mut connection = Connection::open(server.address()).await;
@@ -56,6 +58,7 @@ async fn a_settings_flood_ends_its_connection() {
 /// GHSA-hrxh-6v49-42gf.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rapid_resets_end_their_connection() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     with_healthy_clients(&server, MEMORY_MAX, async {
         for path in ["/etcdserverpb.KV/Put", "/etcdserverpb.Watch/Watch", "/no.Such/Method"] {
@@ -160,6 +163,7 @@ async fn a_flood_of_empty_data_frames_ends_its_connection() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frames_without_effect_are_cheap() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     let floods = [
         frame(DATA, 0, 1, &[]),
@@ -210,6 +214,7 @@ async fn broken_frames_end_their_connection() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_open_streams_are_bounded() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     with_healthy_clients(&server, 4 * MEMORY_MAX, async {
         let mut connection = Connection::open(server.address()).await;
@@ -236,6 +241,7 @@ async fn thousands_of_open_streams_are_bounded() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_that_never_end_are_bounded() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     // The server's bound on incomplete messages, and room for what the flood itself costs.
     with_healthy_clients(&server, (256 << 20) + 3 * MEMORY_MAX, async {

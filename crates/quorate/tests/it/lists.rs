@@ -18,6 +18,7 @@ const GATEWAY_LIST: &str = r#"{"key":"bGlzdC8=","range_end":"bGlzdDA="}"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gateway_lists_are_sent_as_they_are_read() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     let few = http1::post(server.address(), "/v3/kv/range", GATEWAY_LIST).await;
@@ -83,6 +84,7 @@ async fn unread(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_in_any_order_are_sent_as_they_are_read() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     fill(&client, "list/", 40_000, 500).await;
@@ -135,6 +137,7 @@ async fn stream(client: &Client, request: RangeRequest) -> RangeResponse {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_without_order_are_sorted_by_their_target() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     // More than one page; neither values nor versions are in the order of keys.
@@ -162,6 +165,7 @@ async fn streams_without_order_are_sorted_by_their_target() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_memory_of_responses_is_limited() {
+    lab::testing::heavy();
     let server = Setup::new().flag("--answer-memory-bytes=16777216").start();
     let client = Client::connect(&server).await;
     fill(&client, "list/", 40_000, 500).await;

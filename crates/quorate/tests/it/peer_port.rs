@@ -419,6 +419,7 @@ async fn begin_and_stop(mut stream: TcpStream) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn incomplete_messages_share_a_memory_limit() {
+    lab::testing::heavy();
     let place = Place::start(&nowhere()).await;
     // Together four times of what may be held.
     with_healthy_clients(&place.server, 600 * MIB, async {

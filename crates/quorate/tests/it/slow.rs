@@ -48,6 +48,7 @@ fn range(prefix: &str) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_lists_are_bounded() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     fill(&Client::connect(&server).await, "list/", 40_000, 500).await;
     let request = range("list/");
@@ -82,6 +83,7 @@ pub(crate) fn list_without_window(path: &str, stream: u32, request: &[u8]) -> Ve
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watcher_that_does_not_read_is_bounded_and_misses_nothing() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     let reader = Client::connect(&server).await;
@@ -117,6 +119,7 @@ async fn a_watcher_that_does_not_read_is_bounded_and_misses_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_watchers_on_one_stream_are_served() {
     const WATCHERS: usize = 100_000;
+    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     with_healthy_clients(&server, 300 * MIB, async {
@@ -153,6 +156,7 @@ async fn many_watchers_on_one_stream_are_served() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_snapshots_do_not_block_others() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     fill(&client, "snap/", 20_000, 500).await;
@@ -203,6 +207,7 @@ async fn unread_snapshots_do_not_block_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_gateway_watches_are_bounded() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     with_healthy_clients(&server, 200 * MIB, async {
@@ -231,6 +236,7 @@ pub(crate) async fn silent(address: SocketAddr, count: usize, bytes: &[u8]) -> V
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn endless_requests_do_not_block_others() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     let beginnings = [
         "",
@@ -257,6 +263,7 @@ async fn endless_requests_do_not_block_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn endless_documents_are_bounded() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     // The server's bound on incomplete messages, and room for what the attack itself costs.
     with_healthy_clients(&server, 450 * MIB, async {
@@ -281,6 +288,7 @@ async fn endless_documents_are_bounded() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_document_in_tiny_pieces_costs_no_more_than_its_bytes() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     with_healthy_clients(&server, 100 * MIB, async {
         let mut stream = TcpStream::connect(server.address()).await.expect("it listens");

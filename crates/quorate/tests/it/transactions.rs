@@ -43,6 +43,7 @@ async fn send(client: &Client, request: TxnRequest) -> Result<TxnResponse, Statu
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_that_reads_everything_costs_other_members_only_its_writes() {
     const GROWTH_MAX: u64 = 10 * MIB;
+    lab::testing::heavy();
     let mut cluster = Cluster::planned(3);
     for place in &mut cluster.places {
         // Little, so that a leader that fills it goes on leading, also on a busy machine.

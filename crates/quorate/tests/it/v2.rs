@@ -181,6 +181,7 @@ async fn clients_that_post_at_the_same_time_do_not_repeat_each_other() {
 /// More than a watcher reads at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_gets_a_long_history() {
+    lab::testing::heavy();
     let server = Setup::new().flag(V2).start();
     let address = server.address();
     let form = format!("value={}", "x".repeat(200_000));
@@ -255,6 +256,7 @@ async fn clients_of_v3_cannot_change_nodes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_lists_are_whole_and_deep_paths_are_refused() {
+    lab::testing::heavy();
     let server = Setup::new().flag(V2).start();
     let address = server.address();
     let value = "x".repeat(20_000);

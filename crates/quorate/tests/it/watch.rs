@@ -157,6 +157,7 @@ async fn follow(server: String, number: usize) -> Seen {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watchers_see_all_in_order_once_over_reconnects_and_compactions() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     let mut watchers = tokio::task::JoinSet::new();
     for number in 0..24 {

@@ -15,6 +15,7 @@ const MEMORY_MAX: u64 = 100 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn guessed_passwords_take_little_memory_and_do_not_keep_others_out() {
+    lab::testing::heavy();
     let place = Place::enable(Setup::new().flag("--bcrypt-cost=12").start()).await;
     let (guesser, before) = (Client::connect(&place.server).await, place.server.memory());
     let mut guesses = JoinSet::new();
@@ -55,6 +56,7 @@ async fn callers_without_a_user_add_nothing_to_the_log() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn canceled_watchers_take_no_memory() {
+    lab::testing::heavy();
     use watch_request::RequestUnion::{CancelRequest, CreateRequest};
     let place = Place::start().await;
     let (requests, receiver) = tokio::sync::mpsc::unbounded_channel();

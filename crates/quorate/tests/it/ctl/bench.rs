@@ -35,6 +35,7 @@ fn counts(json: &str) -> Vec<(String, u64)> {
 
 #[test]
 fn each_workload_counts_its_operations_and_leaves_only_the_keys_of_others() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     let ctl = Ctl::at(server.url());
     ctl.ok("put /quorate-bench/other kept");
@@ -77,6 +78,7 @@ fn a_run_uses_and_keeps_the_keys_of_an_earlier_one() {
 
 #[test]
 fn the_kubernetes_workload_compacts_only_a_cluster_without_other_keys() {
+    lab::testing::heavy();
     let servers = [Setup::new().start(), Setup::new().start()];
     let [empty, used] = servers.each_ref().map(|server| Ctl::at(server.url()));
     let line = "kubernetes --keys 600 --clients 2 --rate 50 --duration 6s -w json";
@@ -109,6 +111,7 @@ fn the_kubernetes_workload_compacts_only_a_cluster_without_other_keys() {
 
 #[test]
 fn the_kubernetes_workload_reuses_a_store_without_listing_or_growing_it() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     let (ctl, store) =
         (Ctl::at(server.url()), "--keys 70 --value-bytes 100 --command-timeout 1m -w json");
@@ -130,6 +133,7 @@ fn the_kubernetes_workload_reuses_a_store_without_listing_or_growing_it() {
 
 #[test]
 fn the_kubernetes_workload_runs_with_large_values_and_with_frequent_compactions() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     for flags in [
         "--keys 5 --value-bytes 1000000",
@@ -158,6 +162,7 @@ fn an_interrupted_run_removes_its_keys() {
 
 #[test]
 fn a_run_ends_before_the_database_is_full() {
+    lab::testing::heavy();
     let server = Setup::new().flag("--quota-backend-bytes=20000000").start();
     let ctl = Ctl::at(server.url());
     ctl.bench().fails("put --duration 1h --value-bytes 20000 --rate 200", "the database uses");
@@ -166,6 +171,7 @@ fn a_run_ends_before_the_database_is_full() {
 
 #[test]
 fn a_user_needs_only_the_prefix_over_tls() {
+    lab::testing::heavy();
     let authority = Authority::new();
     let server = authority.setup(false).start();
     let ctl =

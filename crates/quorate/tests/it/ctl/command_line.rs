@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a helper that fails is a test that fails")]
 
 use std::io::Write as _;
+use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
 use lab::testing::server::binary;
@@ -10,7 +11,7 @@ use lab::testing::server::binary;
 /// Exit code, standard output and standard error.
 fn run(line: &[&str], input: &str) -> (Option<i32>, String, String) {
     let mut child = Command::new(binary())
-        .arg("ctl")
+        .arg0("etcdctl")
         .args(line)
         .env_clear()
         .stdin(Stdio::piped())

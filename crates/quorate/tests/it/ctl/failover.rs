@@ -39,7 +39,8 @@ fn all_kinds_succeed(ctl: &Ctl) {
 async fn commands_avoid_a_frozen_leader() {
     let cluster = Cluster::start(3).await;
     let root = Ctl::at(&endpoints(&cluster, 0)).enable_auth().with("--command-timeout=20s");
-    let leaders = root.ok("endpoint status");
+    // Three logins at once can take longer than the default on a busy machine.
+    let leaders = root.ok("endpoint status --dial-timeout=20s");
     let leader = leaders.lines().position(|line| line.split(", ").nth(8) == Some("true"));
     let leader = leader.expect("there is one");
     let ctl = Ctl::at(&endpoints(&cluster, leader)).with("--command-timeout=20s");

@@ -77,6 +77,7 @@ fn transactions_take_lease_ids_as_they_are_printed() {
 
 #[test]
 fn the_check_of_memory_reports_it_and_leaves_no_keys() {
+    lab::testing::heavy();
     let server = Setup::new().start();
     let ctl = Ctl::at(server.url());
     let out = ctl.ok("check datascale --auto-compact --auto-defrag");

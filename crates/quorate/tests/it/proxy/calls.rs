@@ -14,6 +14,7 @@ use crate::watch::open_watch;
 
 #[tokio::test]
 async fn equal_gets_share_calls_and_are_never_stale() {
+    lab::testing::heavy();
     let member = Setup::new().start();
     let (direct, (proxy, client)) =
         (Client::connect(&member).await, proxy(member.url(), &[]).await);
@@ -33,6 +34,7 @@ async fn equal_gets_share_calls_and_are_never_stale() {
 
 #[tokio::test]
 async fn lists_larger_than_the_memory_for_responses_pass_unless_they_have_to_be_rewritten() {
+    lab::testing::heavy();
     let member = Setup::new().start();
     let small = "--answer-memory-bytes=25165824";
     let (_plain, plain) = proxy(member.url(), &[small]).await;
@@ -85,6 +87,7 @@ async fn renewals_share_streams_and_end_with_the_last_request_of_a_client() {
 
 #[tokio::test]
 async fn ten_thousand_relayed_streams_end_at_once_without_harm_to_others() {
+    lab::testing::heavy();
     let member = Setup::new().start();
     let (proxy, client) = proxy(member.url(), &[RELAYED, "--serving-threads=1"]).await;
     // Its end closes all streams without a reset from a client.
@@ -111,6 +114,7 @@ async fn ten_thousand_relayed_streams_end_at_once_without_harm_to_others() {
 
 #[tokio::test]
 async fn a_put_passes_the_waiting_puts_of_another_connection() {
+    lab::testing::heavy();
     let member = Setup::new().start();
     let (proxy, noisy) = proxy(member.url(), &["--serving-threads=1"]).await;
     noisy.put("k", "v").await.unwrap();

@@ -74,6 +74,7 @@ async fn progress_ids_and_fragments_are_those_of_a_member() {
 
 #[tokio::test]
 async fn history_is_fetched_for_old_revisions_and_slow_clients() {
+    lab::testing::heavy();
     let member = Setup::new().start();
     // It keeps 8 MiB of history.
     let (proxy, client) = proxy(member.url(), &[SHARED, "--memory-limit-bytes=268435456"]).await;
@@ -130,6 +131,7 @@ async fn a_revision_that_is_too_large_to_share_is_relayed() {
 
 #[tokio::test]
 async fn relayed_streams_that_send_and_never_read_harm_no_others() {
+    lab::testing::heavy();
     let member = Setup::new().start();
     let (proxy, client) = proxy(member.url(), &[RELAYED, "--serving-threads=1"]).await;
     let mut other =

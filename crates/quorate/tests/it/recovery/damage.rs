@@ -308,6 +308,7 @@ fn seeds() -> Range<u64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_damaged_directory_is_refused_unchanged_or_gives_the_right_data() {
+    lab::testing::heavy();
     let lives = Arc::new(lives().await);
     // Starting and waiting block, so each half has a thread.
     let halves = [0, 1].map(|half| {

@@ -52,6 +52,7 @@ async fn memory_of_unread(line: &str, count: usize) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_values_and_errors_that_are_not_read_stay_within_the_budget() {
+    lab::testing::heavy();
     for (line, count) in [
         ("GET /v2/keys/d", 40),
         ("GET /v2/keys/d/0", 300),
@@ -65,6 +66,7 @@ async fn lists_values_and_errors_that_are_not_read_stay_within_the_budget() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_that_are_not_read_add_only_their_queues_to_the_budget() {
+    lab::testing::heavy();
     let line = "GET /v2/keys/d?wait=true&stream=true&recursive=true&waitIndex=10";
     let bytes = memory_of_unread(line, 40).await;
     assert!(bytes < BUDGET_BYTES + (64 + 40 * 3) * MIB, "{} MiB", bytes / MIB);
@@ -72,6 +74,7 @@ async fn streams_that_are_not_read_add_only_their_queues_to_the_budget() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readers_take_turns_when_their_responses_exceed_the_budget() {
+    lab::testing::heavy();
     let server = start();
     let (address, value) = (server.address(), "x".repeat(1_000_000));
     for number in 0..4 {
@@ -87,6 +90,7 @@ async fn readers_take_turns_when_their_responses_exceed_the_budget() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn short_documents_cannot_make_long_lists_of_users() {
+    lab::testing::heavy();
     let server = start();
     let address = server.address();
     let put = async |path: &str, document: serde_json::Value| {

@@ -106,6 +106,7 @@ async fn clients_of_v3_cannot_use_the_leases_of_nodes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rewriting_nodes_never_fills_the_store() {
+    lab::testing::heavy();
     // The second store is full to nine tenths before.
     for filled in [0, 36] {
         let server = Setup::new().flag(V2).flag("--quota-backend-bytes=4000000").start();
@@ -130,6 +131,7 @@ async fn rewriting_nodes_never_fills_the_store() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_thousand_revisions_stay_while_there_is_room() {
+    lab::testing::heavy();
     let server = Setup::new().flag(V2).flag("--quota-backend-bytes=2000000").start();
     let (address, form) = (server.address(), format!("value={}", "x".repeat(1000)));
     for _ in 0..1700 {
