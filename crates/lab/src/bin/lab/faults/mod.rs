@@ -375,7 +375,10 @@ impl Run {
         for (title, log) in members.chain(proxies) {
             for (problem, times) in logs::problems(log)? {
                 workspace::say(&format!("{title} logs {times} ×: {problem}"));
-                panics += usize::from(!problem.starts_with("error:"));
+                let is_exit_on_failed_device = !self.devices.is_empty()
+                    && problem.starts_with("fatal: the member stopped itself")
+                    && problem.contains("(os error");
+                panics += usize::from(!problem.starts_with("error:") && !is_exit_on_failed_device);
             }
         }
         ensure!(panics == 0, "{panics} kinds of panics in the logs");
