@@ -14,6 +14,10 @@ def git(*arguments: str) -> bytes:
         return b""
 
 
+def exists() -> bool:
+    return bool(git("rev-parse", "HEAD"))
+
+
 def seed() -> int:
     return int(git("rev-parse", "HEAD")[:8] or b"0", 16)
 
@@ -31,7 +35,7 @@ class Passes:
     def __init__(self, directory: pathlib.Path, server: pathlib.Path, seed: str) -> None:
         state = hashlib.sha256(server.read_bytes())
         state.update(seed.encode() + git("rev-parse", "HEAD") + git("diff", "--no-ext-diff", "--binary", "HEAD"))
-        for name in git("ls-files", "-z", "--others", "--exclude-standard", ".").split(b"\0"):
+        for name in git("ls-files", "-z", "--others", "--exclude-standard", ":/").split(b"\0"):
             if os.path.isfile(name):
                 state.update(name + pathlib.Path(os.fsdecode(name)).read_bytes())
         self.directory = directory / state.hexdigest()[:16]

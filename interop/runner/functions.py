@@ -55,6 +55,8 @@ class Test:
     is_in_dictionary: bool = False
 
     def matches(self, selector: str) -> bool:
+        if self.file.stem == f"test_{selector}":
+            return True
         return selector in self.name if self.is_in_dictionary else f"{self.name}.".startswith(f"{selector}.")
 
 

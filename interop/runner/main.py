@@ -10,6 +10,7 @@ import collections
 import math
 import os
 import pathlib
+import shlex
 import signal
 import subprocess
 import sys
@@ -160,7 +161,7 @@ def run_all(run: Run, suites: list[Step], resume: bool) -> None:
         for suite in suites:
             if suite.name not in run.outcomes:
                 run.suite(suite)
-    except OutOfTime:
+    except (OutOfTime, KeyboardInterrupt):
         pass
 
 
@@ -171,10 +172,11 @@ def report(run: Run, suites: list[Step], may_skip: bool) -> int:
             print(f"left out of {name}:", *left_out)
     unfinished = [suite.name for suite in suites if suite.name not in run.outcomes]
     if unfinished:
-        print("INCOMPLETE at the cut-off; --resume continues with:", *unfinished)
+        print("INCOMPLETE; --resume continues with:", *unfinished)
     failed = [name for name, outcome in run.outcomes.items() if outcome == "FAILED"]
     if failed:
-        print(f"to repeat the failures: SEED={run.variables['SEED']} interop/run --only {','.join(failed)}")
+        command = shlex.join(["interop/run", run.variables["SERVER"], "--only", ",".join(failed)])
+        print(f"to repeat the failures: SEED={run.variables['SEED']} {command}")
     counts = collections.Counter(run.outcomes.values())
     print(f"{counts['passed']} passed, {len(failed)} failed, {counts['skipped']} skipped")
     return int(bool(failed or unfinished) or (counts["skipped"] > 0 and not may_skip))
@@ -187,6 +189,8 @@ def main() -> int:
         parser.error("--turn needs --ci")
     server = arguments.server.resolve()
     os.chdir(INTEROP)
+    if not checkout.exists() and (arguments.resume or (arguments.ci and arguments.turn is None)):
+        parser.error("--resume, and --ci without --turn, need a git checkout")
     try:
         table = load(INTEROP / "suites.toml")
         selection = selected(table, arguments)
@@ -200,7 +204,7 @@ def main() -> int:
 
     # An exception, so that the processes of the current suite are stopped.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda *_: sys.exit("interrupted"))
+        signal.signal(number, signal.default_int_handler)
     LOGS.mkdir(parents=True, exist_ok=True)
     run = Run(table, server, arguments.cut_off)
     suites = table.always if selection is None else selection

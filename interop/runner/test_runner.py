@@ -77,7 +77,7 @@ class Command(unittest.TestCase):
     def test_a_run_that_is_cut_off_fails_as_incomplete(self):
         status, output = self.run_table("always.a = { run = 'sleep 600' }\nalways.b = { run = 'true' }", "--cut-off=2")
         self.assertEqual(status, 1)
-        self.assertIn("INCOMPLETE at the cut-off; --resume continues with: a b\n0 passed, 0 failed", output)
+        self.assertIn("INCOMPLETE; --resume continues with: a b\n0 passed, 0 failed", output)
 
     def test_resume_repeats_only_what_has_not_passed_with_this_server(self):
         table = """

@@ -40,7 +40,13 @@ enum Task {
 }
 
 fn main() -> ExitCode {
-    let result = match Task::parse() {
+    let mut arguments: Vec<OsString> = std::env::args_os().collect();
+    // clap's `help COMMAND` knows no commands of the lab.
+    if arguments.len() == 3 && arguments[1] == "help" {
+        arguments.remove(1);
+        arguments.push("--help".into());
+    }
+    let result = match Task::parse_from(arguments) {
         Task::Ci { skip_tests } => ci::run(skip_tests),
         Task::Cluster(plan) => cluster::run(&plan),
         Task::Codegen { check: false } => codegen::write(),

@@ -174,7 +174,7 @@ def start_hosts(endpoints, web, balancer):
     for port in web:
         Host(endpoints, "register", "-service=web", f"-address=127.0.0.1:{port}", f"-ttl={TTL}",
              sys.executable, "-m", "http.server", "--bind=127.0.0.1", f"--directory={LOCKS}", port)
-    template = HOLD.parents[2] / "examples" / "configure/nginx.tmpl"
+    template = HOLD.parents[3] / "examples" / "configure/nginx.tmpl"
     Host(endpoints, "configure", f"-template={template}", f"-file={WORK / 'nginx.conf'}")
     Host(endpoints, "balance", f"-listen=127.0.0.1:{balancer}")
     return router

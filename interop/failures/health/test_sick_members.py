@@ -261,6 +261,8 @@ def test_priorities_choose_the_successor_and_yield_to_an_operator():
     assert leads(cluster, 1)
 
 
+for word in sys.argv[1:]:
+    assert any(name.startswith("test_") and word in name for name in list(globals())), f"there is no test {word}"
 for name, test in list(globals().items()):
     if name.startswith("test_") and any(word in name for word in sys.argv[1:] or [""]):
         began = time.monotonic()

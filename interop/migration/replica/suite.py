@@ -170,7 +170,7 @@ class Trial:
 
 
 def main() -> None:
-    for etcd in sys.argv[1:]:
+    for etcd in sys.argv[1:] or ["etcd"]:
         trial = Trial(etcd)
         serving = [trial.writes, trial.reads, trial.watches, trial.leases, trial.locks, trial.compare]
         for check in [trial.join, *serving, trial.new_leader, trial.authentication, *serving,

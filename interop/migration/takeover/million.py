@@ -12,7 +12,7 @@ from clusters import OURS, REFERENCE, Cluster
 KEYS = 1_000_000
 KEYS_PER_TXN = 10_000
 
-for release in sys.argv[1:]:
+for release in sys.argv[1:] or ["etcd"]:
     cluster = Cluster(release, 1)
     cluster.start([REFERENCE / release], f"--max-txn-ops={KEYS_PER_TXN}")
     for first in range(0, KEYS, KEYS_PER_TXN):

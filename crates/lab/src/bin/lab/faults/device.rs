@@ -14,7 +14,7 @@ use super::table::Figures;
 use super::{CALM, MEMBERS, Run, SETTLE_TIMEOUT};
 
 /// The member that a fault of one device strikes. It is of this release in a mixed cluster too.
-const VICTIM: usize = MEMBERS - 1;
+pub(super) const VICTIM: usize = MEMBERS - 1;
 const POLL: Duration = Duration::from_millis(50);
 
 /// What fails.

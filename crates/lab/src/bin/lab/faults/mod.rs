@@ -376,6 +376,7 @@ impl Run {
             for (problem, times) in logs::problems(log)? {
                 workspace::say(&format!("{title} logs {times} ×: {problem}"));
                 let is_exit_on_failed_device = !self.devices.is_empty()
+                    && *log == self.cluster.members[device::VICTIM].log
                     && problem.starts_with("fatal: the member stopped itself")
                     && problem.contains("(os error");
                 panics += usize::from(!problem.starts_with("error:") && !is_exit_on_failed_device);
