@@ -263,7 +263,6 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::disallowed_types, reason = "it measures time")]
     fn the_check_of_a_large_transaction_takes_few_steps_per_operation() {
         // A comparison of all pairs would take ten billion steps.
         let inner = |prefix: &str| {
@@ -281,6 +280,15 @@ mod tests {
             txn_op(numbers.clone().map(put).chain(numbers.map(delete)).collect(), vec![])
         };
         let ops = (0..100).map(|number| inner(&number.to_string())).collect();
+        // Unlike the clock, the CPU time of this thread does not depend on other work.
+        let user_seconds = || {
+            let times = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+            let ticks: u64 =
+                times.rsplit(") ").next().unwrap().split(' ').nth(11).unwrap().parse().unwrap();
+            ticks / 100
+        };
+        let before = user_seconds();
         assert!(!is_twice(ops));
+        assert!(user_seconds() - before < 20);
     }
 }

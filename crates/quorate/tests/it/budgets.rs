@@ -170,11 +170,9 @@ async fn documents_of_a_million_operations_cost_little() {
 }
 
 /// Asks for hashes at different revisions, so that there is nothing to share.
-async fn hash_again_and_again(client: Client) {
-    for revision in (100..160).cycle() {
-        if client.maintenance().hash_kv(HashKvRequest { revision }).await.is_err() {
-            return;
-        }
+async fn hash_ten_times(client: Client) {
+    for revision in 100..110 {
+        client.maintenance().hash_kv(HashKvRequest { revision }).await.expect("answered");
     }
 }
 
@@ -189,13 +187,19 @@ async fn hashes_do_not_delay_lists() {
     // From here on no value is in memory.
     server.kill();
     let server = setup.start();
-    let client = Client::connect(&server).await;
+    // Long work has a low priority, so beside other programs it takes longer than the usual timeout.
+    let endpoint = tonic::transport::Endpoint::from_shared(server.url().to_owned())
+        .expect("a URL")
+        .timeout(10 * TIMEOUT);
+    let connect = async || Client::over(endpoint.connect().await.expect("it serves"));
+    let client = connect().await;
     let mut attackers = tokio::task::JoinSet::new();
     for _ in 0..8 {
-        let client = Client::connect(&server).await;
-        attackers.spawn(hash_again_and_again(client));
+        attackers.spawn(hash_ten_times(connect().await));
     }
-    let list = within(TIMEOUT / 2, "a list", client.list("list/")).await.expect("answered");
-    assert_eq!(list.kvs.len(), KEYS);
-    assert!(attackers.try_join_next().is_none(), "they go on");
+    // The list has dozens of steps. If each waited for a whole hash, the hashes would finish first.
+    tokio::select! {
+        list = client.list("list/") => assert_eq!(list.expect("answered").kvs.len(), KEYS),
+        ended = attackers.join_next() => panic!("the list has waited for ten hashes: {ended:?}"),
+    }
 }

@@ -9,6 +9,8 @@ use lab::testing::server::Server;
 
 /// A put and a linearizable get together never take longer. Generous: tests share two cores with each other.
 const ROUND_MAX: Duration = Duration::from_secs(5);
+/// Without it, these clients would keep a CPU busy for as long as the attack lasts.
+const PAUSE: Duration = Duration::from_millis(50);
 /// One connection per serving thread and some more.
 const CONNECTIONS: u64 = 4;
 /// Rounds of every connection that show something.
@@ -56,7 +58,7 @@ async fn rounds(client: Client, number: u64, is_over: Arc<AtomicBool>) -> Durati
         .await;
         worst = worst.max(started.elapsed());
         count += 1;
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        tokio::time::sleep(PAUSE).await;
     }
     worst
 }

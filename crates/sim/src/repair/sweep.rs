@@ -85,7 +85,10 @@ fn damage(files: &mut Files, older: &[Files], rng: &mut Rng) -> (String, bool) {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the number of trials changes no trial")]
 fn no_wrong_value_is_served_replicated_or_saved() {
-    let trials: usize = std::env::var("QUORATE_SWEEP_TRIALS").map_or(200, |it| it.parse().unwrap());
+    let is_full = std::env::var("QUORATE_TEST_SIZE").is_ok_and(|size| size == "full");
+    let usual = if is_full { 200 } else { 60 };
+    let trials: usize =
+        std::env::var("QUORATE_SWEEP_TRIALS").map_or(usual, |it| it.parse().unwrap());
     let mut trace = Trace::new(false);
     let mut cluster = cluster(1, 1, &mut trace);
     let config = &mut cluster.members[0].config;

@@ -56,8 +56,8 @@ async fn callers_without_a_user_add_nothing_to_the_log() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn canceled_watchers_take_no_memory() {
-    lab::testing::heavy();
     use watch_request::RequestUnion::{CancelRequest, CreateRequest};
+    lab::testing::heavy();
     let place = Place::start().await;
     let (requests, receiver) = tokio::sync::mpsc::unbounded_channel();
     let send = |request| requests.send(WatchRequest { request_union: Some(request) });

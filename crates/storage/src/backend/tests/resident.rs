@@ -31,8 +31,15 @@ fn a_resident_read_returns_the_value_of_its_view_or_nothing() {
     let new = backend.reader().unwrap();
     for number in 0..20_010 {
         let exists = is_supported && number % 2 == 0 && number < 20_000;
-        assert_eq!(old.get_resident(KEY, &key(number)), exists.then(|| value(number, 1)));
-        assert_eq!(new.get_resident(KEY, &key(number)), exists.then(|| value(number, 2)));
+        for (reader, version) in [(&old, 1), (&new, 2)] {
+            let mut found = reader.get_resident(KEY, &key(number));
+            if exists && found.is_none() {
+                // The kernel may evict a page at any time.
+                std::fs::read(&path).unwrap();
+                found = reader.get_resident(KEY, &key(number));
+            }
+            assert_eq!(found, exists.then(|| value(number, version)));
+        }
     }
     assert_eq!(new.get_resident(META, b"large"), None);
 
