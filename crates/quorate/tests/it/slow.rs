@@ -16,7 +16,7 @@ use proto::etcdserverpb::{
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::healthy_clients::with_healthy_clients;
+use crate::healthy_clients::{with_clients_within, with_healthy_clients};
 use crate::watch::open_watch;
 
 pub(crate) const MIB: u64 = 1 << 20;
@@ -94,7 +94,7 @@ async fn a_watcher_that_does_not_read_is_bounded_and_misses_nothing() {
         ..Default::default()
     };
     let count = 100_000;
-    let mut watch = with_healthy_clients(&server, 300 * MIB, async {
+    let mut watch = with_clients_within(TIMEOUT, &server, 300 * MIB, async {
         let mut watches = Vec::new();
         for _ in 0..20 {
             watches.push(open_watch(&reader, create.clone()).await);
@@ -122,7 +122,7 @@ async fn many_watchers_on_one_stream_are_served() {
     lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
-    with_healthy_clients(&server, 300 * MIB, async {
+    with_clients_within(TIMEOUT, &server, 300 * MIB, async {
         let create = |number: usize| WatchCreateRequest {
             key: format!("many/{number:08}").into(),
             ..Default::default()
@@ -210,7 +210,7 @@ async fn unread_gateway_watches_are_bounded() {
     lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
-    with_healthy_clients(&server, 200 * MIB, async {
+    with_clients_within(TIMEOUT, &server, 200 * MIB, async {
         let body = r#"{"create_request":{"key":"anNvbi8=","range_end":"anNvbjA="}}"#;
         let request = format!(
             "POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}",
