@@ -34,7 +34,7 @@ struct Allowed {
 /// Errors, and how often each was logged.
 pub type Problems = BTreeMap<String, usize>;
 
-/// Returns the errors in a member's log that are not [`ALLOWED`].
+/// Returns the errors in a member's log that are not `ALLOWED`.
 pub fn problems(log: &Path) -> Result<Problems> {
     let text = std::fs::read(log).with_context(|| format!("reading {}", log.display()))?;
     let mut problems = Problems::new();
