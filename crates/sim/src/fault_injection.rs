@@ -8,6 +8,7 @@ use storage::fault_hooks as in_storage;
 use crate::check::Violation;
 use crate::lasting::Plan;
 use crate::runner::run_seed;
+use crate::scenario::Scenario;
 use crate::{operator, repair};
 
 /// A deliberate bug.
@@ -122,8 +123,19 @@ fn can_show(seed: u64, fault: Fault) -> bool {
         Fault::Node(ReplicaReadsLocally | PassiveArbiter | NoRevisionBump) => {
             crate::sites::is_in(seed)
         }
-        _ => !repair::is_in(seed) && !operator::is_in(seed),
+        _ if repair::is_in(seed) || operator::is_in(seed) => false,
+        Fault::Machine(in_machine::Planted::LastVoterRemoved) => {
+            single_member(seed).is_some_and(|it| it.changes > 0)
+        }
+        Fault::Storage(in_storage::Planted::TornTailAccepted) => single_member(seed).is_some(),
+        _ => true,
     }
+}
+
+/// Returns the scenario of `seed` if it begins with one member. Most of its faults are then crashes.
+fn single_member(seed: u64) -> Option<Scenario> {
+    let is_adapted = Plan::of(seed).is_some() || crate::sites::is_in(seed);
+    Some(Scenario::new(seed)).filter(|it| it.configs.len() == 1 && !is_adapted)
 }
 
 fn plant(fault: Option<Fault>) {
