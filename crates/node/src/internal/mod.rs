@@ -166,7 +166,12 @@ impl InternalRequests {
     /// Makes requests without an outcome due again.
     pub(crate) fn timed_out(&mut self, purposes: Vec<Purpose>) {
         for purpose in purposes {
-            tracing::warn!(?purpose, "internal request timed out");
+            let message = match purpose {
+                Purpose::Attributes => "failed to publish local member to cluster through raft",
+                Purpose::LeaseRevoke => "failed to revoke lease",
+                _ => "internal request timed out",
+            };
+            tracing::warn!(?purpose, error = "etcdserver: request timed out", "{message}");
             if let Some(task) = self.task(purpose) {
                 *task = Task::Open;
             }

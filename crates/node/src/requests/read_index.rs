@@ -29,6 +29,8 @@ pub(crate) struct ReadIndexQueue {
     /// Requests that wait for an index to be applied, in the order of their rounds.
     confirmed: VecDeque<(u64, Vec<Waiting>)>,
     len: usize,
+    /// The time of the last warning about a timeout.
+    warned: Now,
     /// The time of a late tick. A round that began later has to confirm that this member is still the leader.
     unconfirmed_since: Option<Now>,
 }
@@ -92,6 +94,10 @@ impl ReadIndexQueue {
         if let Some(round) = &mut self.round {
             if now.since(round.requested) < RETRY {
                 return None;
+            }
+            if round.requested >= round.began {
+                let id = round.contexts.last();
+                tracing::warn!(sent_request_id = id, retry_timeout = ?RETRY, "waiting for ReadIndex response took too long, retrying");
             }
             let context = new_context();
             round.contexts.push(context);
@@ -158,7 +164,17 @@ impl ReadIndexQueue {
 
     /// Removes and returns the requests that have waited for `timeout`.
     pub(crate) fn expire(&mut self, now: Now, timeout: Duration) -> Vec<Token> {
-        self.remove(|waiting| now.since(waiting.since) >= timeout)
+        let is_late = |waiting: &Waiting| now.since(waiting.since) >= timeout;
+        if self.round.as_ref().is_some_and(|round| round.waiting.iter().any(is_late))
+            && now.since(self.warned) >= timeout
+        {
+            self.warned = now;
+            tracing::warn!(
+                ?timeout,
+                "timed out waiting for read index response (local node might have slow network)"
+            );
+        }
+        self.remove(is_late)
     }
 
     /// Removes and returns all requests.

@@ -22,7 +22,7 @@ pub const PATH: &str = "/raft/probing";
 /// Time between two probes, as in etcd. Members close connections that are idle for five seconds.
 const INTERVAL: Duration = Duration::from_secs(4);
 
-/// Time between two warnings about a clock, as in etcd.
+/// Time between two warnings about one peer.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Clock drift above which a warning is logged.
@@ -62,12 +62,18 @@ pub async fn run(peer: u64, urls: Rc<Urls>, settings: Rc<Settings>, stats: Arc<P
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Some(url) = urls.current() else { continue };
-        // Unreachable members are logged by the tasks that send messages.
-        let Ok(Measurement { round_trip, drift }) = probe(&url, &settings, &mut idle).await else {
-            continue;
+        let probed = probe(&url, &settings, &mut idle).await;
+        let is_recent = warned.is_some_and(|at| at.elapsed() < WARNING_INTERVAL);
+        let Measurement { round_trip, drift } = match probed {
+            Ok(measurement) => measurement,
+            Err(_) if is_recent => continue,
+            Err(error) => {
+                warned = Some(Instant::now());
+                tracing::warn!(remote_peer_id = format!("{peer:x}"), %error, "prober detected unhealthy status");
+                continue;
+            }
         };
         stats.probed(round_trip);
-        let is_recent = warned.is_some_and(|at| at.elapsed() < WARNING_INTERVAL);
         if drift > DRIFT_MAX && !is_recent {
             warned = Some(Instant::now());
             tracing::warn!(

@@ -301,8 +301,11 @@ impl Transport {
                 Some(peer) => peer.send(message),
                 None => state.remotes.get(&to).is_some_and(|remote| remote.send(message)),
             };
-            if !is_sent {
-                lost.insert(to);
+            if !is_sent && lost.insert(to) && state.peers.contains_key(&to) {
+                tracing::warn!(
+                    remote_peer_id = format!("{to:x}"),
+                    "dropped internal Raft message since sending buffer is full (overloaded network)"
+                );
             }
         }
         let streams = state.peers.values().flat_map(|peer| peer.streams.values());

@@ -25,6 +25,9 @@ pub(crate) async fn check_space(
     }
     // The alarm stops all writers, so a caller without a user must not cause it.
     author(context, permit)?;
+    if !context.status().has_no_space() {
+        tracing::warn!(error = %errors::NO_SPACE.message, "message exceeded backend quota; raising alarm");
+    }
     Box::pin(raise_alarm(context, AlarmType::Nospace, context.status().member())).await;
     Err(errors::NO_SPACE)
 }
