@@ -272,7 +272,7 @@ test("the first screen names a paused member, and says when ctl has ended", asyn
 });
 
 test("members are grouped by zone, and findings name the zones that the cluster cannot lose", async () => {
-  const findings = async (cluster) => (await cluster.json("doctor")).findings.filter(({ rule }) => /^(zone|only-arbiters)/.test(rule)).map(({ text }) => text).sort();
+  const findings = async (cluster) => (await cluster.json("doctor")).findings.filter(({ rule }) => /^zone/.test(rule)).map(({ text }) => text).sort();
   const sites = await Cluster.of([[OURS, "--zone=east"], [OURS, "--zone=west"], [OURS, "--zone=office", "--arbiter"]]);
   assert.deepEqual(await findings(sites), []);
   sites.members[1].kill("SIGKILL");
@@ -285,5 +285,4 @@ test("members are grouped by zone, and findings name the zones that the cluster 
   const [zone, unknown] = await findings(await Cluster.of([[OURS, "--zone=east"], [OURS, "--zone=east"], OURS]));
   assert.equal(zone, "Losing the zone east would stop the cluster: it has 2 of 3 voters");
   assert.match(unknown, /^No zone is known/);
-  assert.deepEqual(await findings(await Cluster.of([[OURS, "--arbiter"]])), ["All voters are arbiters, which serve no keys"]);
 });

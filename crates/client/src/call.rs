@@ -97,11 +97,12 @@ impl Client {
         loop {
             let link =
                 self.pick(need).await.inspect_err(|error| self.warn(path, attempt, error))?;
-            let mut never_sent = false;
+            let (mut never_sent, mut is_refused) = (false, false);
             let sent = async {
                 send(link.clone()).await.map_err(|status| {
                     never_sent =
                         is_never_sent(&status) || (is_shed(&status) && self.endpoints().len() > 1);
+                    is_refused = !is_transport(&status);
                     self.failed(&link, &status)
                 })
             };
@@ -122,11 +123,11 @@ impl Client {
                 Err(error) => error,
             };
             self.warn(path, attempt, &error);
-            if error.is_refused_by_arbiter() {
-                if self.endpoints().len() == 1 {
-                    return Err(error);
-                }
-                // It passes only the other probe.
+            if error.is_lasting_refusal() && self.endpoints().len() == 1 {
+                return Err(error);
+            }
+            if is_refused {
+                // A member that serves no keys still passes the other probe.
                 need = Need::Quorum;
             }
             // The learners of etcd call themselves unavailable, too.
@@ -193,13 +194,17 @@ impl Client {
         let error = Error::from(status.clone());
         if error.code() == Some(Code::Unavailable) {
             self.shared.links.distrust(link);
+            if !is_transport(status) {
+                // For the error at the deadline, which may end the retries.
+                self.shared.links.note(link, Some(error.to_string()));
+            }
         }
         match (error, self.shared.links.refusal_of(link)) {
             (Error::Refused { code, .. }, Some(text)) if is_transport(status) => {
                 Error::Refused { code, text }
             }
             (Error::Refused { code, .. }, _) if is_shed(status) => {
-                let text = "the member's disk is stalled, it does not reach the leader, it repairs itself, or it is an arbiter; use another member";
+                let text = "the member's disk is stalled, it does not reach the leader, or it repairs itself; use another member";
                 self.shared.links.note(link, Some(text.to_owned()));
                 Error::Refused { code, text: text.to_owned() }
             }

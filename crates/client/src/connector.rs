@@ -17,6 +17,9 @@ use crate::net::{Duplex, Route, Traffic};
 use crate::tls::{client_config, explain};
 use crate::{Config, Error, Tls};
 
+/// Why a connection has ended before its first byte.
+pub(crate) const CLOSED: &str = "the server closed the connection without an answer; if it is stalled, cut off or repairs itself, `quorate ctl doctor` says so";
+
 /// The parameters of a connection to one endpoint.
 #[derive(Debug, Clone)]
 pub(crate) struct Connector {
@@ -107,6 +110,9 @@ impl<T: Duplex> AsyncRead for Secured<T> {
         if let Some(greeting) = self.greeting.take() {
             greeting.send_replace(match &result {
                 Ok(()) => Greeting::Received,
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                    Greeting::Refused(CLOSED.to_owned())
+                }
                 Err(error) => Greeting::Refused(error.to_string()),
             });
         }

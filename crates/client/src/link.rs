@@ -35,6 +35,8 @@ const KEEPALIVE_MIN: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Default)]
 struct Slot {
     channel: Option<Channel>,
+    /// A connection whose server has not answered yet.
+    unanswered: Option<Channel>,
     /// The number of the connection, so that a late report of a broken one does not close its successor.
     generation: u64,
     /// Why the last attempt to connect failed, or the last probe on this connection.
@@ -91,6 +93,20 @@ impl Links {
                 return Link { channel, has_quorum: false, index, generation };
             }
             changes.changed().await.expect("the sender is in `self`");
+        }
+    }
+
+    /// Like [`Self::at`], but after a moment it does not wait for the server's first byte. A member that serves no clients
+    /// sends that only after a request.
+    async fn unanswered_at(&self, index: usize) -> Link {
+        loop {
+            if let Ok(link) = tokio::time::timeout(HEAD_START, self.at(index)).await {
+                return link;
+            }
+            let slot = self.slots.borrow()[index].clone();
+            if let Some(channel) = slot.unanswered {
+                return Link { channel, has_quorum: false, index, generation: slot.generation + 1 };
+            }
         }
     }
 
@@ -182,16 +198,19 @@ async fn keep_connected(
     let mut changes = slots.subscribe();
     let mut pause = PAUSE_MIN;
     loop {
+        let opened = |channel: &Channel| {
+            slots.send_modify(|slots| slots[index].unanswered = Some(channel.clone()))
+        };
         let connected = match connector.tls {
-            Some(_) => connect_secured(&transport, &connector).await,
-            None => connect_plain(&transport, &connector).await,
+            Some(_) => connect_secured(&transport, &connector, opened).await,
+            None => connect_plain(&transport, &connector, opened).await,
         };
         match connected {
             Ok(channel) => {
                 pause = PAUSE_MIN;
                 slots.send_modify(|slots| {
                     let generation = slots[index].generation + 1;
-                    slots[index] = Slot { channel: Some(channel), generation, failure: None };
+                    slots[index] = Slot { channel: Some(channel), generation, ..Slot::default() };
                 });
                 let broken = |slots: &Vec<Slot>| slots[index].channel.is_none();
                 if changes.wait_for(broken).await.is_err() {
@@ -199,7 +218,10 @@ async fn keep_connected(
                 }
             }
             Err(failure) => {
-                slots.send_modify(|slots| slots[index].failure = Some(failure));
+                slots.send_modify(|slots| {
+                    slots[index].unanswered = None;
+                    slots[index].failure = Some(failure);
+                });
                 tokio::time::sleep(pause).await;
                 pause = pause.mul_f64(PAUSE_GROWTH).min(PAUSE_MAX);
             }
@@ -212,11 +234,13 @@ async fn keep_connected(
 async fn connect_secured(
     transport: &tonic::transport::Endpoint,
     connector: &Connector,
+    opened: impl FnOnce(&Channel),
 ) -> Result<Channel, String> {
     let (own, mut greeting) = (connector.clone(), connector.greeting.subscribe());
     let service = tower::service_fn(move |_: http::Uri| own.clone().connect());
     let channel =
         transport.connect_with_connector(service).await.map_err(|error| innermost(&error))?;
+    opened(&channel);
     let first = greeting.wait_for(|greeting| *greeting != Greeting::Awaited);
     match tokio::time::timeout(CONNECT_TIMEOUT, first).await.ok().and_then(Result::ok).as_deref() {
         Some(Greeting::Received) => Ok(channel),
@@ -229,6 +253,7 @@ async fn connect_secured(
 async fn connect_plain(
     transport: &tonic::transport::Endpoint,
     connector: &Connector,
+    opened: impl FnOnce(&Channel),
 ) -> Result<Channel, String> {
     let (own, (report, mut first)) = (connector.clone(), mpsc::channel(1));
     let service = tower::service_fn(move |_: http::Uri| {
@@ -238,7 +263,7 @@ async fn connect_plain(
             std::io::Result::Ok(TokioIo::new(tokio::io::join(FirstByte { reader, report }, writer)))
         }
     });
-    let channel = transport.connect_with_connector(service).await;
+    let channel = transport.connect_with_connector(service).await.inspect(opened);
     // Without a connection, the service is gone and nothing is reported.
     match tokio::time::timeout(CONNECT_TIMEOUT, first.recv()).await {
         Ok(Some(first)) => preface::check(first)?,

@@ -256,6 +256,7 @@ impl World {
             stats: Arc::clone(&metrics.services),
         };
         let serving = Serving {
+            gate: Arc::default(),
             services: access.services(0),
             metrics,
             limits: Arc::new(limits),

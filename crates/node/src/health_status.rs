@@ -116,7 +116,9 @@ pub struct HealthStatus {
     pub at: Now,
     /// The state of the disk.
     pub health: Health,
-    /// Why the member sends its clients away, if it does.
+    /// Why the cluster goes on without this member, if it does.
+    pub impairment: Option<Shedding>,
+    /// The same once it has lasted for the request timeout. Until then, clients are better off waiting.
     pub shedding: Option<Shedding>,
     /// The time for which neither this member nor one that it hears has had a leader.
     pub leaderless: Duration,
@@ -133,7 +135,7 @@ pub struct HealthStatus {
 impl HealthStatus {
     /// Returns whether the disk has been stalled for so long that the member exits.
     pub fn must_exit(&self) -> bool {
-        self.shedding == Some(Shedding::Stalled)
+        self.impairment == Some(Shedding::Stalled)
             && self.config.stall_exit.is_some_and(|exit| self.oldest_job >= exit)
     }
 }

@@ -409,7 +409,7 @@ impl Node {
         #[cfg(feature = "planted-faults")]
         let stepped_down = stepped_down
             && !is_planted(Planted::DeposedPrimary)
-            && !(is_planted(Planted::StalledPrimary) && self.is_shedding());
+            && !(is_planted(Planted::StalledPrimary) && self.is_impaired());
         if stepped_down {
             // Requests that wait for the primary lessor are answered at the end of the turn.
             self.machine.lessor_mut().demote();
@@ -483,7 +483,7 @@ impl Node {
             || (is_planted(Planted::DeposedPrimary) && status.leader != 0 && !status.is_leader());
         // A stalled leader may not have applied what keeps a lease alive.
         if !is_lessor
-            || self.is_shedding()
+            || self.is_impaired()
             || self.requests.proposals.has_queue()
             || !self.requests.reads.is_leader_confirmed()
         {
@@ -799,6 +799,10 @@ impl Node {
             self.snapshots.trigger.force();
         }
         if self.machine.needs_nospace_alarm() && self.internal.needs_no_space_alarm(&self.machine) {
+            tracing::warn!(
+                error = "etcdserver: no space",
+                "message exceeded backend quota; raising alarm"
+            );
             self.propose_internal(
                 Purpose::NoSpaceAlarm,
                 encode::alarm(self.config.id, AlarmType::Nospace),
@@ -911,12 +915,17 @@ impl Node {
         }
     }
 
-    /// Keeps the entries that followers need after their snapshots.
+    /// Keeps the entries that followers need after their snapshots, and those for followers that answer but lag. At a high
+    /// rate, `--snapshot-catchup-entries` last for a fraction of a second, and each snapshot makes a busy follower busier.
+    /// Only a snapshot makes the WAL grow: the others are served from the files that `--max-wals` keeps anyway.
     fn hold_log(&mut self) {
         let kept_from = self.applied().saturating_sub(self.config.snapshots.catch_up_entries);
         let (outgoing, now) = (&mut self.snapshots.outgoing, self.clock.now());
         outgoing.follow(|peer| self.consensus.matched_by(peer), kept_from, now);
-        self.consensus.hold_log(outgoing.log_held_from(now));
+        let silence_max = self.config.raft.election_timeout();
+        let answers = |peer| self.leadership.is_reachable(peer, now, silence_max);
+        let held = [outgoing.log_held_from(now), self.consensus.lowest_match(answers)];
+        self.consensus.hold_log(held.into_iter().flatten().min());
     }
 
     fn applied(&self) -> u64 {

@@ -11,7 +11,7 @@ pub enum MemberRole {
     /// What an etcd does.
     #[default]
     Ordinary,
-    /// It votes and keeps the data, but serves no keys.
+    /// It votes and serves, but has small caches, and leads only if no other member can.
     Arbiter,
     /// It is a learner that serves everything.
     Replica,

@@ -164,7 +164,17 @@ impl SharedStatus {
 
     /// Returns whether this member is a learner that refuses most calls, as those of etcd do.
     pub fn is_plain_learner(&self) -> bool {
-        self.is_learner() && self.role() != MemberRole::Replica
+        self.is_learner() && self.role() != MemberRole::Replica && !is_self_promoting(self.member)
+    }
+
+    /// Like [`Self::awaits_vote`], but also true before the member has applied its own addition to `membership`.
+    pub fn is_rejoining(&self, membership: &Membership) -> bool {
+        is_self_promoting(self.member) && !membership.is_voter(self.member)
+    }
+
+    /// Returns whether this member sheds its clients, but keeps serving serializable reads to its region.
+    pub fn is_cut_off_replica(&self) -> bool {
+        self.is_replica() && self.shedding() == Some(Shedding::CutOff)
     }
 
     /// Returns the state of a member that was started as a replica.

@@ -7,11 +7,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use port::listen::gate;
 use port::logging::{Level, List};
 use port::system::{descriptors, memory};
 use proto::url::Url;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -20,6 +21,11 @@ use crate::{Discovery, process};
 
 /// Pause after an error of `accept`.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// Time for which a member that is not down keeps a silent connection open.
+const PROBE_TIME: Duration = gate::REQUEST_WAIT.saturating_mul(3);
+/// The number of probes of each endpoint after a client has connected. A gateway without new clients sends none.
+const PROBES_PER_CLIENT: u32 = 10;
 
 /// The validated settings.
 #[derive(Debug)]
@@ -43,6 +49,9 @@ struct Endpoint {
     /// Grows by the weight at each choice, and falls when this endpoint is chosen (smooth weighted round-robin).
     credit: Cell<i64>,
     failed_at: Cell<Option<Instant>>,
+    /// Whether the last probe has failed.
+    is_down: Cell<bool>,
+    new_client: Notify,
 }
 
 /// Runs the gateway until a signal ends the process. Returns why it could not start.
@@ -53,6 +62,11 @@ pub async fn run(config: Config) -> Result<(), String> {
         refuse_loop(listener.local_addr().map_err(|error| error.to_string())?, &endpoints).await?;
         let addresses: Vec<String> = endpoints.iter().map(Endpoint::address).collect();
         tracing::info!(endpoints = ?List(&addresses), "ready to proxy client requests");
+        // With one endpoint there is nothing to choose.
+        for number in (0..endpoints.len()).filter(|_| endpoints.len() > 1) {
+            let endpoints = Rc::clone(&endpoints);
+            spawn_local(async move { endpoints[number].keep_probing().await });
+        }
         spawn_local(accept(listener, endpoints, config.retry_delay));
         Ok(process::until_stopped(signals).await)
     })
@@ -139,6 +153,9 @@ async fn forward(
     retry_delay: Duration,
 ) -> io::Result<()> {
     client::net::configure(&client)?;
+    for endpoint in endpoints {
+        endpoint.new_client.notify_one();
+    }
     let mut untried: Vec<&Endpoint> = endpoints.iter().collect();
     while let Some(next) = choose(&untried, retry_delay) {
         if let Some(mut member) = Box::pin(untried.remove(next).connect()).await {
@@ -152,7 +169,8 @@ async fn forward(
 fn choose(endpoints: &[&Endpoint], retry_delay: Duration) -> Option<usize> {
     let now = Instant::now();
     let rank = |endpoint: &Endpoint| {
-        (endpoint.failed_at.get().is_some_and(|at| now - at < retry_delay), endpoint.priority)
+        let has_failed = endpoint.failed_at.get().is_some_and(|at| now - at < retry_delay);
+        (endpoint.is_down.get(), has_failed, endpoint.priority)
     };
     let best = endpoints.iter().map(|endpoint| rank(endpoint)).min()?;
     let candidates = endpoints.iter().enumerate().filter(|(_, endpoint)| rank(endpoint) == best);
@@ -172,6 +190,37 @@ impl Endpoint {
     fn address(&self) -> String {
         let Self { host, port, .. } = self;
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+
+    async fn keep_probing(&self) {
+        loop {
+            for _ in 0..PROBES_PER_CLIENT {
+                tokio::join!(self.probe(), sleep(gate::REQUEST_WAIT));
+            }
+            if !self.is_down.get() {
+                self.new_client.notified().await;
+            }
+        }
+    }
+
+    /// A member that is down for clients accepts connections, but closes a silent one early. This needs no certificate.
+    async fn probe(&self) {
+        let connected =
+            timeout(CONNECT_TIMEOUT, client::net::connect_directly(&self.host, self.port)).await;
+        // Clients find a closed port by themselves, and lose nothing by it.
+        let Ok(Ok(member)) = connected else { return };
+        let is_down =
+            matches!(timeout(PROBE_TIME, member.peek(&mut [0])).await, Ok(Ok(0) | Err(_)));
+        match (self.is_down.replace(is_down), is_down) {
+            (false, true) => tracing::warn!(
+                address = self.address(),
+                "avoiding a member that closes its connections"
+            ),
+            (true, false) => {
+                tracing::info!(address = self.address(), "the member keeps its connections again")
+            }
+            _ => {}
+        }
     }
 
     async fn connect(&self) -> Option<TcpStream> {

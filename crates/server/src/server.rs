@@ -16,10 +16,11 @@ use std::time::{Duration, Instant};
 use backup::ship::{Confirmation, Feed, Settings};
 use machine::BackendJob;
 use machine::membership::is_self_promoting;
-use node::{DiskThread, Event, LogRead, Node, SharedStatus, Started, Stop, WalJob};
+use node::{Event, LogRead, Node, SharedStatus, Started, Stop, WalJob};
 use port::config::TlsInfo;
 use port::http::limits::Limits;
 use port::listen::accept::{AcceptedSocket, Acceptor};
+use port::listen::gate::{Access, Gate};
 use port::listen::serving_thread::{self, joined};
 use port::logging::{DETAIL, Format, Logger};
 use port::spans::Spans;
@@ -60,11 +61,9 @@ use crate::runtime::progress::Progress;
 use crate::runtime::services::MemberAccess;
 use crate::runtime::wal_thread::WalThread;
 use crate::shared::Shared;
-use crate::{inspection, node_options};
+use crate::{availability, inspection, node_options};
 
-/// Time between two checks whether the member is ready.
-const READY_POLL: Duration = Duration::from_millis(2);
-/// The same for a learner that waits for its vote.
+/// Time between two checks whether a learner votes.
 const VOTE_POLL: Duration = Duration::from_millis(50);
 
 /// Time to connect to another member, in addition to the election timeout, as in etcd.
@@ -247,14 +246,7 @@ fn spawn_disk_threads(
         reads: queues.log_reads,
         inbox: inbox.clone(),
     };
-    let threads = [
-        (DiskThread::Wal, wal_thread.spawn()?),
-        (DiskThread::Backend, backend_thread.spawn()?),
-        (DiskThread::LogRead, log_read_thread.spawn()?),
-    ];
-    let progress =
-        threads.iter().filter_map(|(thread, handle)| Progress::of(*thread, handle)).collect();
-    Ok((threads.map(|(_, handle)| handle).into(), progress))
+    Ok([wal_thread.spawn()?, backend_thread.spawn()?, log_read_thread.spawn()?].into_iter().unzip())
 }
 
 /// A running member.
@@ -306,7 +298,9 @@ impl Member {
         let members = member_clients(config, connector, &node);
         let (member, limits) =
             access(config, &node, (queues, members), &long_threads, &metrics, origin)?;
-        let shared = Shared { member, limits, metrics: Arc::clone(&metrics), spans, draining };
+        let gate = Arc::new(Gate::new(Access::Starting));
+        let shared =
+            Shared { member, limits, metrics: Arc::clone(&metrics), spans, gate, draining };
         // The peer thread limits its connections itself.
         let (peer_acceptor, sockets) = Acceptor::new(1, Connections::unbounded());
         let sockets = sockets.into_iter().next().expect("one thread");
@@ -364,13 +358,12 @@ impl Member {
         for bound in listeners.metrics {
             accept(&mut acceptors, &self.acceptor, &self.shared.draining, bound);
         }
-        // A standby has to answer without a leader. Its services refuse other calls until it is ready.
-        if self.shared.member.handles.status.standby().is_some() {
+        let mut accept_clients = || {
             for bound in std::mem::take(&mut listeners.clients) {
                 bound.announce();
                 accept(&mut acceptors, &self.acceptor, &self.shared.draining, bound);
             }
-        }
+        };
         // Other members are served until the end, because this member may transfer its leadership.
         let (_peer_drain, peer_draining) = drain::channel();
         let mut peer_acceptors = tokio::task::JoinSet::new();
@@ -379,8 +372,11 @@ impl Member {
             accept(&mut peer_acceptors, &self.peer_acceptor, &peer_draining, bound);
         }
         let status = Arc::clone(&self.shared.member.handles.status);
+        let gate = &self.shared.gate;
+        let ready =
+            availability::until_ready(gate, &self.shared.member.handles, &mut accept_clients);
         let outcome = tokio::select! {
-            () = while_catching_up(&status, notify, ready(&status)) => {
+            () = while_catching_up(&status, notify, ready) => {
                 tracing::info!(
                     target: DETAIL,
                     local_member_id = format!("{:x}", status.member()),
@@ -390,14 +386,13 @@ impl Member {
                 tracing::info!(target: DETAIL, "ready to serve client requests");
                 self.finish_repair(config)?;
                 self.confirm_backup();
-                for bound in listeners.clients {
-                    bound.announce();
-                    accept(&mut acceptors, &self.acceptor, &self.shared.draining, bound);
-                }
+                gate.set(Access::Open);
+                accept_clients();
                 if config.logging.format == Format::Terminal {
                     greet(config);
                 }
                 tokio::select! {
+                    never = availability::follow(gate, &status) => match never {},
                     never = notify_ready(&status, notify) => match never {},
                     first = &mut signal => Outcome::Signal(first.ok()),
                     stop = &mut self.ended => Outcome::Ended(stop.ok()),
@@ -406,6 +401,10 @@ impl Member {
             first = &mut signal => Outcome::Signal(first.ok()),
             stop = &mut self.ended => Outcome::Ended(stop.ok()),
         };
+        if gate.access() == Access::Starting {
+            // The stop must not wait for requests that wait for the start.
+            gate.close_connections();
+        }
         self.drain.begin();
         acceptors.shutdown().await;
         if matches!(outcome, Outcome::Ended(Some(Stop::Stalled(_) | Stop::Fault(_)))) {
@@ -647,14 +646,6 @@ fn no_thread(error: impl std::fmt::Display) -> Exit {
 enum Outcome {
     Signal(Option<Signal>),
     Ended(Option<Stop>),
-}
-
-/// Waits until the member has a leader and has published itself through the log. From then on even its serializable
-/// reads include all writes that were acknowledged before the start.
-async fn ready(gate: &SharedStatus) {
-    while gate.leader() == 0 || !gate.is_announced() {
-        tokio::time::sleep(READY_POLL).await;
-    }
 }
 
 /// Waits for `done`. A learner in a voter's place may need longer for that than systemd allows by itself.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use port::http::limits::Limits;
+use port::listen::gate::Gate;
 use port::spans::Spans;
 use port::system::drain::Draining;
 use service::ThreadRole;
@@ -22,6 +23,8 @@ pub(crate) struct Shared {
     pub metrics: Arc<Metrics>,
     /// Distributed tracing, if it is enabled.
     pub spans: Option<Spans>,
+    /// Whether clients are served.
+    pub gate: Arc<Gate>,
     /// Begins when the member stops.
     pub draining: Draining,
 }
@@ -32,7 +35,7 @@ impl Shared {
         let services = self.member.services(number);
         self.member.connect(number, &services);
         services.start_tasks(ThreadRole::Clients);
-        let Self { limits, metrics, spans, .. } = self;
-        Serving { services, metrics, limits, spans }
+        let Self { limits, metrics, spans, gate, .. } = self;
+        Serving { services, metrics, limits, spans, gate }
     }
 }

@@ -19,7 +19,6 @@ use rpc::future::unless;
 use rpc::pressure::{Level, Pressure};
 use slab::Slab;
 
-use crate::admission::require_leader::StreamEnds;
 use crate::auth;
 use crate::hashes::Hashes;
 use crate::inspect::{self, Inspection};
@@ -30,6 +29,7 @@ use crate::peer_activity::PeerActivity;
 use crate::queues::{Queues, ThreadQueues};
 use crate::recipes::Removals;
 use crate::runtime::Runtime;
+use crate::signal::Signal;
 use crate::stats::{Stats, ThreadStats};
 use crate::watch::Watches;
 use crate::worker_pool::{LongWork, Workers};
@@ -139,7 +139,8 @@ pub struct Context {
     pub(crate) inspect: inspect::Local,
     pub(crate) watches: RefCell<Watches>,
     pub(crate) disk_gets: DiskGets,
-    pub(crate) streams: StreamEnds,
+    /// There has been no leader for long.
+    pub(crate) leader_loss: Signal,
     pub(crate) removals: Removals,
     pub(crate) auth: auth::Local,
     /// The highest name that this thread has proposed for a node in order.
@@ -171,7 +172,7 @@ impl Context {
             hashes,
             pressure,
             inspect: inspect::Local::new(inspection),
-            streams: StreamEnds::default(),
+            leader_loss: Signal::default(),
             removals: Removals::default(),
             last_v2_name: Cell::default(),
         }

@@ -57,8 +57,8 @@ pub(crate) async fn watch(
 /// A member serves while it defragments, but an operator may want clients to prefer the others.
 fn overall(context: &Context) -> ServingStatus {
     let is_defragmenting = context.stats.defragmenting.load(Ordering::Relaxed) > 0;
-    let is_shedding = context.status().shedding().is_some();
-    if is_shedding || (context.options.reports_defragmenting && is_defragmenting) {
+    let is_down = context.status().shedding().is_some() || !context.status().is_announced();
+    if is_down || (context.options.reports_defragmenting && is_defragmenting) {
         return ServingStatus::NotServing;
     }
     ServingStatus::Serving

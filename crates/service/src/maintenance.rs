@@ -15,8 +15,8 @@ use rpc::api::errors;
 use rpc::api::payload::Payload;
 use rpc::api::status::{Code, Status};
 
+use crate::admission::Permit;
 use crate::admission::access::administrator;
-use crate::admission::{Permit, shedding};
 use crate::context::Context;
 use crate::into_status::IntoStatus;
 use crate::kv::encode;
@@ -51,7 +51,12 @@ pub(crate) fn status(context: &Context) -> Payload {
     if status.leader() == 0 {
         errors.push(errors::NO_LEADER.message.into_owned());
     }
-    errors.extend(shedding::check(context).err().map(|status| status.message.into_owned()));
+    if let Some(reason) = status.health().impairment {
+        errors.push(node::Failure::Shedding(reason).into_status().message.into_owned());
+    }
+    if !status.is_announced() {
+        errors.push(errors::CATCHING_UP.message.into_owned());
+    }
     errors.extend(reader.alarms().iter().map(alarm_text));
     Payload::of(&StatusResponse {
         header: Some(context.header(reader.revision())),

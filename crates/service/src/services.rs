@@ -24,7 +24,6 @@ use rpc::api::{decode, errors, malformed};
 use rpc::budget::{Budget, Reservation};
 
 use crate::admission::require_leader::{require_leader, watch_leader};
-use crate::admission::shedding::unless_shed;
 use crate::admission::{Permit, Route, admit, role};
 use crate::auth::v2::store::Store;
 use crate::context::{Context, MemberHandles, Options};
@@ -148,7 +147,7 @@ impl Services {
             Method::Snapshot => snapshot::stream(context, permit, out).await,
             Method::Observe => {
                 let observed = Box::pin(election::observe(context, permit, decode(message)?, out));
-                unless_shed(context, require_leader(context, caller, observed)).await
+                require_leader(context, caller, observed).await
             }
             Method::HealthWatch => {
                 let request = decode(message)?;
@@ -417,14 +416,9 @@ async fn rarer_unary(
         Method::HashKv => maintenance::hash_kv(context, decode(message)?).await,
         Method::MoveLeader => maintenance::move_leader(context, decode(message)?).await,
         Method::Downgrade => maintenance::downgrade(context, decode(message)?).await,
-        Method::Lock => {
-            unless_shed(context, Box::pin(lock::lock(context, permit, decode(message)?))).await
-        }
+        Method::Lock => Box::pin(lock::lock(context, permit, decode(message)?)).await,
         Method::Unlock => lock::unlock(context, permit, decode(message)?).await,
-        Method::Campaign => {
-            unless_shed(context, Box::pin(election::campaign(context, permit, decode(message)?)))
-                .await
-        }
+        Method::Campaign => Box::pin(election::campaign(context, permit, decode(message)?)).await,
         Method::Proclaim => election::proclaim(context, permit, decode(message)?).await,
         Method::Leader => election::leader(context, permit, decode(message)?).await,
         Method::Resign => election::resign(context, permit, decode(message)?).await,

@@ -114,6 +114,15 @@ impl History {
         self.calls.values()
     }
 
+    /// Returns the numbers of the open calls to `member`.
+    pub fn calls_at(&self, member: usize) -> Vec<u64> {
+        self.calls
+            .iter()
+            .filter(|(_, call)| call.member == member)
+            .map(|(number, _)| *number)
+            .collect()
+    }
+
     /// Notes the expected result of the last log entry that a call has needed.
     pub fn expect(&mut self, number: u64, expected: Expected) {
         if let Some(call) = self.calls.get_mut(&number) {

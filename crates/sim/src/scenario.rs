@@ -286,8 +286,9 @@ fn draw_fault(rng: &mut Rng, is_cluster: bool) -> Fault {
             7 => Fault::Isolate(Isolation::Mute, time),
             8 | 9 => Fault::Split(time),
             10 => Fault::MoveLeader,
+            // Some outlast the request timeout.
             11..14 => {
-                Fault::HungDisk(rng.pick(&[Hang::Wal, Hang::Backend, Hang::Everything]), time)
+                Fault::HungDisk(rng.pick(&[Hang::Wal, Hang::Backend, Hang::Everything]), 2 * time)
             }
             _ => Fault::CrashAll,
         };

@@ -2,11 +2,14 @@
 
 #![expect(clippy::disallowed_types, reason = "the one place that opens files")]
 
+use std::cell::RefCell;
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -26,6 +29,25 @@ const UNLIMITED_BYTES: u64 = 1 << 62;
 const DESCRIPTOR_RETRY: Duration = Duration::from_millis(20);
 /// Attempts between two warnings about that: ten seconds.
 const RETRIES_PER_LINE: u32 = 500;
+
+thread_local! {
+    static HAS_RETURNED: RefCell<Option<Arc<AtomicBool>>> = const { RefCell::new(None) };
+}
+
+/// Sets `flag` whenever a call of this thread that may wait for the device has returned.
+pub fn report_returns(flag: Arc<AtomicBool>) {
+    HAS_RETURNED.set(Some(flag));
+}
+
+fn returned<T>(result: T) -> T {
+    // Fails while the thread ends.
+    let _ended = HAS_RETURNED.try_with(|flag| {
+        if let Some(flag) = &*flag.borrow() {
+            flag.store(true, Ordering::Relaxed);
+        }
+    });
+    result
+}
 
 /// The file systems of this machine.
 #[derive(Debug, Default, Clone, Copy)]
@@ -52,11 +74,11 @@ impl Disk for OsDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        returned(fs::rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path)
+        returned(fs::remove_file(path))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
@@ -76,7 +98,7 @@ impl Disk for OsDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        with_descriptor(|| fs::File::open(dir))?.sync_all()
+        returned(with_descriptor(|| fs::File::open(dir))?.sync_all())
     }
 
     fn available_bytes(&self, path: &Path) -> io::Result<u64> {
@@ -120,7 +142,7 @@ fn with_descriptor<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> 
         let opened = open();
         let errno = opened.as_ref().err().and_then(Errno::from_io_error);
         if !matches!(errno, Some(Errno::MFILE | Errno::NFILE)) {
-            return opened;
+            return returned(opened);
         }
         if retries % RETRIES_PER_LINE == 0 {
             tracing::warn!("no file descriptor is left to open a file with; waiting for one");
@@ -187,11 +209,11 @@ impl File for OsFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len)
+        returned(self.file.set_len(len))
     }
 
     fn read_exact_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        match self.file.read_exact_at(out, offset) {
+        match returned(self.file.read_exact_at(out, offset)) {
             // Callers take this error for damage, and one that passes must not cause a repair.
             Err(error) if is_unreadable(&error) => self.file.read_exact_at(out, offset),
             read => read,
@@ -206,11 +228,11 @@ impl File for OsFile {
     }
 
     fn write_all_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(data, offset)
+        returned(self.file.write_all_at(data, offset))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.file.sync_data()
+        returned(self.file.sync_data())
     }
 
     fn start_writeback(&self) {
@@ -222,7 +244,7 @@ impl File for OsFile {
             return Ok(());
         }
         loop {
-            match rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, len) {
+            match returned(rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, len)) {
                 Ok(()) => return Ok(()),
                 Err(Errno::INTR) => {}
                 // Not every file system can reserve space; a sparse file is the next best.

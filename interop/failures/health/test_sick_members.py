@@ -113,13 +113,16 @@ def test_a_member_with_a_hung_file_system_sheds_its_clients_until_it_recovers():
         eventually("a watch", output.read_bytes)
     disk.send_signal(signal.SIGSTOP)
     puts(cluster.clients[1])
-    eventually("the probe fails", lambda: "disk of this member is stalled" in http(sick, "/readyz")[1], 10)
+    eventually("the member is down", lambda: http(sick, "/version")[0] == 0, 20)
+    assert "disk of this member is stalled" in http(sick, "/readyz")[1]
+    assert "disk of this member is stalled" in run(OURS, "ctl", f"--endpoints={sick}", "endpoint", "status")
     assert http(sick, "/livez")[0] == 200
-    assert http(sick, "/v3/kv/range", {"key": encoded(b"key"), "serializable": True, "count_only": True})[0] == 200
-    code, text = http(sick, "/v3/kv/put", {"key": encoded(b"refused")})
-    assert code == 503 and "use another member" in text, text
-    assert http(sick, "/v2/keys/key?wait=true")[0] == 500
-    assert not cluster.succeeds("snapshot", "save", WORK / "stale.db", members=[0])
+    assert http(sick, "/v3/kv/range", {"key": encoded(b"key"), "serializable": True})[0] == 0
+    assert http(sick, "/v3/kv/put", {"key": encoded(b"refused")})[0] == 0
+    assert http(sick, "/v2/keys/key?wait=true")[0] == 0
+    assert all(puts(proxy) for _ in range(6))
+    assert all(cluster.succeeds("put", "key", "by etcdctl") for _ in range(6))
+    assert not cluster.succeeds("snapshot", "save", "--command-timeout=2s", WORK / "stale.db", members=[0])
     assert not move_leader(cluster, 0)
     run(OURS, "ctl", f"--endpoints={','.join(cluster.clients)}", "put", "key", "during the stall")
     eventually("all watches move", lambda: all(b"during the stall" in output.read_bytes() for output in outputs), 15)
@@ -130,6 +133,30 @@ def test_a_member_with_a_hung_file_system_sheds_its_clients_until_it_recovers():
     eventually("the member recovers", lambda: http(sick, "/readyz")[0] == 200)
     assert not cluster.ctl("get", "refused")
     cluster.hashes()
+
+
+def test_a_write_and_a_watch_outlast_a_short_pause():
+    cluster, events = new_cluster("pause"), WORK / "events"
+    disk = file_system(cluster.dirs[1])
+    start(cluster)
+    background("curl", "-sN", "--noproxy", "*", f"http://{cluster.clients[1]}/v3/watch", "-d",
+               json.dumps({"create_request": {"key": encoded(b"key")}}), stdout=events.open("w"))
+    eventually("the watch", events.read_bytes)
+    disk.send_signal(signal.SIGSTOP)
+    threading.Timer(3.5, disk.send_signal, [signal.SIGCONT]).start()
+    assert puts(cluster.clients[1], b"during the pause")
+    eventually("the event", lambda: encoded(b"during the pause") in events.read_text())
+    assert "the disk is stalled" in cluster.log(1).read_text()
+
+
+def test_a_member_without_a_quorum_logs_what_etcd_logs():
+    cluster = new_cluster("warnings")
+    start(cluster)
+    cluster.stop("kill", members=[1, 2])
+    eventually("no leader", lambda: not leads(cluster, 0))
+    http(cluster.clients[0], "/v3/kv/range", {"key": encoded(b"key")})
+    for text in ("lost leader", "waiting for ReadIndex response took too long", "timed out waiting for read index", "prober detected unhealthy"):
+        eventually(text, lambda text=text: text in cluster.log(0).read_text())
 
 
 def test_a_leader_with_a_hung_database_hands_over_and_exits():

@@ -57,8 +57,8 @@ def test_arbiter_among_the_endpoints():
     for number in range(10):
         cluster.ctl("put", "key", str(number))
         assert cluster.ctl("get", "key") == run(*ours, "get", "key", "--consistency=s") == f"key\n{number}\n"
-    alone = subprocess.run([OURS, "ctl", f"--endpoints={cluster.clients[0]}", "get", "key"], capture_output=True, text=True)
-    assert alone.returncode == 1 and "is an arbiter" in alone.stderr
+    cluster.ctl("put", "key", "at the arbiter", members=[0])
+    assert cluster.ctl("get", "key", members=[0]) == "key\nat the arbiter\n"
 
 
 def test_left_out_replica_exits():

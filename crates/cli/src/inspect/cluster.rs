@@ -12,6 +12,7 @@ use client::{Client, Code};
 use futures_util::future::join_all;
 use proto::etcdserverpb::{self as pb, StatusResponse};
 use proto::quoratepb::InfoResponse;
+use rpc::api::errors;
 
 use super::Problem;
 use super::metrics::{self, Metrics};
@@ -249,7 +250,11 @@ impl Cluster {
     async fn probe(&self, endpoint: &str) -> Probed {
         match Box::pin(self.ask(endpoint)).await {
             Err(why) if self.context.config.credentials.is_some() => {
-                self.read_without_login(endpoint).await.ok_or(why)
+                match tokio::join!(self.read_without_login(endpoint), self.why_not_ready(endpoint))
+                {
+                    (Some(reading), _) => Ok(reading),
+                    (None, explanation) => Err(explanation.unwrap_or(why)),
+                }
             }
             answer => answer,
         }
@@ -270,6 +275,18 @@ impl Cluster {
             is_auth_enabled: None,
         };
         (reading.is_stalled() || reading.shedding().is_some()).then_some(reading)
+    }
+
+    /// Returns what the readiness probe says of a member that has not served since its start, and so takes no login.
+    async fn why_not_ready(&self, endpoint: &str) -> Option<Problem> {
+        let client = self.open(vec![endpoint.to_owned()]).ok()?.with_timeout(self.timeout() / 4);
+        let page = page::get(&self.context, &client, endpoint, "/health").await.ok()?;
+        let health: serde_json::Value = serde_json::from_str(&page).ok()?;
+        match health["reason"].as_str()? {
+            "RAFT NO LEADER" => Some(Problem("it runs, but has no leader (a login with a password needs a quorum; one with a certificate does not)".to_owned())),
+            reason if reason.starts_with("quorate: ") || reason.ends_with(&*errors::CATCHING_UP.message) => Some(Problem(escaped(reason.as_bytes()))),
+            _ => None,
+        }
     }
 
     async fn ask(&self, endpoint: &str) -> Probed {

@@ -50,7 +50,10 @@ impl Client {
         let links = &self.shared.links;
         let chosen = async {
             if self.endpoints().len() == 1 {
-                return links.at(0).await;
+                return match need {
+                    Need::Quorum => links.at(0).await,
+                    Need::Answer => links.unanswered_at(0).await,
+                };
             }
             let present = match links.trusted() {
                 Some((link, since)) if since.elapsed() < TRUST => return link,

@@ -10,6 +10,8 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::mpsc;
 
+use crate::connector::CLOSED;
+
 /// The type of a TLS record that holds an alert.
 const TLS_ALERT: u8 = 21;
 
@@ -22,9 +24,7 @@ pub(super) fn check(first: Option<u8>) -> Result<(), String> {
         Some(TLS_ALERT) => Err(format!("tls: the server expects TLS: {remedy}")),
         Some(_) => Err("the answer is not gRPC: this is not a port for clients".to_owned()),
         // Go sends no alert.
-        None => Err(format!(
-            "the server closed the connection without an answer; if it expects TLS, {remedy}"
-        )),
+        None => Err(format!("{CLOSED}; if it expects TLS, {remedy}")),
     }
 }
 

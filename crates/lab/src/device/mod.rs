@@ -7,9 +7,11 @@ mod fuse;
 mod medium;
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -24,6 +26,23 @@ pub struct Device {
     image: PathBuf,
     mount_point: PathBuf,
     _session: fuser::BackgroundSession,
+}
+
+/// Another program's writes to a device. Drop it after the device works again.
+#[derive(Debug)]
+pub struct Flood {
+    writer: Child,
+    limits: PathBuf,
+}
+
+impl Drop for Flood {
+    fn drop(&mut self) {
+        // The limits would stay with the loop device.
+        drop(fs::write(self.limits.join("strict_limit"), "0"));
+        drop(fs::write(self.limits.join("max_ratio"), "100"));
+        drop(self.writer.kill());
+        drop(self.writer.wait());
+    }
 }
 
 impl Device {
@@ -46,6 +65,32 @@ impl Device {
 
     pub fn set(&self, condition: Condition) {
         self.medium().condition = condition;
+    }
+
+    /// Hangs the device while the returned process fills the page cache. The kernel then holds all writers in `write`, and
+    /// wakes them several times a second. It needs Linux 6.2, which can lower the limit on dirty pages for one device.
+    pub async fn hang_while_busy(&self) -> Result<Flood> {
+        let file = self.mount_point.join("download");
+        // Otherwise writers would stop earlier, in the journal.
+        workspace::output(Command::new("mount").arg("-oremount,lazytime").arg(&self.mount_point))?;
+        workspace::output(Command::new("fallocate").arg("-l30M").arg(&file))?;
+        let device = fs::metadata(&file)?.dev();
+        let limits = PathBuf::from(format!(
+            "/sys/class/bdi/{}:{}",
+            rustix::fs::major(device),
+            rustix::fs::minor(device)
+        ));
+        fs::write(limits.join("max_bytes"), "8000000").context("this fault needs Linux 6.2")?;
+        fs::write(limits.join("strict_limit"), "1")?;
+        self.set(Condition::Hung);
+        let options = ["if=/dev/zero", "bs=64k", "count=400", "conv=notrunc", "status=none"];
+        let writer =
+            Command::new("dd").args(options).arg(format!("of={}", file.display())).spawn()?;
+        let flood = Flood { writer, limits };
+        tokio::time::sleep(Duration::from_millis(1500)).await;
+        // Now the device is well beyond its limit.
+        fs::write(flood.limits.join("max_bytes"), "4000000")?;
+        Ok(flood)
     }
 
     /// Does what a restart of the machine does: empties the page cache, and replays the journal. If the device has failed,

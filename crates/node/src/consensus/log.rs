@@ -50,7 +50,7 @@ pub(super) struct Log {
     offer: Snapshot,
     /// Whether a follower needs a newer one.
     wants_offer: Cell<bool>,
-    /// The index after which entries are kept for a follower that is being sent a snapshot.
+    /// The index after which entries are kept for a follower.
     held_from: Option<u64>,
 }
 
@@ -82,7 +82,7 @@ impl Log {
         metadata.conf_state = Some(conf_state);
     }
 
-    /// Keeps the entries after `index` for a follower that is being sent a snapshot.
+    /// Keeps the entries after `index` for a follower.
     pub(super) fn hold(&mut self, index: Option<u64>) {
         self.held_from = index;
     }

@@ -626,7 +626,7 @@ impl Consensus {
         }
     }
 
-    /// Keeps the entries after `index` in the log, for a follower that is being sent a snapshot.
+    /// Keeps the entries after `index` in the log, for a follower.
     pub(crate) fn hold_log(&mut self, index: Option<u64>) {
         self.raw.mut_store().hold(index);
     }

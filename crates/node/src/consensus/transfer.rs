@@ -47,6 +47,14 @@ impl Consensus {
         self.raw.raft.prs().get(id).map(|progress| progress.matched)
     }
 
+    /// Returns the lowest such index among the `chosen` followers that the log can still serve.
+    pub(crate) fn lowest_match(&self, chosen: impl Fn(u64) -> bool) -> Option<u64> {
+        let (raft, start) = (&self.raw.raft, self.raw.store().start().index);
+        let followers =
+            raft.prs().iter().filter(|(id, _)| raft.state == StateRole::Leader && chosen(**id));
+        followers.map(|(_, progress)| progress.matched).filter(|matched| *matched >= start).min()
+    }
+
     /// Transfers leadership to the best voter, if there is another one.
     pub(crate) fn transfer_leadership(&mut self) {
         if let Some(id) = self.successor() {

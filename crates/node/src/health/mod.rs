@@ -109,12 +109,13 @@ impl HealthMonitor {
         let others_have_leader = self.peers.reports().any(|it| it.has_leader);
         self.cut_off.advance(!has_leader && others_have_leader, passed);
         let is_leaderless = consensus.is_leaderless() && !others_have_leader;
-        let before = self.status;
+        let (before, impairment) = (self.status, self.impairment(&voters));
         self.status = HealthStatus {
             at: now,
             leaderless: Stopwatch(before.leaderless).advance(is_leaderless, passed),
             health: self.disk.health(),
-            shedding: self.next_shedding(&voters),
+            impairment,
+            shedding: impairment.filter(|it| self.outlasts_requests(*it)),
             oldest_job: self.disk.oldest_job(),
             sync_median: self.disk.sync_median(),
             ..before
@@ -126,7 +127,7 @@ impl HealthMonitor {
             self.status.last_hand_over = Some(HandOver { to: leader, reason, at: now });
         }
         let own = Own {
-            must_leave: self.status.shedding == Some(Shedding::Stalled),
+            must_leave: self.status.impairment == Some(Shedding::Stalled),
             is_slow: self.status.health == Health::Slow && self.config.stall_timeout.is_some(),
             priority: self.config.priority,
         };
@@ -145,8 +146,21 @@ impl HealthMonitor {
         std::mem::take(&mut self.is_sync_due)
     }
 
-    fn next_shedding(&self, voters: &Voters) -> Option<Shedding> {
-        let is_replaceable = if self.status.shedding == Some(Shedding::Stalled) {
+    fn outlasts_requests(&self, impairment: Shedding) -> bool {
+        let lasted = match impairment {
+            // A disk whose syncs all take that long must not bring the clients back after each one.
+            Shedding::Stalled if self.status.shedding.is_some() => {
+                self.disk.oldest_job().max(self.disk.last_sync())
+            }
+            Shedding::Stalled => self.disk.oldest_job(),
+            // The silence began an election timeout before the member noticed it.
+            Shedding::CutOff => self.cut_off.0 + self.raft.election_timeout(),
+        };
+        lasted >= self.raft.request_timeout()
+    }
+
+    fn impairment(&self, voters: &Voters) -> Option<Shedding> {
+        let is_replaceable = if self.status.impairment == Some(Shedding::Stalled) {
             !self.disk.is_on_time() && voters.has_majority_without(self.own, Duration::MAX)
         } else {
             // All disks may have stopped at about the same time, so the others must have worked well after this one.
@@ -163,7 +177,7 @@ impl HealthMonitor {
     }
 
     fn degradation(&self, leader: u64) -> Degradation {
-        let is_replaced = self.status.shedding == Some(Shedding::Stalled);
+        let is_replaced = self.status.impairment == Some(Shedding::Stalled);
         let is_sick = self.status.health != Health::Healthy;
         let waited = self.disk.waited(DiskThread::Wal);
         let is_wal_late = !waited.is_zero();
@@ -215,7 +229,7 @@ impl HealthMonitor {
     }
 
     fn report(&mut self, voters: &Voters, has_leader: bool) -> Option<HealthReport> {
-        let needs_proof = self.disk.is_late() && self.status.shedding != Some(Shedding::Stalled);
+        let needs_proof = self.disk.is_late() && self.status.impairment != Some(Shedding::Stalled);
         let pauses = self.placement.pauses.to_wire();
         let is_due = self.since_report >= self.raft.election_timeout() / REPORTS_PER_TIMEOUT
             || self.disk.is_late()

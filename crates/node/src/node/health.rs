@@ -7,13 +7,13 @@ use proto::raftpb::HealthReport;
 
 use super::Node;
 use crate::standby::Stage;
-use crate::{Effects, Failure, Site, Stop, WalJob};
+use crate::{Effects, Site, Stop, WalJob};
 
 impl Node {
     /// Acts on the health after the process has run for `passed`.
     pub(super) fn check_health(&mut self, passed: Duration, effects: &mut Effects) {
         let awaits_backend = !self.apply_queue.is_empty() && self.machine.tail_is_full();
-        let (was_shedding, now) = (self.is_shedding(), self.clock.now());
+        let now = self.clock.now();
         let report = self.health.tick(now, passed, awaits_backend, &mut self.consensus);
         effects.messages.extend(self.consensus.release_forwarded());
         let has_peers =
@@ -21,12 +21,6 @@ impl Node {
         effects.report = report.filter(|_| has_peers).map(Box::new);
         let status = *self.health.status();
         self.status.publish_health(status, self.health.peers.stalled());
-        if self.is_shedding() && !was_shedding {
-            // Their callers can try another member now, instead of after the timeout.
-            let internal =
-                self.requests.expire(now, Duration::ZERO, |_| Failure::TimedOut, effects);
-            self.internal.timed_out(internal);
-        }
         if status.must_exit() {
             self.end(Stop::Stalled(status.oldest_job), effects);
         } else if self.status.standby().is_some_and(|it| it.stage() == Stage::Ordered) {
@@ -34,9 +28,9 @@ impl Node {
         }
     }
 
-    /// Returns whether this member sends its clients to other members.
-    pub(super) fn is_shedding(&self) -> bool {
-        self.health.status().shedding.is_some()
+    /// Returns whether the cluster goes on without this member.
+    pub(super) fn is_impaired(&self) -> bool {
+        self.health.status().impairment.is_some()
     }
 
     pub(super) fn record_report(&mut self, peer: u64, report: HealthReport) {

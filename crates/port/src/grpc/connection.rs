@@ -26,6 +26,7 @@ use super::{Work, call, http_fallback, pings};
 use crate::http::HttpOptions;
 use crate::http::connection::Connection;
 use crate::http::handler::Handler;
+use crate::listen::gate::Access;
 use crate::system::connections::{Activity, Slot};
 use crate::system::drain::Draining;
 
@@ -50,11 +51,11 @@ const LAST_FRAMES_TIMEOUT: Duration = Duration::from_secs(1);
 const LAST_RESPONSES_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for the client's preface and first SETTINGS.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Age from which a connection is closed when a member sheds its clients. Clients without another member come back at once.
+/// Age from which a connection is closed while the member is down, so that a load balancer chooses again.
 const SHED_AGE_MIN: Duration = Duration::from_secs(2);
 
 /// The protocols of a connection, and its client.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Options {
     /// Whether gRPC is served.
     pub grpc: bool,
@@ -104,7 +105,7 @@ pub async fn serve<T>(
             return Poll::Ready(());
         }
         // This runs only when the connection is used, so idle clients do not all connect again at the same time.
-        let is_shed = handler.is_shedding() && opened.elapsed() >= SHED_AGE_MIN;
+        let is_shed = handler.gate().access() == Access::Down && opened.elapsed() >= SHED_AGE_MIN;
         if !is_draining && (is_shed || is_stopping.get()) {
             is_draining = true;
             connection.graceful_shutdown();
@@ -177,14 +178,34 @@ fn log_break(remote: &Remote, error: &h2::Error) {
 fn dispatch(
     handler: &Rc<impl Handler>,
     options: &Options,
-    (mut request, respond): AcceptedRequest,
+    (mut request, mut respond): AcceptedRequest,
     client: &Connection,
     output: &Output,
     (activity, draining): (&Arc<Activity>, &Draining),
 ) {
     let handler = Rc::clone(handler);
+    let access = handler.gate().access_to(request.uri().path());
+    if access == Access::Starting {
+        let (options, client, output) = (options.clone(), client.clone(), output.clone());
+        let (activity, draining) = (Arc::clone(activity), draining.clone());
+        return start(Box::pin(async move {
+            tokio::select! {
+                () = handler.gate().leaves(Access::Starting) => {}
+                _gone = poll_fn(|context| respond.poll_reset(context)) => return,
+            }
+            dispatch(
+                &handler,
+                &options,
+                (request, respond),
+                &client,
+                &output,
+                (&activity, &draining),
+            );
+        }));
+    }
     let is_http = |_: &&Arc<HttpOptions>| !options.grpc || !call::is_grpc(request.headers());
     match options.http.as_ref().filter(is_http) {
+        Some(_) if access == Access::Down => respond.send_reset(Reason::CANCEL),
         Some(served) => {
             output.answered();
             request.extensions_mut().insert(client.clone());

@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::HttpOptions;
 use super::body::{RequestBody, ResponseBody};
 use super::limits::Limits;
+use crate::listen::gate::{Access, Gate};
 use crate::metrics::GrpcMetrics;
 use crate::spans::Spans;
 
@@ -32,9 +33,10 @@ pub trait Handler: 'static {
         None
     }
 
-    /// Returns whether clients are to connect to another server.
-    fn is_shedding(&self) -> bool {
-        false
+    /// Returns whether clients are served.
+    fn gate(&self) -> &Gate {
+        static OPEN: Gate = Gate::new(Access::Open);
+        &OPEN
     }
 
     /// Serves a unary method.

@@ -1,10 +1,9 @@
 //! A connection of HTTP/1.1.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use http::header::UPGRADE;
@@ -17,10 +16,11 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use rpc::Remote;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use super::HttpOptions;
 use super::body::RequestBody;
 use super::handler::Handler;
 use super::transport::{Owed, Transport};
-use super::{HttpOptions, header_value};
+use crate::listen::gate::{self, Access};
 use crate::system::connections::Activity;
 use crate::system::drain::Draining;
 
@@ -53,26 +53,31 @@ where
         let client = client.clone();
         let handler = Rc::clone(&handler);
         let options = Arc::clone(&options);
-        let open_request =
-            (activity.open_request(), owing.upgrade().filter(|_| !handler.may_wait(request.uri())));
+        let (activity, owing) = (Arc::clone(&activity), Weak::clone(&owing));
         async move {
+            // Meanwhile the connection counts as idle, so that waiting clients leave room for probes.
+            if handler.gate().access_to(request.uri().path()) == Access::Starting {
+                Box::pin(handler.gate().leaves(Access::Starting)).await;
+            }
+            if handler.gate().access_to(request.uri().path()) == Access::Down {
+                return Err(gate::down());
+            }
+            let open_request = (
+                activity.open_request(),
+                owing.upgrade().filter(|_| !handler.may_wait(request.uri())),
+            );
             let (mut head, body) = request.into_parts();
             head.extensions.insert(client);
             let handshake =
                 asks_for_websocket(&head).then(|| Box::new((head.clone(), Rc::clone(&handler))));
-            let is_shedding = handler.is_shedding();
-            let mut response = handler.respond(&options, head, RequestBody::new(body)).await;
-            if is_shedding && response.status().is_server_error() {
-                // A load balancer may give the next connection to another member.
-                response.headers_mut().insert(http::header::CONNECTION, header_value("close"));
-            }
+            let response = handler.respond(&options, head, RequestBody::new(body)).await;
             upgrade.set(handshake.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS));
             // The body holds the request, which counts as open until the response is complete.
             let hold = move |aborted| {
                 let _open = &open_request;
                 aborted
             };
-            Ok::<_, Infallible>(response.map(|body| body.map_err(hold)))
+            Ok(response.map(|body| body.map_err(hold)))
         }
     });
     let mut connection = http1::Builder::new()

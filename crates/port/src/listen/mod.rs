@@ -2,5 +2,6 @@
 
 pub mod accept;
 pub mod bind;
+pub mod gate;
 pub mod negotiate;
 pub mod serving_thread;

@@ -14,6 +14,7 @@ use rpc::Remote;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use super::accept::{AcceptedSocket, Protocols};
+use super::gate::Access;
 use crate::http::handler::Handler;
 use crate::system::connections::Slot;
 use crate::system::drain::Draining;
@@ -27,6 +28,12 @@ const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(30);
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The first byte of a TLS handshake (RFC 8446 §5.1). Neither HTTP/2 nor HTTP/1.1 begins with it.
 const TLS_HANDSHAKE: u8 = 22;
+
+/// The length of the header of an HTTP/2 frame, and the type of the frame that begins a request (RFC 9113 §4.1, §6.2).
+const FRAME_HEADER_BYTES: usize = 9;
+const HEADERS_FRAME: u8 = 1;
+/// More than any client sends before its first request.
+const BEFORE_REQUEST_BYTES_MAX: usize = 1024;
 
 /// An accepted socket, before it is registered with a serving thread's runtime.
 #[derive(Debug)]
@@ -81,6 +88,10 @@ async fn tcp(
     slot: &mut Slot,
 ) -> io::Result<ServeFuture<'_>> {
     let stream = tokio::net::TcpStream::from_std(stream)?;
+    if handler.gate().access() == Access::Down {
+        let speaks = async { stream.peek(&mut [0]).await.map(drop) };
+        slot.unless_closed(pin!(handler.gate().admit(speaks))).await??;
+    }
     let protocols = match &protocols.plain {
         Some(plain) => {
             let speaks_tls = pin!(speaks_tls_within(FIRST_BYTES_TIMEOUT, &stream, &draining));
@@ -164,7 +175,15 @@ where
     T: AsyncRead + AsyncWrite + Unpin + 'static,
 {
     let first = {
-        let first = pin!(first_bytes_within(FIRST_BYTES_TIMEOUT, &mut stream));
+        let first = pin!(async {
+            let mut first =
+                BytesMut::from(first_bytes_within(FIRST_BYTES_TIMEOUT, &mut stream).await?);
+            // gRPC's balancers use a member once they have its settings, and send nothing before. Probes and `ctl` do not wait.
+            if first.starts_with(PREFACE) {
+                handler.gate().admit(read_until_request(&mut stream, &mut first)).await?;
+            }
+            io::Result::Ok(first.freeze())
+        });
         tokio::select! {
             first = slot.unless_closed(first) => first??,
             () = draining.clone().wait() => return Ok(ended()),
@@ -213,6 +232,28 @@ async fn first_bytes<T: AsyncRead + Unpin>(stream: &mut T) -> io::Result<Bytes> 
         }
     }
     Ok(first.freeze())
+}
+
+/// Appends to `received`, which has the preface of HTTP/2, until a request begins.
+async fn read_until_request<T: AsyncRead + Unpin>(
+    stream: &mut T,
+    received: &mut BytesMut,
+) -> io::Result<()> {
+    let mut frame = PREFACE.len();
+    while frame < BEFORE_REQUEST_BYTES_MAX {
+        match received.get(frame..frame + FRAME_HEADER_BYTES) {
+            Some([_, _, _, HEADERS_FRAME, ..]) => return Ok(()),
+            Some(&[high, middle, low, ..]) => {
+                frame += FRAME_HEADER_BYTES + u32::from_be_bytes([0, high, middle, low]) as usize;
+            }
+            _ => {
+                if stream.read_buf(received).await? == 0 {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+            }
+        }
+    }
+    Err(io::ErrorKind::InvalidData.into())
 }
 
 /// A stream whose first bytes have been read already.

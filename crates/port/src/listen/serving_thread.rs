@@ -55,7 +55,17 @@ async fn run(
     mut sockets: mpsc::Receiver<AcceptedSocket>,
 ) {
     let mut connections = JoinSet::new();
-    while let Some(accepted) = sockets.recv().await {
+    let mut closing = std::pin::pin!(handler.gate().closing());
+    loop {
+        let accepted = tokio::select! {
+            accepted = sockets.recv() => accepted,
+            () = &mut closing => {
+                closing.set(handler.gate().closing());
+                connections.abort_all();
+                continue;
+            }
+        };
+        let Some(accepted) = accepted else { break };
         while connections.try_join_next().is_some() {}
         let handler = Rc::clone(&handler);
         connections.spawn_local(negotiate::serve(accepted, handler, draining.clone()));

@@ -152,10 +152,8 @@ table! {
     TIMEOUT_LEADER_TRANSFER = Unknown, "etcdserver: request timed out, leader transfer took too long";
     /// Not allowed on a learner.
     NOT_SUPPORTED_FOR_LEARNER = FailedPrecondition, "etcdserver: rpc not supported for learner";
-    /// A stream at a learner that will promote itself, or a call at a replica that has had no leader since its start.
+    /// The member has not caught up with a leader since its start.
     CATCHING_UP = Unavailable, "the member is catching up with its cluster; use another one";
-    /// A call that an arbiter leaves to the other members.
-    ARBITER = Unavailable, "this member is an arbiter, which serves no keys; use another member";
     /// A promotion of one replica to a voter.
     REPLICA_PROMOTED = FailedPrecondition, "the learner is a replica; restart it without --replica before you promote it";
     /// A transferee that cannot lead.

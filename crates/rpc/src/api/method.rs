@@ -233,6 +233,19 @@ impl Method {
         self.service() == Self::StandbyStatus.service()
     }
 
+    /// Returns whether a member answers it while it serves no clients.
+    pub fn is_diagnosis(self) -> bool {
+        self.is_standby()
+            || matches!(
+                self,
+                Self::StatusOf
+                    | Self::MemberList
+                    | Self::InspectInfo
+                    | Self::HealthCheck
+                    | Self::HealthList
+            )
+    }
+
     /// Returns whether its duration is up to clients, and no sign of work.
     pub const fn waits_for_clients(self) -> bool {
         matches!(self, Self::Lock | Self::Campaign | Self::Observe | Self::HealthWatch)

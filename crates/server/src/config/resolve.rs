@@ -518,7 +518,7 @@ fn memory(values: &Values) -> Memory {
     let limit = limit.unwrap_or_else(memory::available);
     let budget = |name: &str| match values.count(name) {
         given if values.is_given(name) => given,
-        // An arbiter reads values only to compare them, and hardly has followers.
+        // An arbiter has few clients, and hardly ever followers.
         default
             if values.bool("arbiter")
                 && matches!(name, "value-cache-bytes" | "catchup-memory-bytes") =>

@@ -342,7 +342,7 @@ const FEATURES: &[Flag] = flags! {
 
 const SITES: &[Flag] = flags! {
     "zone": Text = "", Top, "Name of the site, room or availability zone whose members may fail together.";
-    "arbiter": Bool = "false", Top, "Vote and keep all data, but serve no keys, and lead only if no other member can.";
+    "arbiter": Bool = "false", Top, "Lead only if no other member can, and use small caches.";
     "replica": Bool = "false", Top, "Serve all calls as a learner, without a vote.";
 };
 
@@ -355,7 +355,7 @@ const MEMORY: &[Flag] = flags! {
     "leader-priority": Uint = "1", Top,
         "The healthy voter with the highest priority leads, from 0 to 100. With 0, only if no other can.";
     "disk-stall-timeout": Duration = "1s", Top,
-        "Time after which a sync counts as stalled, and the member hands over and sheds its clients; 0 for never. By default at least the election timeout.";
+        "Time after which a sync counts as stalled, and the member hands over the leadership; 0 for never. By default at least the election timeout.";
     "disk-stall-exit": Duration = "1m", Top, "Time after which a stalled member exits, 0 for never.";
     "auto-repair": Choice(&["off", "data", "full"]) = "data", Top,
         "What the member gets from its peers by itself: off; data, for a damaged database; full, also after the loss of its log or disk, under a new ID.";

@@ -424,7 +424,6 @@ fn contradictory_roles_are_refused() {
     for line in [
         ["--arbiter", "--replica"],
         ["--arbiter", "--leader-priority=2"],
-        ["--force-new-cluster", "--arbiter"],
         ["--force-new-cluster", "--replica"],
         ["--zone", "east\",role=\"x"],
     ] {

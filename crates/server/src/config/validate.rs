@@ -122,7 +122,7 @@ fn site(values: &Values) -> Result<(), String> {
         ));
     }
     let contradiction = if is_arbiter && is_replica {
-        "--arbiter and --replica exclude each other: an arbiter votes and serves no keys, a replica serves and does not vote"
+        "--arbiter and --replica exclude each other: an arbiter votes, and a replica does not"
     } else if is_arbiter
         && values.is_given("leader-priority")
         && values.unsigned("leader-priority") > 0
@@ -130,8 +130,6 @@ fn site(values: &Values) -> Result<(), String> {
         "--arbiter sets the leader priority to 0: remove --leader-priority"
     } else if is_replica && values.bool("force-new-cluster") {
         "--force-new-cluster is not for a member with --replica: start it without --force-new-cluster, and run `quorate ctl standby promote` with all replicas as endpoints. If the member is a voter already, remove --replica"
-    } else if is_arbiter && values.bool("force-new-cluster") {
-        "--force-new-cluster makes this member the only voter, which has to serve: remove --arbiter"
     } else {
         return Ok(());
     };

@@ -63,7 +63,7 @@ impl Check {
 async fn probe(serving: &Serving, serializable: bool) -> Result<(), String> {
     check_alive(serving)?;
     let status = serving.services.status();
-    if !serializable && status.standby().is_some() && !status.is_announced() {
+    if !serializable && !status.is_announced() {
         return Err(rpc::api::errors::CATCHING_UP.message.into_owned());
     }
     let request = RangeRequest {
@@ -112,7 +112,7 @@ async fn is_unhealthy(serving: &Serving, query: &str) -> Option<String> {
             return Some(format!("ALARM {name}"));
         }
     }
-    let serializable = parameters(query, "serializable").next() == Some("true");
+    let serializable = is_serializable(query);
     if !serializable && serving.services.status().leader() == 0 {
         return Some("RAFT NO LEADER".into());
     }
@@ -140,6 +140,24 @@ pub(super) async fn checks(
         return None;
     }
     Some(run(serving, endpoint, &chosen, parameters(query, "verbose").next().is_some()).await)
+}
+
+/// Answers a probe of a member that has no data to serve. It is alive, because a restart would only delay it.
+pub(crate) fn without_data(uri: &http::Uri, reason: &str) -> Option<Response<ResponseBody>> {
+    let is_serializable = is_serializable(uri.query().unwrap_or_default());
+    Some(match uri.path() {
+        "/health" => report((!is_serializable).then(|| reason.to_owned())),
+        path if path.starts_with("/livez") => text(StatusCode::OK, "ok\n"),
+        path if path.starts_with("/readyz") => {
+            let check = Check::LinearizableRead.name();
+            text(StatusCode::SERVICE_UNAVAILABLE, format!("[-]{check} failed: {reason}\n\n"))
+        }
+        _ => return None,
+    })
+}
+
+fn is_serializable(query: &str) -> bool {
+    parameters(query, "serializable").next() == Some("true")
 }
 
 fn without_excluded(all: &[Check], query: &str) -> Vec<Check> {

@@ -18,7 +18,7 @@ use serving::Serving;
 mod boundary;
 mod debug_vars;
 mod gateway;
-mod health;
+pub(crate) mod health;
 pub mod json;
 mod list;
 pub mod serving;

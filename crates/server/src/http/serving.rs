@@ -11,6 +11,7 @@ use port::http::HttpOptions;
 use port::http::body::{RequestBody, ResponseBody};
 use port::http::handler::Handler;
 use port::http::limits::Limits;
+use port::listen::gate::Gate;
 use port::metrics::GrpcMetrics;
 use port::spans::Spans;
 use rpc::Caller;
@@ -34,6 +35,8 @@ pub struct Serving {
     pub limits: Arc<Limits>,
     /// Distributed tracing, if it is enabled.
     pub spans: Option<Spans>,
+    /// Whether clients are served.
+    pub gate: Arc<Gate>,
 }
 
 impl Handler for Serving {
@@ -49,8 +52,8 @@ impl Handler for Serving {
         self.spans.as_ref()
     }
 
-    fn is_shedding(&self) -> bool {
-        self.services.status().shedding().is_some()
+    fn gate(&self) -> &Gate {
+        &self.gate
     }
 
     fn unary(

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use node::startup::{Request, Startup, Step};
 use parking_lot::Mutex;
+use port::listen::gate::{Access, Gate};
 use port::system::shutdown;
 use tokio::runtime::Runtime;
 use tokio::task::LocalSet;
@@ -44,6 +45,7 @@ struct Shared {
     /// Proves to a peer that a request comes from the process at this member's URLs.
     secret: String,
     callers: Callers,
+    gate: Gate,
     state: Mutex<State>,
 }
 
@@ -61,6 +63,7 @@ impl Shared {
     fn follow(&self, startup: &Startup) {
         let mut state = self.state.lock();
         (state.is_new, state.problem) = (startup.is_new(), startup.problem().map(str::to_owned));
+        self.gate.set(if state.problem.is_some() { Access::Down } else { Access::Starting });
     }
 
     fn describe(&self) -> String {
@@ -81,8 +84,12 @@ impl Process<'_> {
     ) -> Result<(Startup, Step), Exit> {
         let secret = format!("{:x}{:x}", random(), random());
         let state = State { activity: "asking the other members".to_owned(), ..State::default() };
-        let shared =
-            Arc::new(Shared { secret, callers: Callers::default(), state: Mutex::new(state) });
+        let shared = Arc::new(Shared {
+            secret,
+            callers: Callers::default(),
+            gate: Gate::default(),
+            state: Mutex::new(state),
+        });
         shared.follow(&startup);
         let asker =
             Asker::new(self.connector.clone(), Arc::clone(&shared), config.raft.election_timeout);

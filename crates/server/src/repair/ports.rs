@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::future::{pending, ready};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -17,8 +17,9 @@ use hyper_util::rt::TokioIo;
 use port::http::body::{RequestBody, ResponseBody};
 use port::http::handler::Handler;
 use port::http::limits::Limits;
-use port::http::{HttpOptions, text};
+use port::http::{HttpOptions, JSON, answer, text};
 use port::listen::accept::{AcceptedSocket, Acceptor};
+use port::listen::gate::{Access, Gate};
 use port::listen::negotiate::Socket;
 use port::listen::serving_thread;
 use port::metrics::GrpcMetrics;
@@ -34,7 +35,9 @@ use rpc::api::streams::{RequestStream, ResponseStream};
 use tokio::sync::mpsc;
 
 use super::Shared;
+use crate::availability::QUIET_START;
 use crate::config::Config;
+use crate::http::health;
 use crate::listeners::{Bound, Listeners};
 use crate::metrics::repair_families;
 use crate::node_options;
@@ -56,6 +59,12 @@ pub(super) struct Ports {
     _drain: Drain,
 }
 
+impl Drop for Ports {
+    fn drop(&mut self) {
+        self.shared.gate.close_connections();
+    }
+}
+
 impl Ports {
     pub(super) fn start(
         config: &Config,
@@ -75,7 +84,8 @@ impl Ports {
     pub(super) async fn serve(&self, listeners: &Listeners) -> Infallible {
         let (peers, mut sockets) = Acceptor::new(1, Connections::new(CONNECTIONS_MAX));
         let clients = async {
-            while self.shared.state.lock().problem.is_none() {
+            let began = Instant::now();
+            while self.shared.gate.access() == Access::Starting && began.elapsed() < QUIET_START {
                 tokio::time::sleep(POLL).await;
             }
             self.accept(&self.clients, &listeners.clients).await;
@@ -147,7 +157,7 @@ fn answer_peer(request: &Request<Incoming>, shared: &Shared) -> Response<Respons
     response
 }
 
-/// Refuses all clients.
+/// Answers the requests that pass the gate.
 #[derive(Debug, Clone)]
 struct Unavailable {
     shared: Arc<Shared>,
@@ -158,12 +168,15 @@ struct Unavailable {
 impl Unavailable {
     fn status(&self) -> Status {
         let activity = self.shared.describe();
-        Status::new(Code::Unavailable, format!("quorate: {}{activity}", errors::REPAIRING_PREFIX))
+        let is_repairing = self.shared.gate.access() == Access::Down;
+        let state =
+            if is_repairing { errors::REPAIRING_PREFIX } else { "the member waits to start: " };
+        Status::new(Code::Unavailable, format!("quorate: {state}{activity}"))
     }
 
     /// Calls about this member learn why. All others get the text after which etcd's Go client tries another member.
     fn refusal(&self, method: Method) -> Status {
-        if method == Method::StatusOf || method.is_inspection() {
+        if method.is_diagnosis() || method.is_inspection() {
             self.status()
         } else {
             errors::NO_CONNECTION
@@ -180,8 +193,8 @@ impl Handler for Unavailable {
         &self.metrics
     }
 
-    fn is_shedding(&self) -> bool {
-        true
+    fn gate(&self) -> &Gate {
+        &self.shared.gate
     }
 
     fn unary(
@@ -219,17 +232,15 @@ impl Handler for Unavailable {
         head: Parts,
         _: RequestBody,
     ) -> Response<ResponseBody> {
-        match head.uri.path() {
-            "/livez" => text(StatusCode::OK, "ok\n"),
-            "/metrics" => {
-                let families = repair_families(&[], self.shared.state.lock().problem.is_some());
-                port::http::metrics::metrics(
-                    TextEncoder::new().encode_to_string(&families),
-                    &head.headers,
-                )
-                .await
-            }
-            _ => text(StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", self.status().message)),
+        if head.uri.path() == "/metrics" {
+            let families = repair_families(&[], self.shared.gate.access() == Access::Down);
+            let page = TextEncoder::new().encode_to_string(&families);
+            return port::http::metrics::metrics(page, &head.headers).await;
         }
+        let Status { code, message } = self.status();
+        health::without_data(&head.uri, &message).unwrap_or_else(|| {
+            let document = serde_json::json!({ "code": code as i32, "message": message });
+            answer(StatusCode::SERVICE_UNAVAILABLE, JSON, document.to_string())
+        })
     }
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Instant;
 
 use backup::ship::Feed;
@@ -14,6 +14,7 @@ use node::Event;
 use port::system::scheduling;
 
 use super::inbox::Inbox;
+use super::progress::Progress;
 use crate::metrics::DiskStats;
 
 /// The configuration of the thread.
@@ -31,8 +32,8 @@ pub struct BackendThread {
 
 impl BackendThread {
     /// Starts the thread.
-    pub fn spawn(self) -> std::io::Result<JoinHandle<()>> {
-        thread::Builder::new().name("backend".into()).spawn(move || self.run())
+    pub fn spawn(self) -> std::io::Result<(JoinHandle<()>, Progress)> {
+        Progress::spawn(node::DiskThread::Backend, "backend", move || self.run())
     }
 
     fn run(self) {
@@ -93,6 +94,6 @@ mod tests {
             sender.send(BackendJob::DefragmentStep(backend.clone())).expect("the thread goes on");
         }
         drop(sender);
-        thread.join().expect("no panic");
+        thread.0.join().expect("no panic");
     }
 }

@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use node::{Event, LogRead};
 use port::system::scheduling;
 use storage::{Disk, wal};
 
 use super::inbox::Inbox;
+use super::progress::Progress;
 
 /// The configuration of the thread. It waits for the disk, which must delay neither the node nor the WAL thread.
 #[derive(Debug)]
@@ -26,8 +27,8 @@ pub struct LogReadThread {
 
 impl LogReadThread {
     /// Starts the thread.
-    pub fn spawn(self) -> std::io::Result<JoinHandle<()>> {
-        thread::Builder::new().name("log-read".into()).spawn(move || self.run())
+    pub fn spawn(self) -> std::io::Result<(JoinHandle<()>, Progress)> {
+        Progress::spawn(node::DiskThread::LogRead, "log-read", move || self.run())
     }
 
     fn run(self) {

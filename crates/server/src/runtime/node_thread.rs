@@ -35,7 +35,7 @@ pub struct NodeThread {
     pub backend: Sender<BackendJob>,
     /// The queue of the log-read thread.
     pub log_reads: Sender<LogRead>,
-    /// The clocks of these three threads.
+    /// The progress of these three threads.
     pub progress: Vec<Progress>,
     /// Messages to other members.
     pub outbox: Arc<Outbox>,
@@ -122,7 +122,7 @@ impl Runner {
         let now = Instant::now();
         if now >= self.next_tick {
             self.next_tick = now + self.tick;
-            for progress in &mut self.thread.progress {
+            for progress in &self.thread.progress {
                 if progress.has_advanced() {
                     effects.append(self.thread.node.handle(Event::DiskProgress(progress.thread)));
                 }

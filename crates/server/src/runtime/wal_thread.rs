@@ -20,6 +20,7 @@ use storage::wal::Wal;
 use storage::{Disk, Fault, File, OrFault as _, remedy, snap};
 
 use super::inbox::Inbox;
+use super::progress::Progress;
 use crate::config::GoDuration;
 use crate::metrics::DiskStats;
 
@@ -58,8 +59,8 @@ pub struct WalThread {
 
 impl WalThread {
     /// Starts the thread.
-    pub fn spawn(self) -> std::io::Result<JoinHandle<()>> {
-        thread::Builder::new().name("wal".into()).spawn(move || self.run())
+    pub fn spawn(self) -> std::io::Result<(JoinHandle<()>, Progress)> {
+        Progress::spawn(node::DiskThread::Wal, "wal", move || self.run())
     }
 
     fn run(mut self) {
@@ -253,7 +254,7 @@ mod tests {
             sender.send(job).expect("the thread goes on");
         }
         drop(sender);
-        thread.join().expect("no panic");
+        thread.0.join().expect("no panic");
         let (_, recovered) = Wal::recover(disk, dir, LogPosition::default(), Options::default())
             .expect("a whole log");
         assert_eq!(recovered.entries.len(), 50);

@@ -25,7 +25,7 @@ pub(crate) mod identity;
 pub(crate) mod require_leader;
 pub(crate) mod reserved;
 pub(crate) mod role;
-pub(crate) mod shedding;
+mod unavailable;
 pub(crate) mod validate;
 
 /// What a call is for.
@@ -136,9 +136,9 @@ pub(crate) async fn admit<'a>(
         permit.wait_in(context, queue, Cost::call(bytes)).await?;
         permit.started = context.now();
     }
-    role::check_call(context, route, caller)?;
+    unavailable::check_call(context, route, caller)?;
+    role::check_call(context, route)?;
     if let Route::Rpc(method) = route {
-        shedding::check_call(context, method, caller)?;
         match method {
             Method::Watch | Method::Observe => context.check_memory(Level::Low)?,
             Method::Range | Method::RangeStream | Method::Txn => {
@@ -150,8 +150,6 @@ pub(crate) async fn admit<'a>(
         context.inspect.known_clients.count(&context.stats.clients, method.kind(), version);
     }
     if lacks_leader(context, caller) || needs_current_users(context, &permit) {
-        // The wait would be in vain.
-        shedding::check_write(context, caller)?;
         Box::pin(wait(context, &permit)).await?;
         permit.started = context.now();
     }

@@ -5,7 +5,6 @@
 //! sooner, and know none for a moment, in which clients open the watches again that they had with the former leader. One task
 //! checks for all open streams of a thread: there may be thousands, and none of them needs a timer.
 
-use std::cell::Cell;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -16,27 +15,15 @@ use rpc::api::status::Status;
 use rpc::future::unless;
 
 use crate::context::Context;
-use crate::signal::Signal;
 
 /// Checks without a leader, an election timeout apart, after which streams that require one are ended.
-pub(super) const LEADERLESS_CHECKS_MAX: u32 = 3;
+const LEADERLESS_CHECKS_MAX: u32 = 3;
 
 /// The age of a replica's last confirmation above which it counts as one without a leader.
 const REPLICA_LAG_MAX: Duration = Duration::from_secs(5);
 
 /// How often a new call checks for a leader while there is none.
 const LEADER_POLL: Duration = Duration::from_millis(10);
-
-/// What ends the open streams of a thread.
-#[derive(Debug, Default)]
-pub(crate) struct StreamEnds {
-    /// There has been no leader for long.
-    leader_loss: Signal,
-    /// The member sheds its clients.
-    pub(super) shedding: Signal,
-    /// The number of checks in a row at which it did.
-    pub(super) shedding_checks: Cell<u32>,
-}
 
 /// Returns whether a new call of `caller` has to wait for a leader first.
 pub(crate) fn lacks_leader(context: &Context, caller: &Caller) -> bool {
@@ -62,8 +49,7 @@ pub(crate) async fn wait_for_leader(context: &Context) -> Result<(), Status> {
     Ok(())
 }
 
-/// Ends streams that require a leader when there has been none for a while, and those that the member sheds. Runs for as long
-/// as the thread serves clients.
+/// Ends streams that require a leader when there has been none for a while. Runs for as long as the thread serves clients.
 pub(crate) async fn watch_leader(context: &Context) {
     let mut missed = 0;
     loop {
@@ -71,13 +57,7 @@ pub(crate) async fn watch_leader(context: &Context) {
         let has_leader = context.status().leader() != 0;
         missed = if has_leader { 0 } else { missed + 1 };
         if missed >= LEADERLESS_CHECKS_MAX || is_lagging(context) {
-            context.streams.leader_loss.notify();
-        }
-        if context.status().shedding().is_some() {
-            context.streams.shedding_checks.update(|checks| checks.saturating_add(1));
-            context.streams.shedding.notify();
-        } else {
-            context.streams.shedding_checks.set(0);
+            context.leader_loss.notify();
         }
     }
 }
@@ -87,7 +67,7 @@ pub(crate) async fn leader_lost(context: &Context, caller: &Caller) -> Status {
     if !caller.requires_leader() {
         return std::future::pending().await;
     }
-    context.streams.leader_loss.next().await;
+    context.leader_loss.next().await;
     errors::NO_LEADER
 }
 

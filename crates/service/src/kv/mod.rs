@@ -18,7 +18,7 @@ use rpc::api::status::Status;
 use rpc::budget::{Budget, FREE_BYTES, Reservation};
 
 use crate::admission::access::ReadRight;
-use crate::admission::{Permit, reserved, shedding, validate};
+use crate::admission::{Permit, reserved, validate};
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection;
@@ -275,11 +275,6 @@ pub(crate) async fn txn(
     permit: &Permit<'_>,
     request: TxnRequest,
 ) -> Result<Payload, Status> {
-    if let Err(status) = shedding::check_write(context, permit.caller())
-        && !(is_read_only(&request) && is_serializable(&request))
-    {
-        return Err(status);
-    }
     check_space(context, Some(permit), quota::txn_cost(&request)).await?;
     validate::txn(&request, context.options.txn_ops_max)?;
     if !is_read_only(&request) {

@@ -19,7 +19,6 @@ use super::memory::{Counted, counted};
 use super::node::{Action, Event, Node, Stored};
 use super::path::{Area, DELETION, Path};
 use super::tree::Tree;
-use crate::admission::shedding::{self, shed};
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
@@ -57,7 +56,6 @@ impl Watcher {
         path: Path,
         from: i64,
     ) -> Result<Self, Error> {
-        shedding::check(context)?;
         let index = context.reader().revision();
         let from = if from == 0 { index + 1 } else { from };
         let compacted = context.reader().compact_revision();
@@ -85,8 +83,7 @@ impl Watcher {
             if let Some(event) = Box::pin(self.take()).await? {
                 return Ok(Some(event));
             }
-            let next = unless(self.subscription.next(), self.context.auth.changed.next());
-            match unless(next, shed(&self.context)).await? {
+            match unless(self.subscription.next(), self.context.auth.changed.next()).await {
                 Ok(Some(changes)) => self.changes = changes.into(),
                 Ok(None) => return Ok(None),
                 Err(()) => Box::pin(self.access.check_watch(&self.context, &self.path)).await?,

@@ -30,7 +30,6 @@ use rpc::pressure::Level;
 
 use crate::admission::Permit;
 use crate::admission::require_leader::leader_lost;
-use crate::admission::shedding::shed;
 use crate::context::{Context, Options};
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
@@ -185,7 +184,6 @@ pub(crate) async fn serve(
     let mut has_requests = true;
     let mut progress = ProgressTimer { context, next: None };
     let mut leader_lost = pin!(leader_lost(context, permit.caller()));
-    let mut shed = pin!(shed(context));
     let mut has_sent = false;
     let mut v2_sight = V2Sight::default();
     loop {
@@ -204,9 +202,6 @@ pub(crate) async fn serve(
                     return Poll::Ready(Turn::End(errors::WATCH_CANCELED));
                 }
                 if let Poll::Ready(status) = leader_lost.as_mut().poll(task) {
-                    return Poll::Ready(Turn::End(status));
-                }
-                if let Poll::Ready(status) = shed.as_mut().poll(task) {
                     return Poll::Ready(Turn::End(status));
                 }
                 if progress.poll_due(task).is_ready() {

@@ -18,6 +18,9 @@ const RECOVERY: Duration = Duration::from_secs(5);
 /// The same for members with a cut link.
 const RECOVERY_OF_LINK: Duration = Duration::from_secs(9);
 
+/// Clients wait out a fault of this length: the request timeout, less the drift of clocks and the age of reports.
+const WAITED_OUT: Duration = Duration::from_secs(6);
+
 /// The longest time that a call may take.
 const CALL_MAX: Duration = Duration::from_secs(5);
 
@@ -218,7 +221,9 @@ impl World {
             let sheds =
                 member.process.as_ref().is_none_or(|it| it.node.status().shedding().is_some());
             let is_hung = member.hung.is_some_and(|(hang, _)| hang != Hang::Backend);
-            let is_right = if plan.fault.is_shared() || !liveness.sick.contains(&place) {
+            let is_early = self.queue.now() < plan.begin + WAITED_OUT;
+            let is_right = if is_early || plan.fault.is_shared() || !liveness.sick.contains(&place)
+            {
                 !sheds
             } else {
                 sheds || !is_hung || self.queue.now() < plan.begin + RECOVERY_OF_LINK

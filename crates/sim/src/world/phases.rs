@@ -115,6 +115,14 @@ impl World {
         self.cut_transfer(member);
     }
 
+    /// Does what the port does when its member begins to shed its clients.
+    pub(super) fn close_connections(&mut self, member: usize) {
+        for call in [self.history.calls_at(member), self.v2_calls_at(member)].concat() {
+            self.give_up(call);
+        }
+        self.lose_homes(member);
+    }
+
     /// Stops a process in order.
     pub(super) fn exit(&mut self, member: usize) {
         self.forget_process(member);
@@ -356,9 +364,7 @@ impl World {
         check_equal("the applied index", &applied, &self.checker.model().applied())?;
         self.checker.group(&process.node.reader())?;
         self.checker.stand(&process.node.reader(), applied)?;
-        if status.role() != node::MemberRole::Arbiter
-            && self.checker.everything(&mut process.serving, is_damaged)?
-        {
+        if self.checker.everything(&mut process.serving, is_damaged)? {
             self.summary.damage_found = Some(true);
         }
         self.checker.leases(process.node.machine().lessor())?;

@@ -134,6 +134,7 @@ impl World {
         process.is_turn_due = false;
         let burst = Rng::new(draw).index(process.inbox.len()) + 1;
         let mut effects = Effects::default();
+        let was_shedding = process.node.status().shedding().is_some();
         // As in the real driver, the tick comes before the events received since.
         if std::mem::take(&mut process.is_tick_due) || since >= process.ticked + TICK {
             process.ticked = since;
@@ -147,9 +148,13 @@ impl World {
         check(!is_primary || process.node.status().is_leader(), || {
             format!("m{} answers for leases, but does not lead", member + 1)
         })?;
+        let goes_down = !was_shedding && process.node.status().shedding().is_some();
         if effects.has_more || !process.inbox.is_empty() {
             process.is_turn_due = true;
             self.soon(member, Duration::from_micros(20), Step::Turn);
+        }
+        if goes_down {
+            self.close_connections(member);
         }
         self.carry_out(member, effects)
     }

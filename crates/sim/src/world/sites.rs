@@ -20,8 +20,9 @@ impl World {
         let member = if self.rng.chance(40) { self.members.len() - 1 } else { self.running()? };
         let status = self.members[member].process.as_ref()?.node.status();
         let serves = match status.role() {
-            MemberRole::Ordinary => self.members.len() > self.scenario.configs.len(),
-            MemberRole::Arbiter => false,
+            MemberRole::Ordinary | MemberRole::Arbiter => {
+                self.members.len() > self.scenario.configs.len()
+            }
             MemberRole::Replica => status.is_announced(),
         };
         serves.then_some(member)

@@ -123,6 +123,12 @@ impl World {
         true
     }
 
+    /// Returns the numbers of the open calls to `member`.
+    pub(super) fn v2_calls_at(&self, member: usize) -> Vec<u64> {
+        let calls = self.clients.v2.calls.iter().filter(|(_, call)| call.member == member);
+        calls.map(|(number, _)| *number).collect()
+    }
+
     /// Gives up all calls to a member's process.
     pub(super) fn forget_v2(&mut self, member: usize) {
         let lost = self.clients.v2.calls.extract_if(.., |_, call| call.member == member);

@@ -84,7 +84,6 @@ const CLUSTER_RULES: &[Rule] = &[
     data::no_space,
     data::corrupt,
     quorum::even_voters,
-    sites::only_arbiters,
     sites::learner_limit,
     data::history,
     quorum::leader_changes,

@@ -23,6 +23,8 @@ pub(super) fn members_down(moment: Moment<'_>) -> impl Iterator<Item = Finding> 
         let found = if let Some((_, activity)) = why.split_once(errors::REPAIRING_PREFIX) {
             let remedy = "Wait while it copies. If it waits for other members, start those, or follow its reasons.";
             warning("repairing", format!("Repairs itself: {activity}"), remedy)
+        } else if why.contains(&*errors::CATCHING_UP.message) {
+            warning("repairing", "Runs, and waits for the leader's data", "Wait while it copies. Without a leader, start the other voters.")
         } else if member.is_leaderless() {
             warning(
                 "no-leader",

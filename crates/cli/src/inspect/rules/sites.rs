@@ -59,15 +59,6 @@ pub(super) fn zones(moment: Moment<'_>) -> Vec<Finding> {
     findings
 }
 
-pub(super) fn only_arbiters(Case { moment, .. }: &Case<'_>) -> Option<Finding> {
-    let mut voters = moment.now.members.iter().filter(|member| !member.listed.is_learner);
-    let remedy = "Remove --arbiter from the members that clients use.";
-    voters.all(|it| moment.duty(it) == Some("arbiter")).then(|| {
-        warning("only-arbiters", "All voters are arbiters, which serve no keys", remedy)
-            .critical_if(true)
-    })
-}
-
 pub(super) fn replica_lag(case: &Case<'_>) -> Option<Finding> {
     if case.reading.metrics.get(metrics::DETACHED) > Some(0.0) {
         let remedy = "With all replicas as endpoints, run `quorate ctl standby cancel` if the voters are back, or else finish the promotion.";

@@ -7,6 +7,7 @@ mod failover;
 mod locks;
 mod members;
 mod scripts;
+mod unavailable;
 mod v2;
 
 use std::fs::File;

@@ -4,12 +4,12 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use lab::cluster::Cluster;
+use lab::cluster::{Cluster, own_id};
 use lab::device::{Condition, Device};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use super::lasting::Role;
+use super::lasting::{Role, time_until_served};
 use super::table::Figures;
 use super::{CALM, MEMBERS, Run, SETTLE_TIMEOUT};
 
@@ -23,11 +23,13 @@ pub(super) enum DeviceFault {
     PowerCut,
     Failure(Role),
     BadSector,
+    HungWhileBusy,
 }
 
 impl DeviceFault {
     /// A power cut is repeated, because what it loses is random.
-    pub(super) const ALL: [Self; 6] = [
+    pub(super) const ALL: [Self; 7] = [
+        Self::HungWhileBusy,
         Self::PowerCut,
         Self::PowerCut,
         Self::PowerCut,
@@ -43,6 +45,7 @@ impl fmt::Display for DeviceFault {
             Self::PowerCut => "all machines lose power",
             Self::Failure(Role::Leader) => "the device of the leader fails",
             Self::Failure(Role::Follower) => "the device of a follower fails",
+            Self::HungWhileBusy => "the busy device of an idle leader hangs",
             Self::BadSector => "bad sector in a database",
         })
     }
@@ -55,8 +58,10 @@ pub(super) fn attach(cluster: &Cluster) -> Result<Vec<Device>> {
 
 impl Run {
     pub(super) async fn device_round(&mut self, fault: DeviceFault) -> Result<Figures> {
-        if let DeviceFault::Failure(role) = fault {
-            self.give_role(VICTIM, role).await?;
+        match fault {
+            DeviceFault::Failure(role) => self.give_role(VICTIM, role).await?,
+            DeviceFault::HungWhileBusy => return self.hang_busy_device().await,
+            DeviceFault::PowerCut | DeviceFault::BadSector => {}
         }
         let load = self.start_load().await?;
         sleep(2 * CALM).await;
@@ -70,12 +75,30 @@ impl Run {
                 self.reboot(VICTIM)?;
             }
             DeviceFault::BadSector => self.spoil_sector().await?,
+            DeviceFault::HungWhileBusy => unreachable!("it runs without a load"),
         }
         self.wait_until_healthy().await?;
         let took = began.elapsed();
         sleep(CALM).await;
         self.check_load(load, false).await?;
         Ok(vec![("all three members serve", Some(took))])
+    }
+
+    /// Under a load, the leader would be in a sync before the kernel holds its writes.
+    async fn hang_busy_device(&mut self) -> Result<Figures> {
+        self.give_role(VICTIM, Role::Leader).await?;
+        let members = self.cluster.endpoints(&[]);
+        let leader = own_id(&members[VICTIM].status().await?);
+        sleep(2 * CALM).await;
+        let flood = self.devices[VICTIM].hang_while_busy().await?;
+        let began = Instant::now();
+        let _may_fail = members[0].put("large", &"x".repeat(300_000)).await;
+        let took = time_until_served(&members[..VICTIM], Some(leader), began).await;
+        self.devices[VICTIM].set(Condition::Healthy);
+        drop(flood);
+        ensure!(took.is_some(), "no other member has taken over");
+        self.wait_until_healthy().await?;
+        Ok(vec![("another leader; puts and leases at normal speed", took)])
     }
 
     async fn cut_power(&mut self) -> Result<()> {

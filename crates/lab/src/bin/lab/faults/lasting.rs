@@ -23,6 +23,8 @@ const SLOW_SYNC: Duration = Duration::from_millis(400);
 const PAUSE: Duration = Duration::from_secs(3);
 /// The shortest duration of a fault.
 const DURATION_MIN: Duration = Duration::from_secs(5);
+/// The request timeout, after which a stalled member closes its connections.
+const SHED_AFTER: Duration = Duration::from_secs(7);
 /// A call at a member that serves is faster: it waits for no slow sync.
 const CALL_MAX: Duration = Duration::from_millis(200);
 const POLL: Duration = Duration::from_millis(20);
@@ -133,7 +135,9 @@ impl Run {
             Lasting::AllSlow => sleep(3 * DURATION_MIN).await,
             _ => {}
         }
-        sleep(DURATION_MIN.saturating_sub(began.elapsed())).await;
+        let duration =
+            if matches!(fault, Lasting::Hung(_)) { SHED_AFTER + PAUSE } else { DURATION_MIN };
+        sleep(duration.saturating_sub(began.elapsed())).await;
         if let Some(client) = &mut go_client {
             while client.left_after(began)?.is_none() && began.elapsed() < DURATION_MAX {
                 sleep(POLL).await;
@@ -190,7 +194,7 @@ impl Run {
 }
 
 /// Returns how long after `began` all `members` serve, under another leader than the `former` one.
-async fn time_until_served(
+pub(super) async fn time_until_served(
     members: &[Api],
     former: Option<u64>,
     began: Instant,

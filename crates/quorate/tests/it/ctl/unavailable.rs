@@ -1,0 +1,81 @@
+//! Members that serve no clients look down or let them wait, and still explain themselves.
+
+use std::time::Duration;
+
+use lab::testing::client::in_time;
+use lab::testing::cluster::Cluster;
+use lab::testing::http1;
+use lab::testing::server::{Server, eventually};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::{Ctl, member};
+
+/// The preface of HTTP/2 and empty settings, after which gRPC's libraries wait for the server.
+const HANDSHAKE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+const PUT: &[u8] = b"POST /v3/kv/put HTTP/1.1\r\nConnection: close\r\nContent-Length: 14\r\n\r\n{\"key\":\"aw==\"}";
+
+async fn send(server: &Server, bytes: &[u8]) -> TcpStream {
+    let mut stream = TcpStream::connect(server.address()).await.expect("it listens");
+    stream.write_all(bytes).await.expect("there is room");
+    stream
+}
+
+/// Repeats `doctor`, whose default timeout a busy machine may miss.
+fn doctor_reports(ctl: &Ctl, text: &str) {
+    eventually(text, || {
+        let ended = ctl.start("doctor").wait();
+        (ended.out + &ended.err).contains(text)
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_starts_without_a_quorum_reports_its_state_and_lets_clients_wait() {
+    let mut cluster = Cluster::start(2).await;
+    (0..2).for_each(|number| cluster.stop(number));
+    cluster.run(0, &cluster.list(2), "new");
+    let server = member(&cluster, 0);
+    server.wait_for_line("serving client traffic");
+    let ctl = Ctl::at(server.url());
+    doctor_reports(&ctl, "Is down or out of reach");
+    let (mut grpc, mut http) = (send(server, HANDSHAKE).await, send(server, PUT).await);
+    let client = cluster.client(0).await;
+    let early_put = tokio::spawn(async move { client.put("early", "1").await });
+    assert_eq!(http1::get(server.address(), "/health").await.json()["health"], "false");
+    assert_eq!(http1::get(server.address(), "/livez").await.status, 200);
+    assert!(ctl.ok("endpoint status").contains("no leader"));
+    for stream in [&mut grpc, &mut http] {
+        timeout(Duration::from_millis(100), stream.read_u8()).await.expect_err("it waits");
+    }
+    assert!(!early_put.is_finished());
+
+    cluster.rerun(1);
+    in_time("the server's settings", grpc.read_u8()).await.expect("the connection is open");
+    assert_eq!(http1::read(&mut http).await.expect("a response").status, 200);
+    in_time("the put", early_put).await.expect("no panic").expect("it is served");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_repairs_itself_closes_connections_and_says_why() {
+    let mut cluster = Cluster::start(2).await;
+    (0..2).for_each(|number| cluster.stop(number));
+    std::fs::write(cluster.data(0).join("member/snap/db"), [7; 1 << 16]).expect("ours");
+    cluster.run(0, &cluster.list(2), "new");
+    let server = member(&cluster, 0);
+    server.wait_for_line("this member does not serve yet");
+    for request in [HANDSHAKE, PUT, b"GET /version HTTP/1.1\r\n\r\n", b""] {
+        let mut stream = send(server, request).await;
+        in_time("the end", stream.read_u8()).await.expect_err("there is no answer");
+    }
+    assert_eq!(http1::get(server.address(), "/health").await.json()["health"], "false");
+    assert_eq!(
+        http1::post(server.address(), "/v3/maintenance/status", "{}").await.json()["code"],
+        14
+    );
+    let ctl = Ctl::at(server.url());
+    ctl.fails("endpoint status", "the member repairs itself");
+    for ctl in [ctl.with("--user=root:secret"), ctl] {
+        doctor_reports(&ctl, "the member repairs itself");
+    }
+}

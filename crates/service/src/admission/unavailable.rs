@@ -1,0 +1,42 @@
+//! The answer of a member that is down for clients (`docs/decisions/0019-sick-members.md`).
+//!
+//! The port keeps most clients away from such a member. This is for the calls that still arrive.
+
+use node::Failure;
+use rpc::api::call::Caller;
+use rpc::api::errors;
+use rpc::api::method::{Kind, Method};
+use rpc::api::status::Status;
+
+use super::Route;
+use crate::context::Context;
+use crate::into_status::IntoStatus as _;
+
+/// Refuses a call before it has any effect.
+pub(super) fn check_call(context: &Context, route: Route, caller: &Caller) -> Result<(), Status> {
+    let Some(refusal) = refusal(context, route) else { return Ok(()) };
+    // Only after these words do etcd's Go client and ours, which state their API version, repeat a write at another member.
+    let may_write = matches!(route, Route::Rpc(method) if method.kind() == Kind::Unary && method != Method::Range && !method.is_diagnosis());
+    Err(if may_write && caller.api_version().is_some() { errors::NO_CONNECTION } else { refusal })
+}
+
+fn refusal(context: &Context, route: Route) -> Option<Status> {
+    let status = context.status();
+    if !status.is_announced()
+        && (status.standby().is_some() || status.is_rejoining(&context.cluster()))
+    {
+        // Its data, and so its users, may be older than what it has served before.
+        let knows_itself = context.cluster().member(status.member()).is_some();
+        let is_served = matches!(route, Route::Rpc(method) if method.is_standby() || knows_itself && method.is_diagnosis());
+        return (!is_served).then_some(errors::CATCHING_UP);
+    }
+    let reason = status.shedding()?;
+    let is_served = match route {
+        // The node refuses those that are no serializable reads.
+        Route::V2 | Route::Rpc(Method::Range | Method::RangeStream | Method::Txn) => {
+            status.is_cut_off_replica()
+        }
+        Route::Rpc(method) => method.is_diagnosis() || method.is_inspection(),
+    };
+    (!is_served).then(|| Failure::Shedding(reason).into_status())
+}
