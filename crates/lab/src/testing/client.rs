@@ -19,7 +19,8 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use super::server::{Server, TIMEOUT};
+use super::server::Server;
+use super::turns;
 
 /// Answers may be as large as the server makes them.
 const ANSWER_BYTES_MAX: usize = 1 << 30;
@@ -41,7 +42,8 @@ impl Client {
 
     /// Connects to a process that may have ended.
     pub async fn try_connect(url: &str) -> Result<Self, tonic::transport::Error> {
-        let endpoint = Endpoint::from_shared(url.to_owned()).expect("a URL").timeout(TIMEOUT);
+        let endpoint =
+            Endpoint::from_shared(url.to_owned()).expect("a URL").timeout(turns::timeout());
         endpoint.connect().await.map(Self::over)
     }
 
@@ -132,7 +134,7 @@ pub fn is_lost(status: &Status) -> bool {
 
 /// Waits for `future` no longer than anything may take.
 pub async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
-    within(TIMEOUT, what, future).await
+    within(turns::timeout(), what, future).await
 }
 
 /// Waits for `future` for at most `timeout`.

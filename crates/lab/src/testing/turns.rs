@@ -6,6 +6,9 @@
 use std::cell::OnceCell;
 use std::sync::{Condvar, Mutex};
 use std::thread;
+use std::time::Duration;
+
+use super::server::TIMEOUT;
 
 static LIGHT: Pool = Pool::new(3);
 static HEAVY: Pool = Pool::new(1);
@@ -54,6 +57,14 @@ impl Drop for Turn {
 /// Waits until there are CPUs for a test that floods or fills its server. Call it before the first server starts.
 pub fn heavy() {
     HEAVY.wait();
+}
+
+/// Returns after how long the calling test takes a step for hung. One step of a heavy test needs many seconds of CPU time, so the
+/// usual timeout would be a bound on the machine's speed.
+pub(super) fn timeout() -> Duration {
+    let is_heavy =
+        TURN.with(|turn| turn.get().is_some_and(|turn| std::ptr::eq(turn.0, &raw const HEAVY)));
+    if is_heavy { 6 * TIMEOUT } else { TIMEOUT }
 }
 
 /// Waits for the turn of the calling test, unless it has one.
