@@ -369,6 +369,7 @@ impl Node {
         let timeout = self.config.raft.request_timeout();
         let timed_out = self.requests.expire(now, timeout, failure_since, effects);
         self.internal.timed_out(timed_out);
+        effects.fail(self.requests.reads.abort_round(now), Failure::LeaderChanged);
         let has_leader = self.consensus.status().leader != 0;
         let uncertain = &mut self.requests.uncertain;
         let aborted = uncertain.tick(now, has_leader, &self.requests.proposals);
@@ -401,7 +402,7 @@ impl Node {
             effects.fail(reads.step_down(), Failure::NotPrimary);
         }
         if former != 0 && former != leader {
-            effects.fail(reads.abort_round(), Failure::LeaderChanged);
+            reads.leader_lost(now);
         }
         // Raft drops requests for a read index when the leader changes, and before the first commit of a term.
         reads.retry();

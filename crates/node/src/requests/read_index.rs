@@ -17,6 +17,9 @@ use crate::{LeaseRequest, Now, Token};
 /// The time after which an unanswered round is repeated, as in etcd.
 const RETRY: Duration = Duration::from_millis(500);
 
+/// The time for which a round waits for the next leader. It covers one repetition.
+const SUCCESSOR_WAIT: Duration = Duration::from_millis(700);
+
 /// The number of requests that may wait; further ones are refused.
 const READS_MAX: usize = 1 << 16;
 
@@ -64,6 +67,8 @@ struct Round {
     contexts: Vec<u64>,
     began: Now,
     requested: Now,
+    /// When the leader that was asked has stopped leading.
+    orphaned: Option<Now>,
     waiting: Vec<Waiting>,
 }
 
@@ -109,7 +114,13 @@ impl ReadIndexQueue {
         }
         let context = new_context();
         let waiting = std::mem::take(&mut self.next);
-        self.round = Some(Round { contexts: vec![context], began: now, requested: now, waiting });
+        self.round = Some(Round {
+            contexts: vec![context],
+            began: now,
+            requested: now,
+            orphaned: None,
+            waiting,
+        });
         Some(context)
     }
 
@@ -149,9 +160,19 @@ impl ReadIndexQueue {
         ready
     }
 
-    /// Removes and returns the requests of the current round, which a change of the leader has invalidated.
-    pub(crate) fn abort_round(&mut self) -> Vec<Token> {
-        let waiting = self.round.take().map(|round| round.waiting).unwrap_or_default();
+    /// Records the end of a leader. The round goes on with the next one, so that a hand-over fails no read.
+    pub(crate) fn leader_lost(&mut self, now: Now) {
+        if let Some(round) = &mut self.round {
+            round.orphaned.get_or_insert(now);
+        }
+    }
+
+    /// Removes and returns the requests of a round that no new leader has answered in time. Their clients may try another member.
+    pub(crate) fn abort_round(&mut self, now: Now) -> Vec<Token> {
+        let round = self
+            .round
+            .take_if(|round| round.orphaned.is_some_and(|at| now.since(at) >= SUCCESSOR_WAIT));
+        let waiting = round.map(|round| round.waiting).unwrap_or_default();
         self.len -= waiting.len();
         waiting.into_iter().map(|waiting| waiting.request.token()).collect()
     }
@@ -243,13 +264,15 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_fails_the_round_but_not_requests_that_wait_for_the_next() {
+    fn a_lost_leader_fails_the_round_after_a_while_but_not_requests_that_wait_for_the_next() {
         let mut queue = ReadIndexQueue::default();
         queue.admit(read(1), at(0));
         queue.request(at(0), || 10);
         queue.admit(read(2), at(0));
-        assert_eq!(queue.abort_round(), [Token(1)]);
-        assert_eq!(queue.request(at(1), || 11), Some(11));
+        queue.leader_lost(at(100));
+        assert_eq!(queue.abort_round(at(700)), []);
+        assert_eq!(queue.abort_round(at(800)), [Token(1)]);
+        assert_eq!(queue.request(at(801), || 11), Some(11));
         assert_eq!(queue.expire(at(7000), Duration::from_secs(7)), [Token(2)]);
         queue.confirm(11, 1);
         assert_eq!(queue.ready(9), []);
