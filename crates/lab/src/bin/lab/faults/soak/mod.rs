@@ -117,7 +117,7 @@ async fn start(options: &Options, backup: &Backup, directory: &Path) -> Result<R
     let files = cluster.certificates.clone().context("no certificates")?;
     cluster.flags.extend(certificates::flags(&files, "--"));
     cluster.flags.extend(["--client-cert-auth".to_owned(), users::flag(directory)?]);
-    // Hashing has a low priority, so on a busy machine a login would outlast its timeout.
+    // At the default cost, a login under this load would outlast its timeout.
     cluster.flags.push("--bcrypt-cost=4".to_owned());
     for number in 0..=REPLICA {
         cluster.add(&software)?;
