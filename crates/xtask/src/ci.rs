@@ -19,10 +19,11 @@ enum Outcome {
 type Step = (&'static str, fn() -> Result<Outcome>);
 
 /// In order: what answers fast comes first.
-const STEPS: [Step; 13] = [
+const STEPS: [Step; 14] = [
     ("fmt", || cargo(&["fmt", "--all", "--check"])),
     ("tidy", || tidy::run().map(|()| Outcome::Passed)),
     ("codegen", || codegen::check().map(|()| Outcome::Passed)),
+    ("vendor", || succeed(Command::new(workspace::root().join("vendor/sync-h2")).arg("check"))),
     ("typos", || tool("typos", &[])),
     ("deny", || subcommand("deny", &["check", "licenses", "bans", "sources"])),
     ("advisories", advisories),

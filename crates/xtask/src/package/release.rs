@@ -23,6 +23,8 @@ const RECORDED: &str = "crates/quorate/testdata/releases";
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     let commit = check_sources()?;
+    // `cargo update` and `cargo deny` do not see the copy.
+    workspace::output(Command::new(workspace::root().join("vendor/sync-h2")).arg("newest"))?;
     if let Some(key) = &options.key {
         // A wrong key must not cost a build.
         let folder = tempfile::tempdir()?;
