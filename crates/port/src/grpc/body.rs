@@ -1,9 +1,8 @@
 //! The body of a request on an HTTP/2 stream. It is read to its end even when the call was answered earlier.
 //!
-//! A stream whose body is no longer needed has to be reset. What the client has sent by then still arrives, and the
-//! HTTP/2 library closes the connection of a client that sends too much on closed streams. That must not happen to a
-//! client with a few refused calls, so the rest of a body is discarded for a while, in which most clients end it
-//! themselves.
+//! A stream whose body is no longer needed has to be reset. What the client has sent by then still arrives, and counts
+//! as an error once the HTTP/2 library has forgotten the stream. So the rest of a body is discarded for a while, in
+//! which most clients end it themselves.
 
 use std::future::poll_fn;
 use std::pin::Pin;

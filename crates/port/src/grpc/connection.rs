@@ -19,7 +19,7 @@ use rpc::api::method::Kind;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::body::FIRST_WINDOW_BYTES;
-use super::flood_guard::{FloodGuard, RESETS_PER_SECOND_MAX};
+use super::flood_guard::FloodGuard;
 use super::output::{AcceptedRequest, Output, Piece, RequestAcceptor};
 use super::write_buffer::{BufferedWrites, Flusher, buffer_writes};
 use super::{Work, call, http_fallback, pings};
@@ -39,12 +39,12 @@ const SEND_BUFFER_BYTES_MAX: usize = 256 << 10;
 /// Streams that a client may have open, regardless of the configuration, because each takes memory. Clients queue
 /// further calls.
 const CONCURRENT_STREAMS_MAX: u32 = 100_000;
-/// Streams that were reset by the server and are remembered for a second. Frames that the client had already sent on
+/// Streams that were reset by the server and are remembered for a while. Frames that the client had already sent on
 /// them are ignored and not treated as errors.
 const RESET_STREAMS_MAX: usize = 1000;
-/// Streams that a client may have reset before the server has accepted them. More than can occur:
-/// [`RESETS_PER_SECOND_MAX`] bounds the resets per second, and two such seconds may fall into one turn.
-const UNSEEN_RESETS_MAX: usize = 2 * RESETS_PER_SECOND_MAX as usize;
+/// Resets of the server that may wait to be sent. Those of the client may wait for as many streams that are not accepted
+/// yet, or for all that it may open. More than one turn reads, so they add up only while the client reads nothing.
+const WAITING_RESETS_MAX: usize = 4000;
 /// Time in which a client has to read the last frames.
 const LAST_FRAMES_TIMEOUT: Duration = Duration::from_secs(1);
 /// The same after a graceful shutdown, when megabytes of responses may be on their way.
@@ -227,6 +227,7 @@ fn dispatch(
 }
 
 fn builder(handler: &impl Handler) -> Builder {
+    let streams_max = handler.limits().concurrent_streams_max.min(CONCURRENT_STREAMS_MAX);
     let mut builder = Builder::new();
     builder
         .initial_window_size(FIRST_WINDOW_BYTES)
@@ -234,10 +235,9 @@ fn builder(handler: &impl Handler) -> Builder {
         .max_header_list_size(HEADER_LIST_BYTES_MAX)
         .max_send_buffer_size(SEND_BUFFER_BYTES_MAX)
         .max_concurrent_reset_streams(RESET_STREAMS_MAX)
-        .max_pending_accept_reset_streams(UNSEEN_RESETS_MAX)
-        .max_concurrent_streams(
-            handler.limits().concurrent_streams_max.min(CONCURRENT_STREAMS_MAX),
-        );
+        .max_pending_accept_reset_streams(WAITING_RESETS_MAX.max(streams_max as usize))
+        .max_local_error_reset_streams(Some(WAITING_RESETS_MAX))
+        .max_concurrent_streams(streams_max);
     builder
 }
 

@@ -1,17 +1,19 @@
-//! Inspects the HTTP/2 frames of a client and closes connections that abuse the protocol.
+//! Inspects the HTTP/2 frames of a client, slows down its resets, and closes connections that abuse the protocol.
 //!
-//! The HTTP/2 library answers PING and SETTINGS itself and limits header lists and empty DATA frames. It cannot limit
-//! how often a client pings (`--grpc-keepalive-min-time`), and for reset streams it limits how many are pending, not
-//! how many there are per second: after a pause of this process, the resets of all calls that timed out arrive at once.
-//! So the nine-byte frame headers are read here, and counted.
+//! The HTTP/2 library answers PING and SETTINGS itself and limits header lists. It cannot limit how often a client
+//! pings (`--grpc-keepalive-min-time`) or resets a stream. So the nine-byte frame headers are read here, and counted.
 //!
 //! As in grpc-go, any data that the server sends on a stream resets the count of pings, because clients measure
 //! bandwidth with them.
 
 use std::cell::Cell;
 use std::io;
+use std::pin::Pin;
 use std::rc::Rc;
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
+
+use tokio::time::{Sleep, sleep};
 
 /// Length of the client connection preface (RFC 9113 §3.4).
 const PREFACE_LEN: usize = 24;
@@ -30,18 +32,18 @@ const TOO_MANY_PINGS: &[u8; 31] = b"\0\0\x16\x07\0\0\0\0\0\x7f\xff\xff\xff\0\0\0
 /// SETTINGS frames that a client may send per second. The server has to acknowledge each.
 const SETTINGS_PER_SECOND_MAX: u32 = 100;
 
-/// Streams that a client may reset per second, by canceling calls. More are an attack, because opening and resetting a
-/// stream costs the server more than the client.
-pub const RESETS_PER_SECOND_MAX: u32 = 2000;
-/// The GOAWAY frame for too many resets, as sent by the HTTP/2 library.
-const TOO_MANY_RESETS: &[u8; 32] =
-    b"\0\0\x17\x07\0\0\0\0\0\x7f\xff\xff\xff\0\0\0\x0btoo_many_resets";
+/// Resets in one read after which reading pauses for as long as they took, which leaves half of the thread to others.
+/// They cost the server more than the client, but ordinary clients cancel any number of calls too.
+const RESETS_PER_PAUSE: u32 = 16;
+/// The measured time also includes other connections, and stops of the process.
+const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// Counts the frames of one client.
 #[derive(Debug)]
 pub struct FloodGuard {
     position: Position,
     rules: Rules,
+    pause: Option<Pin<Box<Sleep>>>,
 }
 
 #[derive(Debug)]
@@ -61,7 +63,10 @@ struct Rules {
     /// Set by the connection when it sends on a stream.
     answered: Rc<Cell<bool>>,
     settings: Rate,
-    resets: Rate,
+    /// Resets in the last read.
+    resets: u32,
+    /// When that read was made, if a pause has to follow.
+    many_resets_at: Option<Instant>,
     /// The last frame to the client, if it violated a rule that clients know.
     goaway: Option<&'static [u8]>,
 }
@@ -101,19 +106,33 @@ impl FloodGuard {
             strikes: 0,
             answered,
             settings: Rate::new(SETTINGS_PER_SECOND_MAX, now),
-            resets: Rate::new(RESETS_PER_SECOND_MAX, now),
+            resets: 0,
+            many_resets_at: None,
             goaway: None,
         };
-        Self { position: Position::Skip(PREFACE_LEN), rules }
+        Self { position: Position::Skip(PREFACE_LEN), rules, pause: None }
     }
 
-    /// Returns the last frame for a client whose connection is closed because of its pings or resets.
+    /// Returns the last frame for a client whose connection is closed because of its pings.
     pub fn last_frame(&self) -> Option<&'static [u8]> {
         self.rules.goaway
     }
 
+    /// Ready when more may be read from the client.
+    pub fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if let Some(read) = self.rules.many_resets_at.take() {
+            self.pause = Some(Box::pin(sleep(read.elapsed().min(PAUSE_MAX))));
+        }
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.as_mut().poll(context));
+            self.pause = None;
+        }
+        Poll::Ready(())
+    }
+
     /// Counts the frames in `bytes`, which have arrived. Fails if the connection has to be closed.
     pub fn inspect(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        self.rules.resets = 0;
         while !bytes.is_empty() {
             match &mut self.position {
                 Position::Skip(rest) => {
@@ -152,9 +171,12 @@ impl Rules {
             SETTINGS if flags & ACK == 0 && !self.settings.admits(Instant::now()) => {
                 Err(io::Error::other("too many SETTINGS frames"))
             }
-            RST_STREAM if !self.resets.admits(Instant::now()) => {
-                self.goaway = Some(TOO_MANY_RESETS);
-                Err(io::Error::other("too many streams were reset"))
+            RST_STREAM => {
+                self.resets += 1;
+                if self.resets == RESETS_PER_PAUSE {
+                    self.many_resets_at = Some(Instant::now());
+                }
+                Ok(())
             }
             _ => Ok(()),
         }
@@ -228,18 +250,19 @@ mod tests {
         assert!(flood);
     }
 
-    #[test]
-    fn a_client_may_give_up_many_calls_at_once_but_not_without_end() {
+    #[tokio::test]
+    async fn many_resets_at_once_pause_reading_for_as_long_as_they_took() {
         let mut guarded = FloodGuard::new(Duration::ZERO, Rc::default());
         guarded.inspect(&[0; PREFACE_LEN]).expect("preface");
         let reset = frame(4, RST_STREAM, 0);
-        guarded.inspect(&reset.repeat(RESETS_PER_SECOND_MAX as usize)).expect("they may");
-        assert_eq!(guarded.last_frame(), None);
-        let now = guarded.rules.resets.since;
-        assert!(!guarded.rules.resets.admits(now));
-        assert!(guarded.rules.resets.admits(now + Duration::from_secs(1)));
-        let flood = reset.repeat(2 * RESETS_PER_SECOND_MAX as usize);
-        assert!((0..100).any(|_| guarded.inspect(&flood).is_err()));
-        assert!(guarded.last_frame().is_some_and(|frame| frame.ends_with(b"too_many_resets")));
+        for _ in 0..100 {
+            guarded.inspect(&reset).expect("allowed");
+        }
+        assert_eq!(guarded.rules.many_resets_at, None);
+        guarded.inspect(&reset.repeat(12_000)).expect("allowed");
+        sleep(PAUSE_MAX).await;
+        let processed = Instant::now();
+        std::future::poll_fn(|context| guarded.poll_ready(context)).await;
+        assert!(processed.elapsed() >= PAUSE_MAX);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::future::pending;
+use std::pin::pin;
 
 use h2::{Ping, PingPong};
 
@@ -20,7 +21,7 @@ pub(super) async fn run<T>(
     tokio::select! {
         biased;
         () = draining.clone().wait() => is_stopping.set(true),
-        () = keep_alive(&mut pings, limits) => return,
+        () = keep_alive(&mut pings, limits, flusher) => return,
     }
     let mut delivery = draining.await_delivery();
     delivery.all_answered().await;
@@ -30,15 +31,24 @@ pub(super) async fn run<T>(
     pending().await
 }
 
-async fn keep_alive(pings: &mut PingPong, limits: &Limits) {
+/// As in grpc-go, any frame shows that the client is there: its answer may be far back in a queue.
+async fn keep_alive<T>(pings: &mut PingPong, limits: &Limits, flusher: &Flusher<T>) {
     if limits.keepalive_interval.is_zero() {
         return pending().await;
     }
     loop {
         tokio::time::sleep(limits.keepalive_interval).await;
-        match tokio::time::timeout(limits.keepalive_timeout, pings.ping(Ping::opaque())).await {
-            Ok(Ok(_pong)) => {}
-            Ok(Err(_)) | Err(_) => return,
+        flusher.take_has_read();
+        let mut pong = pin!(pings.ping(Ping::opaque()));
+        let mut timeout = limits.keepalive_timeout;
+        loop {
+            match tokio::time::timeout(timeout, &mut pong).await {
+                Ok(Ok(_pong)) => break,
+                Err(_elapsed) if flusher.take_has_read() => {
+                    timeout = limits.keepalive_interval.saturating_add(limits.keepalive_timeout);
+                }
+                Ok(Err(_)) | Err(_) => return,
+            }
         }
     }
 }

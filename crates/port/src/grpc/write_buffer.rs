@@ -8,7 +8,7 @@
 //! others of its thread.
 //!
 //! Reading is limited per turn too: the library parses everything it can read before any call sees it, and never
-//! shrinks its queue of frames, which for a burst of small messages takes many times their length.
+//! shrinks its queue of frames, which for a burst of small calls takes many times their length.
 //!
 //! The buffer holds `TURN_WRITE_BYTES_MAX` and at most one further write. A connection has it only until the socket has taken
 //! its content; then the next connection of the thread uses it.
@@ -57,6 +57,8 @@ struct Shared<T> {
     is_waiting: bool,
     /// Whether it has waited since [`Flusher::take_was_full`].
     was_full: bool,
+    /// Whether anything was read since [`Flusher::take_has_read`].
+    has_read: bool,
     /// Bytes read in this turn.
     read: usize,
     /// Bytes read since the socket was empty, or since the thread has looked at its other sockets.
@@ -71,6 +73,7 @@ pub fn buffer_writes<T>(io: T, guard: Option<FloodGuard>) -> (BufferedWrites<T>,
         out: Vec::new(),
         is_waiting: false,
         was_full: false,
+        has_read: false,
         read: 0,
         burst_bytes: 0,
     }));
@@ -89,6 +92,11 @@ impl<T> Flusher<T> {
         let last_frame = shared.guard.as_ref().and_then(FloodGuard::last_frame);
         shared.out.extend_from_slice(last_frame.unwrap_or_default());
         last_frame.is_some()
+    }
+
+    /// Returns whether anything was read since the last call.
+    pub fn take_has_read(&self) -> bool {
+        std::mem::take(&mut self.shared.borrow_mut().has_read)
     }
 
     /// Returns whether the library has waited for room since the last call.
@@ -165,10 +173,14 @@ impl<T: AsyncRead + Unpin> AsyncRead for BufferedWrites<T> {
             }
             return Poll::Pending;
         }
+        if let Some(guard) = &mut shared.guard {
+            ready!(guard.poll_ready(cx));
+        }
         let burst_bytes = std::mem::take(&mut shared.burst_bytes) % BURST_BYTES_MAX;
         let before = buf.filled().len();
         ready!(Pin::new(&mut shared.io).poll_read(cx, buf))?;
         let read = &buf.filled()[before..];
+        shared.has_read |= !read.is_empty();
         shared.read += read.len();
         shared.burst_bytes = burst_bytes + read.len();
         Poll::Ready(shared.guard.as_mut().map_or(Ok(()), |guard| guard.inspect(read)))

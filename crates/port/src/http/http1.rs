@@ -12,7 +12,7 @@ use http::{Request, StatusCode, Version};
 use http_body_util::BodyExt as _;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use rpc::Remote;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -23,9 +23,6 @@ use super::transport::{Owed, Transport};
 use crate::listen::gate::{self, Access};
 use crate::system::connections::Activity;
 use crate::system::drain::Draining;
-
-/// Time for the client to send the head of a request.
-const HEAD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// Bytes of a request's head, and of data that is read ahead.
 const HEAD_BYTES_MAX: usize = 64 << 10;
@@ -81,8 +78,9 @@ where
         }
     });
     let mut connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
+        // It would also run between requests, and fail one that is sent at that moment. A connection without a
+        // request is closed when another one needs its slot.
+        .header_read_timeout(None)
         .max_buf_size(HEAD_BYTES_MAX)
         // Go's spelling, which scripts search for.
         .title_case_headers(true)

@@ -17,7 +17,6 @@ use h2::client::{Builder, SendRequest};
 use http::header::{CONTENT_TYPE, TE};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
-use port::grpc::flood_guard::RESETS_PER_SECOND_MAX;
 use port::grpc::write_buffer::buffer_writes;
 use rpc::Caller;
 use rpc::api::method::Method;
@@ -29,8 +28,8 @@ use super::{CONNECT_TIMEOUT, Call, Member};
 use crate::Members;
 
 /// Open calls, with those that were canceled within [`CANCELED_FOR`]. All of them may be canceled at once, and a member
-/// closes a connection with too many resets.
-const LOAD_MAX: usize = RESETS_PER_SECOND_MAX as usize / 2;
+/// of release 0.9.0 closes a connection at 2,000 resets per second.
+const LOAD_MAX: usize = 1000;
 const CANCELED_FOR: Duration = Duration::from_secs(2);
 /// Unread bytes of one call.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
@@ -226,9 +225,8 @@ fn builder() -> Builder {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .enable_push(false)
         .max_concurrent_reset_streams(LOAD_MAX)
-        // With these defenses, clients that cancel calls or read no events would close the connection for all others.
-        .max_local_error_reset_streams(None)
-        .data_frame_budget(usize::MAX / 2);
+        // With this defense, clients that cancel calls would close the connection for all others.
+        .max_local_error_reset_streams(None);
     builder
 }
 

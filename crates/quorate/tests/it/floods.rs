@@ -1,4 +1,4 @@
-//! Floods of HTTP/2 frames: each ends the connection that sends it, or costs next to nothing.
+//! Floods of HTTP/2 frames: each ends the connection that sends it, is slowed down, or costs next to nothing.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use rustix::process::Signal;
 use tokio::task::JoinSet;
 
 use crate::healthy_clients::with_healthy_clients;
+use crate::lawful_clients::assert_open;
 use crate::watch::open_watch;
 
 /// What a flood may cost the process at most, in resident memory.
@@ -57,20 +58,16 @@ async fn a_settings_flood_ends_its_connection() {
 
 /// GHSA-hrxh-6v49-42gf.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rapid_resets_end_their_connection() {
+async fn rapid_resets_are_bounded() {
     lab::testing::heavy();
     let server = Setup::new().start();
-    with_healthy_clients(&server, MEMORY_MAX, async {
+    with_healthy_clients(&server, MEMORY_MAX / 4, async {
         for path in ["/etcdserverpb.KV/Put", "/etcdserverpb.Watch/Watch", "/no.Such/Method"] {
             let mut connection = Connection::open(server.address()).await;
-            let batches = (0..FLOOD as u32 / 4).step_by(64);
-            let mut batches = batches.map(|first| opened_and_reset(path, first));
-            while let Some(batch) = batches.next()
-                && connection.send(&batch).await
-            {}
-            let is_over = batches.next().is_none();
-            let heard = connection.closed().await;
-            assert!(!is_over || heard.goaway.is_some(), "{path}: {heard:?}");
+            for first in (0..5000).step_by(64) {
+                connection.send(&opened_and_reset(path, first)).await;
+            }
+            assert_open(connection).await;
         }
     })
     .await;
@@ -152,13 +149,26 @@ async fn huge_header_lists_are_refused() {
 
 /// RUSTSEC-2026-0258.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_of_empty_data_frames_ends_its_connection() {
+async fn empty_and_tiny_data_frames_take_no_more_memory_than_their_content() {
+    lab::testing::heavy();
     let server = Setup::new().start();
-    let mut connection = Connection::open(server.address()).await;
-    connection.send(&frame(HEADERS, END_HEADERS, 1, &call("/etcdserverpb.Watch/Watch"))).await;
-    connection.repeat(&frame(DATA, 0, 1, &[]), 1000).await;
-    let heard = connection.closed().await;
-    assert_eq!(heard.goaway.map(|(code, _)| code), Some(ENHANCE_YOUR_CALM));
+    // Kept one by one, either kind would take 25 MB.
+    with_healthy_clients(&server, MEMORY_MAX / 4, async {
+        let mut connection = Connection::open(server.address()).await;
+        // Without a window for its response, a snapshot never ends. It reads only one message.
+        connection.send(&frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0])).await;
+        let headers = call("/etcdserverpb.Maintenance/Snapshot");
+        for (stream, content) in [(1, &[][..]), (3, &[0])] {
+            connection.send(&frame(HEADERS, END_HEADERS, stream, &headers)).await;
+            // A large message opens the window of the stream. It has one unknown field of 9,000 bytes.
+            let request = [&[0x0a, 0xa8, 0x46][..], &[0; 9000]].concat();
+            connection.send(&frame(DATA, 0, stream, &message(&request))).await;
+            connection.heard(HEADERS, u64::from(stream).div_ceil(2)).await;
+            connection.repeat(&frame(DATA, 0, stream, content), FLOOD / 2).await;
+        }
+        assert_open(connection).await;
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

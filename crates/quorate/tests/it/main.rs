@@ -30,6 +30,7 @@ mod fairness;
 mod floods;
 mod healthy_clients;
 mod hosts;
+mod lawful_clients;
 mod leaderless;
 mod lifecycle;
 mod listeners;
