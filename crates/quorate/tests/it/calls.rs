@@ -331,6 +331,8 @@ async fn garbage_at_the_gateway_is_refused() {
             assert_eq!(refused.status, 400, "{body:?}: {refused:?}");
             assert_eq!(refused.json()["code"], 3, "{body:?}: {refused:?}");
         }
+        let stream = http1::post(server.address(), "/v3/maintenance/snapshot", "{").await;
+        assert_eq!(stream.json()["code"], 3, "{stream:?}");
         let empty = http1::post(server.address(), "/v3/kv/put", "").await;
         assert_eq!(empty.json()["message"], "etcdserver: key is not provided");
         let large = format!("{{\"key\":\"Zm9v\",\"value\":\"{}\"}}", "A".repeat(6 << 20));

@@ -257,34 +257,39 @@ async fn decode_json(serving: Rc<Serving>, shape: Shape, json: Bytes) -> Result<
     serving.services.workers().requests.run(decode).await?
 }
 
-/// Runs a streaming call as a task that writes the response body. An error before the first message is a normal
-/// response.
+/// Runs a streaming call as a task that writes the response body. An error before the first message also sets the
+/// HTTP status. As in etcd, it has the form of later errors, unless the request could not be decoded.
 async fn streaming(
     serving: Rc<Serving>,
     method: Method,
     head: &http::request::Parts,
     body: RequestBody,
-    span: Option<Box<CallSpan>>,
+    mut span: Option<Box<CallSpan>>,
 ) -> Result<Response<ResponseBody>, Status> {
-    let caller = caller(&serving, method, head)?;
-    let connection = connection(head);
+    let caller = match caller(&serving, method, head) {
+        Ok(caller) => caller,
+        Err(status) => return Ok(stream_failure(&status)),
+    };
     let shape = Shape::of(method);
+    let requests = if method.kind() == Kind::ServerStream {
+        let message = decode(&serving, &shape, connection(head), body).await;
+        if let (Err(status), Some(span)) = (&message, &mut span) {
+            span.end(status.code);
+        }
+        Requests::One(message?)
+    } else {
+        Requests::Many(connection(head), body)
+    };
     let (sender, receiver) = mpsc::channel(LINES_AHEAD_MAX);
     let (begun, has_begun) = oneshot::channel();
-    let mut out = Lines {
-        serving: Rc::clone(&serving),
-        method,
-        shape: shape.clone(),
-        sender,
-        begun: Some(begun),
-    };
+    let mut out = Lines { serving: Rc::clone(&serving), method, shape, sender, begun: Some(begun) };
     tokio::task::spawn_local(async move {
-        let call = async || {
-            if method.kind() == Kind::ServerStream {
-                let message = decode(&serving, &shape, connection, body).await?;
+        let call = async || match requests {
+            Requests::One(message) => {
                 serving.grpc_metrics().received(method, message.len());
                 serving.services.server_stream(method, &caller, message, &mut out).await
-            } else {
+            }
+            Requests::Many(connection, body) => {
                 let documents = Documents::new(Rc::clone(&serving), method, connection, body);
                 serving.services.bidi_stream(method, &caller, documents, &mut out).await
             }
@@ -296,9 +301,23 @@ async fn streaming(
         out.end(result).await;
     });
     match has_begun.await {
-        Ok(Err(status)) => Err(status),
+        Ok(Err(status)) => Ok(stream_failure(&status)),
         Ok(Ok(())) | Err(_) => Ok(success(receiver.into())),
     }
+}
+
+/// What the client of a streaming call sends.
+enum Requests {
+    One(Bytes),
+    Many(Connection, RequestBody),
+}
+
+fn stream_failure(status: &Status) -> Response<ResponseBody> {
+    answer(http_status(status.code), JSON, line("error", &error_document(status)))
+}
+
+fn line(name: &str, document: &[u8]) -> Vec<u8> {
+    [b"{\"", name.as_bytes(), b"\":", document, b"}\n"].concat()
 }
 
 /// The response stream of a call: one JSON document per line.
@@ -320,8 +339,7 @@ impl Lines {
     }
 
     async fn line(&mut self, name: &str, document: &[u8]) -> Result<(), Disconnected> {
-        let line = [b"{\"", name.as_bytes(), b"\":", document, b"}\n"].concat();
-        self.sender.send(Ok(line.into())).await.map_err(|_closed| Disconnected)
+        self.sender.send(Ok(line(name, document).into())).await.map_err(|_closed| Disconnected)
     }
 
     async fn end(mut self, result: Result<(), Status>) {

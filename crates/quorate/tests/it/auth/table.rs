@@ -250,7 +250,17 @@ impl Callers {
         while !has_line(&answer)
             && in_time(path, stream.read_buf(&mut answer)).await.expect("it answers") > 0
         {}
-        Outcome::of(&String::from_utf8_lossy(&answer))
+        let answer = String::from_utf8_lossy(&answer);
+        if !answer.starts_with("HTTP/1.1 200") {
+            // As in etcd, an error of a stream has the same form before and after its first message.
+            let streams = ["watch", "lease/keepalive", "maintenance/snapshot", "election/observe"];
+            assert_eq!(
+                answer.contains(r#"{"error":{"code":"#),
+                streams.contains(&path),
+                "{answer}"
+            );
+        }
+        Outcome::of(&answer)
     }
 }
 
