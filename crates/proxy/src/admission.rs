@@ -53,7 +53,11 @@ pub(crate) struct Turns {
 }
 
 impl Admission {
-    pub(crate) fn new(threads: usize, memory_bytes: usize) -> io::Result<Self> {
+    pub(crate) fn new(
+        threads: usize,
+        memory_bytes: usize,
+        source: memory::Source,
+    ) -> io::Result<Self> {
         let bounds = |units| {
             let Bounds { calls_max, bytes_max, .. } = Bounds::of(units);
             Bounds {
@@ -66,7 +70,7 @@ impl Admission {
         let per_turn = || FairQueue::per_turn(bounds(THREAD_UNITS));
         let threads =
             (0..threads).map(|_| Turns { calls: per_turn(), keep_alives: per_turn() }).collect();
-        Ok(Self { in_flight, threads, pressure: memory::watch(memory_bytes)? })
+        Ok(Self { in_flight, threads, pressure: memory::watch(memory_bytes, source)? })
     }
 
     /// Returns the queues of the calling thread, which refills them from now on.

@@ -26,8 +26,10 @@ pub struct Config {
     pub shared_watch_streams_min: usize,
     /// At least one.
     pub serving_threads: usize,
-    /// The memory that the process may use.
+    /// The memory that the process may use, at its start.
     pub memory_bytes: usize,
+    /// Where that limit comes from.
+    pub memory_source: port::system::memory::Source,
     /// Whether debug lines are logged.
     pub is_debug: bool,
     /// Whether each call is logged.

@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use port::listen::gate;
@@ -12,7 +11,7 @@ use port::logging::{Level, List};
 use port::system::{descriptors, memory};
 use proto::url::Url;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -118,9 +117,11 @@ async fn refuse_loop(own: SocketAddr, endpoints: &[Endpoint]) -> Result<(), Stri
 
 async fn accept(listener: TcpListener, endpoints: Rc<[Endpoint]>, retry_delay: Duration) {
     // Each client takes two descriptors.
-    let connections_max = (descriptors::client_connections_max(descriptors::limit(), 1) / 2)
-        .min(memory::connections_max(memory::available()));
-    let slots = Arc::new(Semaphore::new(connections_max));
+    let descriptors_allow = descriptors::client_connections_max(descriptors::limit(), 1) / 2;
+    let read_limit = || descriptors_allow.min(memory::connections_max(memory::available()));
+    let mut connections_max = read_limit();
+    // Has a clone for each connection.
+    let slots = Rc::new(());
     loop {
         let client = match listener.accept().await {
             Ok((client, _address)) => client,
@@ -130,13 +131,19 @@ async fn accept(listener: TcpListener, endpoints: Rc<[Endpoint]>, retry_delay: D
                 continue;
             }
         };
-        let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else {
+        let open = Rc::strong_count(&slots) - 1;
+        if open >= connections_max {
+            // The memory limit may have been raised.
+            connections_max = read_limit();
+        }
+        if open >= connections_max {
             tracing::warn!(
                 connections_max,
                 "refused a connection; raise the limits on file descriptors and memory"
             );
             continue;
-        };
+        }
+        let slot = Rc::clone(&slots);
         let endpoints = Rc::clone(&endpoints);
         spawn_local(async move {
             if let Err(error) = forward(client, &endpoints, retry_delay).await {

@@ -70,8 +70,12 @@ impl Shared {
             namespace: Namespace::new(&config.namespace),
             cluster: Arc::new(Cluster::new(config.members.clone())),
             feed: Arc::new(Feed::new(&config.namespace, metrics.shared_streams.clone())),
-            admission: Admission::new(config.serving_threads, config.memory_bytes)
-                .map_err(|error| format!("cannot start a thread: {error}"))?,
+            admission: Admission::new(
+                config.serving_threads,
+                config.memory_bytes,
+                config.memory_source,
+            )
+            .map_err(|error| format!("cannot start a thread: {error}"))?,
             connections: Connections::of_clients(config.serving_threads, config.memory_bytes),
             metrics,
             config,

@@ -48,7 +48,7 @@ struct Behind {
 
 #[derive(Debug)]
 struct Pool {
-    units: usize,
+    units: AtomicUsize,
     is_fair: bool,
     state: Mutex<State>,
 }
@@ -142,7 +142,7 @@ impl Budget {
 
     fn with(units: usize, is_fair: bool) -> Self {
         let state = Mutex::new(State { free: units, queue: VecDeque::new() });
-        Self::of(Arc::new(Pool { units, is_fair, state }), false)
+        Self::of(Arc::new(Pool { units: units.into(), is_fair, state }), false)
     }
 
     fn of(pool: Arc<Pool>, is_urgent: bool) -> Self {
@@ -158,6 +158,15 @@ impl Budget {
     /// Creates another share, whose requests are served before those of all other shares.
     pub fn urgent_share(&self) -> Self {
         Self::of(Arc::clone(&self.share.pool), true)
+    }
+
+    /// Makes the budget of all shares `units` large, unless it is larger.
+    pub fn grow_to(&self, units: usize) {
+        let pool = &self.share.pool;
+        let before = pool.units.fetch_max(units, Ordering::Relaxed);
+        if units > before {
+            pool.grant_after(|free| *free += units - before);
+        }
     }
 
     /// Returns how many units are free.
@@ -184,7 +193,8 @@ impl Budget {
         }
         let pool = &self.share.pool;
         // More than that would wait in vain, and hold up the share's other requests.
-        if units > if pool.is_fair { pool.units / 2 } else { pool.units } {
+        let all = pool.units.load(Ordering::Relaxed);
+        if units > if pool.is_fair { all / 2 } else { all } {
             return None;
         }
         let (caller, granted) = oneshot::channel();

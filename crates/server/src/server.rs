@@ -549,6 +549,7 @@ fn access(
     started: Instant,
 ) -> Result<(MemberAccess, Arc<Limits>), Exit> {
     let limits = node_options::connections(config);
+    limits.grow_with_memory(config.memory.answer_memory_bytes_max);
     let options = node_options::services(config, limits.responses.clone()).map_err(start_failed)?;
     let access = MemberAccess {
         inbox,
@@ -564,7 +565,8 @@ fn access(
             long_work: LongWork::new(long_threads.count()),
             hashes: Arc::default(),
             inspection: Arc::new(inspection::new(config)),
-            pressure: memory::watch(config.memory.limit_bytes).map_err(no_thread)?,
+            pressure: memory::watch(config.memory.limit_bytes, config.memory.limit_source)
+                .map_err(no_thread)?,
         },
         options: Arc::new(options),
         stats: Arc::clone(&metrics.services),

@@ -23,8 +23,8 @@ pub(super) fn config(values: &Values) -> Result<Config, String> {
     if text(values, &flags::LEASING).is_some() {
         return Err("--experimental-leasing-prefix is not supported; writes through this proxy would leave stale data in leasing proxies".to_owned());
     }
-    let memory_bytes =
-        count(values, &flags::MEMORY, MEMORY_BYTES_MIN)?.unwrap_or_else(memory::available);
+    let (memory_bytes, memory_source) =
+        memory::resolve(count(values, &flags::MEMORY, MEMORY_BYTES_MIN)?);
     let serving_threads =
         count(values, &flags::THREADS, 1)?.unwrap_or_else(|| default_serving_threads(memory_bytes));
     if serving_threads > SERVING_THREADS_MAX {
@@ -59,6 +59,7 @@ pub(super) fn config(values: &Values) -> Result<Config, String> {
             .unwrap_or(usize::MAX),
         serving_threads,
         memory_bytes,
+        memory_source,
         is_debug: values.bool(&flags::DEBUG),
         logs_calls: values.bool(&flags::LOG_CALLS),
         ignored: [flags::PPROF.name, flags::PING_INTERVAL.name, flags::PING_IDLE.name]
@@ -85,25 +86,26 @@ fn listen(values: &Values, memory_bytes: usize) -> Result<Listen, String> {
     let answer_bytes = count(values, &flags::ANSWER_MEMORY, ANSWER_BYTES_MIN)?;
     let streams =
         u32::try_from(values.unsigned(&flags::STREAMS)).ok().filter(|streams| *streams > 0);
-    Ok(Listen {
-        clients: address(&flags::LISTEN, values.text(&flags::LISTEN))?,
-        metrics: metrics.transpose()?,
-        tls,
-        data_dir: values.text(&flags::DATA_DIR).into(),
-        limits: Limits {
-            message_bytes_max,
-            concurrent_streams_max: streams.unwrap_or(u32::MAX),
-            ping_interval_min: values.duration(&flags::KEEPALIVE_MIN),
-            keepalive_interval: values.duration(&flags::KEEPALIVE_INTERVAL),
-            keepalive_timeout: timeout(values, &flags::KEEPALIVE_TIMEOUT),
-            partial_requests: partial_requests(message_bytes_max, memory_bytes),
-            responses: Budget::fair(
-                answer_bytes.unwrap_or_else(|| {
+    let listen =
+        Listen {
+            clients: address(&flags::LISTEN, values.text(&flags::LISTEN))?,
+            metrics: metrics.transpose()?,
+            tls,
+            data_dir: values.text(&flags::DATA_DIR).into(),
+            limits: Limits {
+                message_bytes_max,
+                concurrent_streams_max: streams.unwrap_or(u32::MAX),
+                ping_interval_min: values.duration(&flags::KEEPALIVE_MIN),
+                keepalive_interval: values.duration(&flags::KEEPALIVE_INTERVAL),
+                keepalive_timeout: timeout(values, &flags::KEEPALIVE_TIMEOUT),
+                partial_requests: partial_requests(message_bytes_max, memory_bytes),
+                responses: Budget::fair(answer_bytes.unwrap_or_else(|| {
                     memory::fit(ANSWER_BYTES, memory_bytes).max(ANSWER_BYTES_MIN)
-                }),
-            ),
-        },
-    })
+                })),
+            },
+        };
+    listen.limits.grow_with_memory(answer_bytes.unwrap_or(ANSWER_BYTES));
+    Ok(listen)
 }
 
 fn tls(values: &Values) -> Result<Tls, String> {

@@ -6,7 +6,8 @@ use rpc::Remote;
 use rpc::budget::Budget;
 
 use super::connection::Connection;
-use super::partial_request::PartialRequests;
+use super::partial_request::{PARTIAL_REQUEST_BYTES_MAX, PartialRequests};
+use crate::system::memory;
 
 /// Bounds on what a connection may do; nearly all are flags.
 #[derive(Debug, Clone)]
@@ -28,6 +29,16 @@ pub struct Limits {
 }
 
 impl Limits {
+    /// Lets the budgets grow when the memory limit is raised, that of responses up to `response_bytes_max`.
+    pub fn grow_with_memory(&self, response_bytes_max: usize) {
+        let (requests, responses) =
+            (self.partial_requests.budget().clone(), self.responses.clone());
+        memory::follow_limit(move |limit| {
+            requests.grow_to(memory::fit(PARTIAL_REQUEST_BYTES_MAX, limit));
+            responses.grow_to(memory::fit(response_bytes_max, limit));
+        });
+    }
+
     /// Creates a client's connection with its shares.
     pub fn connection(&self, remote: Remote) -> Connection {
         Connection::new(remote, self.partial_requests.share(), self.responses.share())

@@ -12,7 +12,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -33,7 +33,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The open client connections of all serving threads.
 #[derive(Debug)]
 pub struct Connections {
-    max: usize,
+    max: AtomicUsize,
     free: Arc<Semaphore>,
     state: Mutex<State>,
     /// Times of requests are relative to this.
@@ -85,13 +85,28 @@ impl Connections {
     pub fn new(max: usize) -> Arc<Self> {
         let max = max.min(Semaphore::MAX_PERMITS);
         let free = Arc::new(Semaphore::new(max));
-        Arc::new(Self { max, free, state: Mutex::default(), started: Instant::now() })
+        Arc::new(Self { max: max.into(), free, state: Mutex::default(), started: Instant::now() })
     }
 
     /// Creates a set of as many connections as the limits on descriptors and on memory allow beside `threads` serving threads.
     pub fn of_clients(threads: usize, memory_bytes: usize) -> Arc<Self> {
         let max = descriptors::client_connections_max(descriptors::limit(), threads);
-        Self::new(max.min(memory::connections_max(memory_bytes)))
+        let max_with = move |bytes| max.min(memory::connections_max(bytes));
+        let connections = Self::new(max_with(memory_bytes));
+        let resized = Arc::clone(&connections);
+        memory::follow_limit(move |bytes| resized.resize(max_with(bytes)));
+        connections
+    }
+
+    /// Moves the limit towards `max`. Open connections keep their slots.
+    fn resize(&self, max: usize) {
+        let before = self.max.load(Relaxed);
+        if max > before {
+            self.max.store(max, Relaxed);
+            self.free.add_permits(max - before);
+        } else {
+            self.max.store(before - self.free.forget_permits(before - max), Relaxed);
+        }
     }
 
     /// For listeners whose connections are limited elsewhere.
@@ -127,7 +142,8 @@ impl Connections {
 
     /// Returns how many connections are open, and how many may be.
     pub fn usage(&self) -> (usize, usize) {
-        (self.max - self.free.available_permits(), self.max)
+        let max = self.max.load(Relaxed);
+        (max.saturating_sub(self.free.available_permits()), max)
     }
 
     /// Returns whether a new connection would be refused.
@@ -144,7 +160,7 @@ impl Connections {
         let now = Instant::now();
         if state.logged.is_none_or(|logged| now.duration_since(logged) >= LOG_INTERVAL) {
             state.logged = Some(now);
-            let (connections_max, idle) = (self.max, idle.len());
+            let (connections_max, idle) = (self.max.load(Relaxed), idle.len());
             tracing::warn!(
                 connections_max,
                 idle,

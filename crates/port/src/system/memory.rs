@@ -5,9 +5,11 @@ use std::path::Path;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rpc::pressure::{Level, Pressure};
+use rustix::io::Errno;
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -24,22 +26,58 @@ const CRITICAL_PERCENT: usize = 80;
 const HYSTERESIS_PERCENT: usize = 3;
 /// The fastest growth between two measurements that is noticed in time, in bytes per millisecond.
 const GROWTH_MAX: usize = 1 << 20;
+/// Time after which the limit of the system is read again.
+const LIMIT_INTERVAL: Duration = Duration::from_secs(1);
 
 static LIMIT: AtomicUsize = AtomicUsize::new(usize::MAX);
 static PRESSURE: LazyLock<Arc<Pressure>> = LazyLock::new(Arc::default);
+static BOUNDS: Mutex<Vec<Resize>> = Mutex::new(Vec::new());
+
+/// Adapts a bound to the limit that it is given.
+type Resize = Box<dyn Fn(usize) + Send>;
+
+/// Where the limit comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    /// `--memory-limit-bytes`.
+    Flag,
+    /// The control group or the machine, which may be resized while the process runs.
+    System,
+}
+
+/// Returns the limit that a flag has given, or else the available memory.
+pub fn resolve(given: Option<usize>) -> (usize, Source) {
+    given.map_or_else(|| (available(), Source::System), |limit| (limit, Source::Flag))
+}
 
 /// Returns the memory of the machine, or less if a control group of this process has less.
 pub fn available() -> usize {
+    system_limit().unwrap_or_else(|_| machine_bytes())
+}
+
+fn system_limit() -> io::Result<usize> {
+    let groups = read_if_present(Path::new("/proc/self/cgroup"))?;
+    let limit = group_limit(Path::new("/sys/fs/cgroup"), &groups)?;
+    Ok(limit.unwrap_or(usize::MAX).min(machine_bytes()))
+}
+
+fn machine_bytes() -> usize {
     let machine = rustix::system::sysinfo();
     let total = u128::from(machine.totalram) * u128::from(machine.mem_unit);
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let total = usize::try_from(total).unwrap_or(usize::MAX);
-    group_limit(Path::new("/sys/fs/cgroup"), &groups).map_or(total, |limit| limit.min(total))
+    usize::try_from(total).unwrap_or(usize::MAX)
+}
+
+/// Fails only for a lack of descriptors or memory, which must not look as if the limit had been removed.
+fn read_if_present(path: &Path) -> io::Result<String> {
+    std::fs::read_to_string(path).or_else(|error| match Errno::from_io_error(&error) {
+        Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM) => Err(error),
+        _ => Ok(String::new()),
+    })
 }
 
 /// Returns the lowest limit of the process's groups and their ancestors, in either version of cgroups. A container often
 /// sees its own group as the root.
-fn group_limit(mounted: &Path, groups: &str) -> Option<usize> {
+fn group_limit(mounted: &Path, groups: &str) -> io::Result<Option<usize>> {
     let mut limits = Vec::new();
     for line in groups.lines() {
         let [_, controllers, group] = line.splitn(3, ':').collect::<Vec<_>>()[..] else { continue };
@@ -49,11 +87,13 @@ fn group_limit(mounted: &Path, groups: &str) -> Option<usize> {
             _ => continue,
         };
         for group in Path::new(group.trim_start_matches('/')).ancestors() {
-            let read = |file| std::fs::read_to_string(root.join(group).join(file)).ok();
-            limits.extend(files.iter().filter_map(|file| read(file)?.trim().parse::<usize>().ok()));
+            for file in files {
+                let text = read_if_present(&root.join(group).join(file))?;
+                limits.extend(text.trim().parse::<usize>().ok());
+            }
         }
     }
-    limits.into_iter().min()
+    Ok(limits.into_iter().min())
 }
 
 /// Returns the part of a budget of `bytes` that fits a process with `limit`.
@@ -78,10 +118,16 @@ pub fn threads_max(limit: usize) -> usize {
 
 /// Starts a thread that compares the memory in use with `limit`. Budgets alone cannot keep a limit: the index of keys, leases
 /// and watchers grow with what clients ask for.
-pub fn watch(limit: usize) -> io::Result<Arc<Pressure>> {
+pub fn watch(mut limit: usize, source: Source) -> io::Result<Arc<Pressure>> {
     LIMIT.store(limit, Relaxed);
     std::thread::Builder::new().name("memory".to_owned()).spawn(move || {
+        let mut limit_read = Instant::now();
         loop {
+            if source == Source::System && limit_read.elapsed() >= LIMIT_INTERVAL {
+                limit_read = Instant::now();
+                limit = system_limit().unwrap_or(limit);
+                set_limit(limit);
+            }
             let (used, before) = (anonymous_bytes(), PRESSURE.level());
             let level = level(used, limit, before);
             PRESSURE.set(level);
@@ -99,6 +145,30 @@ pub fn watch(limit: usize) -> io::Result<Arc<Pressure>> {
         }
     })?;
     Ok(Arc::clone(&PRESSURE))
+}
+
+fn set_limit(limit: usize) {
+    for resize in &*BOUNDS.lock() {
+        resize(limit);
+    }
+    let before = LIMIT.swap(limit, Relaxed);
+    if limit != before {
+        tracing::info!(
+            before_bytes = before,
+            limit_bytes = limit,
+            "the memory limit has changed; caches, queues and threads keep their sizes until a restart"
+        );
+    }
+}
+
+/// Calls `resize` with the limit whenever [`watch`] has read it again.
+pub fn follow_limit(resize: impl Fn(usize) + Send + 'static) {
+    BOUNDS.lock().push(Box::new(resize));
+}
+
+/// Returns the limit that [`watch`] uses, once it runs.
+pub fn current_limit() -> Option<usize> {
+    Some(LIMIT.load(Relaxed)).filter(|limit| *limit != usize::MAX)
 }
 
 /// Returns the level that [`watch`] has measured last.
@@ -150,7 +220,7 @@ mod tests {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
-        let limit = |groups| group_limit(mounted.path(), groups);
+        let limit = |groups| group_limit(mounted.path(), groups).unwrap();
         assert_eq!(limit("0::/pod/container\n"), Some(2000));
         assert_eq!(limit("0::/unit\n"), Some(3000));
         assert_eq!(limit("5:cpu:/pod\n4:memory:/docker/a:b\n0::/\n"), Some(4000));

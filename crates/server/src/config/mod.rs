@@ -328,8 +328,10 @@ pub struct Monitoring {
 /// Limits of memory and parallelism. These flags are Quorate's own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Memory {
-    /// What the process may use in all.
+    /// What the process may use in all, at its start.
     pub limit_bytes: usize,
+    /// Where that limit comes from.
+    pub limit_source: port::system::memory::Source,
     /// Cache of decoded values.
     pub value_cache_bytes: usize,
     /// Cache of the storage engine.
@@ -344,6 +346,8 @@ pub struct Memory {
     pub watch_buffer_bytes: usize,
     /// Large responses that wait for their clients.
     pub answer_memory_bytes: usize,
+    /// What that may grow to when the limit is raised.
+    pub answer_memory_bytes_max: usize,
     /// Serving threads, at least one.
     pub serving_threads: usize,
     /// Proposals that may be in flight.

@@ -515,7 +515,7 @@ pub fn default_serving_threads(memory_bytes: usize) -> usize {
 fn memory(values: &Values) -> Memory {
     let request_bytes_max = values.count("max-request-bytes");
     let limit = Some(values.count("memory-limit-bytes")).filter(|limit| *limit > 0);
-    let limit = limit.unwrap_or_else(memory::available);
+    let (limit, limit_source) = memory::resolve(limit);
     let budget = |name: &str| match values.count(name) {
         given if values.is_given(name) => given,
         // An arbiter has few clients, and hardly ever followers.
@@ -529,6 +529,7 @@ fn memory(values: &Values) -> Memory {
     };
     Memory {
         limit_bytes: limit,
+        limit_source,
         value_cache_bytes: budget("value-cache-bytes"),
         engine_cache_bytes: budget("engine-cache-bytes"),
         write_behind_bytes: budget("write-behind-bytes"),
@@ -541,6 +542,7 @@ fn memory(values: &Values) -> Memory {
         catchup_memory_bytes: budget("catchup-memory-bytes"),
         watch_buffer_bytes: budget("watch-buffer-bytes"),
         answer_memory_bytes: budget("answer-memory-bytes"),
+        answer_memory_bytes_max: values.count("answer-memory-bytes"),
         serving_threads: Some(values.count("serving-threads"))
             .filter(|threads| *threads > 0)
             .unwrap_or_else(|| default_serving_threads(limit)),

@@ -28,7 +28,7 @@ type Space = Mutex<Option<(Instant, u64)>>;
 pub struct Resources {
     /// The client connections of all serving threads.
     pub connections: Arc<Connections>,
-    memory_bytes_max: usize,
+    first_memory_limit: usize,
     /// By the label `directory`.
     spaces: Vec<(&'static str, Arc<Space>)>,
 }
@@ -41,7 +41,7 @@ impl Resources {
             spaces.push(("wal", watch_space(wal.clone())?));
         }
         let connections = Connections::of_clients(serving_threads, limit_bytes);
-        Ok(Self { connections, memory_bytes_max: limit_bytes, spaces })
+        Ok(Self { connections, first_memory_limit: limit_bytes, spaces })
     }
 
     pub(super) fn families(&self) -> Vec<Family> {
@@ -53,10 +53,11 @@ impl Resources {
             )
         });
         let (open, open_max) = self.connections.usage();
+        let memory_limit = memory::current_limit().unwrap_or(self.first_memory_limit);
         families! {
             gauge "quorate_memory_used_bytes" = memory::anonymous_bytes() as f64,
                 "Resident memory that no file backs, which the memory limit counts.";
-            gauge "quorate_memory_limit_bytes" = self.memory_bytes_max as f64,
+            gauge "quorate_memory_limit_bytes" = memory_limit as f64,
                 "Memory that the process may use.";
             gauge "quorate_memory_pressure" = f64::from(memory::current_level() as u8),
                 "1 while puts are refused for lack of memory, 2 while reads are refused too, else 0.";
