@@ -30,6 +30,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const PAUSE_GROWTH: f64 = 1.6;
 /// Members close connections that ping more often.
 const KEEPALIVE_MIN: Duration = Duration::from_secs(10);
+/// So large that only the windows of streams make a member wait, and unread streams hold up no others. `h2` also derives
+/// from it how many small messages may be unread before it closes the connection: about two million.
+pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
 /// The connection to one endpoint, if it is open.
 #[derive(Debug, Clone, Default)]
@@ -179,6 +182,7 @@ fn transport(
     let plain = endpoint.uri(false)?;
     let mut transport = tonic::transport::Endpoint::from(plain)
         .origin(endpoint.uri(secure)?)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .connect_timeout(CONNECT_TIMEOUT);
     if !config.keepalive_time.is_zero() {
         transport = transport

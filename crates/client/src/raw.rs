@@ -12,11 +12,11 @@ use prost::Message;
 use tonic::Code;
 
 use crate::frames::{Failure, PREFIX_LEN, Reader};
+use crate::link::CONNECTION_WINDOW_BYTES;
 use crate::{Client, Dialer, Error};
 
 /// Large enough that the windows limit no list on a fast network.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 
 /// One connection, which clones share. It is not opened again when it breaks.
 #[derive(Debug, Clone)]
