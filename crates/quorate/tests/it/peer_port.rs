@@ -117,13 +117,12 @@ async fn invalid_peer_requests_are_refused_and_logged() {
         ..place.message(MessageType::MsgHeartbeat)
     };
     let long = vec![b'x'; 1 << 20];
-    let mismatch = "{\"message\":\"cannot process message to mismatch member\"}";
     with_healthy_clients(&place.server, 64 * MIB, async {
         for (request, body, status, text) in [
             ("POST /raft", &b"\xff\xff"[..], 400, "error unmarshalling raft message\n"),
             ("POST /raft", &swells, 400, "error unmarshalling raft message\n"),
             ("POST /raft", &nested.encode_to_vec(), 400, "error unmarshalling raft message\n"),
-            ("POST /raft", &to_other.encode_to_vec(), 403, mismatch),
+            ("POST /raft", &to_other.encode_to_vec(), 500, "error processing raft message\n"),
             ("PUT /raft", b"", 405, "Method Not Allowed\n"),
             ("POST /raft/stream/msgapp/1", b"", 405, "Method Not Allowed\n"),
             ("GET /raft/stream/msgapp/zz", b"", 404, "invalid from\n"),
@@ -133,7 +132,7 @@ async fn invalid_peer_requests_are_refused_and_logged() {
             ("POST /leases/internal", b"", 400, "error unmarshalling request\n"),
             ("GET /members/hashkv", b"{", 400, "error unmarshalling request\n"),
             ("GET /members/hashkv", &long, 400, "error reading body\n"),
-            ("POST /members/promote/x", b"", 404, "failed to parse member ID \"x\"\n"),
+            ("POST /members/promote/x", b"", 404, "member x not found in cluster\n"),
             ("POST /members/promote/7", b"", 404, "membership: ID not found\n"),
             ("DELETE /version", b"", 405, "Method Not Allowed\n"),
             ("GET /raft/../etc", b"", 404, "404 page not found\n"),

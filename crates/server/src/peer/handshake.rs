@@ -1,7 +1,7 @@
 //! Checks of requests on the peer port, and the responses to refused ones (`docs/reference/peer-protocol.md` §2).
 //!
 //! Members of etcd act on status and text: 410, and 403 in response to a POST, stop them permanently. Both are sent
-//! only to ids that are known to be removed, which is final, or, for 403, when a message is for another member.
+//! only to ids that are known to be removed, which is final.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -41,7 +41,7 @@ pub(super) const CLUSTER_MISMATCH: &str = "cluster ID mismatch";
 /// The text by which a member recognizes that it is not known yet.
 pub const UNKNOWN_SENDER: &str = "error sender not found";
 
-/// The text of a 403 for a message that is meant for another member.
+/// Why a message for another member is refused. Release 0.9.0 sends it with a 403.
 pub const WRONG_RECEIVER: &str = "cannot process message to mismatch member";
 
 /// The ids of this member.

@@ -371,20 +371,27 @@ impl PeerHttp {
             stats.received(size);
             stats.received_messages(std::slice::from_ref(&message));
         }
-        self.check_ends(&message)?;
+        self.check_ends(&message, "error processing raft message")?;
         self.transport.node_inbox().step(vec![message]).await;
         Ok(no_content())
     }
 
-    /// Refuses messages from removed members and messages for other members. Both stop a member of etcd permanently:
-    /// see `handshake`.
-    fn check_ends(&self, message: &raftpb::Message) -> Result<(), Refused> {
-        let forbidden = |why| Err(Refused::new(StatusCode::FORBIDDEN, why));
+    /// Refuses messages from removed members, which stops them for good, and messages for other members, which must not.
+    fn check_ends(&self, message: &raftpb::Message, misaddressed: &str) -> Result<(), Refused> {
         if self.transport.sender_status(message.from) == SenderStatus::Removed {
-            return forbidden("cannot process message from removed member");
+            return Err(Refused::new(
+                StatusCode::FORBIDDEN,
+                "cannot process message from removed member",
+            ));
         }
         if message.to != self.transport.own().member {
-            return forbidden(handshake::WRONG_RECEIVER);
+            if self.rate_limit.allows(Instant::now()) {
+                tracing::warn!(
+                    mismatch_member_id = hex(message.to),
+                    "rejected Raft message to mismatch member"
+                );
+            }
+            return Err(Refused::failed(misaddressed));
         }
         Ok(())
     }
@@ -413,7 +420,8 @@ impl PeerHttp {
         check_compatible(headers, self.transport.own())?;
         self.introduce(headers);
         let check = |message: &raftpb::Message| {
-            self.check_ends(message)?;
+            let why = format!("failed to process raft message ({})", handshake::WRONG_RECEIVER);
+            self.check_ends(message, &why)?;
             self.check_snapshot_sender(message.from)?;
             connection.slot.keep();
             Ok(())
@@ -493,7 +501,7 @@ impl PeerHttp {
     /// Promotes a learner, if this member is the leader.
     async fn promote(&self, id: &str) -> Result<Page, Refused> {
         let id = id.parse::<u64>().map_err(|_invalid| {
-            let why = format!("failed to parse member ID \"{id}\"");
+            let why = format!("member {id} not found in cluster");
             Refused::new(StatusCode::NOT_FOUND, why)
         })?;
         let promoted = self.services.member_request(MemberRequest::Promote { member: id }).await;
