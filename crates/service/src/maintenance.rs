@@ -179,9 +179,9 @@ pub(crate) async fn downgrade(
             |status| tracing::warn!(error = %status.message, "reject downgrade request"),
         )?,
         DowngradeAction::Cancel => {
-            if let Err(status) = downgrade_cancel(context).await {
-                tracing::warn!(error = %status.message, "failed to cancel downgrade");
-            }
+            downgrade_cancel(context).await.inspect_err(
+                |status| tracing::warn!(error = %status.message, "failed to cancel downgrade"),
+            )?;
             cluster_version(context)?
         }
     };
@@ -217,7 +217,7 @@ async fn downgrade_enable(context: &Context, text: &str) -> Result<Version, Stat
 async fn downgrade_cancel(context: &Context) -> Result<(), Status> {
     context.read_index().await?;
     if !context.cluster().downgrade.is_enabled {
-        return Err(errors::NO_INFLIGHT_DOWNGRADE);
+        return Ok(());
     }
     end_downgrade(context).await
 }

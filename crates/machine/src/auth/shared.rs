@@ -58,17 +58,12 @@ impl Auth {
         self.store.read().check(author, command, lessor)
     }
 
-    /// Takes over the state of `other`, which comes from a snapshot. Tokens stay valid unless the
-    /// entries that it replaces have changed their user's password, or deleted the user.
+    /// Takes over the state of `other`, which comes from a snapshot. Tokens stay valid only at the same auth revision: two
+    /// states do not show whether an entry between them has ended a token.
     pub(crate) fn replace(&self, mut other: Store) {
         let mut store = self.store.write();
-        if other.is_enabled {
+        if other.status() == store.status() {
             std::mem::swap(&mut other.tokens, &mut store.tokens);
-            for (name, former) in &store.users {
-                if other.users.get(name).is_none_or(|user| user.password != former.password) {
-                    other.tokens.remove_user(name);
-                }
-            }
         }
         self.publish(other.status());
         *store = other;
@@ -246,30 +241,19 @@ fn text(name: &Bytes) -> String {
 
 #[cfg(test)]
 mod tests {
-    use proto::authpb::User;
-
     use super::*;
 
-    fn store(users: &[(&'static str, &'static str)]) -> Store {
-        let users = users.iter().map(|&(name, password)| User {
-            name: name.into(),
-            password: password.into(),
-            ..User::default()
-        });
-        Store::new(true, 1, users.collect(), Vec::new())
-    }
-
     #[test]
-    fn a_snapshot_ends_the_tokens_of_changed_and_deleted_users() {
+    fn tokens_outlive_a_snapshot_only_at_the_same_auth_revision() {
         const SECRET: &str = "abcdefghijklmnop";
-        let users = [("same", "a"), ("changed", "b"), ("deleted", "c")];
-        let mut before = store(&users);
-        for (number, (name, _)) in (0..).zip(users) {
-            before.tokens.add(number, SECRET.to_owned(), name.into());
-        }
+        let store = |revision| Store::new(true, revision, Vec::new(), Vec::new());
+        let mut before = store(1);
+        before.tokens.add(7, SECRET.to_owned(), "root".into());
         let auth = Auth::new(before);
-        auth.replace(store(&[("same", "a"), ("changed", "d")]));
-        let author = |number| auth.author_of(&format!("{SECRET}.{number}"), Duration::ZERO);
-        assert_eq!([0, 1, 2].map(|number| author(number).is_some()), [true, false, false]);
+        let is_valid = [1, 2].map(|revision| {
+            auth.replace(store(revision));
+            auth.author_of(&format!("{SECRET}.7"), Duration::ZERO).is_some()
+        });
+        assert_eq!(is_valid, [true, false]);
     }
 }

@@ -114,6 +114,7 @@ pub(super) fn gather(
     validate::check_start(&config, notices).map_err(Exit::start_failed)?;
     restrictions::check_listeners(&config, notices).map_err(Exit::invalid)?;
     ignored::warn_of_values(&values, environment, notices);
+    notices::warn_retention(&values, notices);
     notices::warn_unusual(&config, notices);
     Ok(config)
 }

@@ -22,6 +22,21 @@ pub(super) fn warn_deprecated(values: &Values, notices: &mut Vec<Notice>) {
     }
 }
 
+/// Warns about a retention that etcd takes, but with which the store grows up to its quota.
+pub(super) fn warn_retention(values: &Values, notices: &mut Vec<Notice>) {
+    let retention = values.text("auto-compaction-retention");
+    let nanos = GoDuration::parse(&retention).map_or(0, GoDuration::as_nanos);
+    let text = if nanos < 0 {
+        "a negative --auto-compaction-retention turns automatic compaction off"
+    } else if nanos > 0 && values.text("auto-compaction-mode") == "revision" {
+        "--auto-compaction-mode=revision keeps one revision for each nanosecond of a duration; give \
+         --auto-compaction-retention a number, or use the mode periodic"
+    } else {
+        return;
+    };
+    notices.push(Notice::new(Level::Warn, text).with("auto-compaction-retention", retention));
+}
+
 /// Warns about valid settings that are probably mistakes.
 pub(super) fn warn_unusual(config: &Config, notices: &mut Vec<Notice>) {
     let bytes = config.limits.request_bytes_max as u64;

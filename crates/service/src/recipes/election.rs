@@ -44,6 +44,10 @@ pub(crate) async fn proclaim(
     request: ProclaimRequest,
 ) -> Result<Payload, Status> {
     let leader = request.leader.ok_or(errors::ELECTION_LEADER_MISSING)?;
+    // A key that does not exist compares as created at 0, so the put would make a leader without a campaign.
+    if leader.rev == 0 && !leader.key.is_empty() {
+        return Err(errors::ELECTION_NOT_LEADER);
+    }
     let revision = put_as_leader(context, permit, &leader, request.value).await?;
     Ok(Payload::of(&ProclaimResponse { header: Some(context.header(revision)) }))
 }
