@@ -108,8 +108,29 @@ impl WalJob {
                 wal.append(&[], Some(&raftpb::HardState { commit, ..state }))?;
             }
         }
-        wal.append(&self.entries, self.hard_state.as_ref())?;
+        let mut written = 0;
+        for place in 0..self.entries.len() {
+            if let Some(state) = self.hard_state_before(place) {
+                wal.append(&self.entries[written..place], Some(&state))?;
+                written = place;
+            }
+        }
+        wal.append(&self.entries[written..], self.hard_state.as_ref())?;
         self.release_to.map_or(Ok(()), |index| wal.release_to(index))
+    }
+
+    /// Returns the hard state that has to precede a membership change. A log that kept two changes without the commit of the
+    /// first would let the member campaign among voters whose majority need not overlap the current one.
+    fn hard_state_before(&self, place: usize) -> Option<raftpb::HardState> {
+        let rest = &self.entries[place..];
+        // Term 1 adds the first members, which count only together.
+        if rest[0].r#type() == raftpb::EntryType::EntryNormal || rest[0].term == 1 {
+            return None;
+        }
+        let state = self.hard_state?;
+        // Later entries of the job may replace earlier ones.
+        let unwritten = rest.iter().map(|entry| entry.index).min()?;
+        Some(raftpb::HardState { commit: state.commit.min(unwritten - 1), ..state })
     }
 }
 
@@ -316,6 +337,37 @@ mod tests {
                 let expected = [5, 5, index, index + 1, index + 2, index + 2][written];
                 assert_eq!(last, expected, "{written} records of a snapshot at {index}");
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftpb::EntryType::{EntryConfChange as Change, EntryNormal as Normal};
+
+    use super::*;
+
+    #[test]
+    fn a_membership_change_follows_the_commit_of_what_is_written_for_good() {
+        let (entries, expected): (Vec<_>, Vec<_>) = [
+            (Change, 1, 2, None),
+            (Change, 2, 3, Some(2)),
+            (Normal, 2, 4, None),
+            (Change, 2, 5, Some(3)),
+            (Normal, 3, 4, None),
+            (Change, 3, 5, Some(4)),
+            (Normal, 3, 6, None),
+            (Change, 3, 7, Some(5)),
+        ]
+        .into_iter()
+        .map(|(kind, term, index, commit)| {
+            (raftpb::Entry { r#type: kind.into(), term, index, ..Default::default() }, commit)
+        })
+        .unzip();
+        let hard_state = Some(raftpb::HardState { term: 3, vote: 0, commit: 5 });
+        let job = WalJob { entries, hard_state, ..WalJob::default() };
+        for (place, commit) in expected.into_iter().enumerate() {
+            assert_eq!(job.hard_state_before(place).map(|it| it.commit), commit, "{place}");
         }
     }
 }
