@@ -213,8 +213,8 @@ impl Machine {
         if self.has_unfinished() {
             return self.applier.resume(slice);
         }
-        let request =
-            command::decode(data).map_err(|reason| Fault::Entry { index: at.index, reason })?;
+        let request = command::decode_committed(data)
+            .map_err(|reason| Fault::Entry { index: at.index, reason })?;
         if !self.applier.is_next(at.index)? {
             let entry = self.applier.without_effect(request.id, Ok(Reply::Empty));
             return Ok(Progress::Applied(entry));

@@ -17,6 +17,7 @@ use crate::alarm::Alarms;
 use crate::apply::Applier;
 use crate::auth::{self, Auth};
 use crate::checkpoint::{self, Checkpoint, Journal, Loaded};
+use crate::command::Shape;
 use crate::fault::Fault;
 use crate::lease::Lessor;
 use crate::mvcc::compact::{Compactions, Progress};
@@ -119,10 +120,10 @@ impl Stored<'_> {
         let is_enabled = self.engine.get(schema::AUTH, schema::AUTH_ENABLED)?;
         let is_enabled = is_enabled == Some(schema::auth_enabled_value(true));
         let users = self.engine.all(schema::AUTH_USERS, "a user does not decode", |_, user| {
-            schema::decode_message(user)
+            schema::decode_message(Shape::User.without_mistyped(&user)?)
         })?;
         let roles = self.engine.all(schema::AUTH_ROLES, "a role does not decode", |_, role| {
-            schema::decode_message(role)
+            schema::decode_message(Shape::Role.without_mistyped(&role)?)
         })?;
         let stored = self.engine.number(schema::AUTH, schema::AUTH_REVISION)?;
         let revision = stored.unwrap_or(1);

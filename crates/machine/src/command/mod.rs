@@ -6,6 +6,7 @@
 
 mod auth;
 mod conf_change;
+mod mistyped;
 
 use bytes::Bytes;
 use prost::{DecodeError, Message};
@@ -20,6 +21,7 @@ use crate::schema;
 use crate::wire::{skip_field, take_bytes, take_varint};
 pub(crate) use auth::{AuthRequest, NAME_BYTES_MAX};
 pub(crate) use conf_change::decode_conf_change;
+pub(crate) use mistyped::Shape;
 
 /// The decoded request of an entry.
 #[derive(Debug, Clone, PartialEq)]
@@ -153,6 +155,11 @@ pub(crate) fn decode(data: &Bytes) -> Result<Request, EntryFault> {
     let command = decode_command(kind, bytes)
         .map_err(|source| EntryFault::Undecodable { request, source })?;
     Ok(Request { id, kind, command })
+}
+
+/// Decodes an entry that is in the log, and so has to be applied even if [`decode`] refuses it as a proposal.
+pub(crate) fn decode_committed(data: &Bytes) -> Result<Request, EntryFault> {
+    decode(data).or_else(|fault| decode(&Shape::Entry.without_mistyped(data).ok_or(fault)?))
 }
 
 /// Returns the id of the lease that an entry grants.
@@ -472,7 +479,10 @@ mod tests {
     proptest! {
         #[test]
         fn decoding_survives_any_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..128)) {
-            let _ = decode(&bytes.into());
+            // As an entry, and as the transaction in one.
+            let mut entry = vec![0x08, 1, 0x32, u8::try_from(bytes.len()).unwrap()];
+            entry.extend(&bytes);
+            let _ = [bytes, entry].map(|data| decode_committed(&data.into()));
         }
     }
 }
