@@ -6,7 +6,9 @@
 //! same state ([`Auth`]) to check requests that do not enter the log.
 
 mod check;
+mod grant;
 mod intervals;
+mod order;
 pub(crate) mod password;
 mod shared;
 mod tokens;
@@ -21,7 +23,8 @@ use storage::backend::{Op, TableId};
 
 pub use self::check::Access;
 use self::check::Permissions;
-pub use self::shared::{Auth, token_index};
+pub use self::grant::{GrantEffect, RoleOrder};
+pub use self::shared::{Auth, RolesHash, token_index};
 use self::tokens::Tokens;
 pub use self::tokens::is_same_secret;
 use crate::command::{AuthRequest, NAME_BYTES_MAX};
@@ -305,11 +308,6 @@ impl Store {
         Ok(())
     }
 
-    /// Grants a permission, or changes the type of an existing one for the same range.
-    ///
-    /// Only the first permission with the key is compared, so another range with that key is added
-    /// again each time. Beyond 12 permissions, etcd's order of equal keys depends on an unstable
-    /// sort and may differ from ours.
     fn grant_permission(
         &mut self,
         request: pb::AuthRoleGrantPermissionRequest,
@@ -320,17 +318,7 @@ impl Store {
             return Err(AuthRefusal::InvalidManagement);
         }
         let mut role = self.role(&request.name)?;
-        let granted = &mut role.key_permission;
-        let place = granted.partition_point(|permission| permission.key < given.key);
-        match granted.get_mut(place) {
-            Some(first) if is_for(first, &given.key, &given.range_end) => {
-                first.perm_type = given.perm_type;
-            }
-            _ => {
-                granted.push(given);
-                granted.sort_by(|one, other| one.key.cmp(&other.key));
-            }
-        }
+        grant::apply(&mut role.key_permission, given);
         self.put_role(role, ops);
         Ok(())
     }

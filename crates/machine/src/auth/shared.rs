@@ -7,12 +7,25 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use proto::authpb::Permission;
 use proto::etcdserverpb::TxnRequest;
+use serde::{Deserialize, Serialize};
 
 use super::check::Access;
-use super::{Ops, ROOT_ROLE, Status, Store, has_password, tokens};
+use super::{
+    GrantEffect, Ops, ROOT_ROLE, RoleOrder, Status, Store, has_password, is_valid_range, tokens,
+};
 use crate::command::{AuthRequest, Author, Command};
 use crate::lease::Lessor;
 use crate::outcome::{AuthRefusal, Reply};
+use crate::schema;
+
+/// What members compare their roles by.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RolesHash {
+    /// The auth revision.
+    pub revision: u64,
+    /// The CRC of all roles at that revision, with their permissions in order.
+    pub hash: u32,
+}
 
 /// Users, roles and tokens. A check refuses nothing while authentication is disabled.
 #[derive(Debug)]
@@ -195,6 +208,32 @@ impl Auth {
     /// Returns the names of all roles, in order.
     pub fn roles(&self) -> Vec<String> {
         self.store.read().roles.keys().map(text).collect()
+    }
+
+    /// Hashes all roles.
+    pub fn roles_hash(&self) -> RolesHash {
+        let store = self.store.read();
+        let roles = store.roles.values().map(schema::message_value);
+        let hash = roles.fold(0, |hash, role| crc32c::crc32c_append(hash, &role));
+        RolesHash { revision: store.revision, hash }
+    }
+
+    /// Returns the most doubtful order that a role has.
+    pub fn role_order(&self) -> RoleOrder {
+        let store = self.store.read();
+        let orders = store.roles.values().map(|role| RoleOrder::of(&role.key_permission));
+        orders.max().unwrap_or(RoleOrder::Unique)
+    }
+
+    /// Returns what a grant would do now. One that the log refuses is plain.
+    pub fn effect_of_grant(&self, role: &str, given: &Permission) -> GrantEffect {
+        let store = self.store.read();
+        match store.roles.get(role.as_bytes()) {
+            Some(role) if is_valid_range(&given.key, &given.range_end) => {
+                GrantEffect::of(&role.key_permission, given)
+            }
+            _ => GrantEffect::Plain,
+        }
     }
 
     /// Returns the roles of a user. Only administrators may ask for another one.

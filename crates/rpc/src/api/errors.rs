@@ -68,6 +68,10 @@ table! {
     REQUEST_TOO_LARGE = InvalidArgument, "etcdserver: request is too large";
     /// Proposals in flight are at their bound. etcd sends this with code Unknown.
     TOO_MANY_REQUESTS = Unknown, "etcdserver: too many requests";
+    /// A grant that would be added beside the permission that it should replace. etcd reports success.
+    GRANT_LEAVES_WIDER = FailedPrecondition, "the role could keep its present access to this range; revoke that permission first, then grant the new one";
+    /// A grant after which members of two releases would have different roles.
+    GRANT_BESIDE_FORMER = FailedPrecondition, "a member of release 0.9.0 would order this role's permissions differently; finish the upgrade first, or use another role";
     /// The process is near its memory limit. etcd would be killed.
     MEMORY_LOW = ResourceExhausted, "the member is short of memory; try again later, raise its limit, or delete keys and compact";
     /// The member sheds its clients because of its disk. etcd lets them wait.

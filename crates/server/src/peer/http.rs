@@ -38,7 +38,7 @@ use rpc::api::errors;
 use rpc::budget::{Budget, Reservation};
 use serde::Serialize;
 use service::Services;
-use service::runtime::{HashReported, MemberRequest, MemberResponse};
+use service::runtime::{HashReported, MemberRequest, MemberResponse, RolesReported};
 use storage::backend::COPY_VERSION;
 use tokio::sync::Notify;
 
@@ -311,6 +311,7 @@ impl PeerHttp {
             }
             member_client::EXPECT_PATH => self.expect_replacement(body).await,
             member_client::HASH_PATH => self.hash_kv(headers, body).await,
+            member_client::ROLES_PATH => self.roles().await,
             member_client::LEASES_PATH => self.keep_alive(body).await,
             member_client::LEASE_TIMES_PATH => self.times(body).await,
             DOWNGRADE_PATH => self.downgrade_enabled().await,
@@ -577,6 +578,15 @@ impl PeerHttp {
         }
     }
 
+    /// Returns the hash of the roles, which other members compare with theirs.
+    async fn roles(&self) -> Result<Page, Refused> {
+        match self.services.member_request(MemberRequest::Roles).await {
+            Ok(MemberResponse::Roles(RolesReported::Hash(hash))) => Ok(json(repair::json(&hash))),
+            Ok(other) => unreachable!("a hash is answered by one, not {other:?}"),
+            Err(status) => Err(Refused::failed(status.message)),
+        }
+    }
+
     /// Returns whether a downgrade of the cluster is enabled. Members ask before they join.
     async fn downgrade_enabled(&self) -> Result<Page, Refused> {
         self.services.read_index().await.map_err(|status| {
@@ -651,7 +661,11 @@ fn method_of(path: &str) -> Option<&'static str> {
         | member_client::EXPECT_PATH
         | member_client::LEASES_PATH
         | member_client::LEASE_TIMES_PATH => Some("POST"),
-        "/members" | "/version" | member_client::HASH_PATH | DOWNGRADE_PATH => Some("GET"),
+        "/members"
+        | "/version"
+        | member_client::HASH_PATH
+        | member_client::ROLES_PATH
+        | DOWNGRADE_PATH => Some("GET"),
         _ if path.starts_with(PROMOTE_PATH) => Some("POST"),
         _ if path.starts_with(STREAM_PATH) => Some("GET"),
         _ => None,

@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
+use http::response::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use machine::{KeyValueHash, Reader};
 use port::http::header_value;
@@ -24,11 +25,12 @@ use rpc::api::errors;
 use rpc::api::status::{Code, Status};
 use rpc::budget::Budget;
 use serde::{Deserialize, Serialize};
-use service::runtime::{HashReported, MemberError, MemberRequest, MemberResponse};
+use service::runtime::{HashReported, MemberError, MemberRequest, MemberResponse, RolesReported};
 use tokio::sync::Semaphore;
 
 use super::connect::{self, Connection, Connector};
 use super::handshake::{CLUSTER_ID, Own, hex};
+use super::http::DOWNGRADE_PATH;
 use super::urls::Urls;
 use crate::config::Url;
 use crate::runtime::services::AskMember;
@@ -41,6 +43,8 @@ pub const LEASE_TIMES_PATH: &str = "/leases/internal";
 pub const PROMOTE_PATH: &str = "/members/promote/";
 /// Where members report the hash of their data.
 pub const HASH_PATH: &str = "/members/hashkv";
+/// Where members report the hash of their roles.
+pub const ROLES_PATH: &str = "/members/roles";
 /// Where a member is asked whether it could return after its replacement.
 pub const EXPECT_PATH: &str = "/members/expect-replacement";
 
@@ -144,9 +148,10 @@ impl MemberClient {
             io::Error::new(io::ErrorKind::AddrNotAvailable, "it has no usable URL").into();
         for url in urls.unwrap_or_default() {
             let sent = self.send(&url, encode(self.own, request), deadline).await;
-            let response = sent
-                .map_err(MemberError::from)
-                .and_then(|(status, body)| decode(request, status, &body));
+            let response = sent.map_err(MemberError::from).and_then(|(head, body)| match request {
+                MemberRequest::Roles => decode_roles(&head, &body).map(MemberResponse::Roles),
+                _ => decode(request, head.status, &body),
+            });
             match (response, request) {
                 (Ok(response), _) => return Ok(response),
                 (Err(failed), MemberRequest::HashKv { revision }) => {
@@ -171,7 +176,7 @@ impl MemberClient {
         url: &Url,
         request: HttpRequest,
         deadline: Instant,
-    ) -> io::Result<(StatusCode, Bytes)> {
+    ) -> io::Result<(Parts, Bytes)> {
         let timeout = deadline.saturating_duration_since(Instant::now());
         let _permit = tokio::time::timeout(timeout, self.free.acquire()).await?;
         let idle = || self.idle.borrow_mut().get_mut(url).and_then(Vec::pop);
@@ -179,9 +184,8 @@ impl MemberClient {
         let HttpRequest { method, path, headers, body } = request;
         let request = connect::request(method, url, &path, headers, body);
         let response = connect::send(&mut connection, request, timeout).await?;
-        let status = response.status();
+        let (head, body) = response.into_parts();
         let mut share = self.incomplete.empty();
-        let body = response.into_body();
         let body = connect::collect_shared(body, RESPONSE_BYTES_MAX, timeout, &mut share);
         let body = tokio::time::timeout(timeout, body).await??;
         let mut idle = self.idle.borrow_mut();
@@ -189,7 +193,7 @@ impl MemberClient {
         if idle.len() < self.connections_max {
             idle.push(connection);
         }
-        Ok((status, body))
+        Ok((head, body))
     }
 }
 
@@ -217,12 +221,27 @@ fn encode(own: Own, request: MemberRequest) -> HttpRequest {
             let body = serde_json::to_vec(&AtRevision { revision }).unwrap_or_default();
             (Method::GET, HASH_PATH.to_owned(), body)
         }
+        MemberRequest::Roles => (Method::GET, ROLES_PATH.to_owned(), Vec::new()),
+        // All releases answer it after a linearizable read.
+        MemberRequest::CatchUp => (Method::GET, DOWNGRADE_PATH.to_owned(), Vec::new()),
         MemberRequest::ExpectReplacement { member, database_bytes } => {
             let body = serde_json::to_vec(&Expectation { member, database_bytes });
             (Method::POST, EXPECT_PATH.to_owned(), body.unwrap_or_default())
         }
     };
     HttpRequest { method, path, headers, body: body.into() }
+}
+
+fn decode_roles(head: &Parts, body: &[u8]) -> Result<RolesReported, MemberError> {
+    Ok(match head.status {
+        // Release 0.9.0 names its cluster for all paths below `/members`, and etcd only for those that it has.
+        StatusCode::NOT_FOUND if head.headers.contains_key(CLUSTER_ID) => RolesReported::Former,
+        StatusCode::NOT_FOUND => RolesReported::Etcd,
+        StatusCode::OK => {
+            RolesReported::Hash(serde_json::from_slice(body).map_err(io::Error::from)?)
+        }
+        status => return Err(io::Error::other(format!("it answered {status}")).into()),
+    })
 }
 
 /// Decodes the response to `request`. Members of all releases give the reasons of errors with the same texts.
@@ -290,6 +309,7 @@ pub fn decode(
         {
             Err(MemberError::ClusterMismatch)
         }
+        (MemberRequest::CatchUp, StatusCode::OK) => Ok(MemberResponse::CatchUp),
         // etcd and release 0.9.0 do not have the path.
         (
             MemberRequest::ExpectReplacement { .. },

@@ -30,6 +30,7 @@ use crate::signal::Signal;
 use crate::write::{log_request, propose};
 
 pub(crate) mod enforce;
+mod grant;
 pub(crate) mod password;
 mod secrets;
 mod signed;
@@ -191,7 +192,11 @@ pub(crate) async fn change(
         Method::UserRevokeRole => request.auth_user_revoke_role = Some(decode(message)?),
         Method::RoleAdd => request.auth_role_add = Some(decode(message)?),
         Method::RoleDelete => request.auth_role_delete = Some(decode(message)?),
-        Method::RoleGrantPermission => request.auth_role_grant_permission = Some(decode(message)?),
+        Method::RoleGrantPermission => {
+            let grant = decode(message)?;
+            Box::pin(grant::check(context, permit, &grant)).await?;
+            request.auth_role_grant_permission = Some(grant);
+        }
         Method::RoleRevokePermission => {
             request.auth_role_revoke_permission = Some(decode(message)?);
         }

@@ -57,6 +57,7 @@ const MEMBER_RULES: &[Rule] = &[
     resources::disk_space,
     data::read_faults,
     data::scrub,
+    data::roles,
     data::repaired,
     data::quota,
     data::free_space,

@@ -3,15 +3,14 @@
 //!
 //! Not compared are the indexes in `Status`, since etcd puts reads of users and roles into its log, and tokens, which are random.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use anyhow::{Context as _, Result, bail};
 use lab::grpc::{Answer, Connection};
 use prost::Message as _;
 use proto::etcdserverpb::{
-    AuthEnableRequest, AuthRoleDeleteRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
-    AuthUserChangePasswordRequest, AuthUserGrantRoleRequest, AuthenticateRequest,
-    AuthenticateResponse, HashKvRequest, PutResponse, RangeRequest,
+    AuthEnableRequest, AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserGrantRoleRequest,
+    AuthenticateRequest, AuthenticateResponse, HashKvRequest, PutResponse, RangeRequest,
 };
 
 use super::compare::{self, Exchange};
@@ -22,8 +21,6 @@ use super::rephrase;
 use super::replica::Replica;
 use super::seed::{Plan, Tally};
 
-/// Permissions of a role. Above 12, equal keys are in an order that only Go's unstable sort gives.
-const GRANTS_MAX: usize = 10;
 /// So many steps from one login to the next.
 const LOGIN_STEPS: usize = 5;
 /// So many of the last requests are shown with a difference.
@@ -41,7 +38,6 @@ struct Pair {
     tokens: [[Option<String>; 2]; CALLERS + 1],
     descriptors: Descriptors,
     view: View,
-    grants: BTreeMap<String, usize>,
     recent: VecDeque<String>,
 }
 
@@ -58,7 +54,6 @@ pub(super) async fn run(plan: Plan<'_>, seed: u64, tally: &mut Tally) -> Result<
         tokens,
         descriptors: Descriptors::load()?,
         view: View { revision: 1, ..View::default() },
-        grants: BTreeMap::new(),
         recent: VecDeque::new(),
     };
     let result = pair.play(&mut Generator::new(seed), plan.steps, tally).await;
@@ -83,7 +78,7 @@ impl Pair {
             }
             let Some(mut call) = generator.next_as_user(self.view) else { continue };
             rephrase::unify_large(&mut call);
-            if rephrase::for_reference(&call) != call.message || self.grants_too_much(&call)? {
+            if rephrase::for_reference(&call) != call.message {
                 continue;
             }
             let caller = generator.caller(CALLERS + 1, &call);
@@ -149,10 +144,19 @@ impl Pair {
         let path = call.method.path();
         let [one, two] = self.tokens[caller].clone();
         let (one, two) = (self.reference.with_token(one), self.subject.with_token(two));
-        let (reference, subject) = tokio::join!(
-            one.call(&path, &call.message, None),
-            two.call(&path, &call.message, None)
-        );
+        let (reference, subject) =
+            (one.call(&path, &call.message, None), two.call(&path, &call.message, None));
+        let (reference, subject) = if call.method.name == "RoleGrantPermission" {
+            let subject = subject.await.context("subject")?;
+            // etcd would store it. The suite `beside` checks that exactly the grants that fail there are refused.
+            if subject.text.contains("revoke that permission first") {
+                tally.count(call.method.name, &subject.code);
+                return Ok([subject.clone(), subject]);
+            }
+            (reference.await, Ok(subject))
+        } else {
+            tokio::join!(reference, subject)
+        };
         let (reference, mut subject) =
             (reference.context("reference")?, subject.context("subject")?);
         if let Some(replica) = &self.replica {
@@ -173,22 +177,7 @@ impl Pair {
         {
             self.view.revision = self.view.revision.max(header.revision);
         }
-        if call.method.name == "RoleDelete" && reference.code == "0" {
-            let AuthRoleDeleteRequest { role } = AuthRoleDeleteRequest::decode(&call.message[..])?;
-            self.grants.remove(&role);
-        }
         Ok([reference, subject])
-    }
-
-    /// Returns whether a grant is one too many for its role. Counts it otherwise.
-    fn grants_too_much(&mut self, call: &Call) -> Result<bool> {
-        if call.method.name != "RoleGrantPermission" {
-            return Ok(false);
-        }
-        let grant = AuthRoleGrantPermissionRequest::decode(call.message.as_ref())?;
-        let grants = self.grants.entry(grant.name).or_default();
-        *grants += 1;
-        Ok(*grants > GRANTS_MAX)
     }
 
     /// Compares all keys, and the hash of the store.

@@ -37,7 +37,7 @@ const ROOT: &str = "root";
 const PASSWORD: &str = "password";
 const USERS: [&str; 5] = ["ann", "ben", "cid", "dan", "eve"];
 const ROLES: [&str; 5] = ["read", "write", "some", "none", "root"];
-/// Above 12, equal keys are in an order that only Go's unstable sort gives; each client may add one more at the same time.
+/// Grants after which a role is deleted. `interop/migration/beside` has long roles.
 const PERMISSIONS_MAX: u32 = 8;
 /// Tokens that a client keeps: most of them are old soon.
 const TOKENS_MAX: usize = 16;
