@@ -58,7 +58,7 @@ fn read(body: &Bytes) {
     drop(version_monitor::parse(body));
     let _version = join::parse_cluster_version(body);
     for request in [
-        MemberRequest::KeepAlive { lease: 1 },
+        MemberRequest::KeepAlive { lease: 1, checked: None },
         MemberRequest::TimeToLive { lease: 1, keys: true },
         MemberRequest::HashKv { revision: 0 },
     ] {

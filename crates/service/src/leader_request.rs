@@ -23,7 +23,8 @@ pub(crate) async fn serve(
     request: MemberRequest,
 ) -> Result<MemberResponse, Status> {
     match request {
-        MemberRequest::KeepAlive { lease } => {
+        MemberRequest::KeepAlive { lease, checked } => {
+            lease::confirm_keys(context, lease, checked).await?;
             let (ttl, _revision) = lease::renew(context, lease).await?;
             Ok(MemberResponse::KeepAlive { ttl })
         }

@@ -1,5 +1,7 @@
 //! The Lease service (`docs/reference/grpc-api.md` §6).
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
 use bytes::Bytes;
 use machine::{Access, quota};
 use node::{Answer, LeaseRequestKind};
@@ -129,14 +131,36 @@ fn needs_rights(context: &Context, permit: &Permit<'_>) -> Result<bool, Status> 
     Ok(context.reader().auth().check_admin(&author).is_err())
 }
 
-/// Refuses a caller without access to all keys of a lease.
+/// Refuses a caller without access to all keys of a lease. Returns the keys.
 async fn check_keys(
     context: &Context,
     permit: &Permit<'_>,
     lease: i64,
     access: Access,
+) -> Result<Vec<Bytes>, Status> {
+    let keys = keys(context, lease).await?;
+    ReadRight::to_access(context, permit, access, &keys).map(drop)?;
+    Ok(keys)
+}
+
+/// Refuses a forwarded keep-alive if its member has `checked` other keys than the lease has here.
+pub(crate) async fn confirm_keys(
+    context: &Context,
+    lease: i64,
+    checked: Option<u64>,
 ) -> Result<(), Status> {
-    ReadRight::to_access(context, permit, access, &keys(context, lease).await?).map(drop)
+    match checked {
+        Some(checked) if checked != hash(&keys(context, lease).await?) => {
+            Err(errors::LEASE_KEYS_CHANGED)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Hashes keys in any order. If two releases hash differently, that costs only further requests.
+fn hash(keys: &[Bytes]) -> u64 {
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+    keys.iter().map(|key| hasher.hash_one(key)).fold(0, u64::wrapping_add)
 }
 
 /// Returns the keys of a lease, as it is applied here.
@@ -179,9 +203,11 @@ async fn keep_alive(
     let LeaseKeepAliveRequest { id } =
         decode(message).inspect_err(|status| context.thread_stats().keep_alive_broken(status))?;
     permit.take(context, &context.queues.keep_alives, Cost::call(0)).await?;
-    if needs_rights(context, permit)? {
-        Box::pin(check_keys(context, permit, id, Access::Write)).await?;
-    }
+    let checked = if needs_rights(context, permit)? {
+        Some(hash(&Box::pin(check_keys(context, permit, id, Access::Write)).await?))
+    } else {
+        None
+    };
     let mut revision = context.reader().revision();
     let renewed = if reserved::is_lease(context, id) {
         // Like an unknown lease: an error would end the stream for the client's other leases, too.
@@ -194,7 +220,7 @@ async fn keep_alive(
     let ttl = match renewed {
         // Boxed: streams are many, and few of them ever get here.
         Err(status) if status == errors::NOT_PRIMARY_LESSOR => {
-            Box::pin(renew_at_leader(context, permit, id)).await?
+            Box::pin(renew_at_leader(context, permit, id, checked)).await?
         }
         renewed => {
             let (ttl, renewed_at) = renewed?;
@@ -206,12 +232,30 @@ async fn keep_alive(
     Ok(Payload::of(&LeaseKeepAliveResponse { header, id, ttl }))
 }
 
+/// This member may lag. It asks for the leader's keys only if they are not the `checked` ones, and does not wait for its own
+/// disk: either would slow down all renewals.
 async fn renew_at_leader(
     context: &Context,
     permit: &Permit<'_>,
     lease: i64,
+    checked: Option<u64>,
 ) -> Result<i64, Status> {
-    match ask_leader(context, Some(permit), MemberRequest::KeepAlive { lease }).await? {
+    let ask = |request| ask_leader(context, Some(permit), request);
+    let mut renewed = ask(MemberRequest::KeepAlive { lease, checked }).await;
+    if renewed == Err(errors::LEASE_KEYS_CHANGED) {
+        let response = ask(MemberRequest::TimeToLive { lease, keys: true }).await?;
+        let MemberResponse::TimeToLive(times) = response else {
+            unreachable!("a time-to-live is answered by one, not {response:?}")
+        };
+        let check = || ReadRight::to_access(context, permit, Access::Write, &times.keys).map(drop);
+        if check().is_err() {
+            // The permission may be as new as the key.
+            context.read_index().await?;
+            check()?;
+        }
+        renewed = ask(MemberRequest::KeepAlive { lease, checked: None }).await;
+    }
+    match renewed? {
         MemberResponse::KeepAlive { ttl } => Ok(ttl),
         other => unreachable!("a keep-alive is answered by one, not {other:?}"),
     }

@@ -65,6 +65,8 @@ pub enum MemberRequest {
     KeepAlive {
         /// The lease.
         lease: i64,
+        /// A hash of the keys for which the caller's permission was checked. A leader that knows other keys refuses.
+        checked: Option<u64>,
     },
     /// Asks for the times of a lease. Only the leader knows them.
     TimeToLive {

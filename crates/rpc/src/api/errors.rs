@@ -72,6 +72,8 @@ table! {
     GRANT_LEAVES_WIDER = FailedPrecondition, "the role could keep its present access to this range; revoke that permission first, then grant the new one";
     /// A grant after which members of two releases would have different roles.
     GRANT_BESIDE_FORMER = FailedPrecondition, "a member of release 0.9.0 would order this role's permissions differently; finish the upgrade first, or use another role";
+    /// A forwarded keep-alive whose member has checked outdated keys. No client gets it.
+    LEASE_KEYS_CHANGED = Aborted, "the lease has other keys";
     /// The process is near its memory limit. etcd would be killed.
     MEMORY_LOW = ResourceExhausted, "the member is short of memory; try again later, raise its limit, or delete keys and compact";
     /// The member sheds its clients because of its disk. etcd lets them wait.

@@ -312,7 +312,7 @@ impl PeerHttp {
             member_client::EXPECT_PATH => self.expect_replacement(body).await,
             member_client::HASH_PATH => self.hash_kv(headers, body).await,
             member_client::ROLES_PATH => self.roles().await,
-            member_client::LEASES_PATH => self.keep_alive(body).await,
+            member_client::LEASES_PATH => self.keep_alive(headers, body).await,
             member_client::LEASE_TIMES_PATH => self.times(body).await,
             DOWNGRADE_PATH => self.downgrade_enabled().await,
             "/version" => Ok(json(version_text(&self.transport.membership()))),
@@ -520,14 +520,19 @@ impl PeerHttp {
     }
 
     /// Renews a lease for a member that is not the leader.
-    async fn keep_alive(&self, body: Incoming) -> Result<Page, Refused> {
+    async fn keep_alive(&self, headers: &HeaderMap, body: Incoming) -> Result<Page, Refused> {
         let decode = |body: Bytes| LeaseKeepAliveRequest::decode(body).ok();
         let LeaseKeepAliveRequest { id } = self.request(body, decode).await?;
-        match self.services.member_request(MemberRequest::KeepAlive { lease: id }).await {
+        let checked =
+            handshake::text(headers, &member_client::CHECKED_KEYS).and_then(handshake::id);
+        match self.services.member_request(MemberRequest::KeepAlive { lease: id, checked }).await {
             Ok(MemberResponse::KeepAlive { ttl }) if ttl != 0 => {
                 Ok(protobuf(&LeaseKeepAliveResponse { header: None, id, ttl }))
             }
             Ok(_unknown) => Err(Refused::new(StatusCode::NOT_FOUND, LEASE_NOT_FOUND)),
+            Err(status) if status == errors::LEASE_KEYS_CHANGED => {
+                Err(Refused::new(StatusCode::CONFLICT, status.message))
+            }
             Err(status) => Err(Refused::bad(status.message)),
         }
     }

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_TYPE, HeaderName};
 use http::response::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use machine::{KeyValueHash, Reader};
@@ -47,6 +47,9 @@ pub const HASH_PATH: &str = "/members/hashkv";
 pub const ROLES_PATH: &str = "/members/roles";
 /// Where a member is asked whether it could return after its replacement.
 pub const EXPECT_PATH: &str = "/members/expect-replacement";
+
+/// The hash of the keys against which a keep-alive was checked.
+pub const CHECKED_KEYS: HeaderName = HeaderName::from_static("x-quorate-checked-keys");
 
 /// Bytes of a response, as in etcd.
 const RESPONSE_BYTES_MAX: usize = 100 << 20;
@@ -201,7 +204,8 @@ fn encode(own: Own, request: MemberRequest) -> HttpRequest {
     let mut headers = HeaderMap::new();
     let protobuf = HeaderValue::from_static("application/protobuf");
     let (method, path, body) = match request {
-        MemberRequest::KeepAlive { lease } => {
+        MemberRequest::KeepAlive { lease, checked } => {
+            headers.extend(checked.map(|hash| (CHECKED_KEYS, header_value(&hex(hash)))));
             headers.insert(CONTENT_TYPE, protobuf);
             let request = LeaseKeepAliveRequest { id: lease };
             (Method::POST, LEASES_PATH.to_owned(), request.encode_to_vec())
@@ -230,6 +234,13 @@ fn encode(own: Own, request: MemberRequest) -> HttpRequest {
         }
     };
     HttpRequest { method, path, headers, body: body.into() }
+}
+
+fn decode_hash(body: &[u8]) -> io::Result<MemberResponse> {
+    let HashResponse { header, hash, compact_revision, hash_revision } =
+        serde_json::from_slice(body)?;
+    let hash = KeyValueHash { hash, compact_revision, revision: hash_revision };
+    Ok(MemberResponse::HashKv(HashReported { current: header.revision, hash }))
 }
 
 fn decode_roles(head: &Parts, body: &[u8]) -> Result<RolesReported, MemberError> {
@@ -261,6 +272,9 @@ pub fn decode(
         (MemberRequest::KeepAlive { .. }, StatusCode::NOT_FOUND) => {
             Ok(MemberResponse::KeepAlive { ttl: 0 })
         }
+        (MemberRequest::KeepAlive { .. }, StatusCode::CONFLICT) => {
+            refused(errors::LEASE_KEYS_CHANGED)
+        }
         (MemberRequest::TimeToLive { .. }, StatusCode::OK) => {
             let response = LeaseInternalResponse::decode(&**body).map_err(malformed)?;
             let times = response.lease_time_to_live_response;
@@ -288,12 +302,7 @@ pub fn decode(
         {
             refused(errors::MEMBER_NOT_LEARNER)
         }
-        (MemberRequest::HashKv { .. }, StatusCode::OK) => {
-            let response: HashResponse = serde_json::from_slice(body).map_err(io::Error::from)?;
-            let HashResponse { header, hash, compact_revision, hash_revision } = response;
-            let hash = KeyValueHash { hash, compact_revision, revision: hash_revision };
-            Ok(MemberResponse::HashKv(HashReported { current: header.revision, hash }))
-        }
+        (MemberRequest::HashKv { .. }, StatusCode::OK) => Ok(decode_hash(body)?),
         (MemberRequest::HashKv { .. }, StatusCode::BAD_REQUEST)
             if text.contains("required revision has been compacted") =>
         {
