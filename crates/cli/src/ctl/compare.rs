@@ -1,6 +1,7 @@
-//! `compare`: whether all members have the same member list, keys, values and history.
+//! `compare`: whether all members have the same member list, keys, values, history, users, roles and leases.
 
-use std::collections::BTreeSet;
+mod records;
+
 use std::time::Duration;
 
 use client::{Client, Code, Error};
@@ -27,7 +28,7 @@ pub(super) const COMPARE: Command = Command {
     is_exact: true,
     ..Command::leaf(
         "compare",
-        "Checks that all members, etcd or Quorate, have the same keys and history",
+        "Checks that all members, etcd or Quorate, have the same keys, history, users, roles and leases",
         run!(run),
     )
 };
@@ -53,33 +54,53 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         ));
     }
     check_lists(&context, &members).await?;
+    let records = Box::pin(records::compare(&context, &members)).await?;
+    if !is_json {
+        // These may be why the keys cannot be compared.
+        for difference in &records.differences {
+            print(&format!("{difference}\n"))?;
+        }
+    }
     let (revision, hashes) = while_waiting("hashing", hashes(&context, &members)).await?;
-    let is_equal = hashes.iter().all(|it| it.hash == hashes[0].hash);
+    let difference = if hashes.iter().all(|it| it.hash == hashes[0].hash) {
+        records.differences.first().cloned()
+    } else {
+        Some(format!("the members' data differs at revision {revision}"))
+    };
     let pairs = members.iter().zip(&hashes);
     if is_json {
         let members: Vec<_> =
             pairs.map(|(member, it)| json!({ "name": member.name, "hash": it.hash })).collect();
-        print(&format!(
-            "{}\n",
-            json!({ "equal": is_equal, "revision": revision, "members": members })
-        ))?;
+        let report = json!({
+            "equal": difference.is_none(),
+            "revision": revision,
+            "members": members,
+            "differences": records.differences,
+            "keys_only": records.left_out,
+        });
+        print(&format!("{report}\n"))?;
     } else {
         print(&columns(
             ["MEMBER", ">HASH"],
             pairs.map(|(member, it)| [name(member), it.hash.to_string()]),
         ))?;
-        if is_equal {
-            print(&format!(
-                "All {} members have the same keys and history up to revision {revision}.\n",
-                members.len()
-            ))?;
+        if difference.is_none() {
+            print(&describe_success(members.len(), revision, &records.left_out))?;
         }
     }
-    if is_equal {
-        Ok(())
+    difference.map_or(Ok(()), |text| Err(Failure::new(ERROR, text)))
+}
+
+fn describe_success(count: usize, revision: i64, left_out: &[String]) -> String {
+    let verdict = if left_out.is_empty() {
+        "equal".to_owned()
     } else {
-        Err(Failure::new(ERROR, format!("the members' data differs at revision {revision}")))
-    }
+        format!("not compared at members that do not serve them: {}", left_out.join(", "))
+    };
+    format!(
+        "Users, roles, leases and alarms are {verdict}.\n\
+         All {count} members have the same keys and history up to revision {revision}.\n"
+    )
 }
 
 /// Fails unless all members list the same members. A change may come between two answers, so a difference has to last.
@@ -109,26 +130,24 @@ async fn hashes(
 ) -> Result<(i64, Vec<HashKvResponse>), Failure> {
     let timeout = if context.is_timeout_given { context.command_timeout } else { HASH_TIMEOUT };
     let mut obstacle = String::new();
-    for attempt in 0..ATTEMPTS_MAX {
-        let mut revisions = BTreeSet::new();
-        for (member, status) in members.iter().zip(ask_all(context, members, Client::status).await?)
-        {
-            let header = status.map_err(|error| unsure(member, &error))?.header.unwrap_or_default();
-            if header.member_id != member.id {
-                return Err(unsure(member, &"another member answers at its client URL"));
-            }
-            revisions.insert(header.revision);
-        }
-        let revision = revisions.last().copied().unwrap_or_default();
-        // For the revision of a compaction, only members that have made it have a hash. All can hash their current state.
-        let asked = if revisions.len() == 1 && attempt % 2 == 1 { 0 } else { revision };
+    let first = newest_revision(context, members).await?;
+    for _attempt in 0..ATTEMPTS_MAX {
         tokio::time::sleep(PAUSE).await;
-        let hash = async |client: &Client| client.with_timeout(timeout).hash_kv(asked).await;
+        let revision = newest_revision(context, members).await?;
+        // For the revision of a compaction, members return the hash that it has stored, however old. For 0 they read their data.
+        let asked = if revision == first { 0 } else { revision };
+        let hash = async |client: &Client| {
+            // After a linearizable read, the member has the revision.
+            client.member_list(true).await?;
+            client.with_timeout(timeout).hash_kv(asked).await
+        };
         let mut hashes = Vec::new();
         "the members have compacted up to different revisions".clone_into(&mut obstacle);
         for (member, hash) in members.iter().zip(ask_all(context, members, hash).await?) {
             match hash {
-                Ok(hash) if asked == 0 && hash.header.unwrap_or_default().revision != revision => {}
+                Ok(hash) if asked == 0 && hash.header.unwrap_or_default().revision != revision => {
+                    obstacle = format!("{} is not at revision {revision}", name(member));
+                }
                 Ok(hash) => hashes.push(hash),
                 Err(error) if error.code() == Some(Code::OutOfRange) => {
                     obstacle = format!("{} lacks revision {revision}: {error}", name(member))
@@ -143,6 +162,18 @@ async fn hashes(
         }
     }
     Err(Failure::new(ERROR, format!("cannot compare: {obstacle}")))
+}
+
+async fn newest_revision(context: &Context, members: &[Member]) -> Result<i64, Failure> {
+    let mut newest = 0;
+    for (member, status) in members.iter().zip(ask_all(context, members, Client::status).await?) {
+        let header = status.map_err(|error| unsure(member, &error))?.header.unwrap_or_default();
+        if header.member_id != member.id {
+            return Err(unsure(member, &"another member answers at its client URL"));
+        }
+        newest = newest.max(header.revision);
+    }
+    Ok(newest)
 }
 
 async fn ask_all<T>(

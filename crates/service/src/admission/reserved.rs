@@ -46,7 +46,8 @@ pub(crate) fn is_lease(context: &Context, id: i64) -> bool {
     context.options.v2 && has_lease_prefix(id)
 }
 
-fn has_lease_prefix(id: i64) -> bool {
+/// Returns whether a lease ID is among those of the v2 API.
+pub fn has_lease_prefix(id: i64) -> bool {
     id >> LEASE_BITS == LEASE_PREFIX
 }
 

@@ -41,7 +41,7 @@ pub use watcher::Watcher;
 use rpc::api::errors;
 
 use crate::admission::Permit;
-pub use crate::admission::reserved::lease_id;
+pub use crate::admission::reserved::{has_lease_prefix, lease_id};
 pub use crate::auth::v2::Refusal;
 pub use crate::auth::v2::login::basic_token;
 use crate::context::Context;
