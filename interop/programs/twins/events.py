@@ -1,0 +1,127 @@
+"""What happens to a cluster. Each event is a generator: what follows its `yield` tidies up, and is not measured."""
+
+import functools
+import os
+import pathlib
+import shutil
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+
+from clusters import eventually, run
+from hosts import silence
+from members import AFFECTED, OTHERS, REPLICA, VOTERS, Members
+
+# Seconds. The first two outlast a rejoin and the programs' leases clearly, so that luck decides neither.
+ABSENCE, CUT, BUSY = 20, 20, 7
+
+
+def absence(members: Members, how: str = "kill") -> Iterator[None]:
+    members.stop(how, [AFFECTED])
+    time.sleep(ABSENCE)
+    members.boot(AFFECTED)
+    yield
+
+
+def rolling_restart(members: Members, *flags: str) -> Iterator[None]:
+    members.restart(AFFECTED, *flags)
+    for member in OTHERS:
+        time.sleep(2)
+        members.restart(member)
+    yield
+
+
+def disk_pause(members: Members, seconds: float) -> Iterator[None]:
+    command = ["strace", "-f", "-o", "/dev/null", "-e", "trace=fsync,fdatasync", "-e", "inject=fsync,fdatasync:delay_enter=200s"]
+    with subprocess.Popen([*command, "-p", str(members.processes[AFFECTED].pid)], stderr=subprocess.PIPE, text=True) as tracer:
+        assert tracer.stderr and "attached" in tracer.stderr.readline(), "strace cannot attach"
+        time.sleep(seconds)
+        assert tracer.poll() is None, "strace has exited"
+        tracer.kill()
+    yield
+
+
+def cut_link(members: Members) -> Iterator[None]:
+    """Clients still reach the member, but its peers do not."""
+    directions = [pair for other in OTHERS for pair in [(AFFECTED, other), (other, AFFECTED)]]
+    for source, target in directions:
+        silence(members.hosts[source].enter, members.addresses[target])
+    time.sleep(CUT)
+    for source, target in directions:
+        run(*members.hosts[source].enter, "ip", "neighbor", "delete", members.addresses[target], "dev", "lan")
+    yield
+
+
+def empty_disk(members: Members) -> Iterator[None]:
+    if not members.is_ours:
+        yield from absence(members)
+        return
+    members.stop("kill", [AFFECTED])
+    shutil.rmtree(members.dirs[AFFECTED])
+    members.boot(AFFECTED)
+    time.sleep(ABSENCE)
+    yield
+
+
+def member_replace(members: Members) -> Iterator[None]:
+    if not members.is_ours:
+        yield from absence(members, "terminate")
+        return
+    members.administer("member", "replace", members.member_name(AFFECTED))
+    time.sleep(ABSENCE)
+    yield
+
+
+def busy_cpu(members: Members) -> Iterator[None]:
+    """Confines the member to one CPU, which it shares with four busy loops."""
+    def confine(cpus: set[int]) -> None:
+        for thread in pathlib.Path(f"/proc/{members.processes[AFFECTED].pid}/task").iterdir():
+            try:
+                os.sched_setaffinity(int(thread.name), cpus)
+            except ProcessLookupError:
+                continue
+    cpu = min(os.sched_getaffinity(0))
+    confine({cpu})
+    command = ["timeout", str(BUSY), "taskset", "-c", str(cpu), "sh", "-c", "while :; do :; done"]
+    for loop in [subprocess.Popen(command) for _ in range(4)]:
+        assert loop.wait() == 124, "a busy loop has ended early"
+    confine(os.sched_getaffinity(0))
+    yield
+
+
+def arbiter(members: Members) -> Iterator[None]:
+    """The restarts of the other two drive the programs to the arbiter."""
+    yield from rolling_restart(members, *(["--arbiter"] if members.is_ours else []))
+    if members.is_ours:
+        members.restart(AFFECTED)
+
+
+def replica(members: Members) -> Iterator[None]:
+    """The restart makes the programs look for another member while the list has a replica."""
+    if members.is_ours:
+        members.administer("member", "add", members.member_name(REPLICA), "--learner", f"--peer-urls={members.peers[REPLICA]}")
+        members.name_first(REPLICA + 1)
+        members.boot(REPLICA, "--replica", "--initial-cluster-state=existing")
+        members.name_first(len(VOTERS))
+        eventually("the replica serves", lambda: members.is_healthy(REPLICA), interval=0.2)
+    time.sleep(3)
+    members.restart(AFFECTED)
+    yield
+    if members.is_ours:
+        members.stop("kill", [REPLICA])
+        members.administer("member", "remove", members.id_of(REPLICA))
+        shutil.rmtree(members.dirs[REPLICA])
+
+
+KINDS: dict[str, Callable[[Members], Iterator[None]]] = {
+    "kill": absence,
+    "rolling-restart": rolling_restart,
+    **{f"pause-{seconds}s": functools.partial(disk_pause, seconds=seconds) for seconds in (0.5, 3, 25)},
+    "cut-link": cut_link,
+    "empty-disk": empty_disk,
+    "member-replace": member_replace,
+    "busy-cpu": busy_cpu,
+    "arbiter": arbiter,
+    "replica": replica,
+}
+EVENTS = [f"{kind}@{role}" for kind in KINDS for role in ("follower", "leader")]

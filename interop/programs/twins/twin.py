@@ -1,0 +1,77 @@
+"""One cluster with its programs, in namespaces of its own. The arguments are the system and the setup.
+
+It reads the name of an event, prepares it, and prints a line. After the next line it runs the event, and prints the harm as JSON.
+"""
+
+import dataclasses
+import json
+import os
+import sys
+import threading
+import time
+import traceback
+from concurrent.futures import ThreadPoolExecutor
+
+import hosts
+from applications import Application, Etcd3gw, Etcdctl, Go, Jetcd, Rust
+from clusters import OURS, REFERENCE
+from events import KINDS
+from harm import Harm, measure
+from members import AFFECTED, OTHERS, Members
+from plan import SETUPS, family
+from servers import ApiServer, Patroni, Vault
+
+FAMILIES: dict[str, type[Application]] = {kind.__name__.lower(): kind for kind in (Patroni, ApiServer, Vault, Go, Etcd3gw, Jetcd, Rust, Etcdctl)}
+
+
+def run_event(kind: str, members: Members, applications: list[Application]) -> dict[str, Harm]:
+    start, steps = time.monotonic(), KINDS[kind](members)
+    next(steps)
+    members.wait_until_whole()
+    # Responses that were held up do not show that a program works.
+    whole = time.monotonic() + 1
+    stuck = applications
+    while any(time.monotonic() < whole + each.recovery for each in stuck):
+        time.sleep(0.25)
+        stuck = [each for each in stuck if not each.shows(each.signs, whole)]
+    end = time.monotonic()
+    members.check_processes()
+    next(steps, None)
+    return {each.name: measure(each.observations, start, end, "seen" in each.signs, each in stuck) for each in applications}
+
+
+def main(system: str, setup_name: str) -> None:
+    hosts.set_up()
+    setup, is_ours = SETUPS[setup_name], system == "quorate"
+    members = Members(OURS if is_ours else REFERENCE / setup.etcd, is_ours, setup)
+    applications = [FAMILIES[family(name)](name, members) for name in setup.programs]
+    # One at a time: together, they would starve each other into timeouts.
+    for each in applications:
+        if not each.starts_anew:
+            each.start()
+            each.expect(each.signs, 0)
+    harm = {name: Harm() for name in setup.programs}
+    pool = ThreadPoolExecutor(len(applications))
+    while event := sys.stdin.readline().strip():
+        kind, role = event.split("@")
+        leader = AFFECTED if role == "leader" else OTHERS[0]
+        members.elect(leader)
+        list(pool.map(lambda each: each.prepare(harm[each.name].is_stuck), applications))
+        print("ready", flush=True)
+        sys.stdin.readline()
+        assert members.leads(AFFECTED) == (leader == AFFECTED), "the leader has changed before the event"
+        print(time.strftime("%T"), event, file=sys.stderr, flush=True)
+        harm = run_event(kind, members, applications)
+        print(json.dumps({name: dataclasses.asdict(each) for name, each in harm.items()}), flush=True)
+
+
+def abort(error: BaseException | None) -> None:
+    """A failed observer must not pass for a quiet program."""
+    traceback.print_exception(error)
+    os._exit(1)
+
+
+if __name__ == "__main__":
+    threading.excepthook = lambda failure: abort(failure.exc_value)
+    sys.excepthook = lambda _kind, error, _trace: abort(error)
+    main(*sys.argv[1:])
