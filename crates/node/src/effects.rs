@@ -339,16 +339,10 @@ mod tests {
             }
         }
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use raftpb::EntryType::{EntryConfChange as Change, EntryNormal as Normal};
-
-    use super::*;
 
     #[test]
     fn a_membership_change_follows_the_commit_of_what_is_written_for_good() {
+        use raftpb::EntryType::{EntryConfChange as Change, EntryNormal as Normal};
         let (entries, expected): (Vec<_>, Vec<_>) = [
             (Change, 1, 2, None),
             (Change, 2, 3, Some(2)),
