@@ -29,8 +29,10 @@ pub(super) struct Compared {
 }
 
 pub(super) async fn compare(context: &Context, members: &[Member]) -> Result<Compared, Failure> {
+    let read_first = async |client: &Client| read_if_served(context, client).await;
+    let read_again = async |client: &Client| read(context, client).await;
     let (mut compared, mut serving, mut first) = (Compared::default(), Vec::new(), Vec::new());
-    for (member, answer) in members.iter().zip(ask_all(context, members, read_if_served).await?) {
+    for (member, answer) in members.iter().zip(ask_all(context, members, read_first).await?) {
         match answer.map_err(|error| unsure(member, &error))? {
             Some(records) => {
                 serving.push(member.clone());
@@ -48,7 +50,7 @@ pub(super) async fn compare(context: &Context, members: &[Member]) -> Result<Com
         }
         tokio::time::sleep(PAUSE).await;
         let mut all = Vec::new();
-        for (member, answer) in serving.iter().zip(ask_all(context, &serving, read).await?) {
+        for (member, answer) in serving.iter().zip(ask_all(context, &serving, &read_again).await?) {
             all.push(answer.map_err(|error| unsure(member, &error))?);
         }
         open.retain(|title| dissenter(&all, title).is_some());
@@ -76,13 +78,13 @@ fn dissenter(all: &[Records], title: &str) -> Option<usize> {
 }
 
 /// Returns `None` for a learner that is no replica, and for an arbiter of release 0.9.0.
-async fn read_if_served(client: &Client) -> Result<Option<Records>, Error> {
-    match Box::pin(read(client)).await {
+async fn read_if_served(context: &Context, client: &Client) -> Result<Option<Records>, Error> {
+    match Box::pin(read(context, client)).await {
         Err(error) if says(&error, &errors::NOT_SUPPORTED_FOR_LEARNER) => Ok(None),
         Err(error) if error.code() == Some(Code::Unavailable) => {
             // Only its refusal of a range tells an arbiter from a member that is sick.
             let range = RangeRequest { key: "\0".into(), serializable: true, ..Default::default() };
-            match client.range(range).await {
+            match client.with_timeout(context.command_timeout).range(range).await {
                 Err(Error::Refused { text, .. }) if text.contains("is an arbiter") => Ok(None),
                 _ => Err(error),
             }
@@ -91,40 +93,42 @@ async fn read_if_served(client: &Client) -> Result<Option<Records>, Error> {
     }
 }
 
-async fn read(client: &Client) -> Result<Records, Error> {
+async fn read(context: &Context, client: &Client) -> Result<Records, Error> {
+    // Each call has the whole timeout, because there may be thousands of users.
+    let client = || client.with_timeout(context.command_timeout);
     // This is linearizable, and so brings the member's list of leases up to date.
-    let auth = client.auth_status(AuthStatusRequest {}).await?;
+    let auth = client().auth_status(AuthStatusRequest {}).await?;
     let mut records = Records::from([
         ("the state of authentication".to_owned(), auth.enabled.to_string()),
         ("the auth revision".to_owned(), auth.auth_revision.to_string()),
     ]);
     // Only members without the v2 API list its leases.
-    let leases = client.lease_leases().await?.leases.into_iter();
+    let leases = client().lease_leases().await?.leases.into_iter();
     for lease in leases.filter(|lease| !service::v2::has_lease_prefix(lease.id)) {
         records.insert(format!("lease {:016x}", lease.id), String::new());
     }
-    for alarm in client.alarm_list().await?.alarms {
+    for alarm in client().alarm_list().await?.alarms {
         let title = format!("alarm {} of {:x}", alarm.alarm().as_str_name(), alarm.member_id);
         records.insert(title, String::new());
     }
-    for mut member in client.member_list(true).await?.members {
+    for mut member in client().member_list(true).await?.members {
         member.peer_urls.sort();
         member.client_urls.sort();
         records.insert(format!("member {:x}", member.id), format!("{member:?}"));
     }
-    for name in client.user_list(AuthUserListRequest {}).await?.users {
+    for name in client().user_list(AuthUserListRequest {}).await?.users {
         let title = format!("user {name:?}");
-        match client.user_get(AuthUserGetRequest { name }).await {
+        match client().user_get(AuthUserGetRequest { name }).await {
             Err(error) if says(&error, &errors::USER_NOT_FOUND) => {}
             user => drop(records.insert(title, format!("{:?}", user?.roles))),
         }
     }
     // `root` has all permissions, whatever is stored.
-    let roles = client.role_list(AuthRoleListRequest {}).await?.roles;
+    let roles = client().role_list(AuthRoleListRequest {}).await?.roles;
     for role in roles.into_iter().filter(|role| role != machine::ROOT) {
         let title = format!("role {role:?}");
         // The order counts, because it decides what the next grant changes.
-        match client.role_get(AuthRoleGetRequest { role }).await {
+        match client().role_get(AuthRoleGetRequest { role }).await {
             Err(error) if says(&error, &errors::ROLE_NOT_FOUND) => {}
             role => drop(records.insert(title, format!("{:?}", role?.perm))),
         }
