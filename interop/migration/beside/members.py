@@ -95,7 +95,9 @@ class Mixed(Cluster):
         target = self.call(member, "maintenance/status")["header"]["member_id"]
         for each in self.processes:
             self.attempt(each, "maintenance/transfer-leadership", targetID=target)
-        eventually("the member leads", lambda: self.call(member, "maintenance/status").get("leader") == target)
+        eventually("all follow the member", lambda: all(self.call(each, "maintenance/status").get("leader") == target for each in self.processes))
+        # The first read after an election may still fail.
+        eventually("all serve", lambda: all("header" in self.attempt(each, "auth/status") for each in self.processes))
 
     def restart(self, member: int, program: str) -> None:
         self.stop(members=[member])
@@ -116,5 +118,5 @@ class Mixed(Cluster):
     def ours(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Runs `quorate ctl` with the first member as its endpoint."""
         login = ["--user=root:secret"] if self.root else []
-        command = [str(OURS), "ctl", f"--endpoints={self.clients[0]}", *login, *arguments]
+        command = [str(OURS), "ctl", f"--endpoints={self.clients[0]}", f"--command-timeout={TIMEOUT}s", *login, *arguments]
         return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
