@@ -124,17 +124,24 @@ pub(super) fn change_alarm(applier: &mut Applier, request: &pb::AlarmRequest) ->
         Ok(AlarmAction::Activate) if is_none => vec![],
         Ok(AlarmAction::Activate) => {
             if alarms.activate(&alarm) {
+                log_alarm("alarm raised", alarm);
                 let key = schema::message_value(&alarm);
                 applier.pending.push((schema::ALARM, Op::Put(key, Bytes::new())));
             }
             vec![alarm]
         }
         Ok(AlarmAction::Deactivate) if alarms.deactivate(&alarm) => {
+            log_alarm("alarm disarmed", alarm);
             applier.pending.push((schema::ALARM, Op::Delete(schema::message_value(&alarm))));
             vec![alarm]
         }
         Ok(AlarmAction::Deactivate) | Err(_) => vec![],
     }
+}
+
+fn log_alarm(message: &str, alarm: AlarmMember) {
+    let from = format!("{:x}", alarm.member_id);
+    tracing::warn!(alarm = alarm.alarm().as_str_name(), from, "{message}");
 }
 
 pub(super) fn change_auth(
