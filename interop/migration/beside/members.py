@@ -57,7 +57,7 @@ class Mixed(Cluster):
 
     def run_as(self, member: int, program: str, *options: str) -> None:
         # An election would fail calls on a busy machine.
-        self.launch([PROGRAMS[program]], "--bcrypt-cost=4", "--election-timeout=3000", *options, member=member)
+        self.launch([PROGRAMS[program]], "--bcrypt-cost=4", "--election-timeout=3000", "--unsafe-no-fsync", *options, member=member)
 
     def attempt(self, member: int, path: str, token: str | None = None, **request: Any) -> Any:
         """Makes a call, as root by default. A refusal has a `message`."""

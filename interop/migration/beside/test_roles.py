@@ -100,6 +100,7 @@ def test_random(other: str) -> None:
     while not counts["roles of 200"]:
         name = changes.random.choice([*ROLES, "cid"])
         if step % 150 == 0:
+            print("step", step, dict(counts), flush=True)
             cluster.lead(step // 150 % 2)
         if step % 80 == 40:
             changes.change_user(name)
