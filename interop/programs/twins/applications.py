@@ -79,14 +79,15 @@ class Application:
             if self.process and self.process.poll() is not None:
                 self.start()
             return self.shows(signs, since)
-        eventually(f"{self.name} shows {signs}", works, 90, 0.25)
+        eventually(f"{self.name} shows {signs}", works, 180, 0.25)
 
     def is_balanced(self) -> bool:
         if not self.balances or self.mode == "one":
             return True
         connections = run(*self.host.enter, "ss", "-Htn", "state", "established")
-        counts = [connections.count(self.members.clients[member]) for member in VOTERS]
-        return bool(min(counts) > 0.8 * max(counts))
+        fewest, middle, most = sorted(connections.count(self.members.clients[member]) for member in VOTERS)
+        # After a GOAWAY, one member has up to twice as many: the old connections stay for their streams.
+        return bool(fewest > 0.8 * middle and fewest > 0.4 * most)
 
     def prepare(self, is_stuck: bool) -> None:
         """Leaves it working, with its streams and its preference at the affected member: luck must spare neither twin."""

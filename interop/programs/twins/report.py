@@ -52,7 +52,7 @@ def targets(cells: list[Cell]) -> str:
             return ""
         return "/".join(f"{max(statistics.median_high(getattr(run[side], field) for run in cell.runs) for cell in found):g}" for side in (0, 1))
 
-    names = dict.fromkeys(cell.name for cell in cells if not cell.name.endswith("/one"))
+    names = dict.fromkeys(cell.name for cell in cells if cell.runs and not cell.name.endswith("/one"))
     return markdown(["program", *columns], ([name, *(figures(name, *column) for column in columns.values())] for name in names))
 
 
