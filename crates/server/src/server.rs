@@ -480,7 +480,7 @@ impl Member {
         let is_at_terminal = config.logging.format == Format::Terminal;
         if is_at_terminal {
             tracing::info!("stopping");
-            // Watches over HTTP end only with their clients, and a person waits.
+            // A person waits.
             timeout = timeout.min(TERMINAL_TIMEOUT);
         }
         let have_finished = tokio::select! {

@@ -208,12 +208,13 @@ fn dispatch(
         Some(_) if access == Access::Down => respond.send_reset(Reason::CANCEL),
         Some(served) => {
             output.answered();
+            let is_endless = handler.may_wait(request.uri());
             request.extensions_mut().insert(client.clone());
             let (served, output) = (Arc::clone(served), output.clone());
             let answer = async move {
                 http_fallback::serve(handler, &served, request, respond, output).await
             };
-            start_request(Box::pin(answer), activity, Some(draining));
+            start_request(Box::pin(answer), activity, (!is_endless).then_some(draining));
         }
         None => {
             if let Some((method, call)) =

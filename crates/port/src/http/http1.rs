@@ -45,7 +45,11 @@ where
     let owing = Rc::downgrade(&owed);
     let upgrade = Rc::new(Cell::new(None));
     let upgraded = Rc::clone(&upgrade);
+    let is_endless = Rc::new(Cell::new(false));
+    let last_is_endless = Rc::clone(&is_endless);
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
+        let may_wait = handler.may_wait(request.uri());
+        is_endless.set(may_wait);
         let upgrade = Rc::clone(&upgrade);
         let client = client.clone();
         let handler = Rc::clone(&handler);
@@ -59,10 +63,7 @@ where
             if handler.gate().access_to(request.uri().path()) == Access::Down {
                 return Err(gate::down());
             }
-            let open_request = (
-                activity.open_request(),
-                owing.upgrade().filter(|_| !handler.may_wait(request.uri())),
-            );
+            let open_request = (activity.open_request(), owing.upgrade().filter(|_| !may_wait));
             let (mut head, body) = request.into_parts();
             head.extensions.insert(client);
             let handshake =
@@ -90,7 +91,8 @@ where
         () = draining.clone().wait() => None,
     };
     let Some(served) = served else {
-        let _awaited = draining.await_request();
+        // All other clients would be without this member for as long as a stop waited for a watch.
+        let _awaited = (!last_is_endless.get()).then(|| draining.await_request());
         Pin::new(&mut connection).graceful_shutdown();
         return connection.await.map_err(io::Error::other);
     };

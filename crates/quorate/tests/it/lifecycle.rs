@@ -154,6 +154,10 @@ async fn a_stop_refuses_connections_and_serves_watches_but_does_not_wait_for_the
     let client = Client::connect(&server).await;
     let mut stream =
         open_watch(&client, WatchCreateRequest { key: "a".into(), ..Default::default() }).await;
+    let mut http = tokio::net::TcpStream::connect(server.address()).await.expect("it listens");
+    let watch = b"POST /v3/watch HTTP/1.1\r\nContent-Length: 33\r\n\r\n{\"create_request\":{\"key\":\"YQ==\"}}";
+    http.write_all(watch).await.expect("there is room");
+    in_time("the watch", http.peek(&mut [0])).await.expect("it is created");
     server.signal(Signal::TERM);
     server.wait_for_line("closing etcd server");
     assert!(tokio::net::TcpStream::connect(server.address()).await.is_err());
