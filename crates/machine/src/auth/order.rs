@@ -1,7 +1,7 @@
 //! The order that an appended item gives to a sorted list in etcd.
 //!
 //! etcd sorts a role's permissions after each addition, with an unstable sort: the pattern-defeating quicksort of Orson
-//! Peters. The order of equal keys decides what later grants change, so it is replicated state. For a sorted list with one
+//! Peters, with the parameters of Go's library. The order of equal keys decides what later grants change, so it is replicated state. For a sorted list with one
 //! more item, that sort is a stable insertion, except at the lengths of [`SHUFFLED`]. This module covers those lengths only.
 //!
 //! Every choice here changes results. `interop/migration/beside` compares them with a running etcd.
