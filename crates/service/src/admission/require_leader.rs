@@ -39,6 +39,12 @@ fn is_lagging(context: &Context) -> bool {
 
 /// Waits for a leader, for up to an election timeout.
 pub(crate) async fn wait_for_leader(context: &Context) -> Result<(), Status> {
+    // By now no election is about to end, and the caller loses time in which it could try another member.
+    if context.status().leader() == 0
+        && context.status().health().leaderless >= 2 * context.options.election_timeout
+    {
+        return Err(errors::NO_LEADER);
+    }
     let deadline = Now(context.now().0 + context.options.election_timeout);
     while context.status().leader() == 0 || is_lagging(context) {
         if context.now() >= deadline || context.node.has_ended() {
