@@ -923,8 +923,13 @@ impl Node {
         let kept_from = self.applied().saturating_sub(self.config.snapshots.catch_up_entries);
         let (outgoing, now) = (&mut self.snapshots.outgoing, self.clock.now());
         outgoing.follow(|peer| self.consensus.matched_by(peer), kept_from, now);
-        let silence_max = self.config.raft.election_timeout();
-        let answers = |peer| self.leadership.is_reachable(peer, now, silence_max);
+        let answers = |peer| {
+            // Its responses wait for its disk, but its reports do not.
+            let reports = self.health.peers.report(peer).is_some();
+            let silence_max =
+                if reports { Duration::MAX } else { self.config.raft.election_timeout() };
+            self.leadership.is_reachable(peer, now, silence_max)
+        };
         let held = [outgoing.log_held_from(now), self.consensus.lowest_match(answers)];
         self.consensus.hold_log(held.into_iter().flatten().min());
     }

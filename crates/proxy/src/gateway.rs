@@ -21,10 +21,10 @@ use crate::{Discovery, process};
 /// Pause after an error of `accept`.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// Time for which a member that is not down keeps a silent connection open.
-const PROBE_TIME: Duration = gate::REQUEST_WAIT.saturating_mul(3);
+/// Time for which a member that is not down keeps a silent connection open. A stop of etcd waits for it.
+const PROBE_TIME: Duration = gate::REQUEST_WAIT.saturating_add(Duration::from_millis(500));
 /// The number of probes of each endpoint after a client has connected. A gateway without new clients sends none.
-const PROBES_PER_CLIENT: u32 = 10;
+const PROBES_PER_CLIENT: u32 = 20;
 
 /// The validated settings.
 #[derive(Debug)]

@@ -122,7 +122,8 @@ def test_a_member_with_a_hung_file_system_sheds_its_clients_until_it_recovers():
     assert http(sick, "/v2/keys/key?wait=true")[0] == 0
     assert all(puts(proxy) for _ in range(6))
     assert all(cluster.succeeds("put", "key", "by etcdctl") for _ in range(6))
-    assert not cluster.succeeds("snapshot", "save", "--command-timeout=2s", WORK / "stale.db", members=[0])
+    backup = subprocess.run([OURS, "ctl", f"--endpoints={sick}", "snapshot", "save", WORK / "stale.db"], capture_output=True, text=True, timeout=30)
+    assert backup.returncode and "stalled" in backup.stderr, backup
     assert not move_leader(cluster, 0)
     run(OURS, "ctl", f"--endpoints={','.join(cluster.clients)}", "put", "key", "during the stall")
     eventually("all watches move", lambda: all(b"during the stall" in output.read_bytes() for output in outputs), 15)

@@ -262,7 +262,7 @@ impl Cluster {
 
     /// A member that is stalled or sheds its clients takes no login, but its metrics need none. Returns `None` for others.
     async fn read_without_login(&self, endpoint: &str) -> Option<Reading> {
-        let client = self.open(vec![endpoint.to_owned()]).ok()?.with_timeout(self.timeout() / 4);
+        let client = self.open(vec![endpoint.to_owned()]).ok()?.with_timeout(self.timeout());
         let page = page::get(&self.context, &client, endpoint, "/metrics").await.ok()?;
         let metrics = Metrics::parse(&page);
         let reading = Reading {
@@ -279,7 +279,7 @@ impl Cluster {
 
     /// Returns what the readiness probe says of a member that has not served since its start, and so takes no login.
     async fn why_not_ready(&self, endpoint: &str) -> Option<Problem> {
-        let client = self.open(vec![endpoint.to_owned()]).ok()?.with_timeout(self.timeout() / 4);
+        let client = self.open(vec![endpoint.to_owned()]).ok()?.with_timeout(self.timeout());
         let page = page::get(&self.context, &client, endpoint, "/health").await.ok()?;
         let health: serde_json::Value = serde_json::from_str(&page).ok()?;
         match health["reason"].as_str()? {

@@ -135,7 +135,7 @@ impl Peers {
         stalled.map(|(id, _)| *id).collect()
     }
 
-    pub(super) fn report(&self, id: u64) -> Option<&HealthReport> {
+    pub(crate) fn report(&self, id: u64) -> Option<&HealthReport> {
         self.heard.get(&id)?.report.as_ref()
     }
 

@@ -58,12 +58,14 @@ async fn run(
     let mut closing = std::pin::pin!(handler.gate().closing());
     loop {
         let accepted = tokio::select! {
-            accepted = sockets.recv() => accepted,
+            // A stop closes the connections, and then the acceptors.
+            biased;
             () = &mut closing => {
                 closing.set(handler.gate().closing());
                 connections.abort_all();
                 continue;
             }
+            accepted = sockets.recv() => accepted,
         };
         let Some(accepted) = accepted else { break };
         while connections.try_join_next().is_some() {}

@@ -178,6 +178,9 @@ impl Unavailable {
     fn refusal(&self, method: Method) -> Status {
         if method.is_diagnosis() || method.is_inspection() {
             self.status()
+        } else if method == Method::Snapshot {
+            // A backup job would repeat its call without end.
+            Status::new(Code::FailedPrecondition, self.status().message)
         } else {
             errors::NO_CONNECTION
         }

@@ -2,11 +2,11 @@
 //!
 //! The port keeps most clients away from such a member. This is for the calls that still arrive.
 
-use node::Failure;
+use node::{Failure, Shedding};
 use rpc::api::call::Caller;
 use rpc::api::errors;
 use rpc::api::method::{Kind, Method};
-use rpc::api::status::Status;
+use rpc::api::status::{Code, Status};
 
 use super::Route;
 use crate::context::Context;
@@ -15,9 +15,25 @@ use crate::into_status::IntoStatus as _;
 /// Refuses a call before it has any effect.
 pub(super) fn check_call(context: &Context, route: Route, caller: &Caller) -> Result<(), Status> {
     let Some(refusal) = refusal(context, route) else { return Ok(()) };
-    // Only after these words do etcd's Go client and ours, which state their API version, repeat a write at another member.
-    let may_write = matches!(route, Route::Rpc(method) if method.kind() == Kind::Unary && method != Method::Range && !method.is_diagnosis());
-    Err(if may_write && caller.api_version().is_some() { errors::NO_CONNECTION } else { refusal })
+    Err(match route {
+        // A backup job has only this endpoint, and would repeat its call without end.
+        Route::Rpc(Method::Snapshot) => Status::new(Code::FailedPrecondition, refusal.message),
+        // The port of such a replica is open, so its watchers would come back, and not learn that their data is old.
+        Route::Rpc(Method::Watch | Method::Observe)
+            if caller.requires_leader() && context.status().is_cut_off_replica() =>
+        {
+            errors::NO_LEADER
+        }
+        // Only after these words do etcd's Go client and ours, which state their API version, repeat a write at another member.
+        Route::Rpc(method) if may_write(method) && caller.api_version().is_some() => {
+            errors::NO_CONNECTION
+        }
+        Route::Rpc(_) | Route::V2 => refusal,
+    })
+}
+
+fn may_write(method: Method) -> bool {
+    method.kind() == Kind::Unary && method != Method::Range && !method.is_diagnosis()
 }
 
 fn refusal(context: &Context, route: Route) -> Option<Status> {
@@ -35,6 +51,9 @@ fn refusal(context: &Context, route: Route) -> Option<Status> {
         // The node refuses those that are no serializable reads.
         Route::V2 | Route::Rpc(Method::Range | Method::RangeStream | Method::Txn) => {
             status.is_cut_off_replica()
+        }
+        Route::Rpc(Method::Hash | Method::HashKv | Method::Defragment) => {
+            reason == Shedding::CutOff
         }
         Route::Rpc(method) => method.is_diagnosis() || method.is_inspection(),
     };

@@ -75,6 +75,8 @@ async fn a_member_that_repairs_itself_closes_connections_and_says_why() {
     );
     let ctl = Ctl::at(server.url());
     ctl.fails("endpoint status", "the member repairs itself");
+    let backup = cluster.data(0).with_extension("db");
+    ctl.fails(&format!("snapshot save {}", backup.display()), "the member repairs itself");
     for ctl in [ctl.with("--user=root:secret"), ctl] {
         doctor_reports(&ctl, "the member repairs itself");
     }
