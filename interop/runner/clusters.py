@@ -154,9 +154,9 @@ class Cluster:
     def succeeds(self, *arguments, **options):
         return subprocess.run(self.command(*arguments, **options), capture_output=True).returncode == 0
 
-    def refused(self, *arguments):
+    def refused(self, *arguments, members=None):
         """Returns the error of a command that has to fail."""
-        done = subprocess.run(self.command(*arguments), capture_output=True, text=True)
+        done = subprocess.run(self.command(*arguments, members=members), capture_output=True, text=True)
         assert done.returncode != 0, f"{arguments} was not refused: {done.stdout}"
         return done.stderr
 

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use port::listen::gate;
 use port::logging::{Level, List};
+use port::system::gate;
 use port::system::{descriptors, memory};
 use proto::url::Url;
 use tokio::net::{TcpListener, TcpStream};

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use node::SharedStatus;
-use port::listen::gate::{Access, Gate};
+use port::system::gate::{Access, Gate};
 use service::MemberHandles;
 use tokio::time::sleep;
 

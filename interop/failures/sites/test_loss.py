@@ -2,9 +2,10 @@
 
 import time
 
-from clusters import eventually
+from clusters import eventually, run
 from history import acknowledged, attempt, check, load, read_log, wait_for_progress
-from layouts import ARBITER, EAST, REPLICA, TIMEOUT, WEST, three_sites
+from layouts import ARBITER, EAST, REPLICA, TIMEOUT, WEST, Sites, three_sites
+from links import Links
 
 SERVING = [EAST, WEST, REPLICA]
 
@@ -46,6 +47,21 @@ def test_killed():
 
 def test_cut_off():
     lose_each_site(is_killed=False)
+
+
+def test_a_replica_that_reaches_only_followers():
+    links = Links({("east", "west"): 0.002, ("east", "asia"): 0.02, ("west", "asia"): 0.02})
+    cluster = Sites(links, ["east", "west", "west", "asia"])
+    cluster.form()
+    cluster.move_leader(EAST)
+    cluster.ctl("put", "key", "value", members=[REPLICA])
+    run(*links.hosts["asia"].enter, "ip", "route", "add", "blackhole", links.addresses["east"])
+    eventually("it sheds its clients", lambda: "sending clients to other members" in cluster.log(REPLICA).read_text(), TIMEOUT)
+    assert cluster.ctl("get", "key", "--consistency=s", members=[REPLICA]) == "key\nvalue\n"
+    assert "no leader" in cluster.refused("watch", "key", members=[REPLICA])
+    assert "does not reach the leader" in cluster.refused("snapshot", "save", cluster.dirs[REPLICA] / "copy", members=[REPLICA])
+    for _ in range(8):
+        cluster.ctl("put", "key", "at another member")
 
 
 def test_only_the_arbiter_has_an_entry():

@@ -26,9 +26,9 @@ use super::{Work, call, http_fallback, pings};
 use crate::http::HttpOptions;
 use crate::http::connection::Connection;
 use crate::http::handler::Handler;
-use crate::listen::gate::Access;
 use crate::system::connections::{Activity, Slot};
 use crate::system::drain::Draining;
+use crate::system::gate::Access;
 
 /// Bytes that a client may send on a connection before calls consume them. Bounds memory per connection.
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;

@@ -16,9 +16,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::HttpOptions;
 use super::body::{RequestBody, ResponseBody};
 use super::limits::Limits;
-use crate::listen::gate::{Access, Gate};
 use crate::metrics::GrpcMetrics;
 use crate::spans::Spans;
+use crate::system::gate::{Access, Gate};
 
 /// Answers the requests of one serving thread. A future is dropped when its client cancels the request.
 pub trait Handler: 'static {

@@ -20,9 +20,9 @@ use super::HttpOptions;
 use super::body::RequestBody;
 use super::handler::Handler;
 use super::transport::{Owed, Transport};
-use crate::listen::gate::{self, Access};
 use crate::system::connections::Activity;
 use crate::system::drain::Draining;
+use crate::system::gate::{self, Access};
 
 /// Bytes of a request's head, and of data that is read ahead.
 const HEAD_BYTES_MAX: usize = 64 << 10;

@@ -2,6 +2,5 @@
 
 pub mod accept;
 pub mod bind;
-pub mod gate;
 pub mod negotiate;
 pub mod serving_thread;

@@ -14,10 +14,10 @@ use rpc::Remote;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use super::accept::{AcceptedSocket, Protocols};
-use super::gate::Access;
 use crate::http::handler::Handler;
 use crate::system::connections::Slot;
 use crate::system::drain::Draining;
+use crate::system::gate::Access;
 use crate::{grpc, http};
 
 /// Time for the client's first bytes, after the TLS handshake if there is one. Generous, because clients open

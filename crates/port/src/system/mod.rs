@@ -3,6 +3,7 @@
 pub mod connections;
 pub mod descriptors;
 pub mod drain;
+pub mod gate;
 pub mod memory;
 pub mod process;
 pub mod scheduling;

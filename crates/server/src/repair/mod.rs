@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use node::startup::{Request, Startup, Step};
 use parking_lot::Mutex;
-use port::listen::gate::{Access, Gate};
+use port::system::gate::{Access, Gate};
 use port::system::shutdown;
 use tokio::runtime::Runtime;
 use tokio::task::LocalSet;

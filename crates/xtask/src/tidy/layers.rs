@@ -132,7 +132,7 @@ const LAYERS: [Crate; 7] = [
             &["metrics"],
             &["runtime"],
             &["http"],
-            &["listeners", "shared"],
+            &["availability", "listeners", "shared"],
             &["peer"],
             &["cluster"],
             &["inspection", "node_options", "node_start", "repair", "server"],

@@ -62,7 +62,7 @@ impl Gate {
     }
 
     /// Waits for the next call of [`Self::close_connections`].
-    pub(super) fn closing(&self) -> impl Future<Output = ()> {
+    pub(crate) fn closing(&self) -> impl Future<Output = ()> {
         self.closing.notified()
     }
 
@@ -86,7 +86,7 @@ impl Gate {
     }
 
     /// Waits until a new connection's `request` has arrived, or the gate is open. Fails if the connection is to be closed.
-    pub(super) async fn admit(
+    pub(crate) async fn admit(
         &self,
         request: impl Future<Output = io::Result<()>>,
     ) -> io::Result<()> {
