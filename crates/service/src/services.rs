@@ -383,7 +383,6 @@ impl Services {
 }
 
 /// The methods whose futures are boxed, so that those of gets and puts stay small.
-#[expect(clippy::too_many_lines, reason = "one line for each method")]
 async fn rarer_unary(
     context: &Rc<Context>,
     permit: &Permit<'_>,

@@ -155,7 +155,7 @@ fn no_rule_fires_on_a_healthy_cluster_or_on_missing_metrics() {
 #[test]
 fn each_rule_fires_alone_in_its_case() {
     type Change = fn(&mut Answers);
-    let cases: [(&str, Severity, Change); 21] = [
+    let cases: [(&str, Severity, Change); 22] = [
         ("member-down", Critical, |it| it.is_down = true),
         ("cut-off", Critical, |it| it.status.leader = 0),
         ("alarm", Critical, |it| it.status.errors.push("memberID:1 alarm:NOSPACE".into())),

@@ -318,7 +318,7 @@ fn pause() {
 
 /// Looks until `is_so` holds.
 pub fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + super::turns::timeout();
+    let deadline = Instant::now() + turns::timeout();
     while !is_so() {
         assert!(Instant::now() < deadline, "never came about: {what}");
         pause();

@@ -60,7 +60,7 @@ async fn a_member_that_starts_without_a_quorum_reports_its_state_and_lets_client
 async fn a_member_that_repairs_itself_closes_connections_and_says_why() {
     let mut cluster = Cluster::start(2).await;
     (0..2).for_each(|number| cluster.stop(number));
-    std::fs::write(cluster.data(0).join("member/snap/db"), [7; 1 << 16]).expect("ours");
+    std::fs::write(cluster.data(0).join("member/snap/db"), vec![7; 1 << 16]).expect("ours");
     cluster.run(0, &cluster.list(2), "new");
     let server = member(&cluster, 0);
     server.wait_for_line("this member does not serve yet");
