@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use http::header::UPGRADE;
@@ -54,16 +54,19 @@ where
         let client = client.clone();
         let handler = Rc::clone(&handler);
         let options = Arc::clone(&options);
-        let (activity, owing) = (Arc::clone(&activity), Weak::clone(&owing));
+        let activity = Arc::clone(&activity);
+        let waits_for_start = handler.gate().access_to(request.uri().path()) == Access::Starting;
+        // Before the future is polled, the end of the input may be read.
+        let owed = owing.upgrade().filter(|_| !may_wait && !waits_for_start);
         async move {
             // Meanwhile the connection counts as idle, so that waiting clients leave room for probes.
-            if handler.gate().access_to(request.uri().path()) == Access::Starting {
+            if waits_for_start {
                 Box::pin(handler.gate().leaves(Access::Starting)).await;
             }
             if handler.gate().access_to(request.uri().path()) == Access::Down {
                 return Err(gate::down());
             }
-            let open_request = (activity.open_request(), owing.upgrade().filter(|_| !may_wait));
+            let open_request = (activity.open_request(), owed);
             let (mut head, body) = request.into_parts();
             head.extensions.insert(client);
             let handshake =
