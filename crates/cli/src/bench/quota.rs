@@ -16,15 +16,15 @@ const PERCENT_MAX: u64 = 75;
 const USUAL_BYTES: u64 = 2 << 30;
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const CHECKS_PER_STATUS: u32 = 20;
-/// A server's size lacks what it has not committed yet, so the writes during so many status calls are added to it.
-const STATUSES_OF_LAG: usize = 4;
+/// A server's size lacks what it has not committed yet, so the writes during so many of its last changes are added to it.
+const CHANGES_OF_LAG: usize = 4;
 
 /// Returns when the database is nearly full. Without the permission to ask for its size, it never returns.
 pub(super) async fn guard(run: &Run, tls: Option<&Tls>) -> Failure {
-    let (mut of_metrics, mut written) = (None, VecDeque::from([0; STATUSES_OF_LAG]));
+    let (mut of_metrics, mut written) = (None, VecDeque::from([0; CHANGES_OF_LAG]));
+    let mut size = 0;
     loop {
-        written.pop_front();
-        written.push_back(run.bytes_written());
+        let written_before = run.bytes_written();
         let status = match run.client.with_timeout(run.timeout).status().await {
             Ok(status) => status,
             Err(error) if error.code() == Some(Code::PermissionDenied) => {
@@ -37,6 +37,10 @@ pub(super) async fn guard(run: &Run, tls: Option<&Tls>) -> Failure {
         };
         if let Some(alarm) = alarm(&status) {
             return alarm;
+        }
+        if std::mem::replace(&mut size, status.db_size_in_use) != size {
+            written.pop_front();
+            written.push_back(written_before);
         }
         let quota = match (status.db_size_quota, of_metrics) {
             (0, Some(quota)) => quota,
