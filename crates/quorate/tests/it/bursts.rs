@@ -38,7 +38,8 @@ async fn burst(server: &Server, connections: usize, count: usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_of_large_puts_is_slowed_down_and_served() {
     lab::testing::heavy();
-    let member = Setup::new().flag(MEMORY).start();
+    // This sets the request timeout, which would be a bound on the machine's speed.
+    let member = Setup::new().flag(MEMORY).flag("--election-timeout=30000").start();
     burst(&member, 1, 100).await;
     burst(&member, 50, 1).await;
     let (proxy, _client) = proxy(member.url(), &[MEMORY]).await;
