@@ -69,7 +69,8 @@ pub(crate) fn status(context: &Context) -> Payload {
         raft_term: status.term(),
         raft_applied_index: status.applied_index(),
         errors,
-        is_learner: status.is_learner(),
+        // The status follows the membership a moment later.
+        is_learner: status.is_learner() || status.is_rejoining(&cluster),
         storage_version: storage_version(&cluster).map_or_else(String::new, |v| v.to_string()),
         downgrade_info: Some(DowngradeInfo {
             enabled: cluster.downgrade.is_enabled,

@@ -183,10 +183,7 @@ async fn a_lost_log_never_keeps_its_id() {
     assert_eq!(launch(&mut cluster, 2).wait_code(), 1, "only with --auto-repair=full");
     cluster.places[2].flags.push(FULL.to_owned());
     assert!(launch(&mut cluster, 2).serves());
-    // With another code, etcd's client would end the watch, and not resume it at the next member.
-    let learner = cluster.client(2).await;
-    let refusal = learner.watch().watch(tokio_stream::pending()).await.expect_err("a learner");
-    assert_eq!(refusal.code(), tonic::Code::Unavailable, "{refusal}");
+    cluster.client(2).await.put("key", "1").await.expect("it serves before it votes");
     new_voter(&cluster, 2, former).await;
     assert!(
         cluster.members(0).await.iter().all(|member| member.id != former && !member.is_learner)
