@@ -21,6 +21,9 @@ const RECOVERY_OF_LINK: Duration = Duration::from_secs(9);
 /// Clients wait out a fault of this length: the request timeout, less the drift of clocks and the age of reports.
 const WAITED_OUT: Duration = Duration::from_secs(6);
 
+/// The time from a write that hangs until the member has to shed its clients.
+const SHEDDING_MAX: Duration = Duration::from_secs(9);
+
 /// The longest time that a call may take.
 const CALL_MAX: Duration = Duration::from_secs(5);
 
@@ -217,6 +220,12 @@ impl World {
     /// Checks that a member whose WAL hangs sends its clients away, unless no other member is better.
     fn check_shedding(&self, liveness: &Liveness) -> Result<(), Violation> {
         let plan = &liveness.plan;
+        // A member without a link to the leader has nothing to write, so its stall begins when the next leader reaches it.
+        let first_write = if plan.fault == Lasting::HungAndCut {
+            liveness.term.1.max(plan.begin)
+        } else {
+            plan.begin
+        };
         for (place, member) in self.members.iter().enumerate() {
             let sheds =
                 member.process.as_ref().is_none_or(|it| it.node.status().shedding().is_some());
@@ -226,7 +235,7 @@ impl World {
             {
                 !sheds
             } else {
-                sheds || !is_hung || self.queue.now() < plan.begin + RECOVERY_OF_LINK
+                sheds || !is_hung || self.queue.now() < first_write + SHEDDING_MAX
             };
             check(is_right, || format!("m{} sheds its clients: {sheds} ({plan:?})", place + 1))?;
         }
