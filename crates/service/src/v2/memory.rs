@@ -50,6 +50,12 @@ pub(super) fn hold_request(
     held.map(Some).ok_or(errors::TOO_MANY_INCOMPLETE)
 }
 
+/// Returns room for a long `text` without a look at its bytes, which every request that then has to wait would take in vain.
+/// `None` if the text is short, or the smallest budget could not give that much.
+pub(super) fn size_at_worst(text: &[u8]) -> Option<usize> {
+    (64 << 10..=1 << 20).contains(&text.len()).then_some(7 * text.len())
+}
+
 /// Returns the most that `text` takes as it is and in JSON, with Go's escapes.
 pub(super) fn size_with_json(text: &[u8]) -> usize {
     let escaped = |byte: &u8| match byte {

@@ -114,7 +114,7 @@ impl Nodes {
             self.access.check(&tree, path, false).await?;
             let node = tree.get(path).await?;
             let list = node.is_directory.then(|| tree.list(permit, path, scope.is_recursive));
-            let bytes = node.room();
+            let bytes = node.room_alone();
             Ok((Found { node, list, index: tree.revision }, bytes))
         };
         loop {

@@ -8,7 +8,7 @@ use proto::mvccpb::KeyValue;
 use rpc::api::errors::not_of_v2;
 use rpc::api::status::{Code, Status};
 
-use super::memory::size_with_json;
+use super::memory::{size_at_worst, size_with_json};
 use super::path::{Area, Path};
 
 /// What a node takes beside its path and value: its fields, and those in JSON.
@@ -165,6 +165,14 @@ impl Node {
         NODE_BYTES
             + size_with_json(self.path.as_str().as_bytes())
             + size_with_json(self.value.as_deref().unwrap_or_default())
+    }
+
+    /// Like [`Self::room`], for a node that is alone in its response. It is faster, and may be higher.
+    pub(super) fn room_alone(&self) -> usize {
+        match self.value.as_deref().and_then(size_at_worst) {
+            Some(bytes) => NODE_BYTES + size_with_json(self.path.as_str().as_bytes()) + bytes,
+            None => self.room(),
+        }
     }
 
     /// Decodes the record of a node's key.

@@ -24,6 +24,8 @@ const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
 const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 /// How many headers a response has once the cluster's ID and CORS are added.
 const HEADER_COUNT: usize = 8;
+/// The length from which a value is encoded by another thread.
+const LONG_VALUE_BYTES: usize = 64 << 10;
 
 /// Answers a request; `path` is the rest after `/v2/keys`.
 pub(super) async fn respond(
@@ -108,8 +110,12 @@ async fn read(
 /// Encodes a node, with what a directory contains. A long list is read as fast as the client takes it.
 async fn node_text(serving: &Serving, found: Counted<Found>) -> Result<ResponseBody, Error> {
     let Counted { value: Found { node, list, .. }, held } = found;
-    let mut text = r#"{"action":"get","node":"#.to_owned();
-    let nested = NestedNodes::new(&node, serving.services.unix_time(), &mut text);
+    let now = serving.services.unix_time();
+    let (nested, mut text) = encode(value_bytes(&node), move || {
+        let mut text = r#"{"action":"get","node":"#.to_owned();
+        (NestedNodes::new(&node, now, &mut text), text)
+    })
+    .await?;
     let Some(list) = list else {
         nested.finish(&mut text);
         return Ok(counted(text + "}\n", held).into());
@@ -137,12 +143,38 @@ async fn piece(
     mut text: String,
 ) -> Result<(Bytes, Option<(List, NestedNodes)>), Error> {
     let Counted { value: nodes, held } = list.next().await?;
-    nested.extend(nodes, &mut text);
+    (nested, text) = encode(nodes.iter().map(value_bytes).max().unwrap_or(0), move || {
+        nested.extend(nodes, &mut text);
+        (nested, text)
+    })
+    .await?;
     if !list.is_complete() {
         return Ok((counted(text, held), Some((list, nested))));
     }
     nested.finish(&mut text);
     Ok((counted(text + "}\n", held), None))
+}
+
+fn value_bytes(node: &service::v2::Node) -> usize {
+    node.value.as_deref().map_or(0, <[u8]>::len)
+}
+
+/// Runs `work`, whose longest value has so many `bytes`. The escapes of a long one would hold up all clients of this thread.
+async fn encode<T: Send + 'static>(
+    bytes: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Error> {
+    /// Leaves the other blocking threads to reads of the disk.
+    static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    if bytes < LONG_VALUE_BYTES {
+        return Ok(work());
+    }
+    let turn = TURN.lock().await;
+    let encoding = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        work()
+    });
+    encoding.await.map_err(|_ended| errors::STOPPED.into())
 }
 
 /// Makes a body of the next event, or with `is_stream` of all.
