@@ -100,6 +100,7 @@ impl ReadIndexQueue {
             if now.since(round.requested) < RETRY {
                 return None;
             }
+            // `retry` resets the time, and a repetition after a leader change is no sign of slowness.
             if round.requested >= round.began {
                 let id = round.contexts.last();
                 tracing::warn!(sent_request_id = id, retry_timeout = ?RETRY, "waiting for ReadIndex response took too long, retrying");
@@ -160,7 +161,7 @@ impl ReadIndexQueue {
         ready
     }
 
-    /// Records the end of a leader. The round goes on with the next one, so that a hand-over fails no read.
+    /// Records a leader change. The round goes on with the next leader, so that a hand-over fails no read.
     pub(crate) fn leader_lost(&mut self, now: Now) {
         if let Some(round) = &mut self.round {
             round.orphaned.get_or_insert(now);

@@ -48,7 +48,7 @@ fn refusal(context: &Context, route: Route) -> Option<Status> {
     }
     let reason = status.shedding()?;
     let is_served = match route {
-        // The node refuses those that are no serializable reads.
+        // These may be serializable reads. The node refuses all others.
         Route::V2 | Route::Rpc(Method::Range | Method::RangeStream | Method::Txn) => {
             status.is_cut_off_replica()
         }

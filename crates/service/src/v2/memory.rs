@@ -50,8 +50,8 @@ pub(super) fn hold_request(
     held.map(Some).ok_or(errors::TOO_MANY_INCOMPLETE)
 }
 
-/// Returns room for a long `text` without a look at its bytes, which every request that then has to wait would take in vain.
-/// `None` if the text is short, or the smallest budget could not give that much.
+/// Returns an upper bound of [`size_with_json`] that needs no scan: hundreds of waiting readers would each scan the value.
+/// `None` if the text is short, or if the bound could exceed a connection's share of the smallest budget.
 pub(super) fn size_at_worst(text: &[u8]) -> Option<usize> {
     (64 << 10..=1 << 20).contains(&text.len()).then_some(7 * text.len())
 }
