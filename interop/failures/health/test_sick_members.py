@@ -224,17 +224,17 @@ def test_a_leader_that_is_short_of_memory_refuses_only_its_own_clients():
     check_the_others_serve(cluster)
 
 
+def locks(address, lease, timeout=20):
+    http(address, "/v3/lease/grant", {"ID": lease, "TTL": 300})
+    return http(address, "/v3/lock/lock", {"name": encoded(b"lock"), "lease": lease}, timeout)[0] == 200
+
+
 def test_a_shed_waiter_keeps_the_lock_that_it_gets_from_etcd():
     cluster = new_cluster("lock")
     disk, (sick, _, etcd) = file_system(cluster.dirs[0]), cluster.clients
     cluster.launch([REFERENCE / "etcd"], member=2)
     cluster.start([OURS], members=[0, 1])
     eventually("the second member leads", lambda: move_leader(cluster, 1))
-
-    def locks(address, lease, timeout=20):
-        http(etcd, "/v3/lease/grant", {"ID": lease, "TTL": 300})
-        return http(address, "/v3/lock/lock", {"name": encoded(b"lock"), "lease": lease}, timeout)[0] == 200
-
     assert locks(etcd, 1)
     waiter = threading.Thread(target=locks, args=(sick, 2, 60))
     waiter.start()
@@ -245,6 +245,29 @@ def test_a_shed_waiter_keeps_the_lock_that_it_gets_from_etcd():
     assert not waiter.is_alive() and locks(etcd, 2)
     disk.send_signal(signal.SIGCONT)
     eventually("the member recovers", lambda: puts(sick))
+    assert not locks(etcd, 3, 2)
+
+
+def test_a_late_removal_spares_the_key_of_a_holder_at_etcd():
+    cluster = new_cluster("late")
+    ours, _, etcd = cluster.clients
+    cluster.launch([REFERENCE / "etcd"], member=2)
+    cluster.start([OURS], members=[0, 1])
+    eventually("the second member leads", lambda: move_leader(cluster, 1))
+    assert locks(etcd, 1) and not locks(ours, 2, 2)
+    eventually("the removal of a key that is not first", lambda: not cluster.ctl("get", "lock/2"))
+    assert cluster.ctl("get", "lock/2", "--rev=3")
+
+    host, port = ours.split(":")
+    body = json.dumps({"name": encoded(b"lock"), "lease": 2})
+    with socket.create_connection((host, int(port))) as waiter:
+        waiter.sendall(f"POST /v3/lock/lock HTTP/1.1\r\nHost: {ours}\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+        eventually("the waiter's key", lambda: cluster.ctl("get", "lock/2", members=[0]))
+        cluster.processes[0].send_signal(signal.SIGSTOP)
+    cluster.ctl("del", "lock/1", members=[2])
+    assert locks(etcd, 2)
+    cluster.processes[0].send_signal(signal.SIGCONT)
+    eventually("the member recovers", lambda: puts(ours))
     assert not locks(etcd, 3, 2)
 
 

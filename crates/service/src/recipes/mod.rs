@@ -5,32 +5,32 @@
 //! * [`acquire`] succeeds only if one linearizable read has found the session's key, with the create revision
 //!   that the call knows, and no older one.
 //! * A call that fails or is canceled removes the key that it has created and nothing else, also when it ends before the
-//!   outcome of its transaction is known. The removal is repeated until it is applied.
+//!   outcome of its transaction is known.
 //! * A call that finds a key of its session in place, made by a call that may be ending just now, writes the key once more
 //!   before it succeeds. The other call's removal compares the modification revision and then has no effect.
 //!
 //! A key can stay without a waiting call until its lease ends
 //! * if this member stops before the removal is applied, or if the entry is applied between two attempts to learn its outcome;
-//! * if this member sheds its clients. The session may call another member, and hold the lock with that key by the time
-//!   this one recovers; etcd would not have written it once more;
+//! * if this member sheds its clients, or a peer may be an etcd: see [`removal`];
 //! * if the entry that creates it exceeds the quota: its outcome does not say who has created the key;
 //! * if a call is canceled while it writes the key of another call once more. That one may hold it by now.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_channel::oneshot;
-use machine::{AuthRefusal, Outcome, Refusal, Reply};
+use machine::Reply;
 use proto::etcdserverpb::{
-    DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
-    RangeRequest, TxnRequest, compare, range_request, request_op,
+    InternalRaftRequest, LeaseGrantRequest, PutRequest, RangeRequest, TxnRequest, compare,
+    range_request, request_op,
 };
 use proto::mvccpb::KeyValue;
 use rpc::api::errors;
 use rpc::api::status::{Code, Status};
 use rpc::future::unless;
 
+pub(crate) use self::removal::Removals;
+use self::removal::{Created, QueueGuard, remove_late};
 use crate::admission::Permit;
 use crate::admission::access::{ReadRight, Subscriber};
 use crate::context::Context;
@@ -44,17 +44,10 @@ use crate::write::{Entry, log_request, propose};
 
 pub(crate) mod election;
 pub(crate) mod lock;
+mod removal;
 
 /// Seconds of a lease that is granted for callers that bring none.
 const DEFAULT_TTL: i64 = 60;
-/// Removals of one serving thread that may wait for their outcome. Further keys stay until their leases end.
-const REMOVALS_MAX: usize = 4096;
-/// Time between two attempts of a removal.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
-
-/// The removals of one thread that are in progress: each holds a clone.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Removals(Rc<()>);
 
 /// The position of a session that is first in its queue.
 #[derive(Debug)]
@@ -80,13 +73,6 @@ struct QueuePosition {
     entered_at: i64,
     /// Absent if another call of the session has created the key.
     guard: Option<QueueGuard>,
-}
-
-/// Removes what a call has created, unless the call succeeds.
-#[derive(Debug)]
-struct QueueGuard {
-    context: Rc<Context>,
-    removal: Option<InternalRaftRequest>,
 }
 
 /// A caller's session that wants to be the first in the queue `name`.
@@ -129,7 +115,10 @@ pub(crate) async fn acquire(
         }
         drop(unused);
     }));
-    let position = entered.await.unwrap_or(Err(errors::STOPPED))?;
+    let mut position = entered.await.unwrap_or(Err(errors::STOPPED))?;
+    if let Some(guard) = &mut position.guard {
+        guard.waits_in = Some(prefix_of(name));
+    }
     let Some((mut first_at, own)) = wait_until_first(session, &user, &position).await? else {
         return Err(lost);
     };
@@ -178,7 +167,7 @@ async fn enter(
         Err(failure) => {
             // A lease of its own takes the key with it, and refuses a transaction that is applied later.
             if granted.is_none() {
-                start_removal(&context, remove_late(Rc::clone(&context), entry.id, key));
+                removal::start(&context, remove_late(Rc::clone(&context), entry.id, key));
             }
             return Err(as_recipe_error(failure.into_status()));
         }
@@ -199,7 +188,9 @@ async fn enter(
     let guard = match (&former, granted) {
         (_, Some(granted)) => Some(granted),
         (Some(_), None) => None,
-        (None, None) => Some(QueueGuard::new(&context, removal_of(&key, entered_at))),
+        (None, None) => {
+            Some(QueueGuard::new(&context, Created::Key { key: key.clone(), revision: entered_at }))
+        }
     };
     let create_revision = former.map_or(entered_at, |kv| kv.create_revision);
     Ok(QueuePosition { key, create_revision, lease, entered_at, guard })
@@ -212,7 +203,7 @@ async fn grant_for_waiter(
 ) -> Result<(i64, QueueGuard), Status> {
     loop {
         let id = crate::lease::generate_id(context);
-        let guard = QueueGuard::new(context, log_request!(lease_revoke, LeaseRevokeRequest { id }));
+        let guard = QueueGuard::new(context, Created::Lease(id));
         let grant = log_request!(lease_grant, LeaseGrantRequest { ttl: DEFAULT_TTL, id });
         match propose(context, Some(permit), grant).await {
             // That lease belongs to another client.
@@ -325,97 +316,6 @@ pub(crate) async fn propose_for_recipe(
     request: InternalRaftRequest,
 ) -> Result<(i64, Reply), Status> {
     propose(context, Some(permit), request).await.map_err(as_recipe_error)
-}
-
-/// Removes what a call has left behind, after its end.
-fn start_removal(context: &Context, removal: impl Future<Output = ()> + 'static) {
-    if Rc::strong_count(&context.removals.0) > REMOVALS_MAX {
-        tracing::warn!("too many waiters' keys are to be removed: one stays until its lease ends");
-        return;
-    }
-    let in_progress = context.removals.clone();
-    context.runtime.spawn(Box::pin(async move {
-        removal.await;
-        drop(in_progress);
-    }));
-}
-
-/// Removes the key that request `id` has created or is still going to create.
-///
-/// Asks with a read of the key that goes through the log under the same request ID, behind the request: the answer is
-/// the outcome of whichever of the two is applied first.
-async fn remove_late(context: Rc<Context>, id: u64, key: Bytes) {
-    let get = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-    let txn = TxnRequest {
-        success: vec![op(request_op::Request::RequestRange(get))],
-        ..TxnRequest::default()
-    };
-    let Some(Outcome { revision, result }) = outcome_of_all(&context, id, request_of(txn)).await
-    else {
-        return;
-    };
-    let has_put = matches!(&result, Ok(Reply::Txn(txn))
-        if matches!(txn.responses.first(), Some((_, Reply::Put { .. }))));
-    if has_put {
-        remove(context, removal_of(&key, revision)).await;
-    }
-}
-
-async fn remove(context: Rc<Context>, removal: InternalRaftRequest) {
-    let id = context.node.request_id();
-    outcome_of_all(&context, id, removal).await;
-}
-
-/// Proposes a request until one of the copies has an outcome; `None` if the member stops or sheds its clients before. The member
-/// makes these requests itself: it removes only what a caller was allowed to create, and the caller's user may be gone.
-async fn outcome_of_all(
-    context: &Context,
-    id: u64,
-    request: InternalRaftRequest,
-) -> Option<Outcome> {
-    while !context.node.has_ended() {
-        // Encoded each time, since the auth revision may have changed.
-        let entry = Entry::with_id(context, None, id, request.clone()).ok()?;
-        match entry.outcome(context, None).await {
-            Ok(Outcome { result: Err(Refusal::Auth(AuthRefusal::RevisionOld)), .. }) => {}
-            Ok(outcome) => return Some(outcome),
-            Err(_failure) if context.status().shedding().is_some() => break,
-            Err(_failure) => context.sleep(RETRY_PAUSE).await,
-        }
-    }
-    None
-}
-
-impl QueueGuard {
-    fn new(context: &Rc<Context>, removal: InternalRaftRequest) -> Self {
-        Self { context: Rc::clone(context), removal: Some(removal) }
-    }
-
-    /// Keeps what the call has created.
-    fn release(mut self) {
-        self.removal = None;
-    }
-}
-
-impl Drop for QueueGuard {
-    fn drop(&mut self) {
-        if let Some(removal) = self.removal.take() {
-            start_removal(&self.context, remove(Rc::clone(&self.context), removal));
-        }
-    }
-}
-
-/// Deletes `key` if nothing has written it since it was created at `revision`.
-fn removal_of(key: &Bytes, revision: i64) -> InternalRaftRequest {
-    let delete = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
-    let compare = vec![compare_revision(key, compare::TargetUnion::ModRevision(revision))];
-    #[cfg(feature = "planted-faults")]
-    let compare = if is_planted(Planted::RemovalOfAnyKey) { Vec::new() } else { compare };
-    request_of(TxnRequest {
-        compare,
-        success: vec![op(request_op::Request::RequestDeleteRange(delete))],
-        failure: Vec::new(),
-    })
 }
 
 /// Names a session's key as etcd does: Go writes a negative number in hex with its sign.

@@ -48,6 +48,10 @@ impl World {
         let now = self.members[member].clock(self.queue.now());
         let Some(process) = self.members[member].process.as_mut() else { return Ok(()) };
         process.serving.is_due = false;
+        // Beside etcd, a member leaves a key in its queue rather than take it from a holder.
+        if process.node.status().may_have_etcd_peer(&process.serving.reader().membership()) {
+            self.checker.excuse(process.queue_keys.iter().cloned());
+        }
         let work = process.serving.run(now, &mut self.rng);
         let Work { events, jobs, member_requests, answers, answers_v2, member_answers } = work;
         self.send_to_node(member, events);
