@@ -1,7 +1,7 @@
 //! Blocking work of calls: reads that may wait for the disk, and what takes long.
 //!
 //! There are two pools of threads. Short reads run on the serving thread's own pool. Long work (large lists, snapshots, hashes)
-//! runs on a few threads of the process that have a lower priority than all others. It comes in steps of some milliseconds, and
+//! runs on a few threads of the process that give way to all others. It comes in steps of some milliseconds, and
 //! its kinds take turns, so that many hashes do not delay a list. What the cluster itself needs goes first.
 //!
 //! A step that finds no free thread waits with its caller, and is dropped with it.

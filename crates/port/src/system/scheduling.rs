@@ -3,7 +3,7 @@
 //! Threads that answer requests run for some microseconds at a time and have to start immediately; others use all the
 //! time they get. When Linux wakes a thread, that thread replaces a running one only if its time slice would end
 //! sooner; else it waits for the next scheduler tick, up to 4 ms. So the first kind requests short slices. The second
-//! kind requests long ones (Linux 6.12 and later; older kernels ignore it) and has a lower priority. Clients on the
+//! kind requests long ones (Linux 6.12 and later; older kernels ignore it). Clients on the
 //! same machine, whose slices have the default length, are therefore preferred to the second kind as well.
 //!
 //! No privileges are needed. This only improves latency, so failures are only logged.
@@ -14,10 +14,6 @@ use std::time::Duration;
 /// For the backend thread. Writes wait for it only when the write-behind tail is full, so it may be delayed, but it has
 /// to keep up in the long run: it gets about a third of the time of another thread.
 const NICE_OF_BACKEND: i32 = 5;
-
-/// For long work, between the default of 0 and the maximum of 19. When all processors are busy, such a thread gets
-/// about a tenth of the time of another one.
-const NICE_OF_LONG_WORK: i32 = 10;
 
 /// The calling thread, as an argument of system calls.
 const CALLING_THREAD: libc::pid_t = 0;
@@ -37,12 +33,17 @@ pub fn prefer_latency() {
 
 /// For the backend thread: lowers the priority of the calling thread slightly.
 pub fn prefer_throughput() {
-    go_behind(NICE_OF_BACKEND);
+    // On Linux this affects the calling thread only.
+    if let Err(error) = rustix::process::setpriority_process(None, NICE_OF_BACKEND) {
+        tracing::debug!(%error, "cannot lower the priority of a thread");
+    }
+    ask_for(LONG_TURN_NS);
 }
 
-/// For long work: lowers the priority of the calling thread below all others.
+/// For long work: lets threads that wake up go first. The priority stays, because a client waits for this work: with a lower one,
+/// other busy processes would make it miss the client's deadline.
 pub fn background() {
-    go_behind(NICE_OF_LONG_WORK);
+    ask_for(LONG_TURN_NS);
 }
 
 /// Processor time of the calling thread; zero where the system does not report it.
@@ -62,14 +63,6 @@ impl ProcessorTime {
         let mut next = || Duration::from_nanos(nanoseconds.next().unwrap_or(0));
         Self { ran: next(), waited: next() }
     }
-}
-
-fn go_behind(nice: i32) {
-    // On Linux this affects the calling thread only.
-    if let Err(error) = rustix::process::setpriority_process(None, nice) {
-        tracing::debug!(%error, nice, "cannot lower the priority of a thread");
-    }
-    ask_for(LONG_TURN_NS);
 }
 
 fn ask_for(turn_ns: u64) {
@@ -140,10 +133,10 @@ mod tests {
         let before = rustix::process::getpriority_process(None);
         for turn_ns in [SHORT_TURN_NS, LONG_TURN_NS] {
             let thread = std::thread::spawn(move || {
-                background();
+                prefer_throughput();
                 (set_turn(turn_ns).is_ok(), rustix::process::getpriority_process(None))
             });
-            assert_eq!(thread.join().expect("no panic"), (true, Ok(NICE_OF_LONG_WORK)));
+            assert_eq!(thread.join().expect("no panic"), (true, Ok(NICE_OF_BACKEND)));
         }
         assert_eq!(rustix::process::getpriority_process(None), before, "other threads keep theirs");
     }

@@ -1,9 +1,9 @@
 //! The threads for long work, such as large lists, snapshots and hashes.
 //!
-//! They have a lower priority than all others, so that a get that has to wait for a processor goes before a list. Long work holds no lock
+//! They ask for long time slices, so that a get that has to wait for a processor goes before a list. Long work holds no lock
 //! for long that the other threads take: a thread that does not run while it holds one would delay them all.
 //!
-//! A lower priority is not enough where processors are scarce: long work would fill every gap, and each thread that is woken would
+//! That is not enough where processors are scarce: long work would fill every gap, and each thread that is woken would
 //! find another one running. So these threads leave gaps. A step that had to wait for a processor is followed by a pause as
 //! long as the wait, but no longer than the step has run: other load on the machine does not slow long work down twice.
 //! Where there are enough processors there is no pause.
@@ -43,7 +43,7 @@ impl LongThreads {
         let count =
             thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
         let steps = pool("long-work", count).on_thread_start(scheduling::background).build()?;
-        // Clients give a login two seconds. With a low priority, other programs on the machine would make it fail.
+        // Clients give a login two seconds. It must not wait behind steps.
         let passwords = pool("passwords", 1).build()?;
         Ok(Self { count, runtimes: Some([steps, passwords]) })
     }
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_work_has_a_lower_priority_than_its_caller() {
+    fn long_work_has_the_same_priority_as_other_processes() {
         let before = rustix::process::getpriority_process(None);
         let threads = LongThreads::new().expect("threads");
         let (sender, nice) = channel();
@@ -118,8 +118,7 @@ mod tests {
             sender.send(rustix::process::getpriority_process(None)).expect("it is waited for");
         };
         run(&threads.handle().steps, step, || ());
-        assert!(nice.recv().expect("it runs").expect("a priority") > 0);
-        assert_eq!(rustix::process::getpriority_process(None), before, "the caller keeps its own");
+        assert_eq!(nice.recv().expect("it runs"), before);
     }
 
     #[test]

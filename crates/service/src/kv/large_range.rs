@@ -29,7 +29,7 @@ const HELD_BYTES_MAX: usize = 12 << 20;
 const PAGE_KEYS: usize = 256;
 /// What a page takes of the thread's queue.
 const PAGE_COST: Cost = Cost { units: 64, bytes: 0 };
-/// Pages of a list that are read like a get; those of a longer one are read by threads with a lower priority.
+/// Pages of a list that are read like a get; those of a longer one are read by the threads for long work.
 const SHORT_PAGES_MAX: usize = 4;
 /// Memory that reading a page takes: a mebibyte, and a record of the usual size beyond it.
 const PAGE_ROOM_BYTES: usize = 2 << 20;
