@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::{Code, HttpClient, Tls};
+use parking_lot::Mutex;
 use proto::etcdserverpb::StatusResponse;
 
 use super::driver::Run;
@@ -15,12 +16,45 @@ const PERCENT_MAX: u64 = 75;
 /// The default of etcd.
 const USUAL_BYTES: u64 = 2 << 30;
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-const CHECKS_PER_STATUS: u32 = 20;
+const STATUS_INTERVAL: Duration = Duration::from_millis(200);
 /// A server's size lacks what it has not committed yet, so the writes during so many of its last changes are added to it.
 const CHANGES_OF_LAG: usize = 4;
 
+/// What the last status has said.
+#[derive(Debug, Clone, Copy)]
+struct Reading {
+    size: u64,
+    quota: u64,
+    /// The bytes of this run that the size includes.
+    written: u64,
+}
+
 /// Returns when the database is nearly full. Without the permission to ask for its size, it never returns.
 pub(super) async fn guard(run: &Run, tls: Option<&Tls>) -> Failure {
+    let last = Mutex::new(None);
+    // A status can take seconds when the server is busy, and the run writes on meanwhile.
+    tokio::select! {
+        alarm = read_sizes(run, tls, &last) => alarm,
+        nearly_full = estimate(run, &last) => nearly_full,
+    }
+}
+
+async fn estimate(run: &Run, last: &Mutex<Option<Reading>>) -> Failure {
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let Some(Reading { size, quota, written }) = *last.lock() else { continue };
+        let used = size + run.bytes_written() - written;
+        if used > quota / 100 * PERCENT_MAX {
+            let [used, quota] = [used, quota].map(si_bytes);
+            let remedy = "Compact its history, or make the run shorter";
+            let text = format!("stopped: the database uses up to {used} of {quota}. {remedy}");
+            return Failure::new(ERROR, text);
+        }
+    }
+}
+
+/// Returns only if the database is full.
+async fn read_sizes(run: &Run, tls: Option<&Tls>, last: &Mutex<Option<Reading>>) -> Failure {
     let (mut of_metrics, mut written) = (None, VecDeque::from([0; CHANGES_OF_LAG]));
     let mut size = 0;
     loop {
@@ -31,7 +65,7 @@ pub(super) async fn guard(run: &Run, tls: Option<&Tls>) -> Failure {
                 std::future::pending().await
             }
             Err(_unavailable) => {
-                tokio::time::sleep(CHECK_INTERVAL * CHECKS_PER_STATUS).await;
+                tokio::time::sleep(STATUS_INTERVAL).await;
                 continue;
             }
         };
@@ -50,16 +84,8 @@ pub(super) async fn guard(run: &Run, tls: Option<&Tls>) -> Failure {
             }
             (quota, _) => quota.try_into().unwrap_or(u64::MAX),
         };
-        for _ in 0..CHECKS_PER_STATUS {
-            let used = status.db_size_in_use.unsigned_abs() + run.bytes_written() - written[0];
-            if used > quota / 100 * PERCENT_MAX {
-                let [used, quota] = [used, quota].map(si_bytes);
-                let remedy = "Compact its history, or make the run shorter";
-                let text = format!("stopped: the database uses up to {used} of {quota}. {remedy}");
-                return Failure::new(ERROR, text);
-            }
-            tokio::time::sleep(CHECK_INTERVAL).await;
-        }
+        *last.lock() = Some(Reading { size: size.unsigned_abs(), quota, written: written[0] });
+        tokio::time::sleep(STATUS_INTERVAL).await;
     }
 }
 
