@@ -1,5 +1,6 @@
 //! Values as text for people, and differences between them. Every value of a report passes [`Secrets`].
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -127,7 +128,7 @@ impl Secrets {
                 .any(|segment| segment.eq_ignore_ascii_case(b"secrets"))
             || key.starts_with(b"\0v2u")
             || value.starts_with(b"k8s:enc:")
-            || is_of_kind_secret(value);
+            || is_of_kind_secret(&kubernetes::inflated(value));
         is_secret && !self.are_shown
     }
 }
@@ -164,7 +165,12 @@ fn of_key(key: &Name, value: &[u8]) -> Value {
         Some(inner) => {
             Value { editable: None, read_only: Some("it belongs to the v2 API"), ..decode(&inner) }
         }
-        None => decode(value),
+        None => match kubernetes::inflated(value) {
+            Cow::Borrowed(value) => decode(value),
+            Cow::Owned(inner) => {
+                Value { editable: None, read_only: Some("it is compressed"), ..decode(&inner) }
+            }
+        },
     }
 }
 

@@ -9,7 +9,7 @@ use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
 
 use crate::go::quote;
-use crate::inspect::kubernetes::{Lifecycle, kind};
+use crate::inspect::kubernetes::{Lifecycle, inflated, kind};
 use crate::text::counted;
 
 /// Versions of a namespace that are searched for the beginning of its deletion.
@@ -22,6 +22,8 @@ pub(super) struct Objects {
     owned: u64,
     /// Objects other than namespaces whose deletion had begun.
     terminating: u64,
+    /// Objects of which that is not known.
+    unreadable: u64,
     /// The last namespace whose deletion had begun, and a revision before that, as far as it is known.
     pub(super) doomed: Option<(Bytes, i64)>,
     /// A namespace that exists, and is still being deleted.
@@ -37,32 +39,33 @@ pub(super) fn is_of_namespace(pair: &KeyValue, namespace: &str) -> bool {
         (_, parent) => {
             parent == Some(namespace.as_bytes())
                 && segments.count() > 2
-                && Lifecycle::of(&pair.value).is_none_or(|it| it.may_have_namespace)
+                && Lifecycle::of(&pair.key, &pair.value).is_none_or(|it| it.may_have_namespace)
         }
     }
 }
 
-fn is_terminating_namespace(value: &[u8]) -> bool {
-    kind(value).is_some_and(|kind| kind == "Namespace")
-        && Lifecycle::of(value).is_some_and(|it| it.is_terminating)
+fn is_terminating_namespace(pair: &KeyValue) -> bool {
+    kind(&inflated(&pair.value)).is_some_and(|kind| kind == "Namespace")
+        && Lifecycle::of(&pair.key, &pair.value).is_some_and(|it| it.is_terminating == Some(true))
 }
 
 impl Objects {
     /// Takes a version that is written back.
     pub(super) fn add(&mut self, old: &KeyValue) {
-        let Some(lifecycle) = Lifecycle::of(&old.value) else { return };
+        let Some(lifecycle) = Lifecycle::of(&old.key, &old.value) else { return };
         self.count += 1;
         self.owned += u64::from(lifecycle.may_have_owner);
-        if is_terminating_namespace(&old.value) {
+        if is_terminating_namespace(old) {
             self.doomed = Some((old.key.clone(), old.mod_revision - 1));
         } else {
-            self.terminating += u64::from(lifecycle.is_terminating);
+            self.terminating += u64::from(lifecycle.is_terminating == Some(true));
+            self.unreadable += u64::from(lifecycle.is_terminating.is_none());
         }
     }
 
     /// Takes a key that stays as it is `now`.
     pub(super) fn keep(&mut self, now: &KeyValue) {
-        if is_terminating_namespace(&now.value) {
+        if is_terminating_namespace(now) {
             self.emptying = Some(now.key.clone());
         }
     }
@@ -74,7 +77,7 @@ impl Objects {
             let request =
                 RangeRequest { key: key.clone(), revision: *revision, ..RangeRequest::default() };
             match client.range(request).await.ok().and_then(|mut found| found.kvs.pop()) {
-                Some(version) if is_terminating_namespace(&version.value) => {
+                Some(version) if is_terminating_namespace(&version) => {
                     *revision = version.mod_revision - 1
                 }
                 _ => return,
@@ -106,6 +109,9 @@ impl Objects {
         let mut lines: Vec<String> = self.obstacle().into_iter().collect();
         if self.terminating > 0 {
             lines.push(format!("Kubernetes will finish deleting {} with a deletionTimestamp; an earlier revision avoids that.", counted(self.terminating, "object")));
+        }
+        if self.unreadable > 0 {
+            lines.push(format!("Encrypted, or in an unknown encoding: {}. If a deletion had begun at this revision, Kubernetes will finish it.", counted(self.unreadable, "object")));
         }
         if self.need_stopped_controllers() {
             lines.push(if is_applied {

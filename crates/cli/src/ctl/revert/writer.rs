@@ -66,7 +66,7 @@ impl<'a> Writer<'a> {
 
     pub(super) async fn add(&mut self, old: KeyValue) -> Result<(), Error> {
         if self.namespace.is_some_and(|namespace| !is_of_namespace(&old, namespace))
-            || self.is_for_kubernetes && Lifecycle::of(&old.value).is_none()
+            || self.is_for_kubernetes && Lifecycle::of(&old.key, &old.value).is_none()
         {
             return Ok(());
         }

@@ -2,6 +2,7 @@
 //!
 //! The wire format has no names. A field that the schema lacks appears under its number, and its type is guessed.
 
+mod frame;
 mod schema;
 
 use prost::encoding::decode_varint;
@@ -9,9 +10,11 @@ use prost::encoding::decode_varint;
 use super::name::{escaped, escaped_lines};
 use super::value::{LEVELS_MAX, TEXT_BYTES_MAX};
 use crate::go::push;
+pub(crate) use frame::inflated;
 use schema::{Declared, Kind, Message, Shape};
 
 const MAGIC: &[u8] = b"k8s\0";
+const CBOR_TAG: &[u8] = b"\xd9\xd9\xf7";
 const HEX_BYTES_MAX: usize = 64;
 
 #[derive(Clone, Copy)]
@@ -23,12 +26,12 @@ enum Field<'a> {
 /// What decides whether Kubernetes keeps an object.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Lifecycle {
-    /// It has `ownerReferences`, or is encrypted.
+    /// It has `ownerReferences`, or cannot be read.
     pub(crate) may_have_owner: bool,
-    /// It has a `namespace`, or is encrypted.
+    /// It has a `namespace`, or cannot be read.
     pub(crate) may_have_namespace: bool,
-    /// It has a `deletionTimestamp`.
-    pub(crate) is_terminating: bool,
+    /// It has a `deletionTimestamp`; `None` if it cannot be read.
+    pub(crate) is_terminating: Option<bool>,
 }
 
 impl Lifecycle {
@@ -37,21 +40,19 @@ impl Lifecycle {
     const OWNER_REFERENCES: u64 = 13;
 
     /// Returns `None` if `value` is no object of Kubernetes.
-    pub(crate) fn of(value: &[u8]) -> Option<Self> {
-        if value.starts_with(b"k8s:enc:") {
-            return Some(Self {
-                may_have_owner: true,
-                may_have_namespace: true,
-                is_terminating: false,
-            });
-        }
+    pub(crate) fn of(key: &[u8], value: &[u8]) -> Option<Self> {
+        let unknown = Self { may_have_owner: true, may_have_namespace: true, is_terminating: None };
+        Self::read(&inflated(value)).or_else(|| may_be_object(key, value).then_some(unknown))
+    }
+
+    fn read(value: &[u8]) -> Option<Self> {
         if let Some(envelope) = value.strip_prefix(MAGIC) {
             let metadata = part(part(envelope, 2)?, 1)?;
             let has = |number| part(metadata, number).is_some_and(|field| !field.is_empty());
             return Some(Self {
                 may_have_owner: has(Self::OWNER_REFERENCES),
                 may_have_namespace: has(Self::NAMESPACE),
-                is_terminating: has(Self::DELETION_TIMESTAMP),
+                is_terminating: Some(has(Self::DELETION_TIMESTAMP)),
             });
         }
         // Custom resources are JSON.
@@ -60,9 +61,18 @@ impl Lifecycle {
         (object["apiVersion"].is_string() && has("uid")).then(|| Self {
             may_have_owner: has("ownerReferences"),
             may_have_namespace: has("namespace"),
-            is_terminating: has("deletionTimestamp"),
+            is_terminating: Some(has("deletionTimestamp")),
         })
     }
+}
+
+/// Text does not count, because service registries also use the default prefix of Kubernetes.
+fn may_be_object(key: &[u8], value: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(value);
+    value.starts_with(b"k8s:enc:")
+        || value.starts_with(frame::MARK)
+        || value.starts_with(CBOR_TAG) && text.contains("apiVersion")
+        || key.starts_with(b"/registry/") && text.contains(['\0', char::REPLACEMENT_CHARACTER])
 }
 
 pub(crate) fn kind(value: &[u8]) -> Option<String> {
