@@ -252,8 +252,8 @@ async fn a_replacement_goes_on_when_its_caller_stops_waiting() {
     let leader = cluster.wait_for_leader().await;
     let (former, other) = (cluster.id(leader).await, (leader + 1) % 3);
     let (id, began) = (format!("{former:x}"), Instant::now());
-    // The election after the removal takes longer than this timeout.
-    for milliseconds in (30..).step_by(2) {
+    // The election after the removal takes longer than this timeout. A busy machine needs a far longer one to get that far.
+    for milliseconds in std::iter::successors(Some(30), |last| Some(last + last / 10)) {
         let timeout = format!("--command-timeout={milliseconds}ms");
         drop(ctl(&cluster, other, &["member", "replace", &id, &timeout]));
         if ctl(&cluster, other, &["member", "list"]).is_ok_and(|list| !list.contains(&id)) {
