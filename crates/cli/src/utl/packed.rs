@@ -1,4 +1,5 @@
-//! Reads snapshots that a backup tool has packed: k3s, RKE and RKE2 use zip, Gardener gzip.
+//! Reads snapshots that a backup tool has packed: k3s, RKE and RKE2 use zip, Gardener gzip. Also those from a pipe,
+//! which is the only way into a container without a shell.
 
 use std::fs::File;
 use std::io::ErrorKind::{
@@ -6,6 +7,7 @@ use std::io::ErrorKind::{
 };
 use std::io::{self, BufReader, Read, Seek as _};
 use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 
 use crate::exit::{ERROR, Failure};
@@ -41,6 +43,20 @@ pub(super) fn with_unpacked<T>(
     path: &Path,
     read: impl FnOnce(&Path) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
+    if !path.metadata().is_ok_and(|found| found.file_type().is_fifo()) {
+        return with_unpacked_file(path, read);
+    }
+    let shown = path.display().to_string();
+    let received = receive(path).map_err(|error| {
+        Failure::new(ERROR, format!("cannot copy {shown}: {error}{}", remedy(&error)))
+    })?;
+    with_path(&received, &shown, |temporary| with_unpacked_file(temporary, read))
+}
+
+fn with_unpacked_file<T>(
+    path: &Path,
+    read: impl FnOnce(&Path) -> Result<T, Failure>,
+) -> Result<T, Failure> {
     let shown = path.display().to_string();
     let refuse = |format: &str| {
         Failure::new(
@@ -55,27 +71,50 @@ pub(super) fn with_unpacked<T>(
         Some((format, Some(packing))) => (format, packing),
     };
     let unpacked = unpack(path, packing).map_err(|error| {
-        let remedy = match error.kind() {
-            NotFound | PermissionDenied | QuotaExceeded | ReadOnlyFilesystem | StorageFull => {
-                "; set TMPDIR to a folder with space for the snapshot"
-            }
-            _ => "",
-        };
-        Failure::new(ERROR, format!("cannot unpack {shown} ({format}): {error}{remedy}"))
+        Failure::new(ERROR, format!("cannot unpack {shown} ({format}): {error}{}", remedy(&error)))
     })?;
-    let temporary = format!("/proc/self/fd/{}", unpacked.as_raw_fd());
-    if let Some((inner, _)) = format_of(Path::new(&temporary)) {
-        return Err(refuse(&format!("{inner} and {format}")));
-    }
+    with_path(&unpacked, &shown, |temporary| match format_of(temporary) {
+        Some((inner, _)) => Err(refuse(&format!("{inner} and {format}"))),
+        None => read(temporary),
+    })
+}
+
+/// Calls `read` with a path of a file that has no name. Errors call it `shown`.
+fn with_path<T>(
+    file: &File,
+    shown: &str,
+    read: impl FnOnce(&Path) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let temporary = format!("/proc/self/fd/{}", file.as_raw_fd());
     read(Path::new(&temporary)).map_err(|failure| Failure {
-        message: failure.message.map(|text| text.replace(&temporary, &shown)),
+        message: failure.message.map(|text| text.replace(&temporary, shown)),
         ..failure
     })
 }
 
+fn remedy(error: &io::Error) -> &'static str {
+    match error.kind() {
+        NotFound | PermissionDenied | QuotaExceeded | ReadOnlyFilesystem | StorageFull => {
+            "; set TMPDIR to a folder with space for the snapshot"
+        }
+        _ => "",
+    }
+}
+
+fn receive(pipe: &Path) -> io::Result<File> {
+    let mut received = tempfile::tempfile()?;
+    if pipe == Path::new("/dev/stdin") {
+        // The pipe may belong to another user, so that it cannot be opened again.
+        io::copy(&mut io::stdin().lock(), &mut received)?;
+    } else {
+        io::copy(&mut File::open(pipe)?, &mut received)?;
+    }
+    Ok(received)
+}
+
 fn format_of(path: &Path) -> Option<(&'static str, Option<Packing>)> {
     let mut head = Vec::new();
-    // Bytes that are read from a pipe would be missing afterwards.
+    // Bytes that are read from a terminal would be missing afterwards.
     File::open(path.is_file().then_some(path)?)
         .ok()?
         .take(HEAD_BYTES)

@@ -109,6 +109,15 @@ async fn a_packed_snapshot_is_read_or_named_for_what_it_is() {
         assert!(log.contains(refusal.unwrap_or("restored snapshot")), "{log}");
         assert_eq!((code == Some(0), restored.exists()), (refusal.is_none(), refusal.is_none()));
     }
+    let pipe = dir.path().join("pipe");
+    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    for (name, content) in [("piped", &snapshot[..]), ("both", &whole), ("cut", &snapshot[..8192])]
+    {
+        let (written, content) = (pipe.clone(), content.to_vec());
+        std::thread::spawn(move || fs::write(written, content).unwrap());
+        let (code, log) = restore(&pipe, &dir.path().join(name), &[]);
+        assert_eq!(code == Some(0), name != "cut", "{log}");
+    }
     let server = Setup::new().data_dir(&dir.path().join("1")).start();
     assert_eq!(Client::connect(&server).await.get("key 1").await.unwrap().unwrap(), "value 29");
 }
