@@ -74,7 +74,7 @@ def test_a_federated_identity_of_google_is_exchanged_and_renewed():
             "scope": "https://www.googleapis.com/auth/cloud-platform", "audience": account["audience"], "subject_token_type": account["subject_token_type"],
         }:
             return 400, b'{"error": "invalid_grant", "error_description": "the token is stale"}'
-        return 200, b'{"access_token": "federated", "expires_in": 2}'
+        return 200, json.dumps({"access_token": "federated", "expires_in": 16 if subjects[-1] == "second" else 2}).encode()
 
     def configure(token, **fields):
         (WORK / "token").write_text(token)
@@ -90,8 +90,10 @@ def test_a_federated_identity_of_google_is_exchanged_and_renewed():
     configure("second")
     eventually("the new token is used", lambda: settle(cluster) or subjects[-1] == "second")
     assert subjects[0] == "first+token"
-    cluster.stop()
     configure("expired")
+    eventually("an upload after a failed renewal", lambda: settle(cluster) or subjects[-1] == "expired")
+    assert "its token is still valid" in cluster.log(0).read_text()
+    cluster.stop()
     assert "the token is stale" in refused("utl", "backup", "list", url)
     configure("", credential_source={"url": service})
     assert "only those with a token file" in refused("utl", "backup", "list", url)

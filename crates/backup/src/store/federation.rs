@@ -20,12 +20,21 @@ use super::transport::Transport;
 const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
 /// The lifetime of a service account's token, unless more is asked for.
 const LIFETIME_SECONDS_MAX: u64 = 3600;
+/// How long a renewal may hold up a call while the token is valid, and the time until the next attempt.
+const EARLY_RENEWAL_TIMEOUT: Duration = Duration::from_secs(3);
+const EARLY_RENEWAL_PAUSE: Duration = Duration::from_secs(30);
 
 pub(super) struct Federation {
     account: ExternalAccount,
     transport: Transport,
-    /// With the time at which it is renewed.
-    cached: Mutex<Option<(Arc<GcpCredential>, Instant)>>,
+    cached: Mutex<Option<Token>>,
+}
+
+#[derive(Clone)]
+struct Token {
+    credential: Arc<GcpCredential>,
+    renewal: Instant,
+    expiry: Instant,
 }
 
 #[derive(Deserialize)]
@@ -88,9 +97,32 @@ impl Federation {
         }
         let lifetime = exchanged["expires_in"].as_u64().unwrap_or(0).min(LIFETIME_SECONDS_MAX);
         let credential = Arc::new(GcpCredential { bearer });
-        *self.cached.lock() =
-            Some((Arc::clone(&credential), asked + Duration::from_secs(lifetime) / 2));
+        let lifetime = Duration::from_secs(lifetime);
+        *self.cached.lock() = Some(Token {
+            credential: Arc::clone(&credential),
+            renewal: asked + lifetime / 2,
+            expiry: asked + lifetime,
+        });
         Ok(credential)
+    }
+
+    /// Renews the token from half of its lifetime on, and uses it until it expires if that fails.
+    async fn current(&self) -> Result<Arc<GcpCredential>, Cause> {
+        let now = Instant::now();
+        let cached = self.cached.lock().clone().filter(|token| now < token.expiry);
+        let Some(token) = cached else { return self.renew().await };
+        if now < token.renewal {
+            return Ok(token.credential);
+        }
+        *self.cached.lock() = Some(Token { renewal: now + EARLY_RENEWAL_PAUSE, ..token.clone() });
+        let renewed = tokio::time::timeout(EARLY_RENEWAL_TIMEOUT, self.renew()).await;
+        match renewed.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Err(error) if Instant::now() < token.expiry => {
+                tracing::warn!(%error, "cannot renew the federated identity; its token is still valid");
+                Ok(token.credential)
+            }
+            renewed => renewed,
+        }
     }
 
     async fn send(&self, request: Request<Bytes>) -> Result<Value, Cause> {
@@ -128,14 +160,7 @@ impl CredentialProvider for Federation {
     type Credential = GcpCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<GcpCredential>> {
-        let cached = self.cached.lock().clone();
-        match cached {
-            Some((credential, renewal)) if Instant::now() < renewal => Ok(credential),
-            _ => self
-                .renew()
-                .await
-                .map_err(|source| object_store::Error::Generic { store: "GCS", source }),
-        }
+        self.current().await.map_err(|source| object_store::Error::Generic { store: "GCS", source })
     }
 }
 
