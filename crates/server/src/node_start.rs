@@ -62,6 +62,7 @@ impl Starter<'_> {
         let connector = self.process.connector;
         let mut startup = Startup::new(self.disk, repair_config(&config)?).map_err(start_failed)?;
         let (mut is_new, mut is_looked_up, mut pending) = (false, false, None);
+        let mut unused_point = config.restore.as_ref().and_then(|restore| restore.point);
         loop {
             match pending.take().map_or_else(|| startup.next(random()), Ok).map_err(start_failed)? {
                 Step::Start(launch) => {
@@ -83,6 +84,7 @@ impl Starter<'_> {
                                 is_refilled,
                                 is_new || place.is_some(),
                             )?;
+                            unused_point.inspect(|(_, revision)| warn_of_unused_point(*revision));
                             return Ok((started, place.map(|it| it.others).unwrap_or_default()));
                         }
                         Err(error) => startup.failed(&error).map_err(start_failed)?,
@@ -99,7 +101,10 @@ impl Starter<'_> {
                     startup.join(place).map_err(start_failed)?;
                     is_looked_up = true;
                 }
-                Step::Restore(started) => startup.restored(self.restore(&config, &started)?),
+                Step::Restore(started) => {
+                    startup.restored(self.restore(&config, &started)?);
+                    unused_point = None;
+                }
                 Step::Ask(request) => {
                     let (returned, step) = self.process.ask(&config, startup, request)?;
                     (startup, pending) = (returned, Some(step));
@@ -133,6 +138,14 @@ impl Starter<'_> {
         restore::restore(config, started, self.disk, stores, wanted, checked_bootstrap(config)?)
             .map_err(|error| Exit::restore_failed(error.to_string()))
     }
+}
+
+fn warn_of_unused_point(revision: i64) {
+    tracing::warn!(
+        revision,
+        "--restore-from-backup restores nothing, because this member or its cluster has data. To restore, stop all members and \
+         empty their data directories; otherwise remove the setting"
+    );
 }
 
 /// Returns the initial members, after the checks that only a first start makes.
