@@ -64,7 +64,10 @@ pub(super) fn apply(
                 .with("environment-variable", key.clone()),
             ));
         }
-        if key.starts_with(PREFIX) {
+        // Templates, such as the chart, leave a setting empty if they have no value for it.
+        let is_left_empty =
+            value.is_empty() && table::own().any(|flag| variable(flag.name) == *key);
+        if key.starts_with(PREFIX) && !is_left_empty {
             notices.push(
                 Notice::new(Level::Warn, "unrecognized environment variable")
                     .with("environment-variable", format!("{key}={value}")),

@@ -68,6 +68,8 @@ features! {
     LeaseCheckpoint = Alpha, false;
     /// Replicated TTLs are persistent.
     LeaseCheckpointPersist = Alpha, false;
+    /// A defragmentation blocks no requests. etcd has this gate from 3.8 on.
+    NonBlockingDefrag = Alpha, false;
     /// Some requests have priority under overload.
     PriorityRequest = Alpha, false;
     /// Bind outgoing peer connections to an advertised address.
@@ -83,6 +85,7 @@ impl Feature {
     pub const fn no_effect(self) -> Option<&'static str> {
         match self {
             Self::LeaseCheckpointPersist => Some("checkpoints are always stored."),
+            Self::NonBlockingDefrag => Some("a defragmentation never blocks requests."),
             Self::PriorityRequest => Some("revocations of leases always have priority."),
             Self::TxnModeWriteWithSharedBuffer => Some("transactions copy no buffer."),
             _ => None,

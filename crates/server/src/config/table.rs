@@ -105,6 +105,11 @@ pub(super) fn all() -> impl Iterator<Item = &'static Flag> {
     current.chain(IGNORED).chain(REMOVED).chain(experimental())
 }
 
+/// The flags of the sections that etcd lacks.
+pub(super) fn own() -> impl Iterator<Item = &'static Flag> {
+    MEMORY.iter().chain(BACKUP).chain(SITES)
+}
+
 /// Returns each flag with the prefix `experimental-`, which many had up to etcd 3.6.
 pub(super) fn experimental() -> impl Iterator<Item = &'static Flag> {
     static FLAGS: LazyLock<Vec<Flag>> = LazyLock::new(|| {

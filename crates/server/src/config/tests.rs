@@ -495,6 +495,7 @@ fn variables_are_used_reported_and_never_shadowed() {
         ("ETCD_NAME", "a"),
         ("ETCD_FOO", "bar"),
         ("ETCD_DATA_DIR", ""),
+        ("ETCD_ZONE", ""),
         ("ETCD_VERSION", "9"),
         ("HOME", "/"),
     ]);
