@@ -53,6 +53,6 @@ if [ -d /run/systemd/system ]; then
 fi
 # Data stays, and with it the account that owns it.
 if [ "$1" = 0 ]; then
-  [ ! -d /var/lib/quorate ] || rmdir --ignore-fail-on-non-empty /var/lib/quorate
+  [ ! -d /var/lib/quorate ] || mountpoint -q /var/lib/quorate || rmdir --ignore-fail-on-non-empty /var/lib/quorate
   if [ ! -d /var/lib/quorate ] && getent passwd quorate >/dev/null; then userdel quorate; fi
 fi

@@ -212,12 +212,17 @@ impl Release {
         run_tool(&mut rpmbuild, "rpm")
     }
 
-    /// Adds the control files to `tree`.
+    /// Adds the control files, and the script that only Debian needs, to `tree`.
     fn deb(&self, platform: &Platform, tree: &Path) -> Result<()> {
         let source = workspace::root().join("packaging/deb");
         let control = fs::read_to_string(source.join("control"))?
             .replace("@VERSION@", &self.version)
             .replace("@ARCHITECTURE@", platform.architecture);
+        install(
+            &source.join("quorate-take-over"),
+            &tree.join("usr/sbin/quorate-take-over"),
+            0o755,
+        )?;
         let folder = tree.join("DEBIAN");
         for (name, mode) in
             [("conffiles", 0o644), ("postinst", 0o755), ("prerm", 0o755), ("postrm", 0o755)]
