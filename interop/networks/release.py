@@ -132,7 +132,7 @@ class Pod:
 
     def start(self) -> None:
         """Starts the container. As the kubelet does, it reads config maps at each start."""
-        self.variables = {each["name"]: self.variable(each["valueFrom"]) for each in self.container.get("env", [])}
+        self.variables = {each["name"]: each.get("value") or self.variable(each["valueFrom"]) for each in self.container.get("env", [])}
         with open(self.log, "w") as log:
             command = self.command(self.container["command"] + self.container["args"])
             self.process = subprocess.Popen(command, env=os.environ | self.variables, stderr=log)

@@ -3,7 +3,6 @@
 import contextlib
 import json
 import re
-import subprocess
 import urllib.request
 
 import grpc
@@ -127,35 +126,6 @@ def test_lost_volume_without_self_repair():
     eventually("the member is replaced", lambda: healthy.etcdctl("member", "replace", "kv-2").returncode == 0, TIMEOUT)
     release.lose_volume("kv-2").start()
     has_rejoined(release, old)
-
-
-@ours_only
-def test_lost_majority() -> None:
-    """The steps of the README."""
-    release = installed()
-    survivor = release.pods["kv-2"]
-    ctl(survivor, "get", "key")
-    lost = [release.lose_volume(name) for name in ("kv-0", "kv-1")]
-    release.upgrade(initialClusterState="existing")
-    survivor.process.terminate()
-    survivor.process.wait(TIMEOUT)
-    [force] = re.findall(r"command: \[(.*)\]", README.replace('"', ""))
-    with open(survivor.log, "w") as log:
-        survivor.process = subprocess.Popen(survivor.command(force.split(", ")), stderr=log)
-    eventually("the forced member is ready", survivor.is_ready, TIMEOUT)
-    survivor.process.terminate()
-    survivor.process.wait(TIMEOUT)
-    for pod in release.pods.values():
-        pod.start()
-    eventually("the survivor is ready", survivor.is_ready, TIMEOUT)
-    [add] = re.findall(r"etcdctl (member add kv-0 .*)", README)
-    for pod in lost:
-        ctl(survivor, *add.replace("kv-0", pod.name).split())
-        pod.process.kill()
-        pod.process.wait()
-        pod.start()
-        eventually(f"{pod.name} is ready", pod.is_ready, TIMEOUT)
-        assert ctl(pod, "get", "key") == "key\nvalue\n"
 
 
 @ours_only

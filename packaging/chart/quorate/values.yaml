@@ -15,6 +15,16 @@ initialClusterState: new
 # --max-learners of all members. It must exceed replica.count. Change it in an upgrade of its own, and never lower it (README.md).
 maxLearners: 1
 
+# For emergencies, each with its steps in README.md.
+# The pod that continues alone after the loss of a majority, such as kv-2.
+survivor: ""
+# The pods run no member, so that `etcdutl` can work on their volumes.
+maintenance: false
+# The image, with its tag, that has written the data. It converts the data for an earlier `image`.
+rollbackFrom: ""
+# The one revision of the release that may cost the quorum. A refused upgrade names it.
+acceptOutage: 0
+
 storage:
   size: 8Gi
   # Empty: the cluster's default. Fast disks matter more than anything else.

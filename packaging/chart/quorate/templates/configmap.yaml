@@ -9,6 +9,7 @@ data:
   {{- /* A release that is upgraded with --reuse-values lacks the value, and YAML reads off as false. */}}
   autoRepair: {{ dig "autoRepair" "full" .Values.AsMap | default "off" | quote }}
   initialClusterState: {{ .Values.initialClusterState | quote }}
+  voters: {{ (include "quorate.groups" . | fromYamlArray | first).members | quote }}
   # The end of --initial-cluster: a member that joins without self-repair has to name all others.
   replicaMembers: "{{ range include "quorate.groups" . | fromYamlArray | rest }},{{ .members }}{{ end }}"
   {{- with (include "quorate.backup" . | fromYaml).restore }}

@@ -1,0 +1,119 @@
+{{/*
+Compares the values with what runs in the cluster. Tools that only render templates see no cluster, and so check none of this.
+Pods and claims are read only for unusual changes, because a deployer may lack the permission.
+Takes the chart's context as `root`, and the `checksum` of the voters' new pod template.
+*/}}
+{{- define "quorate.guards" -}}
+{{- $root := .root }}
+{{- $running := lookup "apps/v1" "StatefulSet" $root.Release.Namespace $root.Release.Name }}
+{{- $notes := dig "metadata" "annotations" dict $running }}
+{{- $state := dict "root" $root "checksum" .checksum "running" $running "notes" $notes }}
+{{- $_ := set $state "count" (dig "spec" "replicas" 0 $running | int) }}
+{{- $_ = set $state "ready" (ternary 0 (dig "status" "readyReplicas" 0 $running | int) (hasKey $notes "quorate/maintenance")) }}
+{{- include "quorate.guards.restore" $state }}
+{{- if $running }}
+  {{- include "quorate.guards.survivor" $state }}
+  {{- $recovery := include "quorate.recovery" $root | fromYaml }}
+  {{- $outage := include "quorate.outage.scheme" $state }}
+  {{- if not (or $outage $recovery.survivor $recovery.maintenance (hasKey $notes "quorate/survivor") (hasKey $notes "quorate/maintenance")) }}
+    {{- $outage = or (include "quorate.outage.scale" $state) (include "quorate.outage.restart" $state) }}
+  {{- end }}
+  {{- if and $outage (ne (dig "acceptOutage" 0 $root.Values.AsMap | int) $root.Release.Revision) }}
+    {{- fail (printf "this upgrade would cost the quorum: %s. To upgrade anyway, add --set acceptOutage=%d" $outage $root.Release.Revision) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Each of these takes the context and a voter's number, and returns "" for no. */}}
+{{- define "quorate.hasClaim" -}}
+{{- $release := (first .).Release }}
+{{- if lookup "v1" "PersistentVolumeClaim" $release.Namespace (printf "data-%s-%d" $release.Name (last .)) }}yes{{ end }}
+{{- end }}
+
+{{- define "quorate.isReady" -}}
+{{- $release := (first .).Release }}
+{{- $pod := lookup "v1" "Pod" $release.Namespace (printf "%s-%d" $release.Name (last .)) }}
+{{- range dig "status" "conditions" list $pod }}
+  {{- if and (eq .type "Ready") (eq .status "True") (not (hasKey $pod.metadata "deletionTimestamp")) }}yes{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* A pod that has data restores nothing. While no pod is ready, an upgrade may correct the point. */}}
+{{- define "quorate.guards.restore" -}}
+{{- $root := .root }}
+{{- $point := (include "quorate.backup" $root | fromYaml).restore | toString }}
+{{- if and (contains "@" $point) (or (not .running) .ready) }}
+  {{- $stored := lookup "v1" "ConfigMap" $root.Release.Namespace (print $root.Release.Name "-bootstrap") }}
+  {{- range until (int $root.Values.replicas) }}
+    {{- if and (ne $point (dig "data" "restoreFromBackup" "" $stored)) (include "quorate.hasClaim" (list $root .)) }}
+      {{- fail (printf "backup.restore would restore nothing, because the claim data-%s-%d exists. To keep its data, clear backup.restore; otherwise follow \"Restoring a backup\" in the chart's README" $root.Release.Name .) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "quorate.guards.survivor" -}}
+{{- $root := .root }}
+{{- $recovery := include "quorate.recovery" $root | fromYaml }}
+{{- $before := get .notes "quorate/survivor" }}
+{{- if and $recovery.survivor (ne $recovery.survivor $before) }}
+  {{- if and (not $before) (gt (mul 2 .ready) .count) }}
+    {{- fail (printf "survivor is for a lost majority, but %d of %d pods are ready" .ready .count) }}
+  {{- else if not (include "quorate.hasClaim" (list $root (int $recovery.ordinal))) }}
+    {{- fail (printf "%s has no volume claim: set survivor to a pod that has the data" $recovery.survivor) }}
+  {{- end }}
+{{- else if and $before (not $recovery.survivor) (not $recovery.maintenance) }}
+  {{- range until (int $root.Values.replicas) }}
+    {{- $pod := printf "%s-%d" $root.Release.Name . }}
+    {{- if and (ne $pod $before) (include "quorate.hasClaim" (list $root .)) }}
+      {{- fail (printf "old members could form a second cluster beside %s. If that pod is ready and has the data, delete the claim data-%s; otherwise set another survivor" $before $pod) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The following return why an upgrade costs the quorum, or "". */}}
+{{- define "quorate.outage.scheme" -}}
+{{- $hadTls := contains "--listen-peer-urls=https:" (toJson .running.spec.template) }}
+{{- if and (gt .ready 1) (ne $hadTls (ne .root.Values.peerTls.secretName "")) -}}
+the members have stored their peer URLs, so peerTls cannot be turned on or off. Install a new release from a snapshot instead
+{{- end }}
+{{- end }}
+
+{{/* The pod of a removed member is not ready. Without a pod, a claim stands for a member that was only scaled away. */}}
+{{- define "quorate.outage.scale" -}}
+{{- $wanted := int .root.Values.replicas }}
+{{- if and $wanted (lt $wanted .count) }}
+  {{- $staying := 0 }}
+  {{- $dropped := list }}
+  {{- range $number := until (mul 2 .count | int) }}
+    {{- $isMember := include (ternary "quorate.isReady" "quorate.hasClaim" (lt $number $.count)) (list $.root $number) }}
+    {{- if and $isMember (lt $number $wanted) }}
+      {{- $staying = add1 $staying }}
+    {{- else if $isMember }}
+      {{- $dropped = append $dropped (printf "%s-%d" $.root.Release.Name $number) }}
+    {{- end }}
+  {{- end }}
+  {{- if and $dropped (le (mul 2 $staying) (add $wanted (len $dropped))) -}}
+  the cluster may still count {{ join ", " $dropped }}. Run `etcdctl member remove` first, and wait until the pod is not ready
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* A rolling update begins at the highest number, and waits only for the pods that it has passed. */}}
+{{- define "quorate.outage.restart" -}}
+{{- if and (lt .ready .count) (gt (mul 2 .ready) .count) (ne .checksum (get .notes "quorate/pod-template")) }}
+  {{- $down := list }}
+  {{- $ignored := list }}
+  {{- range $number := until .count }}
+    {{- if include "quorate.isReady" (list $.root $number) }}
+      {{- $ignored = $down }}
+    {{- else }}
+      {{- $down = append $down (printf "%s-%d" $.root.Release.Name $number) }}
+    {{- end }}
+  {{- end }}
+  {{- if and $ignored (le (mul 2 (sub .count (add1 (len $ignored)))) .count) -}}
+  it restarts a healthy member while another is not ready ({{ join ", " $ignored }}). Wait for that one, or repair it
+  {{- end }}
+{{- end }}
+{{- end }}
