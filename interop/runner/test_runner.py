@@ -17,9 +17,9 @@ SUITE_SECONDS_MAX = 42 * 60
 
 
 class Groups(unittest.TestCase):
-    def test_each_group_fits_into_a_run_and_comes_up_in_twelve(self):
+    def test_each_group_fits_into_a_run_and_comes_up_in_fourteen(self):
         table = load(INTEROP / "suites.toml")
-        self.assertLessEqual(len(table.groups), 12)
+        self.assertLessEqual(len(table.groups), 14)
         for name, suites in table.groups.items():
             self.assertLessEqual(table.seconds(table.always + suites), SUITE_SECONDS_MAX, name)
 

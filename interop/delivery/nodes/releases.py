@@ -1,0 +1,87 @@
+"""The release kv in a namespace of its own, on the node of kubernetes.py."""
+
+import base64
+import json
+import os
+import shutil
+from typing import Any
+
+from clusters import WORK, encoded, eventually
+from images import REGISTRY, VERSION
+from machines import TIMEOUT, Shell, blocks, package, step
+from writer import FAILURES, Writer, call
+
+BLOCKS = blocks("packaging/chart/quorate/README.md")
+UPGRADE = "helm upgrade kv packaging/chart/quorate --reuse-values"
+VOLUMES = 12
+# The scheduler would place only five pods on two CPUs.
+LOWER_REQUESTS = "sed -i 's/cpu: 250m/cpu: 50m/; s/memory: 512Mi/memory: 64Mi/'"
+
+
+class Release(Shell):
+    def __init__(self) -> None:
+        self.namespace = f"test-{os.getpid()}"
+        super().__init__("env", f"KUBECONFIG={shutil.copy(os.environ['KUBECONFIG'], WORK)}")
+        self.sh(f"""kubectl create namespace {self.namespace}; kubectl config set-context --current --namespace {self.namespace}
+            mkdir -p packaging/chart; tar -xf {package('quorate-chart-*.tgz')} -C packaging/chart
+            {LOWER_REQUESTS} packaging/chart/quorate/values.yaml
+            echo 'image: {{repository: {REGISTRY}/quorate}}' >kv.yaml""")
+        (WORK / "volumes.json").write_text("\n".join(json.dumps(local_volume(f"{self.namespace}-{each}")) for each in range(VOLUMES)))
+        self.sh("kubectl create --validate=false -f volumes.json")
+
+    def __enter__(self) -> "Release":
+        return self
+
+    def __exit__(self, failure: object, *_: object) -> None:
+        if failure:
+            print(self.attempt("kubectl get pods,pvc; kubectl logs -l app.kubernetes.io/instance=kv --prefix --tail 6 | cut -c -500").stdout)
+        self.sh(f"kubectl delete namespace {self.namespace} --wait=false")
+
+    def text(self, name: str, *replacements: tuple[str, str]) -> str:
+        """Returns a block of the README with its placeholders filled in."""
+        text = BLOCKS[name]
+        for old, new in [("NAMESPACE", self.namespace), ("NEW_TAG", VERSION), ("OLD_TAG", "former"), *replacements]:
+            text = text.replace(old, new)
+        return text
+
+    def follow(self, name: str, *replacements: tuple[str, str]) -> None:
+        self.sh(self.text(name, *replacements))
+        step(name)
+
+    def ctl(self, arguments: str, pod: str = "kv-0") -> str:
+        return self.sh(f"kubectl exec {pod} -- etcdctl --dial-timeout=30s --command-timeout=30s {arguments}")
+
+    def wait(self, *pods: str) -> None:
+        self.wait_for(f"kubectl wait --for=condition=Ready --timeout=30s pod {' '.join(pods)}")
+
+    def processes(self) -> set[str]:
+        """Returns the containers of the voters; a restart changes them."""
+        return set(self.sh("kubectl get pod -l app.kubernetes.io/name=quorate -o jsonpath={..containerStatuses[0].containerID}").split())
+
+    def voters(self) -> dict[str, int]:
+        return {each["name"]: each["ID"] for each in json.loads(self.ctl("member list -w json"))["members"] if not each.get("isLearner")}
+
+    def url(self, service: str, method: str) -> str:
+        return f"http://{service}.{self.namespace}.svc.cluster.local:2379/v3/kv/{method}"
+
+    def numbers(self, service: str = "kv") -> set[int]:
+        """Returns what the writer has written. A service may still lead to a pod that has stopped."""
+        def read() -> Any:
+            try:
+                return call(self.url(service, "range"), {"key": encoded(b"0"), "range_end": encoded(b":")}, timeout=5)
+            except FAILURES:
+                return None
+
+        return {int(base64.b64decode(each["key"])) for each in eventually(f"{service} answers", read, TIMEOUT, 1).get("kvs", [])}
+
+    def writer(self) -> Writer:
+        return Writer(lambda number: call(self.url("kv", "put"), {"key": encoded(b"%d" % number)}, timeout=2), self.numbers)
+
+
+def local_volume(name: str) -> dict[str, Any]:
+    path = f"/var/volumes/{name}"
+    os.makedirs(path)
+    anywhere = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}]}
+    spec = {"capacity": {"storage": "8Gi"}, "local": {"path": path}, "accessModes": ["ReadWriteOnce"], "storageClassName": "local",
+            "nodeAffinity": {"required": anywhere}}
+    return {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec}

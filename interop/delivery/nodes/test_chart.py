@@ -1,0 +1,138 @@
+"""The commands of the chart's README, with Helm, a kubelet, and the packaged chart and image."""
+
+import json
+import pathlib
+import re
+import subprocess
+
+from authority import issue
+from clusters import ETCD, REFERENCE, WORK, Cluster, ports
+from images import REGISTRY
+from machines import ROOT
+from releases import BLOCKS, LOWER_REQUESTS, UPGRADE, Release
+
+VOTERS = ["kv-0", "kv-1", "kv-2"]
+
+
+def test_every_block_is_followed():
+    assert set(re.findall(r'\.(?:follow|text)\("([\w-]+)"', pathlib.Path(__file__).read_text())) == set(BLOCKS)
+
+
+def test_growth():
+    with Release() as release:
+        release.follow("install")
+        assert "unrecognized" not in release.sh("kubectl logs kv-0")
+        with release.writer() as writer:
+            release.refuses(f"{UPGRADE} --set peerTls.secretName=peer", "peerTls cannot be turned on")
+            release.refuses(f"{UPGRADE} --set replicas=1", "may still count kv-1, kv-2")
+            release.refuses(release.text("survivor"), "3 of 3 pods are ready")
+            release.sh(f"{UPGRADE} --set replicas=1 --set acceptOutage=2 --dry-run=server")
+            release.follow("learners")
+            before = release.processes()
+            release.follow("volumes")
+            release.follow("proxies")
+            release.follow("replica")
+            for service in ["kv-proxy", "kv-replica"]:
+                assert set(writer.acknowledged) <= release.numbers(service)
+            release.follow("grow")
+            release.wait("kv-3")
+            assert len(release.voters()) == 4
+            release.follow("shrink")
+            assert release.processes() == before and len(release.voters()) == 3
+            assert release.sh("kubectl get statefulset kv -o jsonpath={..requests.storage}") == "16Gi"
+
+
+def test_lost_volumes():
+    with Release() as release:
+        release.follow("install")
+        with release.writer() as writer:
+            before = release.voters()
+            release.sh("kubectl delete pvc/data-kv-0 pod/kv-0")
+            release.refuses(f"{UPGRADE} --set podAnnotations.any=change", "not ready (kv-0)")
+            release.sh(UPGRADE)
+            release.wait("kv-0")
+            release.sh(f"{UPGRADE} --set autoRepair=data")
+            release.follow("replace")
+            release.wait("kv-2")
+            assert set(release.voters().items()) & set(before.items()) == {("kv-1", before["kv-1"])}
+        release.sh(f"{UPGRADE} --set autoRepair=full")
+        # The read waits until the survivor has all writes.
+        release.ctl("get 0", "kv-2")
+        release.sh("kubectl delete pvc/data-kv-0 pvc/data-kv-1 pod/kv-0 pod/kv-1")
+        release.wait_for("kubectl get pvc data-kv-0 data-kv-1")
+        release.follow("survivor")
+        assert set(writer.acknowledged) <= release.numbers()
+        release.refuses(f"{UPGRADE} --set survivor=", "delete the claim data-kv-0")
+        release.follow("after-survivor")
+        for pod in ["kv-0", "kv-1"]:
+            release.follow("add-again", ("kv-0", pod))
+        revision = json.loads(release.sh("helm history kv -o json"))[-1]["revision"]
+        release.refuses("helm rollback kv", "This revision forces a new cluster")
+        release.sh(f"helm rollback kv {revision} --wait")
+        assert sorted(release.voters()) == VOTERS
+        for pod in VOTERS:
+            assert set(writer.acknowledged) <= release.numbers(f"{pod}.kv-peers")
+
+
+def test_backup():
+    [port] = ports(1)
+    (WORK / "store/bucket").mkdir(parents=True)
+    (WORK / "s3.env").write_text("AWS_ACCESS_KEY_ID=dummy\nAWS_SECRET_ACCESS_KEY=dummy-secret\n")
+    settings = {"MINIO_ROOT_USER": "dummy", "MINIO_ROOT_PASSWORD": "dummy-secret", "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "HOME": WORK}
+    subprocess.Popen([REFERENCE / "../minio/bin/minio", "server", "--quiet", f"--address=10.0.0.1:{port}", "store"], env=settings)
+    query = f"region=eu-west-1&endpoint=http://10.0.0.1:{port}"
+    url = f"'s3://bucket/kv?{query}'"
+    with Release() as release:
+        release.follow("install")
+        release.follow("backup", ("region=eu-west-1", query))
+        release.sh("kubectl rollout status statefulset/kv")
+        for command in ["put key wanted", "del key", "put other later", "compact 4"]:
+            release.ctl(command)
+        latest = f"kubectl exec kv-0 -- etcdutl backup list {url} | grep -Po 'latest: \\K.*@(?=4)'"
+        release.wait_for(latest)
+        release.ctl(f"revert key --to-revision 2 --backup-url {url} --apply")
+        assert release.ctl("get key") == "key\nwanted\n"
+        release.sh(f"""kubectl exec kv-0 -- etcdutl backup verify {url}
+            kubectl create job verify --from cronjob/kv-verify; kubectl wait --for=condition=Complete job/verify --timeout 3m""")
+        point = ("CHAIN@REVISION", release.sh(latest.replace("(?=4)", "")).strip() + "2")
+        release.refuses(f"{UPGRADE} --set backup.restore={point[1]}", "would restore nothing")
+        release.sh("helm get values kv --output yaml >kv.yaml; helm uninstall kv --wait")
+        release.refuses(release.text("restore", point), "would restore nothing")
+        release.sh("helm install kv packaging/chart/quorate -f kv.yaml")
+        release.follow("uninstall")
+        release.follow("restore", point)
+        assert [release.ctl("get '' --prefix", pod) for pod in VOTERS] == ["key\nwanted\n"] * 3
+
+
+def test_snapshot_of_etcd_with_tls():
+    source = Cluster("etcd", 1)
+    source.start(ETCD)
+    source.ctl("put", "key", "of etcd")
+    source.ctl("snapshot", "save", WORK / "snapshot.db")
+    source.stop()
+    with Release() as release:
+        peers = f"DNS:*.kv-peers.{release.namespace}.svc"
+        for secret in ["clients", "peers"]:
+            release.sh(f"kubectl create secret generic {secret} --from-file {issue(secret, secret, f'{peers},{peers}.cluster.local')}")
+        with open("kv.yaml", "a") as values:
+            values.write("tls: {secretName: clients, clientCertAuth: true}\npeerTls: {secretName: peers}\n")
+        release.follow("snapshot")
+        release.follow("start")
+        release.follow("maintenance")
+        release.follow("start")
+        for pod in VOTERS:
+            assert release.ctl("get key " + release.text("tls-flags", ("kv-0", pod))) == "key\nof etcd\n"
+
+
+def test_upgrade_and_rollbacks():
+    """From the chart of the last release, and from its binary if $FORMER names it."""
+    with Release() as release:
+        release.sh(f"""mkdir former; git -c 'safe.directory=*' -C {ROOT} archive 739f2178:packaging/chart/quorate | tar -x -C former
+            {LOWER_REQUESTS} former/values.yaml
+            helm install kv former --wait --set image.repository={REGISTRY}/quorate,image.tag=former""")
+        before = release.voters()
+        with release.writer():
+            release.follow("upgrade")
+            release.follow("rollback")
+            release.sh("helm rollback kv 1 --wait; kubectl rollout status statefulset/kv")
+        assert release.voters() == before

@@ -1,0 +1,111 @@
+"""The Debian package on three machines, from the take-over of Debian's etcd to the purge."""
+
+import json
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+
+from authority import issue
+from debian import Debian
+from machines import step
+
+UNITS = "/etc/systemd/system"
+QUOTA = 8 << 30
+# DAEMON_ARGS has no quotes, which systemd allows and a shell does not.
+SETTINGS = f"""ETCD_LISTEN_CLIENT_URLS=http://ADDRESS:2379,http://127.0.0.1:2379
+ETCD_ADVERTISE_CLIENT_URLS=http://ADDRESS:2379
+ETCD_LISTEN_PEER_URLS=https://ADDRESS:2380
+ETCD_INITIAL_ADVERTISE_PEER_URLS=https://ADDRESS:2380
+ETCD_INITIAL_CLUSTER=node1=https://10.0.0.1:2380,node2=https://10.0.0.2:2380,node3=https://10.0.0.3:2380
+ETCD_PEER_CERT_FILE="/etc/etcd/tls.crt"
+ETCD_PEER_TRUSTED_CA_FILE=/etc/etcd/ca.crt
+DAEMON_ARGS=--quota-backend-bytes={QUOTA} --peer-key-file /etc/etcd/tls.key --peer-client-cert-auth
+"""
+DROP_IN = "[Service]\nNice=3\nEnvironment=ETCD_SNAPSHOT_COUNT=5000 \\\n  ETCD_MAX_TXN_OPS=1\n"
+DEPENDENT = "[Unit]\nRequires=etcd.service\nAfter=etcd.service\n[Service]\nType=oneshot\nExecStart=etcdctl put dependent ran\n"
+LATE_MOUNT = "[Unit]\nDefaultDependencies=no\nRequires=disk.service\nAfter=disk.service\n[Mount]\nWhat=/disk\nWhere=/var/lib/quorate\nOptions=bind\n"
+SLOW_DISK = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=sleep 5\n"
+MAIN_PID = "systemctl show --property=MainPID --value quorate"
+
+
+def with_etcd(number, more_settings="", newline="\n"):
+    machine = Debian(number)
+    machine.write("/etc/default/etcd", (SETTINGS + more_settings).replace("ADDRESS", machine.address).replace("\n", newline))
+    machine.write(f"{UNITS}/etcd.service.d/local.conf", DROP_IN)
+    machine.write(f"{UNITS}/dependent.service", DEPENDENT)
+    shutil.copytree(issue(f"tls{number}", "peers", f"IP:{machine.address}"), machine.path("/etc/etcd"))
+    machine.boot()
+    machine.sh("mkdir /srv/etcd; chown -R etcd: /etc/etcd /srv/etcd; chmod -R go= /etc/etcd /srv/etcd; systemctl --no-block restart etcd")
+    return machine
+
+
+def status(machine):
+    machine.wait_for("systemctl is-active etcd; etcdctl get key | grep value")
+    return json.loads(machine.sh("etcdctl endpoint status -w json"))[0]["Status"]
+
+
+def member_id(machine):
+    return status(machine)["header"]["member_id"]
+
+
+def check_refusals(machine):
+    files = "find /etc /var/lib/etcd /var/lib/quorate -type f -printf '%p %u %s\\n' | sort"
+    before = machine.sh(files)
+    for path, line, reason in [
+        ("/etc/default/etcd", "DAEMON_ARGS=--config-file /etc/etcd.yaml", "a configuration file"),
+        ("/etc/default/etcd", "DAEMON_ARGS=--no-such-flag", "does not accept DAEMON_ARGS"),
+        ("/etc/default/etcd", "ETCD_DATA_DIR=/not/mounted", "has no member"),
+        ("/etc/default/etcd", "ETCD_WAL_DIR=/var/lib/etcd/log", "purging etcd-server deletes"),
+        (f"{UNITS}/etcd.service.d/local.conf", "ExecStart=/opt/etcd", "would override"),
+    ]:
+        text = machine.path(path).read_text()
+        machine.write(path, f"{text}{line}\n")
+        machine.refuses("quorate-take-over", reason)
+        machine.write(path, text)
+    assert machine.sh(files) == before
+
+
+def test_from_etcd_to_the_purge():
+    plain = with_etcd(1)
+    mounted = with_etcd(2, newline="\r\n")
+    elsewhere = with_etcd(3, "ETCD_DATA_DIR='/srv/etcd/my data'\nETCD_WAL_DIR=/srv/etcd/log\n")
+    machines = [plain, mounted, elsewhere]
+    plain.wait_for("etcdctl put key value")
+    ids = list(map(member_id, machines))
+    mounted.write(f"{UNITS}/var-lib-quorate.mount", LATE_MOUNT)
+    mounted.write(f"{UNITS}/disk.service", SLOW_DISK)
+    mounted.sh("mkdir /disk; systemctl daemon-reload; systemctl start var-lib-quorate.mount")
+
+    step("take-over")
+    for machine in machines:
+        assert "run: quorate-take-over" in machine.sh("apt-get install --yes /quorate.deb")
+    check_refusals(plain)
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda machine: machine.sh("quorate-take-over"), machines))
+    for machine in machines:
+        machine.refuses("quorate-take-over", "Nothing was changed")
+        machine.sh("dpkg --purge etcd-server; systemctl stop quorate; systemctl start dependent")
+        assert status(machine)["dbSizeQuota"] == QUOTA
+        machine.refuses(r"printf '\nput a b\nput c d\n\n\n' | etcdctl txn", "too many operations")
+        assert machine.sh(f"cut -d ' ' -f 19 /proc/$({MAIN_PID})/stat; stat --format=%U /proc/$({MAIN_PID})") == "3\nquorate\n"
+
+    step("a late mount")
+    mounted.reboot()
+    assert list(map(member_id, machines)) == ids
+
+    step("a repair")
+    plain.sh("systemctl stop quorate; rm -r /var/lib/quorate/*; systemctl start quorate")
+    assert member_id(plain) != ids[0] and not status(plain).get("isLearner")
+
+    step("an upgrade")
+    for machine in machines:
+        process = machine.sh(MAIN_PID).strip()
+        machine.sh("dpkg --install /quorate.deb")
+        machine.wait_for(f"test ! -e /proc/{process}")
+        assert status(machine)["dbSizeQuota"] == QUOTA
+    plain.sh("etcdctl compare")
+
+    step("a purge")
+    mounted.sh("systemctl stop quorate; rm -r /var/lib/quorate/*")
+    for machine in machines:
+        machine.sh(f"dpkg --purge quorate; test ! -L {UNITS}/etcd.service; ! systemctl is-active quorate")
+    assert plain.sh("stat --format=%U /var/lib/quorate/member") == elsewhere.sh("stat --format=%U /srv/etcd/log") == "quorate\n"
