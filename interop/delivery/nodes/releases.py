@@ -82,6 +82,6 @@ def local_volume(name: str) -> dict[str, Any]:
     path = f"/var/volumes/{name}"
     os.makedirs(path)
     anywhere = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}]}
-    spec = {"capacity": {"storage": "8Gi"}, "local": {"path": path}, "accessModes": ["ReadWriteOnce"], "storageClassName": "local",
+    spec = {"capacity": {"storage": "16Gi"}, "local": {"path": path}, "accessModes": ["ReadWriteOnce"], "storageClassName": "local",
             "nodeAffinity": {"required": anywhere}}
     return {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec}
