@@ -13,6 +13,9 @@ Usage:
   etcd [flags]
     Start a member.
 
+  etcd --check-settings [flags]
+    Check the flags, variables and configuration file, but not the files that they name, and exit.
+
   etcd --version
     Print the version.
 

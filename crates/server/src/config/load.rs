@@ -51,16 +51,7 @@ pub(super) fn gather(
     check_architecture(environment, notices)?;
     let is_etcd = is_called_etcd(arguments);
     let given = arguments.get(1..).unwrap_or_default();
-    let line = command_line::parse(given).map_err(|stop| match stop {
-        command_line::Stop::Help if is_etcd => Exit::help(),
-        command_line::Stop::Help => Exit::answer(help::overview()),
-        command_line::Stop::Mistake(mistake) if is_etcd => {
-            Exit::syntax(&mistake.in_words_of_etcd())
-        }
-        command_line::Stop::Mistake(mistake) => {
-            Exit::plain(2, &format!("quorate: {}", mistake.in_own_words()))
-        }
-    })?;
+    let line = command_line::parse(given).map_err(|stop| exit_of(stop, is_etcd))?;
     let shown = arguments
         .iter()
         .zip(given)
@@ -75,6 +66,8 @@ pub(super) fn gather(
     if values.bool("version") {
         return Err(Exit::answer(if is_etcd { help::version() } else { help::own_version() }));
     }
+    // Read before the variables: one of them would end every start.
+    let is_check = values.bool("check-settings");
     let from_flag = values.text("config-file");
     let path = match environment.get("ETCD_CONFIG_FILE") {
         Some(variable) if from_flag.is_empty() => variable.clone(),
@@ -116,7 +109,20 @@ pub(super) fn gather(
     ignored::warn_of_values(&values, environment, notices);
     notices::warn_retention(&values, notices);
     notices::warn_unusual(&config, notices);
-    Ok(config)
+    if is_check { Err(Exit::answer("The settings are valid.\n".to_owned())) } else { Ok(config) }
+}
+
+fn exit_of(stop: command_line::Stop, is_etcd: bool) -> Exit {
+    match stop {
+        command_line::Stop::Help if is_etcd => Exit::help(),
+        command_line::Stop::Help => Exit::answer(help::overview()),
+        command_line::Stop::Mistake(mistake) if is_etcd => {
+            Exit::syntax(&mistake.in_words_of_etcd())
+        }
+        command_line::Stop::Mistake(mistake) => {
+            Exit::plain(2, &format!("quorate: {}", mistake.in_own_words()))
+        }
+    }
 }
 
 /// Refuses untested processor architectures unless the environment allows them, as etcd does.

@@ -89,6 +89,7 @@ const REMOVED: &[Flag] = flags! {
 
 /// Flags that control the parsing itself.
 pub(super) const CONTROL: &[Flag] = flags! {
+    "check-settings": Bool = "false", Nowhere, "Check the other settings and exit.";
     "config-file": Text = "", Nowhere,
         "Read the configuration from this file and from nowhere else.";
     "version": Bool = "false", Nowhere, "Print the version and exit.";

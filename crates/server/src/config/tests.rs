@@ -490,6 +490,15 @@ fn environment(variables: &[(&str, &str)]) -> Environment {
 }
 
 #[test]
+fn a_check_ends_with_the_verdict_of_a_start() {
+    let line = arguments(&["--check-settings"]);
+    for (variable, code) in [("ETCD_ENABLE_V2", 0), ("ETCD_CLIENT_CERT_AUTH", 1)] {
+        assert_eq!(load(&line, &environment(&[(variable, "true")])).unwrap_err().code, code);
+    }
+    assert!(load(&arguments(&[]), &environment(&[("ETCD_CHECK_SETTINGS", "true")])).is_ok());
+}
+
+#[test]
 fn variables_are_used_reported_and_never_shadowed() {
     let variables = environment(&[
         ("ETCD_NAME", "a"),

@@ -151,7 +151,9 @@ fn every_flag_changes_the_configuration_or_gets_a_warning() {
         });
         Ok::<_, u8>(format!("{:?} {password:?} {}", loaded.config, warnings.count()))
     };
-    for flag in table::all().filter(|flag| !matches!(flag.name, "version" | "config-file")) {
+    for flag in table::all()
+        .filter(|flag| !matches!(flag.name, "version" | "config-file" | "check-settings"))
+    {
         let samples = [
             "true",
             "false",
