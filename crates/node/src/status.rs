@@ -152,13 +152,6 @@ impl SharedStatus {
         }
     }
 
-    /// Returns whether a peer that may serve clients has sent no report since this process started. etcd never sends one.
-    pub fn may_have_etcd_peer(&self, membership: &Membership) -> bool {
-        let reported = self.health.sites.peers.lock();
-        let mut peers = membership.members().filter(|member| member.id != self.member);
-        peers.any(|peer| peer.has_started() && !reported.contains_key(&peer.id))
-    }
-
     /// Returns the role that this member was started with.
     pub fn role(&self) -> MemberRole {
         self.health.sites.own.role

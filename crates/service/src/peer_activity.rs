@@ -1,9 +1,10 @@
 //! Which other members are connected, and since when: checks of membership changes need it.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use machine::membership::Membership;
 use node::Now;
 use parking_lot::Mutex;
 
@@ -17,6 +18,8 @@ pub struct PeerActivity {
     since: Mutex<BTreeMap<u64, Now>>,
     /// When each member that is not connected was so for the last time.
     lost: Mutex<BTreeMap<u64, Now>>,
+    /// The members that have sent a health report since they last connected. etcd sends none.
+    reporting: Mutex<BTreeSet<u64>>,
 }
 
 impl PeerActivity {
@@ -26,6 +29,8 @@ impl PeerActivity {
             Entry::Occupied(_) => false,
             Entry::Vacant(entry) => {
                 entry.insert(now);
+                // A member keeps its id when it goes back to etcd.
+                self.reporting.lock().remove(&peer);
                 true
             }
         }
@@ -38,6 +43,18 @@ impl PeerActivity {
             self.lost.lock().insert(peer, now);
         }
         was_up
+    }
+
+    /// Notes that `peer` has sent a health report.
+    pub fn reported(&self, peer: u64) {
+        self.reporting.lock().insert(peer);
+    }
+
+    /// Returns whether a member other than `own` has started, and is not known to run Quorate.
+    pub fn may_include_etcd(&self, own: u64, membership: &Membership) -> bool {
+        let reporting = self.reporting.lock();
+        let mut peers = membership.members().filter(|member| member.id != own);
+        peers.any(|peer| peer.has_started() && !reporting.contains(&peer.id))
     }
 
     /// Returns for how long this process has not been connected to `peer`.

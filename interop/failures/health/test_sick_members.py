@@ -251,8 +251,12 @@ def test_a_shed_waiter_keeps_the_lock_that_it_gets_from_etcd():
 def test_a_late_removal_spares_the_key_of_a_holder_at_etcd():
     cluster = new_cluster("late")
     ours, _, etcd = cluster.clients
-    cluster.launch([REFERENCE / "etcd"], member=2)
-    cluster.start([OURS], members=[0, 1])
+    # The others have known this etcd as a member of ours.
+    cluster.start([OURS])
+    time.sleep(1)
+    cluster.stop(members=[2])
+    run(OURS, "utl", "convert", "--data-dir", cluster.dirs[2], "--to", "etcd")
+    cluster.start([REFERENCE / "etcd"], members=[2])
     eventually("the second member leads", lambda: move_leader(cluster, 1))
     assert locks(etcd, 1) and not locks(ours, 2, 2)
     eventually("the removal of a key that is not first", lambda: not cluster.ctl("get", "lock/2"))

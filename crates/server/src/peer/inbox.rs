@@ -87,6 +87,12 @@ impl NodeInbox {
         }
     }
 
+    /// Sends a peer's health report to the node. Waits until there is room.
+    pub async fn report(&self, peer: u64, report: Box<raftpb::HealthReport>) {
+        self.activity.reported(peer);
+        self.send(Event::PeerReport { peer, report }).await;
+    }
+
     /// Sends messages to the node. Waits until there is room.
     pub async fn step(&self, messages: Vec<raftpb::Message>) {
         if messages.is_empty() {

@@ -292,7 +292,7 @@ impl StreamReader {
             self.stats.received(bytes.saturating_sub(heartbeat_bytes));
             self.stats.received_messages(&messages);
             if let Some(report) = decoder.take_report().map(Box::new) {
-                self.node_inbox.send(Event::PeerReport { peer: self.peer, report }).await;
+                self.node_inbox.report(self.peer, report).await;
             }
             self.node_inbox.step(messages).await;
             if let Err(malformed) = decoded {

@@ -147,7 +147,7 @@ async fn outcome_of_all(
 }
 
 fn may_have_etcd_peer(context: &Context) -> bool {
-    context.status().may_have_etcd_peer(&context.cluster())
+    context.peers.may_include_etcd(context.status().member(), &context.cluster())
 }
 
 /// Deletes `key` if nothing has written it since it was created at `revision`.

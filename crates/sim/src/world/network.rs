@@ -79,8 +79,11 @@ impl World {
         for to in (0..self.members.len()).filter(|to| *to != from) {
             let is_lost = self.rng.below(1000) < self.network().lost_permille;
             if !is_lost && self.links.is_open(from, to, self.queue.now()) {
-                let event =
-                    Event::PeerReport { peer: self.members[from].id, report: report.clone() };
+                let peer = self.members[from].id;
+                if let Some(process) = self.process(to) {
+                    process.serving.peers.reported(peer);
+                }
+                let event = Event::PeerReport { peer, report: report.clone() };
                 let delay = self.delay();
                 self.soon(to, delay, Step::Arrive(event));
             }

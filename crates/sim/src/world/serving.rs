@@ -49,7 +49,8 @@ impl World {
         let Some(process) = self.members[member].process.as_mut() else { return Ok(()) };
         process.serving.is_due = false;
         // Beside etcd, a member leaves a key in its queue rather than take it from a holder.
-        if process.node.status().may_have_etcd_peer(&process.serving.reader().membership()) {
+        let membership = process.serving.reader().membership();
+        if process.serving.peers.may_include_etcd(process.node.status().member(), &membership) {
             self.checker.excuse(process.queue_keys.iter().cloned());
         }
         let work = process.serving.run(now, &mut self.rng);
