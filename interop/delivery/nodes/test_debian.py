@@ -34,7 +34,7 @@ def with_etcd(number, more_settings="", newline="\n"):
     machine.write(f"{UNITS}/dependent.service", DEPENDENT)
     shutil.copytree(issue(f"tls{number}", "peers", f"IP:{machine.address}"), machine.path("/etc/etcd"))
     machine.boot()
-    machine.sh("mkdir /srv/etcd; chown -R etcd: /etc/etcd /srv/etcd; chmod -R go= /etc/etcd /srv/etcd; systemctl --no-block restart etcd")
+    machine.sh("mkdir /home/etcd; chown -R etcd: /etc/etcd /home/etcd; chmod -R go= /etc/etcd /home/etcd; systemctl --no-block restart etcd")
     return machine
 
 
@@ -52,10 +52,12 @@ def check_refusals(machine):
     before = machine.sh(files)
     for path, line, reason in [
         ("/etc/default/etcd", "DAEMON_ARGS=--config-file /etc/etcd.yaml", "a configuration file"),
-        ("/etc/default/etcd", "DAEMON_ARGS=--no-such-flag", "does not accept DAEMON_ARGS"),
+        ("/etc/default/etcd", "DAEMON_ARGS=--no-such-flag", "does not accept"),
+        ("/etc/default/etcd", "ETCD_CLIENT_CERT_AUTH=true", "does not accept"),
         ("/etc/default/etcd", "ETCD_DATA_DIR=/not/mounted", "has no member"),
         ("/etc/default/etcd", "ETCD_WAL_DIR=/var/lib/etcd/log", "purging etcd-server deletes"),
-        (f"{UNITS}/etcd.service.d/local.conf", "ExecStart=/opt/etcd", "would override"),
+        (f"{UNITS}/etcd.service.d/local.conf", "ExecStart=/opt/etcd", "do not fit"),
+        (f"{UNITS}/etcd.service.d/local.conf", "ReadWritePaths=/var/lib/etcd", "do not fit"),
     ]:
         text = machine.path(path).read_text()
         machine.write(path, f"{text}{line}\n")
@@ -67,7 +69,7 @@ def check_refusals(machine):
 def test_from_etcd_to_the_purge():
     plain = with_etcd(1)
     mounted = with_etcd(2, newline="\r\n")
-    elsewhere = with_etcd(3, "ETCD_DATA_DIR='/srv/etcd/my data'\nETCD_WAL_DIR=/srv/etcd/log\n")
+    elsewhere = with_etcd(3, "ETCD_DATA_DIR='/home/etcd/my data'\nETCD_WAL_DIR=/home/etcd/log\n")
     machines = [plain, mounted, elsewhere]
     plain.wait_for("etcdctl put key value")
     ids = list(map(member_id, machines))
@@ -76,11 +78,14 @@ def test_from_etcd_to_the_purge():
     mounted.sh("mkdir /disk; systemctl daemon-reload; systemctl start var-lib-quorate.mount")
 
     step("take-over")
+    plain.sh("dpkg -x /quorate.deb /unpacked; /unpacked/usr/sbin/quorate-take-over --check")
+    plain.refuses("/unpacked/usr/sbin/quorate-take-over", "etcd still runs")
     for machine in machines:
         assert "run: quorate-take-over" in machine.sh("apt-get install --yes /quorate.deb")
     check_refusals(plain)
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda machine: machine.sh("quorate-take-over"), machines))
+    assert not plain.sh("find /var/lib/etcd ! -user etcd"), "the way back takes the owner from there"
     for machine in machines:
         machine.refuses("quorate-take-over", "Nothing was changed")
         machine.sh("dpkg --purge etcd-server; systemctl stop quorate; systemctl start dependent")
@@ -108,4 +113,4 @@ def test_from_etcd_to_the_purge():
     mounted.sh("systemctl stop quorate; rm -r /var/lib/quorate/*")
     for machine in machines:
         machine.sh(f"dpkg --purge quorate; test ! -L {UNITS}/etcd.service; ! systemctl is-active quorate")
-    assert plain.sh("stat --format=%U /var/lib/quorate/member") == elsewhere.sh("stat --format=%U /srv/etcd/log") == "quorate\n"
+    assert plain.sh("stat --format=%U /var/lib/quorate/member") == elsewhere.sh("stat --format=%U /home/etcd/log") == "quorate\n"
