@@ -147,7 +147,7 @@ def add_replicas(release: Release, *flags: str, **values: object) -> None:
     """Adds two by the steps of the README."""
     release.upgrade(maxLearners=3, initialClusterState="existing")
     release.restart("kv-2", "kv-1", "kv-0")
-    [command] = re.findall(r"etcdctl (member add kv-replica-0 .*)", README)
+    [command] = re.findall(r"etcdctl (member add kv-replica-0 .*) &&", README)
     if "peerTls" in release.values:
         command = command.replace("http:", "https:")
     for name in ("kv-replica-0", "kv-replica-1"):

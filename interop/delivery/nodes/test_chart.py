@@ -26,6 +26,8 @@ def test_growth():
             release.refuses(f"{UPGRADE} --set peerTls.secretName=peer", "peerTls cannot be turned on")
             release.refuses(f"{UPGRADE} --set replicas=1", "may still count kv-1, kv-2")
             release.refuses(release.text("survivor"), "3 of 3 pods are ready")
+            release.refuses(release.text("after-survivor"), "no survivor is set")
+            release.refuses(f"{UPGRADE} --set replicas=2,podAnnotations.any=change", "may still count kv-2")
             release.sh(f"{UPGRADE} --set replicas=1 --set acceptOutage=2 --dry-run=server")
             release.follow("learners")
             before = release.processes()
@@ -62,7 +64,9 @@ def test_lost_volumes():
         release.wait_for("kubectl get pvc data-kv-0 data-kv-1")
         release.follow("survivor")
         assert set(writer.acknowledged) <= release.numbers()
-        release.refuses(f"{UPGRADE} --set survivor=", "delete the claim data-kv-0")
+        for values in ["survivor=", "survivor=,maintenance=true"]:
+            release.refuses(f"{UPGRADE} --set {values}", "kv-0, kv-1 would start on old volumes")
+        release.refuses(f"{UPGRADE} --set survivor=kv-0", "1 of 1 pods are ready")
         release.follow("after-survivor")
         for pod in ["kv-0", "kv-1"]:
             release.follow("add-again", ("kv-0", pod))
@@ -116,10 +120,14 @@ def test_snapshot_of_etcd_with_tls():
             release.sh(f"kubectl create secret generic {secret} --from-file {issue(secret, secret, f'{peers},{peers}.cluster.local')}")
         with open("kv.yaml", "a") as values:
             values.write("tls: {secretName: clients, clientCertAuth: true}\npeerTls: {secretName: peers}\n")
-        release.follow("snapshot")
+        release.follow("snapshot", ("tr , ' '", "cut -d , -f 1"))
+        # Pasted again for the other pods.
+        release.sh("set +e\n" + release.text("snapshot"))
         release.follow("start")
         release.follow("maintenance")
+        release.refuses(f"{UPGRADE} --set peerTls.secretName=", "peerTls cannot be turned on or off")
         release.follow("start")
+        release.refuses("helm rollback kv", "This revision stops all members")
         for pod in VOTERS:
             assert release.ctl("get key " + release.text("tls-flags", ("kv-0", pod))) == "key\nof etcd\n"
 

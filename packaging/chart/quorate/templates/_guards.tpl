@@ -7,19 +7,19 @@ Takes the chart's context as `root`, and the `checksum` of the voters' new pod t
 {{- $root := .root }}
 {{- $running := lookup "apps/v1" "StatefulSet" $root.Release.Namespace $root.Release.Name }}
 {{- $notes := dig "metadata" "annotations" dict $running }}
-{{- $state := dict "root" $root "checksum" .checksum "running" $running "notes" $notes }}
+{{- $state := dict "root" $root "running" $running "notes" $notes "restartsPods" (ne .checksum (get $notes "quorate/pod-template")) }}
 {{- $_ := set $state "count" (dig "spec" "replicas" 0 $running | int) }}
 {{- $_ = set $state "ready" (ternary 0 (dig "status" "readyReplicas" 0 $running | int) (hasKey $notes "quorate/maintenance")) }}
 {{- include "quorate.guards.restore" $state }}
 {{- if $running }}
-  {{- include "quorate.guards.survivor" $state }}
   {{- $recovery := include "quorate.recovery" $root | fromYaml }}
-  {{- $outage := include "quorate.outage.scheme" $state }}
-  {{- if not (or $outage $recovery.survivor $recovery.maintenance (hasKey $notes "quorate/survivor") (hasKey $notes "quorate/maintenance")) }}
-    {{- $outage = or (include "quorate.outage.scale" $state) (include "quorate.outage.restart" $state) }}
+  {{- $_ = set $state "wasInEmergency" (or (hasKey $notes "quorate/survivor") (hasKey $notes "quorate/maintenance")) }}
+  {{- $harm := or (include "quorate.harm.survivor" $state) (include "quorate.harm.scheme" $state) }}
+  {{- if not (or $harm $recovery.survivor $recovery.maintenance $state.wasInEmergency) }}
+    {{- $harm = or (include "quorate.harm.scale" $state) (include "quorate.harm.restart" $state) }}
   {{- end }}
-  {{- if and $outage (ne (dig "acceptOutage" 0 $root.Values.AsMap | int) $root.Release.Revision) }}
-    {{- fail (printf "this upgrade would cost the quorum: %s. To upgrade anyway, add --set acceptOutage=%d" $outage $root.Release.Revision) }}
+  {{- if and $harm (ne (dig "acceptOutage" 0 $root.Values.AsMap | int) $root.Release.Revision) }}
+    {{- fail (printf "this upgrade can stop or split the cluster: %s. To upgrade anyway, add --set acceptOutage=%d" $harm $root.Release.Revision) }}
   {{- end }}
 {{- end }}
 {{- end }}
@@ -52,39 +52,45 @@ Takes the chart's context as `root`, and the `checksum` of the voters' new pod t
 {{- end }}
 {{- end }}
 
-{{- define "quorate.guards.survivor" -}}
+{{/* The following return how an upgrade can harm the cluster, or "". */}}
+{{- define "quorate.harm.survivor" -}}
 {{- $root := .root }}
 {{- $recovery := include "quorate.recovery" $root | fromYaml }}
 {{- $before := get .notes "quorate/survivor" }}
 {{- if and $recovery.survivor (ne $recovery.survivor $before) }}
-  {{- if and (not $before) (gt (mul 2 .ready) .count) }}
-    {{- fail (printf "survivor is for a lost majority, but %d of %d pods are ready" .ready .count) }}
-  {{- else if not (include "quorate.hasClaim" (list $root (int $recovery.ordinal))) }}
-    {{- fail (printf "%s has no volume claim: set survivor to a pod that has the data" $recovery.survivor) }}
+  {{- if gt (mul 2 .ready) .count -}}
+    survivor is for a lost majority, but {{ .ready }} of {{ .count }} pods are ready
+  {{- else if not (include "quorate.hasClaim" (list $root (int $recovery.ordinal))) -}}
+    {{ $recovery.survivor }} has no volume claim. Set survivor to a pod that has the data
   {{- end }}
-{{- else if and $before (not $recovery.survivor) (not $recovery.maintenance) }}
+{{- else if and $before (not $recovery.survivor) }}
+  {{- $old := list }}
   {{- range until (int $root.Values.replicas) }}
     {{- $pod := printf "%s-%d" $root.Release.Name . }}
     {{- if and (ne $pod $before) (include "quorate.hasClaim" (list $root .)) }}
-      {{- fail (printf "old members could form a second cluster beside %s. If that pod is ready and has the data, delete the claim data-%s; otherwise set another survivor" $before $pod) }}
+      {{- $old = append $old $pod }}
     {{- end }}
+  {{- end }}
+  {{- if $old -}}
+    {{ join ", " $old }} would start on old volumes beside {{ $before }}. Follow "A majority is lost" in the chart's README
+  {{- else if ne $root.Values.initialClusterState "existing" -}}
+    the empty pods could form a second cluster. Set initialClusterState=existing
   {{- end }}
 {{- end }}
 {{- end }}
 
-{{/* The following return why an upgrade costs the quorum, or "". */}}
-{{- define "quorate.outage.scheme" -}}
+{{- define "quorate.harm.scheme" -}}
 {{- $hadTls := contains "--listen-peer-urls=https:" (toJson .running.spec.template) }}
-{{- if and (gt .ready 1) (ne $hadTls (ne .root.Values.peerTls.secretName "")) -}}
+{{- if and (or (gt .ready 1) .wasInEmergency) (ne $hadTls (ne .root.Values.peerTls.secretName "")) -}}
 the members have stored their peer URLs, so peerTls cannot be turned on or off. Install a new release from a snapshot instead
 {{- end }}
 {{- end }}
 
 {{/* The pod of a removed member is not ready. Without a pod, a claim stands for a member that was only scaled away. */}}
-{{- define "quorate.outage.scale" -}}
+{{- define "quorate.harm.scale" -}}
 {{- $wanted := int .root.Values.replicas }}
 {{- if and $wanted (lt $wanted .count) }}
-  {{- $staying := 0 }}
+  {{- $staying := ternary -1 0 .restartsPods }}
   {{- $dropped := list }}
   {{- range $number := until (mul 2 .count | int) }}
     {{- $isMember := include (ternary "quorate.isReady" "quorate.hasClaim" (lt $number $.count)) (list $.root $number) }}
@@ -101,8 +107,8 @@ the members have stored their peer URLs, so peerTls cannot be turned on or off. 
 {{- end }}
 
 {{/* A rolling update begins at the highest number, and waits only for the pods that it has passed. */}}
-{{- define "quorate.outage.restart" -}}
-{{- if and (lt .ready .count) (gt (mul 2 .ready) .count) (ne .checksum (get .notes "quorate/pod-template")) }}
+{{- define "quorate.harm.restart" -}}
+{{- if and (lt .ready .count) (gt (mul 2 .ready) .count) .restartsPods }}
   {{- $down := list }}
   {{- $ignored := list }}
   {{- range $number := until .count }}

@@ -47,8 +47,9 @@ a network policy. Replicas have another name, not a further label: the voters' s
   {{- if not (has .zoneSpread (list "preferred" "required" "off")) }}
     {{- fail (printf "zoneSpread is %v: set it to preferred, required or off" .zoneSpread) }}
   {{- end }}
+  {{- $hasPeers := or .isReplica (gt (int .count) 1) }}
   {{- range .extraArgs }}
-    {{- if regexMatch "^--?force-new-cluster(=[1tT].*)?$" (toString .) }}
+    {{- if and $hasPeers (regexMatch "^--?force-new-cluster(=[1tT].*)?$" (toString .)) }}
       {{- fail "--force-new-cluster in extraArgs would make each pod a cluster of its own: follow \"A majority is lost\" in the chart's README" }}
     {{- end }}
   {{- end }}
