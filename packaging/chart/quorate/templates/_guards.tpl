@@ -80,7 +80,7 @@ Takes the chart's context as `root`, and the `checksum` of the voters' new pod t
 {{- end }}
 
 {{- define "quorate.harm.scheme" -}}
-{{- $hadTls := contains "--listen-peer-urls=https:" (toJson .running.spec.template) }}
+{{- $hadTls := contains `"mountPath":"/etc/quorate/peer-tls"` (toJson .running.spec.template) }}
 {{- if and (or (gt .ready 1) .wasInEmergency) (ne $hadTls (ne .root.Values.peerTls.secretName "")) -}}
 the members have stored their peer URLs, so peerTls cannot be turned on or off. Install a new release from a snapshot instead
 {{- end }}
