@@ -75,13 +75,14 @@ async fn streams_that_are_not_read_add_only_their_queues_to_the_budget() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readers_take_turns_when_their_responses_exceed_the_budget() {
     lab::testing::heavy();
-    // The smallest budget: a reader waits only seconds for its turn, and an unoptimized server encodes slowly.
+    // A reader waits only seconds for its turn, and an unoptimized server encodes slowly. So the budget is the smallest, and
+    // the values are short but full of escapes: each list reserves 2.1 MB, and seven fit.
     let server = Setup::new().flag(V2).flag("--answer-memory-bytes=16777216").start();
-    let (address, value) = (server.address(), "x".repeat(250_000));
+    let (address, value) = (server.address(), "<".repeat(75_000));
     for number in 0..4 {
         send(address, "PUT", &format!("/d/{number}"), &format!("value={value}")).await;
     }
-    let lists = (0..30).map(|_| async move { send(address, "GET", "/d", "").await.1 });
+    let lists = (0..9).map(|_| async move { send(address, "GET", "/d", "").await.1 });
     for list in lists.collect::<JoinSet<_>>().join_all().await {
         let nodes = list["node"]["nodes"].as_array().unwrap_or_else(|| panic!("{list}"));
         let keys: Vec<_> = nodes.iter().map(|node| &node["key"]).collect();
