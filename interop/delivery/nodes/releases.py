@@ -34,7 +34,7 @@ class Release(Shell):
 
     def __exit__(self, failure: object, *_: object) -> None:
         if failure:
-            print(self.attempt("kubectl get pods,pvc; kubectl logs -l app.kubernetes.io/instance=kv --prefix --tail 6 | cut -c -500").stdout)
+            print(self.attempt("kubectl get pods,pvc; kubectl logs -l app.kubernetes.io/instance=kv --prefix --tail 3; pgrep -a kubectl").stdout)
         self.sh(f"kubectl delete namespace {self.namespace} --wait=false")
 
     def text(self, name: str, *replacements: tuple[str, str]) -> str:
@@ -53,6 +53,14 @@ class Release(Shell):
 
     def wait(self, *pods: str) -> None:
         self.wait_for(f"kubectl wait --for=condition=Ready --timeout=30s pod {' '.join(pods)}")
+
+    def lose(self, *pods: str) -> None:
+        """Deletes pods and their volumes. kubectl's own wait can mistake a successor of the same name for the deleted object."""
+        objects = " ".join(f"pvc/data-{pod} pod/{pod}" for pod in pods)
+        ids = f"kubectl get {objects} -o 'jsonpath={{.items[*].metadata.uid}}'"
+        before = set(self.sh(ids).split())
+        self.sh(f"kubectl delete {objects} --wait=false")
+        eventually("new pods and claims", lambda: len(set(self.attempt(ids).stdout.split()) - before) == len(before), TIMEOUT, 1)
 
     def processes(self) -> set[str]:
         """Returns the containers of the voters; a restart changes them."""

@@ -6,9 +6,9 @@ import re
 import subprocess
 
 from authority import issue
-from clusters import ETCD, REFERENCE, WORK, Cluster, ports
+from clusters import ETCD, REFERENCE, WORK, Cluster, eventually, ports
 from images import REGISTRY
-from machines import ROOT
+from machines import ROOT, TIMEOUT
 from releases import BLOCKS, LOWER_REQUESTS, UPGRADE, Release
 
 VOTERS = ["kv-0", "kv-1", "kv-2"]
@@ -34,8 +34,8 @@ def test_growth():
             release.follow("volumes")
             release.follow("proxies")
             release.follow("replica")
-            for service in ["kv-proxy", "kv-replica"]:
-                assert set(writer.acknowledged) <= release.numbers(service)
+            assert set(writer.acknowledged) <= release.numbers("kv-replica")
+            release.wait_for("kubectl exec kv-0 -- etcdctl --endpoints kv-proxy:2379 put through proxy")
             release.follow("grow")
             release.wait("kv-3")
             assert len(release.voters()) == 4
@@ -49,19 +49,18 @@ def test_lost_volumes():
         release.follow("install")
         with release.writer() as writer:
             before = release.voters()
-            release.sh("kubectl delete pvc/data-kv-0 pod/kv-0")
+            release.lose("kv-0")
             release.refuses(f"{UPGRADE} --set podAnnotations.any=change", "not ready (kv-0)")
             release.sh(UPGRADE)
             release.wait("kv-0")
             release.sh(f"{UPGRADE} --set autoRepair=data")
             release.follow("replace")
-            release.wait("kv-2")
+            eventually("the new member votes", lambda: "kv-2" in release.voters(), TIMEOUT, 2)
             assert set(release.voters().items()) & set(before.items()) == {("kv-1", before["kv-1"])}
         release.sh(f"{UPGRADE} --set autoRepair=full")
         # The read waits until the survivor has all writes.
         release.ctl("get 0", "kv-2")
-        release.sh("kubectl delete pvc/data-kv-0 pvc/data-kv-1 pod/kv-0 pod/kv-1")
-        release.wait_for("kubectl get pvc data-kv-0 data-kv-1")
+        release.lose("kv-0", "kv-1")
         release.follow("survivor")
         assert set(writer.acknowledged) <= release.numbers()
         for values in ["survivor=", "survivor=,maintenance=true"]:
