@@ -131,12 +131,25 @@ def test_snapshot_of_etcd_with_tls():
             assert release.ctl("get key " + release.text("tls-flags", ("kv-0", pod))) == "key\nof etcd\n"
 
 
-def test_upgrade_and_rollbacks():
-    """From the chart of the last release, and from its binary if $FORMER names it."""
+def install_former(release, options=""):
+    """The chart of the last release, with its binary if $FORMER names it."""
+    release.sh(f"""mkdir former; git -c 'safe.directory=*' -C {ROOT} archive 739f2178:packaging/chart/quorate | tar -x -C former
+        {LOWER_REQUESTS} former/values.yaml
+        helm install kv former --wait --set image.repository={REGISTRY}/quorate,image.tag=former {options}""")
+
+
+def test_upgrade_of_one_forced_member():
     with Release() as release:
-        release.sh(f"""mkdir former; git -c 'safe.directory=*' -C {ROOT} archive 739f2178:packaging/chart/quorate | tar -x -C former
-            {LOWER_REQUESTS} former/values.yaml
-            helm install kv former --wait --set image.repository={REGISTRY}/quorate,image.tag=former""")
+        install_former(release, "--set 'replicas=1,extraArgs={--force-new-cluster}'")
+        release.ctl("put key value")
+        release.follow("upgrade")
+        assert release.ctl("get key") == "key\nvalue\n"
+        release.refuses(f"{UPGRADE} --set replicas=3", "a cluster of its own")
+
+
+def test_upgrade_and_rollbacks():
+    with Release() as release:
+        install_former(release)
         before = release.voters()
         with release.writer():
             release.follow("upgrade")

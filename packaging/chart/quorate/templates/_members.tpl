@@ -47,9 +47,11 @@ a network policy. Replicas have another name, not a further label: the voters' s
   {{- if not (has .zoneSpread (list "preferred" "required" "off")) }}
     {{- fail (printf "zoneSpread is %v: set it to preferred, required or off" .zoneSpread) }}
   {{- end }}
-  {{- $hasPeers := or .isReplica (gt (int .count) 1) }}
+  {{- /* A single member that runs with the flag keeps its values. */}}
+  {{- $running := lookup "apps/v1" "StatefulSet" $.Release.Namespace .name | dig "spec" dict }}
+  {{- $keepsFlag := and (eq (int .count) 1) (eq (dig "replicas" 0 $running | int) 1) (not (hasKey $running "ordinals")) (contains "-force-new-cluster" (toJson $running)) }}
   {{- range .extraArgs }}
-    {{- if and $hasPeers (regexMatch "^--?force-new-cluster(=[1tT].*)?$" (toString .)) }}
+    {{- if and (not $keepsFlag) (regexMatch "^--?force-new-cluster(=[1tT].*)?$" (toString .)) }}
       {{- fail "--force-new-cluster in extraArgs would make each pod a cluster of its own: follow \"A majority is lost\" in the chart's README" }}
     {{- end }}
   {{- end }}
