@@ -1,4 +1,5 @@
-//! Which other members are connected, and since when: checks of membership changes need it.
+//! Which other members are connected, and since when: checks of membership changes need it. Locks also ask whether one of
+//! them may be an etcd.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

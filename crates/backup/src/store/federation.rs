@@ -20,8 +20,9 @@ use super::transport::Transport;
 const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
 /// The lifetime of a service account's token, unless more is asked for.
 const LIFETIME_SECONDS_MAX: u64 = 3600;
-/// How long a renewal may hold up a call while the token is valid, and the time until the next attempt.
+/// How long a renewal may hold up a call while the token is valid.
 const EARLY_RENEWAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time between two such attempts, so that a token service that is down does not delay every call.
 const EARLY_RENEWAL_PAUSE: Duration = Duration::from_secs(30);
 
 pub(super) struct Federation {

@@ -66,7 +66,7 @@ pub(super) fn gather(
     if values.bool("version") {
         return Err(Exit::answer(if is_etcd { help::version() } else { help::own_version() }));
     }
-    // Read before the variables: one of them would end every start.
+    // Only the command line counts: as a variable of a service, it would prevent every start.
     let is_check = values.bool("check-settings");
     let from_flag = values.text("config-file");
     let path = match environment.get("ETCD_CONFIG_FILE") {

@@ -3,7 +3,7 @@
 //! They ask for long time slices, so that a get that has to wait for a processor goes before a list. Long work holds no lock
 //! for long that the other threads take: a thread that does not run while it holds one would delay them all.
 //!
-//! That is not enough where processors are scarce: long work would fill every gap, and each thread that is woken would
+//! Long slices are not enough where processors are scarce: long work would fill every gap, and each thread that is woken would
 //! find another one running. So these threads leave gaps. A step that had to wait for a processor is followed by a pause as
 //! long as the wait, but no longer than the step has run: other load on the machine does not slow long work down twice.
 //! Where there are enough processors there is no pause.
@@ -43,7 +43,7 @@ impl LongThreads {
         let count =
             thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
         let steps = pool("long-work", count).on_thread_start(scheduling::background).build()?;
-        // Clients give a login two seconds. It must not wait behind steps.
+        // Clients give a login two seconds. It must not wait behind lists and snapshots.
         let passwords = pool("passwords", 1).build()?;
         Ok(Self { count, runtimes: Some([steps, passwords]) })
     }

@@ -66,7 +66,8 @@ impl Lifecycle {
     }
 }
 
-/// Text does not count, because service registries also use the default prefix of Kubernetes.
+/// Returns whether a value that cannot be decoded may still be an object. Text below `/registry/` does not count, because
+/// service registries use that prefix too.
 fn may_be_object(key: &[u8], value: &[u8]) -> bool {
     let text = String::from_utf8_lossy(value);
     value.starts_with(b"k8s:enc:")
