@@ -15,11 +15,13 @@ use std::path::Path;
 use std::process::ExitCode;
 
 /// Returns memory early and takes a fifth less CPU than the system's under this load.
+#[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Freed memory goes back to the system within a second, by a thread of the allocator's own; one arena per thread that
 /// allocates much is enough.
+#[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "the allocator reads its configuration from this symbol")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static MALLOC_CONF: Option<&'static std::ffi::c_char> =

@@ -12,7 +12,6 @@ use port::listen::serving_thread::BLOCKING_THREADS_MAX;
 use port::system::{descriptors, memory};
 use rpc::budget::Budget;
 use rpc::fair_queue::{Bounds, THREAD_UNITS};
-use rustix::rand::{GetRandomFlags, getrandom};
 use service::queues::{Queues, Sizes};
 use service::{AuthOptions, HistoryBound, Seed, SignedTokens, corruption};
 
@@ -99,8 +98,8 @@ fn log_units(proposals_max: usize) -> usize {
 /// Returns random bytes of the operating system.
 pub(crate) fn seed() -> Seed {
     let mut seed = Seed::default();
-    // Not from the TLS library, which takes 40 ms to prepare its own generator. So few bytes are never cut short.
-    getrandom(&mut seed.0[..], GetRandomFlags::empty()).expect("Linux has random bytes");
+    // Not from the TLS library, which takes 40 ms to prepare its own generator.
+    getrandom::fill(&mut seed.0).expect("the system has random bytes");
     seed
 }
 

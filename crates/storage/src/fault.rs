@@ -149,7 +149,8 @@ impl Fault {
 
 /// Returns whether a read has met damage. Disks and file systems with checksums return an error instead of wrong bytes.
 pub(crate) fn is_unreadable(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG | libc::EUCLEAN))
+    matches!(error.raw_os_error(), Some(libc::EIO | libc::EBADMSG))
+        || sys::file::is_corruption(error)
 }
 
 fn place(offset: u64) -> String {

@@ -5,7 +5,6 @@
 use std::cell::RefCell;
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io;
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -13,8 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use rustix::fs::{FallocateFlags, FlockOperation, OFlags};
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::fs::FlockOperation;
+use rustix::io::Errno;
 
 use crate::disk::{Disk, File, Lock, OpenMode};
 use crate::fault::is_unreadable;
@@ -64,8 +63,8 @@ impl Disk for OsDisk {
             OpenMode::CreateNew => options.write(true).create_new(true),
         };
         let file = with_descriptor(|| options.open(path))?;
-        // A read that updates the time of access may wait for the file system's journal. Only the owner may prevent that.
-        let _refused = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
+        // A read that updates the time of access may wait for the file system's journal.
+        sys::file::keep_access_time(&file);
         Ok(Box::new(OsFile { file, is_writable: mode != OpenMode::Read }))
     }
 
@@ -158,9 +157,6 @@ struct OsFile {
     is_writable: bool,
 }
 
-/// Sets the signal that reports a broken lease. The crate `libc` lacks it for some targets.
-const F_SETSIG: libc::c_int = 10;
-
 impl OsFile {
     fn flock(&self) -> Result<(), Errno> {
         let operation = if self.is_writable {
@@ -171,35 +167,12 @@ impl OsFile {
         rustix::fs::flock(&self.file, operation)
     }
 
-    /// Locks for this handle. A lock for the process, the only kind in rustix, would end as soon as
-    /// any other handle of the file is closed.
-    #[expect(unsafe_code, reason = "rustix has no locks of open file descriptions")]
-    #[expect(clippy::cast_possible_truncation, reason = "the constants are 0, 1 and 2")]
     fn fcntl_lock(&self) -> Result<(), Errno> {
-        let kind = if self.is_writable { libc::F_WRLCK } else { libc::F_RDLCK };
-        let whole_file = libc::flock {
-            l_type: kind as libc::c_short,
-            l_whence: libc::SEEK_SET as libc::c_short,
-            l_start: 0,
-            l_len: 0,
-            l_pid: 0,
-        };
-        // SAFETY: the descriptor is open, and the kernel only reads the structure, during the call.
-        if unsafe { libc::fcntl(self.file.as_raw_fd(), libc::F_OFD_SETLK, &whole_file) } == 0 {
-            return Ok(());
-        }
-        match Errno::from_io_error(&io::Error::last_os_error()) {
+        match sys::file::lock_handle(&self.file, self.is_writable) {
             // As in etcd, for systems without such locks.
-            Some(Errno::INVAL) | None => self.flock(),
-            Some(errno) => Err(errno),
+            Err(Errno::INVAL) => self.flock(),
+            locked => locked,
         }
-    }
-
-    /// Calls `fcntl` with a command that takes a number; returns whether it succeeded.
-    #[expect(unsafe_code, reason = "rustix has no leases")]
-    fn control(&self, command: libc::c_int, argument: libc::c_int) -> bool {
-        // SAFETY: the descriptor is open, and no memory is passed.
-        unsafe { libc::fcntl(self.file.as_raw_fd(), command, argument) == 0 }
     }
 }
 
@@ -221,10 +194,7 @@ impl File for OsFile {
     }
 
     fn read_resident(&self, offset: u64, out: &mut [u8]) -> bool {
-        let len = out.len();
-        // A file system without this flag returns an error.
-        preadv2(&self.file, &mut [io::IoSliceMut::new(out)], offset, ReadWriteFlags::NOWAIT)
-            == Ok(len)
+        sys::file::read_resident(&self.file, offset, out)
     }
 
     fn write_all_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
@@ -236,7 +206,7 @@ impl File for OsFile {
     }
 
     fn start_writeback(&self) {
-        start_writeback(&self.file);
+        sys::file::start_writeback(&self.file);
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
@@ -244,7 +214,7 @@ impl File for OsFile {
             return Ok(());
         }
         loop {
-            match returned(rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, len)) {
+            match returned(sys::file::allocate(&self.file, len)) {
                 Ok(()) => return Ok(()),
                 Err(Errno::INTR) => {}
                 // Not every file system can reserve space; a sparse file is the next best.
@@ -261,12 +231,8 @@ impl File for OsFile {
         Ok(self.file.metadata()?.nlink() > 0)
     }
 
-    /// Linux grants a write lease only on the only handle of a file.
     fn may_be_open_elsewhere(&self) -> bool {
-        // The default signal for a file that is opened during the lease would end the process.
-        !(self.control(F_SETSIG, libc::SIGURG)
-            && self.control(libc::F_SETLEASE, libc::F_WRLCK)
-            && self.control(libc::F_SETLEASE, libc::F_UNLCK))
+        !sys::file::is_only_handle(&self.file)
     }
 
     fn try_lock(&self, kind: Lock) -> io::Result<bool> {
@@ -282,13 +248,6 @@ impl File for OsFile {
             Err(errno) => Err(errno.into()),
         }
     }
-}
-
-/// [`File::start_writeback`] for any file. The next sync reports errors of the disk.
-#[expect(unsafe_code, reason = "rustix lacks this call")]
-pub fn start_writeback(file: &fs::File) {
-    // SAFETY: the descriptor is open, and no memory is passed.
-    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
 #[cfg(test)]

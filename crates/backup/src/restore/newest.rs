@@ -10,7 +10,6 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Seek as _, Write};
 use std::path::Path;
 
 use machine::Revision;
-use rustix::fs::{FallocateFlags, fallocate};
 use tempfile::SpooledTempFile;
 
 use crate::format::operation::Record;
@@ -130,12 +129,7 @@ impl Newest {
             position += skipped.cast_unsigned() + length as u64;
             // The kernel then need not write these pages, and reuses them for the output. Not every file system can do it.
             if self.is_draining && position - freed >= FREED_BYTES {
-                _ = fallocate(
-                    &self.records,
-                    FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
-                    freed,
-                    FREED_BYTES,
-                );
+                sys::file::discard(&self.records, freed..freed + FREED_BYTES);
                 freed += FREED_BYTES;
             }
             Ok(Record { revision, is_tombstone, bytes: bytes.into() })

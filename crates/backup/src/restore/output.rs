@@ -2,11 +2,8 @@
 
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::num::NonZeroU64;
 use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
-
-use rustix::fs::{Advice, fadvise};
 
 use crate::Error;
 
@@ -48,10 +45,9 @@ fn write_pieces(
         written += piece.len() as u64;
         // Fails only after the last piece was made.
         drop(empty.send(piece));
-        // This advice starts the writeback, which the disk would otherwise get only at the sync.
-        if written - started >= WRITEBACK_BYTES
-            && fadvise(file, started, NonZeroU64::new(written - started), Advice::DontNeed).is_ok()
-        {
+        // The disk would otherwise get all pages only at the sync.
+        if written - started >= WRITEBACK_BYTES {
+            sys::file::start_writeback(file);
             started = written;
         }
     }

@@ -10,7 +10,7 @@ const TICK: Duration = Duration::from_millis(10);
 /// Returns the user and system time of all `pids` together.
 pub(super) fn cpu_time(pids: &[u32]) -> Result<Duration, Failure> {
     let of = |pid: &u32| {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        let stat = sys::read_kernel_file(format!("/proc/{pid}/stat")).ok()?;
         // The name, in parentheses, may contain anything.
         let fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
         fields.map(|ticks| Some(TICK * ticks.parse().ok()?)).sum::<Option<Duration>>()

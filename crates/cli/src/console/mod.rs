@@ -24,7 +24,6 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use rustix::rand::{GetRandomFlags, getrandom};
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -76,9 +75,8 @@ fn refusal(status: StatusCode, text: &str) -> Refusal {
 
 impl Console {
     pub(crate) fn new(cluster: Cluster, secrets: Secrets, allows_writes: bool) -> io::Result<Self> {
-        // So few bytes are never cut short.
         let mut token = [0; 32];
-        getrandom(&mut token[..], GetRandomFlags::empty())?;
+        getrandom::fill(&mut token).map_err(io::Error::other)?;
         Ok(Self {
             cluster,
             secrets,

@@ -134,7 +134,7 @@ async fn receive(client: &Client, snapshot: &mut Snapshot, file: File) -> Result
             writer.write_all(&piece).map_err(|error| error.to_string())?;
             checksum.update(&piece);
             if checksum.size() % WRITEBACK_BYTES < piece.len() as u64 {
-                storage::os::start_writeback(&file);
+                sys::file::start_writeback(&file);
             }
             progress(checksum.size(), checksum.size() + snapshot.remaining_bytes());
         }

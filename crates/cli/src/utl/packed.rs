@@ -81,11 +81,20 @@ fn with_unpacked_file<T>(
 
 /// Calls `read` with a path of a file that has no name. Errors call it `shown`.
 fn with_path<T>(
-    file: &File,
+    mut file: &File,
     shown: &str,
     read: impl FnOnce(&Path) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let temporary = format!("/proc/self/fd/{}", file.as_raw_fd());
+    let mut copy;
+    let temporary = if sys::is_linux() {
+        format!("/proc/self/fd/{}", file.as_raw_fd())
+    } else {
+        // Other systems cannot open such a file a second time.
+        copy = tempfile::NamedTempFile::new()?;
+        file.rewind()?;
+        io::copy(&mut file, &mut copy)?;
+        copy.path().display().to_string()
+    };
     read(Path::new(&temporary)).map_err(|failure| Failure {
         message: failure.message.map(|text| text.replace(&temporary, shown)),
         ..failure

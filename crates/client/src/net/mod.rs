@@ -110,8 +110,11 @@ pub(crate) fn interface(zone: &str) -> io::Result<u32> {
     // URLs write the percent sign as `%25`.
     let zone = zone.strip_prefix("25").filter(|rest| !rest.is_empty()).unwrap_or(zone);
     zone.parse().or_else(|_name| {
-        let socket = TcpSocket::new_v6()?;
-        Ok(rustix::net::netdevice::name_to_index(&socket, zone)?)
+        let name = std::ffi::CString::new(zone)?;
+        #[expect(unsafe_code, reason = "rustix has this only for Linux")]
+        // SAFETY: the name ends with a zero, and is only read during the call.
+        let index = unsafe { libc::if_nametoindex(name.as_ptr()) };
+        if index == 0 { Err(io::Error::last_os_error()) } else { Ok(index) }
     })
 }
 

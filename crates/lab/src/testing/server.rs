@@ -130,6 +130,11 @@ pub fn binary() -> PathBuf {
     path.expect("run the test with cargo, or set QUORATE_BINARY").into()
 }
 
+/// Returns the variable that selects the fallbacks for macOS, if the tests run with it.
+pub fn portable() -> Option<(&'static str, &'static str)> {
+    (!sys::is_linux()).then_some((sys::PORTABLE, "1"))
+}
+
 /// Runs the binary with exactly `flags` to its end; returns its exit code and what it wrote on standard error.
 pub fn run_to_end(flags: &[&str]) -> (Option<i32>, String) {
     let mut command = Command::new(binary());
@@ -145,7 +150,7 @@ pub fn run_to_end(flags: &[&str]) -> (Option<i32>, String) {
 }
 
 fn launch(mut command: Command) -> (Child, Arc<Log>) {
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+    command.envs(portable()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the binary runs");
     let stderr = child.stderr.take().expect("piped");
     let log = Arc::new(Log::default());

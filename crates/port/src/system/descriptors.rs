@@ -35,7 +35,10 @@ pub fn limit() -> u64 {
 /// The soft limit is meant for programs that use `select`; service managers leave it at 1024.
 pub fn raise_limit() {
     let hard = getrlimit(Resource::Nofile).maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: hard, maximum: hard }) {
+    if let Err(error) = setrlimit(
+        Resource::Nofile,
+        Rlimit { current: Some(sys::process::descriptors_max()), maximum: hard },
+    ) {
         tracing::warn!(%error, limit = limit(), "could not raise the limit on open files");
     }
 }
@@ -48,7 +51,7 @@ pub fn peer_connections_max(limit: u64) -> usize {
 
 /// Returns how many serving threads the limit allows by default, once it is raised.
 pub fn threads_max() -> usize {
-    let hard = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    let hard = sys::process::descriptors_max();
     usize::try_from(hard / PER_DEFAULT_THREAD).unwrap_or(usize::MAX).max(1)
 }
 

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rpc::pressure::{Level, Pressure};
 use rustix::io::Errno;
-use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use sys::process::machine_bytes;
 
 /// With this much memory, budgets have their full size. Together they take half of it.
 const FULL_SIZE_BYTES: usize = 2 << 30;
@@ -61,15 +61,9 @@ fn system_limit() -> io::Result<usize> {
     Ok(limit.unwrap_or(usize::MAX).min(machine_bytes()))
 }
 
-fn machine_bytes() -> usize {
-    let machine = rustix::system::sysinfo();
-    let total = u128::from(machine.totalram) * u128::from(machine.mem_unit);
-    usize::try_from(total).unwrap_or(usize::MAX)
-}
-
 /// Fails only for a lack of descriptors or memory, which must not look as if the limit had been removed.
 fn read_if_present(path: &Path) -> io::Result<String> {
-    std::fs::read_to_string(path).or_else(|error| match Errno::from_io_error(&error) {
+    sys::read_kernel_file(path).or_else(|error| match Errno::from_io_error(&error) {
         Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM) => Err(error),
         _ => Ok(String::new()),
     })
@@ -188,7 +182,7 @@ fn level(used: usize, limit: usize, before: Level) -> Level {
 
 /// Returns the resident memory that no file backs. The kernel can take back the rest.
 pub fn anonymous_bytes() -> usize {
-    let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages = sys::read_kernel_file("/proc/self/statm").unwrap_or_default();
     let field = |at| pages.split(' ').nth(at).and_then(|pages| pages.parse::<usize>().ok());
     let (resident, shared) = (field(1).unwrap_or(0), field(2).unwrap_or(0));
     resident.saturating_sub(shared) * rustix::param::page_size()
@@ -200,7 +194,7 @@ pub fn lock() -> io::Result<()> {
     let hard = getrlimit(Resource::Memlock).maximum;
     // With a soft limit of 0, only a process that is exempt from the limit can lock.
     setrlimit(Resource::Memlock, Rlimit { current: hard.map(|_| 0), maximum: hard })?;
-    Ok(mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT)?)
+    sys::process::lock_memory()
 }
 
 #[cfg(test)]

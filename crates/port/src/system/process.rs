@@ -34,7 +34,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Reads the stats; those that the system does not provide are 0.
 pub fn stats() -> Stats {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let stat = sys::read_kernel_file("/proc/self/stat").unwrap_or_default();
     // The name in parentheses may contain anything; only numbers follow it.
     let fields: Vec<u64> = stat
         .rsplit_once(") ")
@@ -57,7 +57,7 @@ pub fn stats() -> Stats {
 
 /// Returns the bytes of all IP packets in the process's network namespace: received, sent.
 fn network() -> (u64, u64) {
-    let netstat = std::fs::read_to_string("/proc/self/net/netstat").unwrap_or_default();
+    let netstat = sys::read_kernel_file("/proc/self/net/netstat").unwrap_or_default();
     ip_octets(&netstat).unwrap_or_default()
 }
 
@@ -73,7 +73,7 @@ fn ip_octets(netstat: &str) -> Option<(u64, u64)> {
 }
 
 fn boot_seconds() -> f64 {
-    let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+    let stat = sys::read_kernel_file("/proc/stat").unwrap_or_default();
     let boot = stat.lines().find_map(|line| line.strip_prefix("btime "));
     boot.and_then(|seconds| seconds.parse().ok()).unwrap_or(0.0)
 }

@@ -8,16 +8,11 @@
 //!
 //! No privileges are needed. This only improves latency, so failures are only logged.
 
-use std::io;
 use std::time::Duration;
 
 /// For the backend thread. Writes wait for it only when the write-behind tail is full, so it may be delayed, but it has
 /// to keep up in the long run: it gets about a third of the time of another thread.
 const NICE_OF_BACKEND: i32 = 5;
-
-/// The calling thread, as an argument of system calls.
-const CALLING_THREAD: libc::pid_t = 0;
-const NO_FLAGS: libc::c_uint = 0;
 
 /// The shortest slice that Linux allows.
 const SHORT_TURN_NS: u64 = 100_000;
@@ -33,8 +28,7 @@ pub fn prefer_latency() {
 
 /// For the backend thread: lowers the priority of the calling thread slightly.
 pub fn prefer_throughput() {
-    // On Linux this affects the calling thread only.
-    if let Err(error) = rustix::process::setpriority_process(None, NICE_OF_BACKEND) {
+    if let Err(error) = sys::process::set_thread_nice(NICE_OF_BACKEND) {
         tracing::debug!(%error, "cannot lower the priority of a thread");
     }
     ask_for(LONG_TURN_NS);
@@ -58,7 +52,7 @@ pub struct ProcessorTime {
 impl ProcessorTime {
     /// Returns the times of the calling thread.
     pub fn now() -> Self {
-        let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+        let text = sys::read_kernel_file("/proc/thread-self/schedstat").unwrap_or_default();
         let mut nanoseconds = text.split(' ').map(|number| number.parse().unwrap_or(0));
         let mut next = || Duration::from_nanos(nanoseconds.next().unwrap_or(0));
         Self { ran: next(), waited: next() }
@@ -66,29 +60,9 @@ impl ProcessorTime {
 }
 
 fn ask_for(turn_ns: u64) {
-    if let Err(error) = set_turn(turn_ns) {
+    if let Err(error) = sys::process::set_time_slice(turn_ns) {
         tracing::debug!(%error, turn_ns, "cannot ask for a length of turns on a processor");
     }
-}
-
-/// Sets only the length of the time slice of the calling thread.
-fn set_turn(turn_ns: u64) -> io::Result<()> {
-    let attributes = libc::sched_attr {
-        size: u32::try_from(size_of::<libc::sched_attr>()).expect("a small structure"),
-        sched_policy: 0,
-        sched_flags: u64::try_from(libc::SCHED_FLAG_KEEP_POLICY).expect("a flag"),
-        sched_nice: rustix::process::getpriority_process(None)?,
-        sched_priority: 0,
-        sched_runtime: turn_ns,
-        sched_deadline: 0,
-        sched_period: 0,
-    };
-    #[expect(unsafe_code, reason = "no safe wrapper of this system call exists")]
-    // SAFETY: the call reads `size` bytes of `attributes`, which lives until it returns, and writes nothing.
-    let result = unsafe {
-        libc::syscall(libc::SYS_sched_setattr, CALLING_THREAD, &raw const attributes, NO_FLAGS)
-    };
-    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 #[cfg(test)]
@@ -134,7 +108,10 @@ mod tests {
         for turn_ns in [SHORT_TURN_NS, LONG_TURN_NS] {
             let thread = std::thread::spawn(move || {
                 prefer_throughput();
-                (set_turn(turn_ns).is_ok(), rustix::process::getpriority_process(None))
+                (
+                    sys::process::set_time_slice(turn_ns).is_ok(),
+                    rustix::process::getpriority_process(None),
+                )
             });
             assert_eq!(thread.join().expect("no panic"), (true, Ok(NICE_OF_BACKEND)));
         }

@@ -1,8 +1,6 @@
 //! Signals that stop the process, and the notification that it is ready.
 
-use std::ffi::OsStr;
 use std::io;
-use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -18,9 +16,6 @@ use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 
 use crate::logging::DETAIL;
-
-/// The file that this process runs, even if it was replaced or removed since.
-const RUNNING_PROGRAM: &str = "/proc/self/exe";
 
 /// A signal that stops the process: `SIGINT` from the keyboard, or `SIGTERM` from the service manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +38,7 @@ pub struct StopSignals(Arc<Mutex<Option<oneshot::Sender<Signal>>>>);
 impl StopSignals {
     /// Starts the thread that waits for signals, and lets their senders find a restarted process by its name.
     pub fn install() -> io::Result<Self> {
-        restore_name();
+        sys::process::restore_name();
         // The last two are ignored, as in etcd; unhandled they would end the process.
         let mut signals = Signals::new([SIGINT, SIGTERM, SIGUSR1, SIGUSR2])?;
         let installed = Self::default();
@@ -113,26 +108,13 @@ pub fn notify_busy(socket: Option<&str>, status: &str, time: Duration) {
 
 /// Runs the program again in this process, so that its supervisor notices nothing. Returns only if that fails.
 pub fn restart() -> io::Error {
-    let exec = |program: &Path| {
-        let mut arguments = std::env::args_os();
-        Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec()
-    };
+    let mut arguments = std::env::args_os();
     // Another release may have been installed at the program's path, and a restart must not be an upgrade.
-    let _without_proc = exec(Path::new(RUNNING_PROGRAM));
-    // Without a directory, it would be searched for in `PATH`.
-    exec(&Path::new(".").join(called_program()))
-}
-
-fn called_program() -> &'static OsStr {
-    OsStr::from_bytes(rustix::param::linux_execfn().to_bytes())
-}
-
-/// Gives the process its name back after [`restart`]: Linux calls it `exe`, which `pgrep` would not find.
-fn restore_name() {
-    let path = std::env::args_os().next().unwrap_or_default();
-    if let Some(name) = Path::new(&path).file_name().filter(|_| called_program() == RUNNING_PROGRAM)
-    {
-        let _keeps_its_name = std::fs::write("/proc/self/comm", name.as_bytes());
+    match sys::process::program() {
+        Ok(program) => {
+            Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec()
+        }
+        Err(error) => error,
     }
 }
 

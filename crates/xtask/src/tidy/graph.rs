@@ -8,10 +8,11 @@ use serde_json::Value;
 use crate::workspace;
 
 /// Our crates, without `quorate-`, and which of them each may use.
-const EDGES: [(&str, &[&str]); 18] = [
+const EDGES: [(&str, &[&str]); 19] = [
     ("proto", &[]),
     ("gofail", &[]),
-    ("storage", &["gofail", "proto"]),
+    ("sys", &[]),
+    ("storage", &["sys", "gofail", "proto"]),
     ("machine", &["gofail", "proto", "storage"]),
     ("node", &["gofail", "proto", "storage", "machine"]),
     ("rpc", &[]),
@@ -26,9 +27,9 @@ const EDGES: [(&str, &[&str]); 18] = [
     ),
     ("client", &["proto"]),
     // The client for names and certificates.
-    ("port", &["proto", "rpc", "client"]),
+    ("port", &["sys", "proto", "rpc", "client"]),
     // The client for its connections: names, proxies and certificates.
-    ("backup", &["storage", "machine", "client"]),
+    ("backup", &["sys", "storage", "machine", "client"]),
     // The machine for its watch hub.
     ("proxy", &["proto", "machine", "rpc", "port", "client"]),
     // `utl` forms a new cluster of a snapshot, with the checks of a member's first start, and writes nodes of the v2 API.
@@ -36,7 +37,7 @@ const EDGES: [(&str, &[&str]); 18] = [
         "cli",
         &[
             "proto", "client", "storage", "machine", "node", "rpc", "service", "port", "server",
-            "proxy", "backup",
+            "proxy", "backup", "sys",
         ],
     ),
     ("sim", &["proto", "storage", "machine", "node", "rpc", "service"]),
@@ -48,7 +49,7 @@ const EDGES: [(&str, &[&str]); 18] = [
         ],
     ),
     ("quorate", &["gofail", "server", "cli"]),
-    ("lab", &["proto", "storage"]),
+    ("lab", &["sys", "proto", "storage"]),
     ("xtask", &[]),
 ];
 

@@ -9,7 +9,6 @@ use client::StandbyCall;
 use node::standby::Stage;
 use node::standby::plan::{self, Replica, Step};
 use proto::quoratepb::PromotionPlan;
-use rustix::rand::{GetRandomFlags, getrandom};
 
 use crate::command::{Command, Flag, Invocation, Kind, run};
 use crate::exit::{ERROR, Failure};
@@ -261,10 +260,7 @@ fn without(invocation: &Invocation) -> Vec<&str> {
 }
 
 fn random() -> u64 {
-    let mut bytes = [0; 8];
-    getrandom(&mut bytes[..], GetRandomFlags::empty())
-        .expect("Linux always has eight random bytes");
-    u64::from_le_bytes(bytes)
+    getrandom::u64().expect("the system has random bytes")
 }
 
 fn refused(reason: impl std::fmt::Display) -> Failure {

@@ -73,6 +73,7 @@ impl Ctl {
             .args(&self.first)
             .args(words)
             .env_clear()
+            .envs(lab::testing::server::portable())
             .env("PATH", "/usr/bin:/bin")
             .env("ETCDCTL_API", self.api)
             .stdin(Stdio::piped())

@@ -80,8 +80,13 @@ pub(super) fn stamp(root: &Path) -> BTreeMap<PathBuf, (u64, Option<(u64, i64)>)>
 
 /// Runs `quorate utl`. Returns its standard output, or all output if it fails.
 pub(super) fn utl(arguments: &[&str]) -> Result<String, String> {
-    let output =
-        Command::new(binary()).arg("utl").args(arguments).env_clear().output().expect("it runs");
+    let output = Command::new(binary())
+        .arg("utl")
+        .args(arguments)
+        .env_clear()
+        .envs(lab::testing::server::portable())
+        .output()
+        .expect("it runs");
     let [out, error] =
         [output.stdout, output.stderr].map(|it| String::from_utf8_lossy(&it).into_owned());
     assert!(

@@ -95,6 +95,7 @@ fn ctl(cluster: &Cluster, number: usize, arguments: &[&str]) -> Result<String, S
         .args(["ctl", "--endpoints", &cluster.places[number].client])
         .args(arguments)
         .env_clear()
+        .envs(lab::testing::server::portable())
         .output()
         .expect("it runs");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

@@ -1,0 +1,140 @@
+//! This process and its threads, and the list of all processes.
+
+use std::io;
+use std::path::PathBuf;
+use std::process::Command;
+
+use rustix::process::{Pid, Resource, getrlimit};
+
+#[cfg(target_os = "linux")]
+const RUNNING_PROGRAM: &str = "/proc/self/exe";
+/// macOS reports no hard limit on descriptors, and may refuse a soft one above this.
+const OPEN_MAX: u64 = 10_240;
+
+/// Returns a path that runs this program. With `/proc`, it does so even if the file was replaced or removed.
+pub fn program() -> io::Result<PathBuf> {
+    on_linux!({
+        let running = PathBuf::from(RUNNING_PROGRAM);
+        // Without a directory, the name would be searched for in `PATH`.
+        Ok(if running.exists() { running } else { PathBuf::from(".").join(called_program()) })
+    });
+    std::env::current_exe()
+}
+
+#[cfg(target_os = "linux")]
+fn called_program() -> &'static std::ffi::OsStr {
+    std::os::unix::ffi::OsStrExt::from_bytes(rustix::param::linux_execfn().to_bytes())
+}
+
+/// Gives a process that was started from [`program`] its name back: Linux calls it `exe`, which `pgrep` would not find.
+pub fn restore_name() {
+    on_linux!({
+        let path = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+        if let Some(name) = path.file_name().filter(|_| called_program() == RUNNING_PROGRAM) {
+            let _keeps_its_name = std::fs::write("/proc/self/comm", name.as_encoded_bytes());
+        }
+    });
+}
+
+/// Returns the highest limit on open descriptors that the process may set.
+pub fn descriptors_max() -> u64 {
+    let hard = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    if crate::is_linux() { hard } else { hard.min(OPEN_MAX) }
+}
+
+/// Returns the memory of the machine.
+#[expect(unsafe_code, reason = "rustix has this only for Linux")]
+pub fn machine_bytes() -> usize {
+    // SAFETY: no memory is passed.
+    let pages = unsafe { libc::sysconf(libc::_SC_PHYS_PAGES) };
+    usize::try_from(pages).unwrap_or(usize::MAX).saturating_mul(rustix::param::page_size())
+}
+
+/// Keeps all pages of the process in RAM once they are used.
+pub fn lock_memory() -> io::Result<()> {
+    on_linux!({
+        use rustix::mm::{MlockAllFlags, mlockall};
+        Ok(mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT)?)
+    });
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Sets the priority of the calling thread. On other systems, the same call would affect the whole process.
+pub fn set_thread_nice(nice: i32) -> io::Result<()> {
+    on_linux!({ Ok(rustix::process::setpriority_process(None, nice)?) });
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Sets only the length of the time slice of the calling thread.
+pub fn set_time_slice(nanoseconds: u64) -> io::Result<()> {
+    on_linux!({
+        const CALLING_THREAD: libc::pid_t = 0;
+        const NO_FLAGS: libc::c_uint = 0;
+        let attributes = libc::sched_attr {
+            size: u32::try_from(size_of::<libc::sched_attr>()).expect("a small structure"),
+            sched_policy: 0,
+            sched_flags: u64::try_from(libc::SCHED_FLAG_KEEP_POLICY).expect("a flag"),
+            sched_nice: rustix::process::getpriority_process(None)?,
+            sched_priority: 0,
+            sched_runtime: nanoseconds,
+            sched_deadline: 0,
+            sched_period: 0,
+        };
+        #[expect(unsafe_code, reason = "no safe wrapper of this system call exists")]
+        // SAFETY: the call reads `size` bytes of `attributes`, which lives until it returns, and writes nothing.
+        let result = unsafe {
+            libc::syscall(libc::SYS_sched_setattr, CALLING_THREAD, &raw const attributes, NO_FLAGS)
+        };
+        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    });
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Makes this process the parent of its descendants whose own parents exit. Returns whether the system does that.
+pub fn adopt_orphans() -> bool {
+    on_linux!({ rustix::process::set_child_subreaper(Some(rustix::process::getpid())).is_ok() });
+    false
+}
+
+/// A process that has not exited.
+#[derive(Debug, Clone, Copy)]
+pub struct Process {
+    /// Its own ID.
+    pub id: Pid,
+    /// The ID of its parent.
+    pub parent: Pid,
+}
+
+/// Lists the processes of the machine that have a parent.
+pub fn list() -> io::Result<Vec<Process>> {
+    on_linux!({
+        let mut processes = Vec::new();
+        for entry in std::fs::read_dir("/proc")? {
+            // Most other entries have no such file, and a process may have exited by now.
+            let Ok(stat) = std::fs::read(entry?.path().join("stat")) else { continue };
+            let stat = String::from_utf8_lossy(&stat);
+            // The name, in parentheses, may contain anything.
+            if let Some(((id, _), (_, rest))) = stat.split_once(" (").zip(stat.rsplit_once(") ")) {
+                processes.extend(parse(std::iter::once(id).chain(rest.split(' '))));
+            }
+        }
+        Ok(processes)
+    });
+    let mut ps = Command::new("/bin/ps");
+    ps.args(["-A", "-o", "pid=", "-o", "stat=", "-o", "ppid="]);
+    let child = ps.stdout(std::process::Stdio::piped()).spawn()?;
+    let (own, output) = (Pid::from_child(&child), child.wait_with_output()?);
+    if !output.status.success() {
+        return Err(io::Error::other(format!("ps has failed: {}", output.status)));
+    }
+    let lines = String::from_utf8_lossy(&output.stdout);
+    let processes = lines.lines().filter_map(|line| parse(line.split_whitespace()));
+    Ok(processes.filter(|process| process.id != own).collect())
+}
+
+/// Reads an ID, a state and a parent.
+fn parse<'a>(mut fields: impl Iterator<Item = &'a str>) -> Option<Process> {
+    let (id, state, parent) = (fields.next()?, fields.next()?, fields.next()?);
+    let pid = |text: &str| Pid::from_raw(text.parse().ok()?);
+    Some(Process { id: pid(id)?, parent: pid(parent)? }).filter(|_| !state.starts_with('Z'))
+}
