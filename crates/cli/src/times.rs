@@ -8,11 +8,11 @@ use std::time::Duration;
 use backup::Time;
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZone;
-use jiff::{Span, SpanRelativeTo, Timestamp, Zoned, civil};
+use jiff::{Timestamp, Zoned, civil};
+use server::config::parse_period;
 
 use crate::command::{Flag, Values};
 use crate::exit::Failure;
-use crate::go;
 use crate::session::complain;
 
 const FORMS: &str = "is no time; write 2026-12-27T14:02:07Z, \"2026-12-27 14:02 +01:00\", in local time \"2026-12-27 14:02\" or 14:02, or 15m or 2d for that long ago";
@@ -67,22 +67,6 @@ fn understand(flag: &Flag, text: &str, now: Timestamp) -> Result<Time, Failure> 
     let time = Time(instant.as_millisecond());
     complain(&format!("--{} is {time}{}\n", flag.name, here.unwrap_or_default()))?;
     Ok(time)
-}
-
-fn parse_period(text: &str) -> Option<Duration> {
-    // The library would take `14:02:07` for 14 hours, and `now+5m` is not in the past.
-    if text.contains([':', '+']) {
-        return None;
-    }
-    let in_words = || {
-        text.parse::<Span>()
-            .ok()?
-            .to_duration(SpanRelativeTo::days_are_24_hours())
-            .ok()?
-            .try_into()
-            .ok()
-    };
-    go::parse_duration(text).ok().filter(|_| !text.starts_with('-')).or_else(in_words)
 }
 
 /// `local` is `None` if `$TZ` names no zone. An error is a predicate, to follow the text.

@@ -17,6 +17,7 @@ pub mod peer;
 mod repair;
 pub mod runtime;
 pub mod server;
+mod settings_check;
 mod shared;
 
 pub use config::ETCD_VERSION;

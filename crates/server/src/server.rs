@@ -61,7 +61,7 @@ use crate::runtime::progress::Progress;
 use crate::runtime::services::MemberAccess;
 use crate::runtime::wal_thread::WalThread;
 use crate::shared::Shared;
-use crate::{availability, inspection, node_options};
+use crate::{availability, inspection, node_options, settings_check};
 
 /// Time between two checks whether a learner votes.
 const VOTE_POLL: Duration = Duration::from_millis(50);
@@ -91,6 +91,12 @@ pub fn run(arguments: &[String], environment: &Environment) -> ExitCode {
         Ok(loaded) => loaded,
         Err(exit) => return exit.report(for_people),
     };
+    if let Some(report) = loaded.report {
+        let failure = settings_check::check(&loaded.config).err();
+        return failure
+            .map_or(report, |error| Exit::plain(1, &format!("quorate: {error}")))
+            .report(false);
+    }
     if for_people {
         loaded.config.logging.suit_people();
     }

@@ -9,9 +9,10 @@ use super::exit::Exit;
 use super::flag::variable;
 use super::load::Environment;
 use super::values::Values;
-use super::{backup, ignored, table};
+use super::{backup, ignored, suggest, table};
 
 const PREFIX: &str = "ETCD_";
+pub(super) const UNRECOGNIZED: &str = "unrecognized environment variable";
 
 /// Sets the values of all variables whose flags are not set.
 ///
@@ -69,10 +70,25 @@ pub(super) fn apply(
             value.is_empty() && table::own().any(|flag| variable(flag.name) == *key);
         if key.starts_with(PREFIX) && !is_left_empty {
             notices.push(
-                Notice::new(Level::Warn, "unrecognized environment variable")
+                Notice::new(Level::Warn, UNRECOGNIZED)
                     .with("environment-variable", format!("{key}={value}")),
             );
         }
     }
     failure.map_or(Ok(()), |error| Err(Exit::invalid(error)))
+}
+
+/// Returns the variables with the prefix that are no settings, each with what may have been meant.
+pub(super) fn unknown(environment: &Environment) -> Vec<String> {
+    let mut unknown = Vec::new();
+    for key in environment.keys().filter(|key| *key != "ETCD_UNSUPPORTED_ARCH") {
+        if let Some(name) = key.strip_prefix(PREFIX)
+            && table::all().all(|flag| variable(flag.name) != *key)
+        {
+            let similar = suggest::similar(&name.replace('_', "-"), table::names());
+            let similar: Vec<String> = similar.into_iter().map(variable).collect();
+            unknown.push(format!("{key:?}{}", suggest::question(&similar)));
+        }
+    }
+    unknown
 }

@@ -45,7 +45,7 @@ impl Exit {
     }
 
     /// Text on standard error.
-    pub(super) fn plain(code: u8, message: &str) -> Self {
+    pub(crate) fn plain(code: u8, message: &str) -> Self {
         Self { code, stdout: String::new(), stderr: format!("{message}\n"), notices: Vec::new() }
     }
 
@@ -120,7 +120,19 @@ impl Exit {
         let grave = || self.notices.iter().filter(|notice| notice.level >= Level::Warn);
         let mut fields = grave().flat_map(|notice| &notice.fields);
         let error = fields.find(|(name, _)| *name == "error").and_then(|(_, error)| error.as_str());
-        error.map(str::to_owned).or_else(|| Some(grave().next_back()?.message.to_string()))
+        error.map(str::to_owned).or_else(|| {
+            let last = grave().next_back()?;
+            let subject = last.fields.first().map(|(_, value)| format!(": {value}"));
+            Some(format!("{}{}", last.message, subject.unwrap_or_default()))
+        })
+    }
+
+    /// The same with only its reason, because log lines repeat flags and variables, which may have secrets.
+    pub(super) fn without_log(self) -> Self {
+        match self.reason() {
+            Some(reason) => Self::plain(self.code, &format!("quorate: {reason}")),
+            None => self,
+        }
     }
 
     /// The same, after what was said before.

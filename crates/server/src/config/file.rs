@@ -48,7 +48,7 @@ fn read_text(path: &Path) -> Result<String, (&'static str, std::io::Error)> {
 }
 
 /// Decodes text by its byte order mark.
-fn decode(bytes: &[u8]) -> Option<String> {
+pub fn decode(bytes: &[u8]) -> Option<String> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, []) = bytes.as_chunks() else { return None };
         char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
@@ -154,6 +154,15 @@ fn take(
     json: &Json,
     notices: &mut Vec<Notice>,
 ) -> Result<(), Exit> {
+    if table::own().any(|own| own.name == flag.name) {
+        let invalid = |error| {
+            Exit::invalid(format!(
+                "invalid value of {} in the configuration file: {error}",
+                flag.name
+            ))
+        };
+        return take_own(values, flag, json).map_err(invalid);
+    }
     let is_text = matches!(flag.kind, Kind::Urls | Kind::Origins | Kind::Hosts | Kind::Gates);
     if let (true, Json::String(text)) = (is_text, json) {
         return take_text(values, flag, text);
@@ -171,11 +180,31 @@ fn take(
             }
             return Ok(());
         }
-        Err((found, go_type)) => return Err(mismatch(flag, path, &found, go_type)),
+        Err((found, go_type)) => {
+            let advice = json.as_str().and_then(|text| flag.advice(text, true)).unwrap_or_default();
+            return Err(mismatch(flag, path, &found, &format!("{go_type}{advice}")));
+        }
     };
     values.put(flag.name, value);
     values.mark(flag.name);
     Ok(())
+}
+
+/// Sets a setting that etcd lacks, with the parser of its flag. What YAML has read as a number or a bool is spelled out for that.
+fn take_own(values: &mut Values, flag: &'static Flag, json: &Json) -> Result<(), String> {
+    let text = match (convert(flag, json), json) {
+        (Ok(Value::Bool(on)), _) => on.to_string(),
+        (Ok(Value::Unsigned(number)), _) => number.to_string(),
+        (Ok(Value::Words(words)), _) => words.join(","),
+        // A number means nanoseconds, as for etcd. Whoever writes a small one means another unit.
+        (Ok(Value::Duration(period)), _) if !(1..1_000_000).contains(&period.as_nanos()) => {
+            period.to_string()
+        }
+        (_, Json::String(text)) => text.clone(),
+        (_, Json::Number(number)) if !number.is_f64() => number.to_string(),
+        _ => return Err("write one text, in quotes".to_owned()),
+    };
+    if text.is_empty() { Ok(()) } else { values.set(flag, &text) }
 }
 
 /// Converts a value. Returns what was found and the Go type that was expected if that is not possible.
@@ -196,17 +225,12 @@ fn convert(flag: &Flag, json: &Json) -> Result<Value, (String, &'static str)> {
             let on = json.as_bool().or_else(|| old_bool(json.as_str()?));
             on.map(Value::Bool).ok_or_else(|| mismatch("bool"))
         }
-        Kind::Uint => unsigned("uint", u64::MAX),
+        Kind::Uint | Kind::Size => unsigned("uint", u64::MAX),
         Kind::Uint64 => unsigned("uint64", u64::MAX),
         Kind::Uint32 => unsigned("uint32", u64::from(u32::MAX)),
         Kind::Int => signed("int").map(Value::Signed),
         Kind::Int64 => signed("int64").map(Value::Signed),
-        // etcd's own durations stay numbers, so that a file works with both.
-        Kind::Duration if json.is_string() && flag.name.starts_with("backup-") => {
-            let duration = json.as_str().and_then(|text| GoDuration::parse(text).ok());
-            duration.map(Value::Duration).ok_or_else(|| mismatch("time.Duration"))
-        }
-        Kind::Duration => {
+        Kind::Duration | Kind::Period => {
             signed("time.Duration").map(|nanos| Value::Duration(GoDuration::from_nanos(nanos)))
         }
         Kind::Words | Kind::UniqueWords => {
@@ -222,6 +246,7 @@ fn convert(flag: &Flag, json: &Json) -> Result<Value, (String, &'static str)> {
             Ok(Value::Text(json.as_str().map_or_else(|| json.to_string(), str::to_owned)))
         }
         Kind::Text
+        | Kind::Mode(_)
         | Kind::Choice(_)
         | Kind::Choices(_)
         | Kind::Urls

@@ -6,6 +6,7 @@ use rpc::go_duration::GoDuration;
 use rpc::go_values::{IntegerError, parse_bool, parse_signed, parse_unsigned};
 
 use super::features::FeatureGates;
+use super::units::{parse_period, parse_size};
 
 /// One flag, which is also an environment variable and usually a key of the configuration file.
 #[derive(Debug)]
@@ -41,6 +42,12 @@ pub(super) enum Kind {
     Int64,
     /// `1h30m`; integer nanoseconds in a file.
     Duration,
+    /// Bytes, with or without a unit. This and the next two are for settings that etcd lacks.
+    Size,
+    /// A duration that may also have days, weeks and words.
+    Period,
+    /// One of these texts, in any case.
+    Mode(&'static [&'static str]),
     /// A list of URLs; an empty text leaves the default.
     Urls,
     /// `*` or a list of URLs.
@@ -87,6 +94,27 @@ pub(super) enum Value {
     Gates(FeatureGates),
 }
 
+impl Flag {
+    /// Returns what to write instead of `text`, if that has a unit which etcd refuses. Accepting the unit would make settings with
+    /// which there is no way back to etcd.
+    pub(super) fn advice(&self, text: &str, is_in_file: bool) -> Option<String> {
+        if !text.ends_with(char::is_alphabetic) {
+            return None;
+        }
+        let value = match (self.kind, self.name) {
+            (Kind::Duration, _) if is_in_file => parse_period(text)?.as_nanos().to_string(),
+            (Kind::Duration, _) => GoDuration::from(parse_period(text)?).to_string(),
+            (_, "heartbeat-interval" | "election-timeout") => {
+                parse_period(text)?.as_millis().to_string()
+            }
+            (_, "auth-token-ttl") => parse_period(text)?.as_secs().to_string(),
+            (_, "quota-backend-bytes" | "max-request-bytes") => parse_size(text)?.to_string(),
+            _ => return None,
+        };
+        Some(format!("; write {value}, as for etcd"))
+    }
+}
+
 impl Kind {
     /// Returns whether the flag may be given without a value.
     pub(super) fn is_switch(self) -> bool {
@@ -107,6 +135,20 @@ impl Kind {
             Self::Int | Self::Int64 => Value::Signed(parse_signed(text).map_err(flag_error)?),
             Self::Duration => {
                 Value::Duration(GoDuration::parse(text).map_err(|_error| "parse error")?)
+            }
+            Self::Size => {
+                Value::Unsigned(parse_size(text).ok_or("write a size such as 4096, 500MB or 2GiB")?)
+            }
+            Self::Period => {
+                let period = GoDuration::parse(text)
+                    .ok()
+                    .or_else(|| parse_period(text).map(GoDuration::from));
+                Value::Duration(period.ok_or("give it a unit, as in 10s, 24h or 7d")?)
+            }
+            Self::Mode(allowed) => {
+                let mode = allowed.iter().find(|mode| mode.eq_ignore_ascii_case(text.trim()));
+                let mode = mode.ok_or_else(|| format!("write one of {}", allowed.join(", ")))?;
+                Value::Text((*mode).to_owned())
             }
             Self::Urls if text.is_empty() => return Ok(None),
             Self::Urls => Value::Urls(unique(Url::parse_list(text).map_err(|e| e.to_string())?)),

@@ -14,7 +14,7 @@ Usage:
     Start a member.
 
   etcd --check-settings [flags]
-    Check the flags, variables and configuration file, but not the files that they name, and exit.
+    Check the settings, print them with their sources, and exit.
 
   etcd --version
     Print the version.
@@ -35,6 +35,8 @@ const OVERVIEW: &str = "\
 Quorate: a distributed key-value store that takes the place of etcd 3.7
 
   quorate [flags]         start a server on localhost:2379, data in default.etcd
+  quorate demo            try three members: kill one, and watch the others
+  quorate certs           make the certificates and settings of a TLS cluster
   quorate ctl <command>   use a cluster, like etcdctl: put, get, doctor, console
   quorate utl <command>   work on files, like etcdutl: snapshot restore, defrag
   quorate bench <load>    measure Quorate or etcd: put, get, watch, kubernetes

@@ -17,6 +17,18 @@ const GO_VARIABLES: [(&str, &str); 4] = [
     ("GOMEMLIMIT", "Budgets follow the memory limit of the container, or --memory-limit-bytes."),
 ];
 
+const NO_KEY: &str = "There is no such key here";
+const ONLY_FLAG: &str = "Only a flag or a variable can set this.";
+const NOT_CONFIG: &str = "etcd has removed it; did you mean --config-file?";
+
+/// Returns the setting and the reason, if `notice` is about a name that means nothing where it stands.
+pub(super) fn unknown_in(notice: &Notice) -> Option<String> {
+    let [("setting", setting), ("reason", reason)] = &notice.fields[..] else { return None };
+    let reason = reason.as_str()?;
+    let is_unknown = [NO_KEY, ONLY_FLAG, NOT_CONFIG].iter().any(|text| reason.starts_with(text));
+    is_unknown.then(|| format!("{setting}. {reason}"))
+}
+
 pub(super) fn notice(setting: String, reason: String) -> Notice {
     Notice::new(Level::Warn, "a setting has no effect")
         .with("setting", setting)
@@ -47,8 +59,9 @@ pub(super) fn warn_of_values(
     }
 }
 
-fn reason(flag: &Flag) -> Option<&'static str> {
+pub(super) fn reason(flag: &Flag) -> Option<&'static str> {
     match flag.help.strip_prefix("No effect: ") {
+        None if flag.name == "config" => Some(NOT_CONFIG),
         None if flag.kind == Kind::Ignored => Some("etcd has removed it."),
         reason => reason,
     }
@@ -105,8 +118,8 @@ const KEY_WARNINGS_MAX: usize = 200;
 
 fn unknown(key: &str) -> String {
     if table::find(key).is_some() && file::key_of(key).is_none() {
-        return "Only a flag or a variable can set this.".to_owned();
+        return ONLY_FLAG.to_owned();
     }
     let similar = suggest::similar(key, table::names()).into_iter().filter_map(file::key_of);
-    format!("There is no such key here{}", suggest::question(&similar.collect::<Vec<_>>()))
+    format!("{NO_KEY}{}", suggest::question(&similar.collect::<Vec<_>>()))
 }

@@ -7,6 +7,8 @@ use std::path::Path;
 use port::logging::{Level, Notice};
 
 use super::exit::Exit;
+use super::report::{Sources, report};
+use super::values::Values;
 use super::{
     Config, command_line, environment, file, help, ignored, notices, old_names, resolve,
     restrictions, validate,
@@ -22,6 +24,8 @@ pub struct Loaded {
     pub config: Config,
     /// Lines for the log, in order; log them with [`port::logging::Logger::notices`].
     pub notices: Vec<Notice>,
+    /// With `--check-settings`, how the process ends instead of starting, unless a file that the settings name is unusable.
+    pub report: Option<Exit>,
 }
 
 /// Loads the configuration; `arguments` begin with the program's name.
@@ -29,9 +33,18 @@ pub struct Loaded {
 /// An [`Exit`] is not always an error: `--help` and `--version` end here, too.
 pub fn load(arguments: &[String], environment: &Environment) -> Result<Loaded, Exit> {
     let mut notices = Vec::new();
-    match gather(arguments, environment, default_host, &mut notices) {
-        Ok(config) => Ok(Loaded { config, notices }),
-        Err(exit) => Err(exit.after(notices)),
+    // Only the command line counts: as a variable of a service, it would prevent every start.
+    let line = command_line::parse(arguments.get(1..).unwrap_or_default());
+    let checked = line.ok().map(|line| line.values).filter(|line| line.bool("check-settings"));
+    match (gather(arguments, environment, default_host, &mut notices), checked) {
+        (Ok((config, _)), None) => Ok(Loaded { config, notices, report: None }),
+        (Ok((config, values)), Some(line)) => {
+            let has_file = !config_file(&line, environment).is_empty();
+            let sources = Sources { values: &values, command_line: &line, environment, has_file };
+            Ok(Loaded { report: Some(report(&config, &sources, &notices)), config, notices })
+        }
+        (Err(exit), None) => Err(exit.after(notices)),
+        (Err(exit), Some(_)) => Err(exit.without_log()),
     }
 }
 
@@ -47,7 +60,7 @@ pub(super) fn gather(
     environment: &Environment,
     default_host: fn() -> Option<IpAddr>,
     notices: &mut Vec<Notice>,
-) -> Result<Config, Exit> {
+) -> Result<(Config, Values), Exit> {
     check_architecture(environment, notices)?;
     let is_etcd = is_called_etcd(arguments);
     let given = arguments.get(1..).unwrap_or_default();
@@ -60,19 +73,15 @@ pub(super) fn gather(
     let running = Notice::new(Level::Info, "Running: ").with("args", shown).detail();
     if let Some(positional) = line.positional {
         notices.push(running);
-        return Err(Exit::invalid(format!("{positional:?} is not a valid flag")));
+        let hint =
+            if line.values.is_given("config") { "; did you mean --config-file?" } else { "" };
+        return Err(Exit::invalid(format!("{positional:?} is not a valid flag{hint}")));
     }
     let mut values = line.values;
     if values.bool("version") {
         return Err(Exit::answer(if is_etcd { help::version() } else { help::own_version() }));
     }
-    // Only the command line counts: as a variable of a service, it would prevent every start.
-    let is_check = values.bool("check-settings");
-    let from_flag = values.text("config-file");
-    let path = match environment.get("ETCD_CONFIG_FILE") {
-        Some(variable) if from_flag.is_empty() => variable.clone(),
-        _ => from_flag,
-    };
+    let path = config_file(&values, environment);
     let from_command_line = path.is_empty();
     let sourced = if from_command_line {
         environment::apply(&mut values, environment, notices).and_then(|()| {
@@ -109,7 +118,15 @@ pub(super) fn gather(
     ignored::warn_of_values(&values, environment, notices);
     notices::warn_retention(&values, notices);
     notices::warn_unusual(&config, notices);
-    if is_check { Err(Exit::answer("The settings are valid.\n".to_owned())) } else { Ok(config) }
+    Ok((config, values))
+}
+
+fn config_file(line: &Values, environment: &Environment) -> String {
+    let from_flag = line.text("config-file");
+    match environment.get("ETCD_CONFIG_FILE") {
+        Some(variable) if from_flag.is_empty() => variable.clone(),
+        _ => from_flag,
+    }
 }
 
 fn exit_of(stop: command_line::Stop, is_etcd: bool) -> Exit {

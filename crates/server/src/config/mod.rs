@@ -22,10 +22,12 @@ mod ignored;
 mod load;
 mod notices;
 mod old_names;
+mod report;
 mod resolve;
 mod restrictions;
 mod suggest;
 mod table;
+mod units;
 mod validate;
 mod values;
 
@@ -50,10 +52,13 @@ pub use bootstrap::{
 };
 pub use exit::Exit;
 pub use features::{Feature, FeatureGates, Stage};
+pub use file::decode as decode_text;
 pub use help::{on as help_on, overview, own_version};
 pub use load::{Environment, Loaded, is_called_etcd, load};
 pub use resolve::default_serving_threads;
 pub use suggest::{question, similar};
+pub use table::names as flag_names;
+pub use units::parse_period;
 pub use validate::tls_versions;
 
 /// The maximum number of serving threads. Callers are identified by one byte for their thread, and one value is for the

@@ -74,7 +74,41 @@ impl Config {
             .with("max-cpu-set", self.memory.serving_threads)
             .with("max-cpu-available", cores)
             .with("member-initialized", member_initialized);
-        self.with_limits(self.with_cluster(self.with_member(notice)))
+        self.with_backup(
+            self.with_own(self.with_limits(self.with_cluster(self.with_member(notice)))),
+        )
+    }
+
+    fn with_own(&self, notice: Notice) -> Notice {
+        let (site, health) = (&self.cluster.site, &self.raft.health);
+        notice
+            .with("zone", site.zone.clone())
+            .with("arbiter", site.role == node::MemberRole::Arbiter)
+            .with("replica", site.role == node::MemberRole::Replica)
+            .with("leader-priority", health.priority)
+            .with("disk-stall-timeout", go(health.stall_timeout.unwrap_or_default()))
+            .with("disk-stall-exit", go(health.stall_exit.unwrap_or_default()))
+            .with("auto-repair", format!("{:?}", self.cluster.auto_repair).to_lowercase())
+            .with("scrub-interval", go(self.store.scrub_interval.unwrap_or_default()))
+            .with("value-compression", self.store.compresses_values)
+    }
+
+    fn with_backup(&self, mut notice: Notice) -> Notice {
+        if let Some(restore) = &self.restore {
+            let point = restore.point.map(|(chain, revision)| format!("{chain}@{revision}"));
+            notice = notice
+                .with("restore-from-backup", point.as_deref().unwrap_or("latest"))
+                .with("restore-from-url", restore.location.to_string());
+        }
+        let Some(backup) = &self.backup else { return notice };
+        let key_file = backup.key_file.clone().unwrap_or_default();
+        notice
+            .with("backup-url", backup.location.to_string())
+            .with("backup-interval", go(backup.interval))
+            .with("backup-snapshot-interval", go(backup.snapshot_interval))
+            .with("backup-retention", go(backup.retention.unwrap_or_default()))
+            .with("backup-buffer-bytes", backup.buffer_bytes)
+            .with("backup-key-file", key_file.display().to_string())
     }
 
     fn with_member(&self, notice: Notice) -> Notice {

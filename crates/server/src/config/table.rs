@@ -89,7 +89,7 @@ const REMOVED: &[Flag] = flags! {
 
 /// Flags that control the parsing itself.
 pub(super) const CONTROL: &[Flag] = flags! {
-    "check-settings": Bool = "false", Nowhere, "Check the other settings and exit.";
+    "check-settings": Bool = "false", Nowhere, "Print the effective settings and their sources, and exit: with 1 if one is invalid, with 3 if one is unknown.";
     "config-file": Text = "", Nowhere,
         "Read the configuration from this file and from nowhere else.";
     "version": Bool = "false", Nowhere, "Print the version and exit.";
@@ -131,7 +131,7 @@ pub(super) fn is_removed(flag: &Flag) -> bool {
 }
 
 /// Returns the names of all flags that have an effect.
-pub(super) fn names() -> impl Iterator<Item = &'static str> {
+pub fn names() -> impl Iterator<Item = &'static str> {
     SECTIONS.iter().flat_map(|section| section.flags).chain(CONTROL).map(|flag| flag.name)
 }
 
@@ -353,39 +353,39 @@ const SITES: &[Flag] = flags! {
 };
 
 const MEMORY: &[Flag] = flags! {
-    "memory-limit-bytes": Uint = "0", Top,
+    "memory-limit-bytes": Size = "0", Top,
         "Memory to stay within; 0 for that of the container or machine. Below 2 GiB, the defaults of the next flags shrink with it.";
-    "value-cache-bytes": Uint = "25165824", Top, "Bytes of hot values kept for reads.";
-    "engine-cache-bytes": Uint = "4194304", Top, "Bytes of pages the engine keeps.";
+    "value-cache-bytes": Size = "25165824", Top, "Bytes of hot values kept for reads.";
+    "engine-cache-bytes": Size = "4194304", Top, "Bytes of pages the engine keeps.";
     "value-compression": Bool = "true", Top, "Compress values in the database.";
     "leader-priority": Uint = "1", Top,
         "The healthy voter with the highest priority leads, from 0 to 100. With 0, only if no other can.";
-    "disk-stall-timeout": Duration = "1s", Top,
+    "disk-stall-timeout": Period = "1s", Top,
         "Time after which a sync counts as stalled, and the member hands over the leadership; 0 for never. By default at least the election timeout.";
-    "disk-stall-exit": Duration = "1m", Top, "Time after which a stalled member exits, 0 for never.";
-    "auto-repair": Choice(&["off", "data", "full"]) = "data", Top,
+    "disk-stall-exit": Period = "1m", Top, "Time after which a stalled member exits, 0 for never.";
+    "auto-repair": Mode(&["off", "data", "full"]) = "data", Top,
         "What the member gets from its peers by itself: off; data, for a damaged database; full, also after the loss of its log or disk, under a new ID.";
-    "scrub-interval": Duration = "24h", Top, "Interval of checks of all database pages, 0 for none.";
-    "write-behind-bytes": Uint = "16777216", Top, "Bytes that may be applied but not committed.";
-    "catchup-memory-bytes": Uint = "33554432", Top,
+    "scrub-interval": Period = "24h", Top, "Interval of checks of all database pages, 0 for none.";
+    "write-behind-bytes": Size = "16777216", Top, "Bytes that may be applied but not committed.";
+    "catchup-memory-bytes": Size = "33554432", Top,
         "Bytes of applied entries kept in memory for slow followers; older ones are read from the log.";
-    "watch-buffer-bytes": Uint = "1048576", Top, "Bytes buffered for one watch stream.";
-    "answer-memory-bytes": Uint = "268435456", Top,
+    "watch-buffer-bytes": Size = "1048576", Top, "Bytes buffered for one watch stream.";
+    "answer-memory-bytes": Size = "268435456", Top,
         "Bytes of large answers held until clients take them, of all clients together.";
     "serving-threads": Uint = "0", Top, "Threads that serve clients; 0 for one per CPU, as far as memory and descriptors allow.";
     "proposals-in-flight-max": Uint = "65536", Top,
         "Writes that may wait for the log. Above the default, 1/128 of it may be in the log at a time.";
-    "proposals-in-flight-bytes-max": Uint = "67108864", Top,
+    "proposals-in-flight-bytes-max": Size = "67108864", Top,
         "Bytes of proposals in flight; as many of the log may wait for the disk, a majority, or to be applied.";
 };
 
 const BACKUP: &[Flag] = flags! {
     "backup-url": Text = "", Top,
         "Copy every change to s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY.";
-    "backup-interval": Duration = "10s", Top, "Interval of uploads: about what the loss of all members costs.";
-    "backup-snapshot-interval": Duration = "24h", Top, "Interval of full copies.";
-    "backup-retention": Duration = "168h", Top, "How far back a restore stays possible; 0 never deletes.";
-    "backup-buffer-bytes": Uint = "268435456", Top,
+    "backup-interval": Period = "10s", Top, "Interval of uploads: about what the loss of all members costs.";
+    "backup-snapshot-interval": Period = "24h", Top, "Interval of full copies.";
+    "backup-retention": Period = "168h", Top, "How far back a restore stays possible; 0 never deletes.";
+    "backup-buffer-bytes": Size = "268435456", Top,
         "Bytes of changes that may wait for the store. The default shrinks with --memory-limit-bytes.";
     "backup-key-file": Text = "", Top, "Keys of 32 bytes in base64, one per line; the first encrypts the backup.";
     "restore-from-backup": Text = "", Top,

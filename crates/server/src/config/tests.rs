@@ -8,6 +8,7 @@ use super::*;
 
 mod as_saved;
 mod manual;
+mod typed;
 
 fn arguments(line: &[&str]) -> Vec<String> {
     std::iter::once("etcd").chain(line.iter().copied()).map(str::to_owned).collect()
@@ -477,25 +478,16 @@ fn a_listener_on_all_addresses_advertises_the_default_host() {
     let line = arguments(&["--name=m1", "--listen-peer-urls=http://0.0.0.0:7"]);
     let mut notices = Vec::new();
     let host = || Some("10.1.2.3".parse().unwrap());
-    let config = load::gather(&line, &Environment::new(), host, &mut notices).unwrap();
+    let (config, _) = load::gather(&line, &Environment::new(), host, &mut notices).unwrap();
     assert_eq!(texts(&config.urls.advertise_peer), ["http://10.1.2.3:7"]);
     assert_eq!(texts(&config.urls.advertise_client), ["http://localhost:2379"]);
     assert_eq!(config.cluster.initial, "m1=http://10.1.2.3:7");
-    let config = load::gather(&line, &Environment::new(), || None, &mut notices).unwrap();
+    let (config, _) = load::gather(&line, &Environment::new(), || None, &mut notices).unwrap();
     assert_eq!(texts(&config.urls.advertise_peer), ["http://localhost:2380"]);
 }
 
 fn environment(variables: &[(&str, &str)]) -> Environment {
     variables.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
-}
-
-#[test]
-fn a_check_ends_with_the_verdict_of_a_start() {
-    let line = arguments(&["--check-settings"]);
-    for (variable, code) in [("ETCD_ENABLE_V2", 0), ("ETCD_CLIENT_CERT_AUTH", 1)] {
-        assert_eq!(load(&line, &environment(&[(variable, "true")])).unwrap_err().code, code);
-    }
-    assert!(load(&arguments(&[]), &environment(&[("ETCD_CHECK_SETTINGS", "true")])).is_ok());
 }
 
 #[test]

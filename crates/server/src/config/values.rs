@@ -32,7 +32,10 @@ pub(super) struct Values {
 impl Values {
     /// Parses and sets one value.
     pub(super) fn set(&mut self, flag: &'static Flag, text: &str) -> Result<(), String> {
-        if let Some(value) = flag.kind.parse(text, self.values.get(flag.name))? {
+        let parsed = flag.kind.parse(text, self.values.get(flag.name));
+        let with_advice =
+            |error: String| error + flag.advice(text, false).unwrap_or_default().as_str();
+        if let Some(value) = parsed.map_err(with_advice)? {
             self.values.insert(flag.name, value);
         }
         self.given.insert(flag.name);

@@ -1,0 +1,41 @@
+//! The part of `--check-settings` that reads the files which the settings name. It writes nothing, and takes no lock or port.
+
+use std::error::Error;
+
+use port::config::TlsInfo;
+use port::tls::{ClientTls, Endpoint, ServerTls};
+use storage::datadir::DataDir;
+use storage::os::OsDisk;
+
+use crate::config::{Config, TokenKind, Url};
+use crate::jwt::WebTokens;
+
+/// Returns the first error that a start would meet in certificates, keys and the list of initial members.
+pub(crate) fn check(config: &Config) -> Result<(), Box<dyn Error>> {
+    let (urls, tls) = (&config.urls, &config.tls);
+    let is_generated = |info: &TlsInfo| info.auto && info.is_empty();
+    let client_urls = [&urls.listen_client, &urls.listen_client_http, &urls.listen_metrics];
+    if client_urls.into_iter().flatten().any(Url::is_secure) && !is_generated(&tls.client) {
+        ServerTls::new(&tls.client, tls, Endpoint::Client)?;
+    }
+    if !is_generated(&tls.peer) {
+        ClientTls::new(&tls.peer, tls, None)?;
+        if urls.listen_peer.iter().any(Url::is_secure) {
+            ServerTls::new(&tls.peer, tls, Endpoint::Peer)?;
+        }
+    }
+    if let TokenKind::Jwt(options) = &config.auth.token {
+        WebTokens::new(options)?;
+    }
+    let key_files = config.backup.iter().map(|backup| &backup.key_file);
+    for path in key_files.chain(config.restore.iter().map(|restore| &restore.key_file)) {
+        backup::Keys::read(path.as_deref())?;
+    }
+    let data_dir = DataDir::locate(&config.data_dir, config.wal_dir.as_deref());
+    let discovers = config.cluster.discovery.is_some() || config.cluster.discovery_srv.is_some();
+    // A member that has a log ignores the list.
+    if !discovers && !storage::wal::exists(&OsDisk, data_dir.wal())? {
+        config.bootstrap_members()?;
+    }
+    Ok(())
+}
