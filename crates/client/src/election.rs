@@ -3,95 +3,49 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::response_op::Response;
-use proto::etcdserverpb::{
-    PutRequest, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, WatchCreateRequest,
-};
+use proto::etcdserverpb::{Compare, RangeResponse, ResponseHeader, WatchCreateRequest};
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 
-use crate::mutex::{created_at, first_created, op};
-use crate::wait::wait_deletes;
+use crate::claim::{Claim, first_created};
 use crate::{Client, Error, Session, Watcher, prefix_end};
 
 /// A candidate of one election.
 #[derive(Debug)]
 pub struct Election<'a> {
-    session: &'a Session,
-    prefix: Bytes,
-    key: Bytes,
-    /// The revision at which our key was created, if it exists.
-    revision: Option<i64>,
+    claim: Claim<'a>,
 }
 
 impl<'a> Election<'a> {
     /// Creates a candidate of the election `name`.
     pub fn new(session: &'a Session, name: &[u8]) -> Self {
-        let prefix = Bytes::from([name, b"/"].concat());
-        let key = Bytes::from([&prefix[..], format!("{:x}", session.lease()).as_bytes()].concat());
-        Self { session, prefix, key, revision: None }
+        Self { claim: Claim::new(session, name) }
     }
 
     /// The key of this candidate.
     pub fn key(&self) -> &Bytes {
-        &self.key
+        &self.claim.key
     }
 
-    /// Campaigns with `value` and returns when elected. If the future is dropped before, the candidacy remains until
+    /// Campaigns with `value` and returns when elected. If the future is dropped before, or fails, the candidacy may remain until
     /// [`resign`](Self::resign).
     pub async fn campaign(&mut self, value: Bytes) -> Result<(), Error> {
-        let client = self.session.client();
-        let put = self.put(value.clone());
-        let get = RangeRequest { key: self.key.clone(), ..RangeRequest::default() };
-        let request = TxnRequest {
-            compare: vec![created_at(&self.key, 0)],
-            success: vec![op(Request::RequestPut(put))],
-            failure: vec![op(Request::RequestRange(get))],
-        };
-        let answer = client.txn(request).await?;
-        let mut revision = answer.header.as_ref().map_or(0, |header| header.revision);
-        let first = answer.responses.first().and_then(|answer| answer.response.as_ref());
-        if let Some(Response::ResponseRange(range)) = first
-            && let Some(ours) = range.kvs.first()
-        {
-            revision = ours.create_revision;
-            self.revision = Some(revision);
-            let put = Request::RequestPut(self.put(value.clone()));
-            if ours.value != value && !self.if_created_at(revision, put).await? {
-                return Err(Error::NotElected);
-            }
-        }
-        self.revision = Some(revision);
-        wait_deletes(client, &self.prefix, revision - 1).await
+        self.claim.acquire(Some(value)).await?.map(drop).ok_or(Error::NotElected)
     }
 
-    /// Carries out `request` if our key is still the one that was created at `revision`; returns whether it is.
-    async fn if_created_at(&self, revision: i64, request: Request) -> Result<bool, Error> {
-        let request = TxnRequest {
-            compare: vec![created_at(&self.key, revision)],
-            success: vec![op(request)],
-            failure: Vec::new(),
-        };
-        Ok(self.session.client().txn(request).await?.succeeded)
+    /// Returns a comparison with which a transaction succeeds only while this candidate is the leader.
+    pub fn is_leader(&self) -> Compare {
+        self.claim.is_owner()
     }
 
     /// Returns when the leader is none any more: its key was deleted, or its lease was not renewed in time.
     pub async fn lost(&self) {
-        if let Some(revision) = self.revision {
-            self.session.key_lost(&self.prefix, revision).await;
-        }
+        self.claim.lost().await;
     }
 
-    /// Ends the leadership or the candidacy.
+    /// Ends the leadership or the candidacy. After an error, it can be called again.
     pub async fn resign(&mut self) -> Result<(), Error> {
-        let Some(revision) = self.revision.take() else { return Ok(()) };
-        self.session.release(&self.key, revision).await
-    }
-
-    fn put(&self, value: Bytes) -> PutRequest {
-        let lease = self.session.lease();
-        PutRequest { key: self.key.clone(), value, lease, ..PutRequest::default() }
+        self.claim.release().await.map(drop)
     }
 }
 

@@ -1,14 +1,8 @@
 //! A lease that is kept alive while its owner exists. Locks and elections are based on it.
 
-use bytes::Bytes;
-use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::{DeleteRangeRequest, TxnRequest, TxnResponse};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::call::Retry;
-use crate::mutex::{created_at, op};
-use crate::wait::wait_deletes;
 use crate::{Client, Error};
 
 /// The default TTL, in seconds.
@@ -54,26 +48,12 @@ impl Session {
         }
     }
 
-    /// Returns when the lease is lost, or the oldest key under `prefix`, which was created at `revision`, is deleted.
-    pub(crate) async fn key_lost(&self, prefix: &Bytes, revision: i64) {
-        tokio::select! {
-            // If the key cannot be watched, the renewals still tell about the lease.
-            Ok(()) = wait_deletes(&self.client, prefix, revision) => {}
-            () = self.lost() => {}
+    /// Revokes the lease, which deletes its keys at once. Those of a session that is only dropped stay until the lease expires.
+    pub async fn close(self) -> Result<(), Error> {
+        match self.client.lease_revoke(self.id).await {
+            Err(error) if !error.is_lease_not_found() => Err(error),
+            _ => Ok(()),
         }
-    }
-
-    /// Deletes `key` if it is still the one that was created at `revision`.
-    pub(crate) async fn release(&self, key: &Bytes, revision: i64) -> Result<(), Error> {
-        let delete = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
-        let request = TxnRequest {
-            compare: vec![created_at(key, revision)],
-            success: vec![op(Request::RequestDeleteRange(delete))],
-            failure: Vec::new(),
-        };
-        // The comparison holds only once, however often and late this arrives.
-        let path = "/etcdserverpb.KV/Txn";
-        self.client.call::<_, TxnResponse>(Retry::Repeatable, path, request).await.map(drop)
     }
 }
 

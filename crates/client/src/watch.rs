@@ -2,7 +2,8 @@
 //!
 //! All watchers of a [`WatchStream`] share one call. When it breaks or its member falls behind the others, they are created
 //! again in their order, each from the revision after its last response. A watcher ends when the server cancels it; all end
-//! after a permanent error. A slow reader pauses the call, so memory stays bounded.
+//! after a permanent error. A slow reader pauses the call if it is the only one. Otherwise its watcher is canceled,
+//! and created again when the reader has caught up. So memory stays bounded, and the other watchers go on.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
@@ -23,6 +24,8 @@ use crate::{Client, Error};
 
 /// Responses that wait for the reader of one watcher.
 const RESPONSES_MAX: usize = 16;
+/// How long a watcher whose queue is full may hold up the others.
+const READER_TIMEOUT: Duration = Duration::from_millis(20);
 /// Requests that wait for the call.
 const REQUESTS_MAX: usize = 16;
 /// The watch id of responses to all watchers.
@@ -38,12 +41,14 @@ const HEAD_START: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone)]
 pub struct WatchStream {
     orders: mpsc::Sender<Order>,
+    dial_timeout: Duration,
 }
 
 /// The responses of one watcher.
 #[derive(Debug)]
 pub struct Watcher {
     responses: mpsc::Receiver<Result<WatchResponse, Error>>,
+    is_created: watch::Receiver<bool>,
     /// Keeps the call alive.
     _stream: WatchStream,
 }
@@ -59,6 +64,34 @@ enum Order {
 struct Subscription {
     request: WatchCreateRequest,
     responses: mpsc::Sender<Result<WatchResponse, Error>>,
+    is_created: watch::Sender<bool>,
+    /// The ID that the reader sees, once the watcher has been paused.
+    shown_id: Option<i64>,
+}
+
+impl Subscription {
+    /// Sends the last response, without making other watchers wait for this reader.
+    fn end(self, last: Result<WatchResponse, Error>) {
+        let Self { responses, shown_id, .. } = self;
+        let last =
+            last.map(|last| WatchResponse { watch_id: shown_id.unwrap_or(last.watch_id), ..last });
+        // Fails if the reader is gone.
+        tokio::spawn(async move { drop(responses.send(last).await) });
+    }
+
+    /// Delivers `pending`, and has the watcher created again once its reader has taken everything.
+    async fn resume(self, pending: WatchResponse, orders: mpsc::WeakSender<Order>) {
+        if self.responses.send(Ok(pending)).await.is_err()
+            || self.responses.reserve_many(RESPONSES_MAX).await.is_err()
+        {
+            return;
+        }
+        let Some(orders) = orders.upgrade() else { return };
+        match orders.reserve().await {
+            Ok(place) => place.send(Order::Create(Box::new(self))),
+            Err(_ended) => self.end(Err(Error::StreamEnded)),
+        }
+    }
 }
 
 impl Client {
@@ -70,23 +103,38 @@ impl Client {
             client: self.without_timeout(),
             leader,
             orders,
+            resumed: sender.downgrade(),
+            spare_id: i64::MAX,
             waiting: VecDeque::new(),
             watching: HashMap::new(),
             fragments: HashMap::new(),
         };
         let _detached: JoinHandle<()> = tokio::spawn(task.run());
-        WatchStream { orders: sender }
+        WatchStream { orders: sender, dial_timeout: self.dial_timeout() }
     }
 }
 
 impl WatchStream {
     /// Creates a watcher. Errors are returned by the watcher.
+    ///
+    /// Without a start revision, it waits until a member has the watcher, so that no later write is missed. If no member responds
+    /// within the dial timeout, it returns all the same; [`Watcher::created`] waits without a limit.
     pub async fn create(&self, request: WatchCreateRequest) -> Watcher {
         let (responses, receiver) = mpsc::channel(RESPONSES_MAX);
-        let subscription = Box::new(Subscription { request, responses });
+        let (is_created, confirmation) = watch::channel(false);
+        let starts_now = request.start_revision == 0;
+        let subscription =
+            Box::new(Subscription { request, responses, is_created, shown_id: None });
         // If the task has ended, the subscription is dropped, which ends the watcher.
         drop(self.orders.send(Order::Create(subscription)).await);
-        Watcher { responses: receiver, _stream: self.clone() }
+        let mut watcher =
+            Watcher { responses: receiver, is_created: confirmation, _stream: self.clone() };
+        if starts_now {
+            let timeout =
+                if self.dial_timeout.is_zero() { Duration::MAX } else { self.dial_timeout };
+            let _may_be_late = tokio::time::timeout(timeout, watcher.created()).await;
+        }
+        watcher
     }
 
     /// Requests a progress notification for all watchers.
@@ -97,6 +145,11 @@ impl WatchStream {
 }
 
 impl Watcher {
+    /// Waits until a member has the watcher. Returns false if it has ended instead; [`next`](Self::next) then returns why.
+    pub async fn created(&mut self) -> bool {
+        self.is_created.wait_for(|is_created| *is_created).await.is_ok()
+    }
+
     /// Returns the next response with events, progress or a cancellation, or `None` after the last one.
     ///
     /// A cancellation is the last response. An error is the reason why the watcher ended.
@@ -122,6 +175,10 @@ struct Task {
     client: Client,
     leader: Leader,
     orders: mpsc::Receiver<Order>,
+    /// For watchers whose readers have caught up.
+    resumed: mpsc::WeakSender<Order>,
+    /// Counts down. etcd would send the late events of a canceled watcher to the next one with its ID.
+    spare_id: i64,
     /// Not created on this call yet. The request of the first one was sent.
     waiting: VecDeque<Subscription>,
     watching: HashMap<i64, Subscription>,
@@ -151,7 +208,7 @@ impl Task {
             };
             self.rewind();
             if error.is_final() {
-                self.end_all(&error).await;
+                self.end_all(&error);
                 return;
             }
             tokio::time::sleep(pause).await;
@@ -241,13 +298,12 @@ impl Task {
     async fn take(&mut self, response: WatchResponse, requests: &Requests) {
         let id = response.watch_id;
         if response.created {
-            self.created(response).await;
+            self.created(response);
             self.send_next(requests).await;
         } else if response.canceled {
             self.fragments.remove(&id);
             if let Some(subscription) = self.watching.remove(&id) {
-                // Fails if the reader is gone.
-                drop(subscription.responses.send(Ok(response)).await);
+                subscription.end(Ok(response));
             }
         } else if response.fragment || self.fragments.contains_key(&id) {
             let rest = response.fragment;
@@ -274,33 +330,50 @@ impl Task {
         }
     }
 
-    async fn created(&mut self, response: WatchResponse) {
+    fn created(&mut self, response: WatchResponse) {
         let Some(mut subscription) = self.waiting.pop_front() else { return };
         if response.watch_id == EVERYONE || response.canceled && !response.cancel_reason.is_empty()
         {
             let refused = Error::WatchCanceled(response.cancel_reason);
-            drop(subscription.responses.send(Err(refused)).await);
+            subscription.end(Err(refused));
             return;
         }
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         if subscription.request.start_revision == 0 {
             subscription.request.start_revision = revision + 1;
         }
+        subscription.is_created.send_replace(true);
         self.watching.insert(response.watch_id, subscription);
     }
 
-    async fn deliver(&mut self, id: i64, response: WatchResponse, requests: &Requests) {
-        if let Some(subscription) = self.watching.get_mut(&id) {
-            let revision = response.header.as_ref().map_or(0, |header| header.revision);
-            let last = response.events.last().and_then(|event| event.kv.as_ref());
-            let seen = last.map_or(revision, |kv| kv.mod_revision);
-            let start = &mut subscription.request.start_revision;
-            *start = (*start).max(seen + 1);
-            if subscription.responses.send(Ok(response)).await.is_ok() {
-                return;
-            }
-            self.watching.remove(&id);
+    async fn deliver(&mut self, id: i64, mut response: WatchResponse, requests: &Requests) {
+        let is_alone = self.watching.len() == 1 && self.waiting.is_empty();
+        let Some(subscription) = self.watching.get_mut(&id) else { return };
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
+        let last = response.events.last().and_then(|event| event.kv.as_ref());
+        let seen = last.map_or(revision, |kv| kv.mod_revision);
+        let start = &mut subscription.request.start_revision;
+        *start = (*start).max(seen + 1);
+        if response.watch_id == id {
+            response.watch_id = subscription.shown_id.unwrap_or(id);
         }
+        let responses = &subscription.responses;
+        let mut is_behind = responses.capacity() == 0;
+        while is_behind {
+            let drained = responses.reserve_many(RESPONSES_MAX);
+            is_behind = tokio::time::timeout(READER_TIMEOUT, drained).await.is_err();
+            if !is_alone || !self.orders.is_empty() {
+                break;
+            }
+        }
+        if !is_behind && let Ok(place) = responses.try_reserve() {
+            return place.send(Ok(response));
+        }
+        let mut paused = self.watching.remove(&id).expect("it was just used");
+        paused.shown_id.get_or_insert(id);
+        paused.request.watch_id = self.spare_id;
+        self.spare_id -= 1;
+        tokio::spawn(paused.resume(response, self.resumed.clone()));
         let cancel = RequestUnion::CancelRequest(WatchCancelRequest { watch_id: id });
         send(requests, cancel).await;
     }
@@ -317,13 +390,13 @@ impl Task {
         }
     }
 
-    async fn end_all(&mut self, error: &Error) {
+    fn end_all(&mut self, error: &Error) {
         for subscription in self.waiting.drain(..) {
             let cause = match error {
                 Error::Refused { code, text } => Error::refused(*code, text),
                 other => Error::WatchCanceled(other.to_string()),
             };
-            drop(subscription.responses.send(Err(cause)).await);
+            subscription.end(Err(cause));
         }
     }
 }

@@ -12,6 +12,7 @@ mod budgets;
 mod bursts;
 mod calls;
 mod canceled_requests;
+mod client_crate;
 mod client_tls;
 mod cluster;
 mod command_line;
