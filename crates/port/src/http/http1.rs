@@ -16,10 +16,10 @@ use hyper_util::rt::TokioIo;
 use rpc::Remote;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::HttpOptions;
 use super::body::RequestBody;
 use super::handler::Handler;
 use super::transport::{Owed, Transport};
+use super::{HttpOptions, text};
 use crate::system::connections::Activity;
 use crate::system::drain::Draining;
 use crate::system::gate::{self, Access};
@@ -71,7 +71,11 @@ where
             head.extensions.insert(client);
             let handshake =
                 asks_for_websocket(&head).then(|| Box::new((head.clone(), Rc::clone(&handler))));
-            let response = handler.respond(&options, head, RequestBody::new(body)).await;
+            let response = if is_too_long(&head) {
+                text(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "")
+            } else {
+                handler.respond(&options, head, RequestBody::new(body)).await
+            };
             upgrade.set(handshake.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS));
             // The body holds the request, which counts as open until the response is complete.
             let hold = move |aborted| {
@@ -103,6 +107,12 @@ where
     let Some((head, handler)) = upgraded.take().map(|handshake| *handshake) else { return Ok(()) };
     let (parts, _open) = (connection.into_parts(), own_activity.open_request());
     Box::pin(handler.websocket(parts.io.into_inner(), parts.read_buf, head)).await
+}
+
+/// The library refuses a head only if it is still incomplete at the limit, which depends on the sizes of the reads.
+fn is_too_long(head: &Parts) -> bool {
+    head.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum::<usize>()
+        > HEAD_BYTES_MAX
 }
 
 /// Returns whether a request asks for a WebSocket.

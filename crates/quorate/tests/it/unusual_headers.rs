@@ -78,3 +78,12 @@ async fn members_and_proxies_accept_what_etcd_accepts_and_log_what_they_refuse()
         logs_what_it_refuses(server).await;
     }
 }
+
+#[tokio::test]
+async fn the_limit_on_headers_holds_however_they_arrive() {
+    let server = Setup::new().start();
+    for (bytes, status) in [(60_000, 200), (66_000, 431)] {
+        let head = format!("GET /version HTTP/1.1\r\nHost: localhost\r\nx: {}", "a".repeat(bytes));
+        assert_eq!(lab::testing::http1::request(server.address(), &head, "").await.status, status);
+    }
+}
