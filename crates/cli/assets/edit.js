@@ -2,7 +2,7 @@
 
 import { difference } from "./code.js";
 import { h } from "./dom.js";
-import { decode, encode } from "./format.js";
+import { decode, encode, isV2 } from "./format.js";
 import { highlightText } from "./highlight.js";
 import { call, redraw, reloadAll, use } from "./state.js";
 import { button, notes } from "./widgets.js";
@@ -17,14 +17,14 @@ import { button, notes } from "./widgets.js";
 /** @type {?Edit} */
 let current = null;
 
-/** A button that begins a write, if writes are allowed. @type {(wish: Wish) => Child} */
+/** A button that begins a write, if writes are allowed. Only the v2 API can write its keys. @type {(wish: Wish) => Child} */
 export function editButton(wish) {
   const begin = () => {
     current = { ...wish, action: structuredClone(wish.action) };
     if (!typed(wish)) send(current);
     redraw();
   };
-  return use("session").data?.allowsWrites && button(wish.title, begin, wish.action === "delete" ? "danger" : "");
+  return use("session").data?.allowsWrites && !isV2(wish.key) && button(wish.title, begin, wish.action === "delete" ? "danger" : "");
 }
 
 /** @param {Wish} wish */
@@ -44,7 +44,7 @@ async function send(edit) {
   const text = typed(edit);
   const action = text && edit.draft ? { put: edit.draft.stored(text.put) } : edit.action;
   try {
-    const outcome = await call("write", { key: wholeKey(edit), action, confirmed });
+    const outcome = await call("write", { key: wholeKey(edit), action, confirmed, since: edit.since });
     if (outcome.isWritten) {
       close();
       return reloadAll();

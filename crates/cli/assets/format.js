@@ -30,7 +30,7 @@ export const encode = (text) => btoa(Array.from(new TextEncoder().encode(text), 
 
 /** The text of a key from the page's address, with escapes like those in reports. @param {string} base64 */
 export function decode(base64) {
-  const raw = atob(base64);
+  const raw = isV2(base64) ? atob(base64).replaceAll("\0", "/").replace(/^\/v2(n?)/, (_, node) => (node ? "(v2) " : "(v2 internal) ")) : atob(base64);
   /** @param {string} character */
   const escape = (character) => {
     const code = character.codePointAt(0) ?? 0;
@@ -47,5 +47,9 @@ export function decode(base64) {
 /** The folders that lead to a key or prefix, and what follows the last. A leading slash belongs to the first. @param {string} base64 */
 export function segments(base64) {
   const raw = atob(base64);
-  return [...raw.matchAll(/(?:^\/)?[^/]*\/|.+/gs)].map((part) => ({ text: decode(btoa(part[0])), base64: btoa(raw.slice(0, part.index + part[0].length)) }));
+  const path = isV2(base64) ? raw[0] + raw.slice(1).replaceAll("\0", "/") : raw;
+  return [...path.matchAll(/(?:^\/)?[^/]*\/|.+/gs)].map((part) => ({ text: decode(btoa(part[0])), base64: btoa(raw.slice(0, part.index + part[0].length)) }));
 }
+
+/** Whether a key belongs to the v2 API, which stores zeros for slashes. @param {string} base64 */
+export const isV2 = (base64) => atob(base64).startsWith("\0v2");

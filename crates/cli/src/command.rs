@@ -311,6 +311,7 @@ fn unknown_command(path: &Path, word: &str) -> Misuse {
     let names = command.children.iter().map(Command::name);
     let similar = similar(word, names);
     if program::is_quorate() {
+        let similar = synonym(command, word).map_or(similar, |name| vec![name]);
         let name = path.text();
         let similar: Vec<_> = similar.iter().map(|child| format!("'{name} {child}'")).collect();
         let (question, hint) = (question(&similar), see_help(path));
@@ -328,6 +329,17 @@ fn unknown_command(path: &Path, word: &str) -> Misuse {
     }
     push(&mut text, format_args!("Run '{name} --help' for usage.\n"));
     Misuse(text)
+}
+
+/// Returns the child that does what other tools call `word`.
+fn synonym(command: &Command, word: &str) -> Option<&'static str> {
+    const GROUPS: [&[&str]; 3] = [
+        &["del", "delete", "remove", "revoke", "rm"],
+        &["list", "get", "ls", "cat"],
+        &["put", "add", "grant", "set", "create"],
+    ];
+    let group = GROUPS.iter().find(|group| group.contains(&word))?;
+    group.iter().copied().find(|name| command.children.iter().any(|child| child.name() == *name))
 }
 
 fn check_words(path: &Path, arguments: &[OsString]) -> Result<(), Misuse> {

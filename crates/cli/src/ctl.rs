@@ -24,6 +24,7 @@ mod revert;
 mod role;
 mod snapshot;
 mod standby;
+mod transfer;
 mod txn;
 mod user;
 mod utility;
@@ -69,14 +70,17 @@ pub(crate) static ROOT: Command = Command {
         inspect::CONSOLE,
         defrag::DEFRAG,
         del::DEL,
+        transfer::DIFF,
         inspect::DOCTOR,
         downgrade::DOWNGRADE,
         inspect::DU,
         elect::ELECT,
         endpoint::ENDPOINT,
+        transfer::EXPORT,
         get::GET,
         HELP,
         inspect::HISTORY,
+        transfer::IMPORT,
         lease::LEASE,
         lock::LOCK,
         make_mirror::MAKE_MIRROR,

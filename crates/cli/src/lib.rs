@@ -1,11 +1,14 @@
 //! The command line tools: `ctl` talks to a cluster as etcdctl does, `utl` works on files as etcdutl does,
-//! `bench` generates load, and `proxy` starts the gateway and the gRPC proxy.
+//! `bench` generates load, `proxy` starts the gateway and the gRPC proxy, `demo` runs a local cluster, and `certs` makes
+//! certificates.
 //!
 //! [`ctl::main`] and [`utl::main`] are the whole tools: they are given the arguments after the program's name and
 //! return the status to exit with. Options, texts and outputs are those of etcd's tools, so that scripts do not notice.
 
 pub mod bench;
+pub mod certs;
 pub mod ctl;
+pub mod demo;
 pub mod proxy;
 pub mod utl;
 
@@ -15,6 +18,7 @@ mod console;
 mod exit;
 mod go;
 mod inspect;
+mod job;
 mod offer;
 pub mod printer;
 mod program;
@@ -22,7 +26,11 @@ mod progress;
 mod session;
 mod text;
 mod times;
+mod transfer;
 
+use clap::CommandFactory as _;
+
+pub use job::guard::{ARGUMENT as GUARD_ARGUMENT, main as guard};
 pub use program::speak_as_quorate;
 
 /// Returns the command lines of `quorate` that begin with a command whose name is near to `word`.
@@ -35,6 +43,23 @@ pub fn similar_commands(word: &str) -> Vec<String> {
     let mut similar: Vec<_> = similar.collect();
     if similar.iter().any(|(_, name)| *name == word) {
         similar.retain(|(_, name)| *name == word);
+    } else {
+        let own =
+            ["bench", "certs", "ctl", "demo", "gateway", "grpc-proxy", "help", "utl", "version"];
+        let own = own.into_iter().filter(|name| word.starts_with(&name[..1]));
+        if let Some(name) = server::config::similar(word, own).first() {
+            return vec![format!("'quorate {name}'")];
+        }
     }
     similar.into_iter().map(|(tool, name)| format!("'quorate {tool} {name}'")).collect()
+}
+
+/// Returns all commands and flags of `quorate`, for the completion of a shell.
+fn described() -> clap::Command {
+    use session::completion::described;
+    clap::Command::new("quorate")
+        .args(server::config::flag_names().map(|name| clap::Arg::new(name).long(name)))
+        .subcommands([described(&ctl::ROOT).name("ctl"), described(&utl::ROOT).name("utl")])
+        .subcommands([demo::Options::command(), certs::Options::command()])
+        .subcommands(bench::command::ROOT.children.iter().chain(proxy::COMMANDS).map(described))
 }

@@ -26,7 +26,14 @@ pub(crate) fn localized(text: String) -> String {
     if !is_quorate() {
         return text;
     }
-    let names =
-        [("etcdctl", "quorate ctl"), ("etcdutl", "quorate utl"), ("etcd3", "Quorate and etcd")];
+    // The first three are files for the completion of a shell.
+    let names = [
+        ("/etcdctl", "/quorate"),
+        ("_etcdctl", "_quorate"),
+        ("etcdctl.ps1", "quorate.ps1"),
+        ("etcdctl", "quorate ctl"),
+        ("etcdutl", "quorate utl"),
+        ("etcd3", "Quorate and etcd"),
+    ];
     names.into_iter().fold(text, |text, (theirs, ours)| text.replace(theirs, ours))
 }

@@ -54,17 +54,17 @@ pub(crate) async fn showing<T>(text: impl Fn() -> String, work: impl Future<Outp
 }
 
 /// A line that each text replaces. Nothing stays of it.
-struct Line {
+pub(crate) struct Line {
     is_terminal: bool,
     shown: String,
 }
 
 impl Line {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { is_terminal: std::io::stderr().is_terminal(), shown: String::new() }
     }
 
-    fn show(&mut self, text: String) {
+    pub(crate) fn show(&mut self, text: String) {
         if self.is_terminal && text != self.shown {
             // An operation does not fail because its progress cannot be seen.
             drop(write!(std::io::stderr(), "\r\x1b[K{text}"));

@@ -6,6 +6,7 @@
 //! | `help …`, `version` | an answer |
 //! | `ctl …`; by the name `etcdctl` | the client |
 //! | `utl …`; by the name `etcdutl` | the tool for snapshots and data directories |
+//! | `demo …`, `certs …` | a local cluster; certificates for a real one |
 //! | `bench …` | the load generator |
 //! | `gateway …`, `grpc-proxy …`, also by the name `etcd` | a proxy for TCP or for gRPC |
 
@@ -35,6 +36,12 @@ fn main() -> ExitCode {
     let name = arguments.first().map(Path::new).and_then(Path::file_name);
     let name = name.and_then(|name| name.to_str()).unwrap_or_default();
     match (name, arguments.get(1).and_then(|first| first.to_str())) {
+        // Processes that the tools start.
+        (_, Some(cli::GUARD_ARGUMENT)) => return cli::guard(arguments[2..].to_vec()),
+        (_, Some(cli::demo::member::ARGUMENT)) => {
+            cli::demo::member::end_with_demo();
+            return serve(&[&arguments[..1], &arguments[2..]].concat());
+        }
         ("etcdctl", _) => return cli::ctl::main(arguments.into_iter().skip(1)),
         ("etcdutl", _) => return cli::utl::main(arguments.into_iter().skip(1)),
         ("etcd", Some("gateway" | "grpc-proxy")) => {
@@ -46,6 +53,8 @@ fn main() -> ExitCode {
     match arguments.get(1).and_then(|first| first.to_str()) {
         Some("ctl") => cli::ctl::main(arguments.into_iter().skip(2)),
         Some("utl") => cli::utl::main(arguments.into_iter().skip(2)),
+        Some("demo") => cli::demo::main(arguments.into_iter().skip(1)),
+        Some("certs") => cli::certs::main(arguments.into_iter().skip(1)),
         Some("bench") => cli::bench::main(arguments.into_iter().skip(1)),
         Some("gateway" | "grpc-proxy") => cli::proxy::main(arguments.into_iter().skip(1)),
         Some("help") => help(&arguments[2..]),
@@ -66,6 +75,8 @@ fn help(topic: &[OsString]) -> ExitCode {
     match topic.to_string_lossy().as_ref() {
         "ctl" => cli::ctl::main(of_tool()),
         "utl" => cli::utl::main(of_tool()),
+        "demo" => cli::demo::main([topic.clone(), "--help".into()].into_iter()),
+        "certs" => cli::certs::main([topic.clone(), "--help".into()].into_iter()),
         "bench" => {
             let words = std::iter::once(topic).chain(rest).cloned();
             cli::bench::main(words.chain(["--help".into()]))

@@ -100,7 +100,7 @@ macro_rules! workload {
     };
 }
 
-pub(super) static ROOT: Command = Command {
+pub(crate) static ROOT: Command = Command {
     usage: "quorate",
     children: &[Command {
         usage: "bench",

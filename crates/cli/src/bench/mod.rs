@@ -2,7 +2,7 @@
 //!
 //! A run has keys of its own below a random prefix, and removes them at its end.
 
-mod command;
+pub(crate) mod command;
 mod driver;
 mod housekeeping;
 mod keys;

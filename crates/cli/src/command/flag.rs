@@ -231,7 +231,12 @@ fn read_short<'a>(
             if letter == 'h' {
                 return Ok(true);
             }
-            return Err(format!("unknown shorthand flag: '{letter}' in -{letters_left}"));
+            let hint = if program::is_quorate() {
+                "; put -- before arguments that begin with a dash"
+            } else {
+                ""
+            };
+            return Err(format!("unknown shorthand flag: '{letter}' in -{letters_left}{hint}"));
         };
         if let Some(value) = behind.strip_prefix('=') {
             flag.set(value, values)?;

@@ -20,6 +20,9 @@ pub(super) struct Write {
     action: Action,
     /// The key's revision in the difference that the user has confirmed. Without it nothing is written.
     confirmed: Option<Revision>,
+    /// The revision whose text was edited; 0 for a new key.
+    #[serde(default)]
+    since: Revision,
 }
 
 #[derive(Deserialize)]
@@ -45,9 +48,11 @@ pub(super) struct Outcome {
 impl Console {
     pub(super) async fn write(
         &self,
-        Write { key, action, confirmed }: Write,
+        Write { key, action, confirmed, since }: Write,
     ) -> Result<Outcome, Problem> {
         let is_typed = matches!(action, Action::Put(_));
+        // An edit must not bring back a key without the lease that it had.
+        let is_edit = is_typed && since.0 != 0;
         let new = match action {
             Action::Put(text) => Some((text.into(), 0)),
             Action::Delete => None,
@@ -58,7 +63,7 @@ impl Console {
                 Some((old.value, old.lease))
             }
         };
-        let is_written = match confirmed {
+        let is_written = match confirmed.filter(|expected| !is_edit || expected.0 != 0) {
             Some(Revision(expected)) => {
                 self.write_if_unchanged(&key, new.clone(), expected).await?
             }
@@ -73,6 +78,12 @@ impl Console {
             });
         }
         let now = self.cluster.version(&key, 0).await??;
+        if is_edit && now.is_none() {
+            return Err(Problem(
+                "the key was deleted meanwhile, or its lease has expired; nothing was written"
+                    .to_owned(),
+            ));
+        }
         let difference = self.secrets.difference(
             &key,
             now.as_ref().map(|now| &now.value[..]),

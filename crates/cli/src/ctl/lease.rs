@@ -64,14 +64,14 @@ async fn time_to_live(invocation: Invocation) -> Result<(), Failure> {
     let text = "lease timetolive command needs lease ID as argument";
     let (id, keys) = (lease_id(&invocation, text)?, invocation.values.bool(&KEYS));
     let context = Context::new(&invocation)?;
-    let answer = context.client().await?.lease_time_to_live(id, keys).await;
+    let answer = context.waiting_client().await?.lease_time_to_live(id, keys).await;
     let answer = answer.map_err(|error| Failure::new(BAD_CONNECTION, error))?;
     context.show(&TimeToLive(answer, keys))
 }
 
 async fn list(invocation: Invocation) -> Result<(), Failure> {
     let context = Context::new(&invocation)?;
-    let answer = context.client().await?.lease_leases().await;
+    let answer = context.waiting_client().await?.lease_leases().await;
     let answer = answer.map_err(|error| Failure::new(BAD_CONNECTION, error))?;
     context.show(&answer)
 }
@@ -79,7 +79,7 @@ async fn list(invocation: Invocation) -> Result<(), Failure> {
 async fn keep_alive(invocation: Invocation) -> Result<(), Failure> {
     let id = lease_id(&invocation, "lease keep-alive command needs lease ID as argument")?;
     let context = Context::new(&invocation)?;
-    let client = context.client().await?;
+    let client = context.waiting_client().await?;
     if invocation.values.bool(&ONCE) {
         let answer = client.lease_keep_alive_once(id).await;
         let answer = answer.map_err(|error| Failure::new(BAD_CONNECTION, error))?;

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use client::Code;
+use client::{Client, Code};
 use proto::etcdserverpb::{
     Member, MemberListResponse, MemberPromoteResponse, MemberRemoveResponse, MemberUpdateResponse,
 };
@@ -13,6 +13,7 @@ use crate::command::{Command, Flag, Invocation, Kind, run};
 use crate::exit::{ERROR, Failure};
 use crate::go;
 use crate::printer::{MemberAdded, MemberChanged};
+use crate::program::is_quorate;
 use crate::session::context::Context;
 
 const CONSISTENCY: Flag =
@@ -26,6 +27,9 @@ const NEW_PEER_URLS: Flag =
     Flag::text("peer-urls", "comma separated peer URLs for the new member.");
 const UPDATED_PEER_URLS: Flag =
     Flag::text("peer-urls", "comma separated peer URLs for the updated member.");
+
+/// Almost every ID has this many. The host name of a Docker container has 12.
+const ID_DIGITS_MIN: usize = 13;
 
 const LIST_HELP: &str = "When --write-out is set to simple, this command prints out comma-separated member lists for \
      each endpoint.\nThe items in the lists are ID, Status, Name, Peer Addrs, Client Addrs, Is \
@@ -100,25 +104,7 @@ async fn replace(invocation: Invocation) -> Result<(), Failure> {
     let context = Context::new(&invocation)?;
     let MemberListResponse { header, members } =
         context.hurried_client().await?.member_list(true).await?;
-    let id = go::parse_unsigned_hex(&text).ok();
-    let is_named = |member: &&Member| {
-        (!member.name.is_empty() && member.name == text) || Some(member.id) == id
-    };
-    let old = match members.iter().filter(is_named).collect::<Vec<_>>()[..] {
-        [old] => old,
-        [] => {
-            return Err(Failure::new(
-                ERROR,
-                format!("no member has the name or ID {text:?}; see `member list`"),
-            ));
-        }
-        _ => {
-            return Err(Failure::new(
-                ERROR,
-                format!("several members have the name {text:?}; give the ID"),
-            ));
-        }
-    };
+    let old = named(&members, &text)?.ok_or_else(|| unknown(&text))?;
     // A member cannot add its own successor. The given endpoints come first, because advertised ones may not be reachable.
     let others = members
         .iter()
@@ -164,35 +150,69 @@ fn needs_this_release(error: client::Error) -> Failure {
 }
 
 async fn remove(invocation: Invocation) -> Result<(), Failure> {
-    let id = member_id(&invocation)?;
+    let member = member_argument(&invocation)?;
     let context = Context::new(&invocation)?;
     let client = context.hurried_client().await?;
+    let id = find_id(&client, &member).await?;
     let MemberRemoveResponse { header, members } = client.member_remove(id).await?;
     context.show(&MemberChanged(id, "removed from", MemberListResponse { header, members }))
 }
 
 async fn update(invocation: Invocation) -> Result<(), Failure> {
-    let id = member_id(&invocation)?;
+    let member = member_argument(&invocation)?;
     let peer_urls = split(peer_urls(&invocation, &UPDATED_PEER_URLS)?);
     let context = Context::new(&invocation)?;
     let client = context.hurried_client().await?;
+    let id = find_id(&client, &member).await?;
     let MemberUpdateResponse { header, members } = client.member_update(id, peer_urls).await?;
     context.show(&MemberChanged(id, "updated in", MemberListResponse { header, members }))
 }
 
 async fn promote(invocation: Invocation) -> Result<(), Failure> {
-    let id = member_id(&invocation)?;
+    let member = member_argument(&invocation)?;
     let context = Context::new(&invocation)?;
     let client = context.hurried_client().await?;
+    let id = find_id(&client, &member).await?;
     let MemberPromoteResponse { header, members } = client.member_promote(id).await?;
     context.show(&MemberChanged(id, "promoted in", MemberListResponse { header, members }))
 }
 
-fn member_id(invocation: &Invocation) -> Result<u64, Failure> {
+fn member_argument(invocation: &Invocation) -> Result<String, Failure> {
     let [text] = invocation.texts("member ID is not provided")?;
-    go::parse_unsigned_hex(&text).map_err(|error| {
-        Failure::bad_arguments(format!("bad member ID arg ({error}), expecting ID in Hex"))
-    })
+    match go::parse_unsigned_hex(&text) {
+        Err(error) if !is_quorate() => {
+            Err(Failure::bad_arguments(format!("bad member ID arg ({error}), expecting ID in Hex")))
+        }
+        _ => Ok(text),
+    }
+}
+
+/// Returns the ID of the member whose name or ID is `text`. Under the name etcdctl, it is always an ID.
+pub(super) async fn find_id(client: &Client, text: &str) -> Result<u64, Failure> {
+    let id = go::parse_unsigned_hex(text).ok();
+    // Names such as `db1` are hexadecimal too.
+    if let Some(id) = id.filter(|_| !is_quorate() || text.len() >= ID_DIGITS_MIN) {
+        return Ok(id);
+    }
+    let members = client.member_list(true).await?.members;
+    named(&members, text)?.map(|member| member.id).or(id).ok_or_else(|| unknown(text))
+}
+
+fn named<'a>(members: &'a [Member], text: &str) -> Result<Option<&'a Member>, Failure> {
+    let id = go::parse_unsigned_hex(text).ok();
+    let mut found = members
+        .iter()
+        .filter(|member| (!text.is_empty() && member.name == text) || Some(member.id) == id);
+    match (found.next(), found.next()) {
+        (only, None) => Ok(only),
+        _ => {
+            Err(Failure::new(ERROR, format!("several members have the name {text:?}; give the ID")))
+        }
+    }
+}
+
+fn unknown(text: &str) -> Failure {
+    Failure::new(ERROR, format!("no member has the name or ID {text:?}; see `member list`"))
 }
 
 /// Returns the given URLs. The option `flag` is required.

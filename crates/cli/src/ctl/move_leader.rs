@@ -3,11 +3,13 @@
 use client::Client;
 
 use super::MAINTENANCE;
+use super::member::find_id;
 use super::race::Race;
 use crate::command::{Command, Invocation};
 use crate::exit::{ERROR, Failure};
 use crate::go;
 use crate::printer::LeaderMoved;
+use crate::program::is_quorate;
 use crate::session::context::Context;
 
 /// The command.
@@ -21,10 +23,13 @@ pub(super) const MOVE_LEADER: Command = Command {
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {
     let [target] = invocation.texts("move-leader command needs 1 argument")?;
-    let target = go::parse_unsigned_hex(&target).map_err(Failure::bad_arguments)?;
+    if !is_quorate() {
+        go::parse_unsigned_hex(&target).map_err(Failure::bad_arguments)?;
+    }
     let context = Context::new(&invocation)?;
     // The search for the leader and the transfer share one deadline.
     let client = context.hurried_client().await?;
+    let target = find_id(&client, &target).await?;
     if client.endpoints().len() > 1 {
         // Waits for the next leader if the last one has just failed.
         client.member_list(true).await?;

@@ -60,7 +60,7 @@ async fn add(invocation: Invocation) -> Result<(), Failure> {
     let [name] = invocation.texts("role add command requires role name as its argument")?;
     let context = Context::new(&invocation)?;
     let request = AuthRoleAddRequest { name: name.clone() };
-    let answer = context.client().await?.role_add(request).await?;
+    let answer = context.waiting_client().await?.role_add(request).await?;
     context.show(&Auth::Changed(answer.header, format!("Role {name} created")))
 }
 
@@ -68,7 +68,7 @@ async fn delete(invocation: Invocation) -> Result<(), Failure> {
     let [role] = invocation.texts("role delete command requires role name as its argument")?;
     let context = Context::new(&invocation)?;
     let request = AuthRoleDeleteRequest { role: role.clone() };
-    let answer = context.client().await?.role_delete(request).await?;
+    let answer = context.waiting_client().await?.role_delete(request).await?;
     context.show(&Auth::Changed(answer.header, format!("Role {role} deleted")))
 }
 
@@ -76,14 +76,14 @@ async fn get(invocation: Invocation) -> Result<(), Failure> {
     let [role] = invocation.texts("role get command requires role name as its argument")?;
     let context = Context::new(&invocation)?;
     let answer =
-        context.client().await?.role_get(AuthRoleGetRequest { role: role.clone() }).await?;
+        context.waiting_client().await?.role_get(AuthRoleGetRequest { role: role.clone() }).await?;
     context.show(&Auth::Role(&role, answer))
 }
 
 async fn list(invocation: Invocation) -> Result<(), Failure> {
     let [] = invocation.texts("role list command requires no arguments")?;
     let context = Context::new(&invocation)?;
-    let answer = context.client().await?.role_list(AuthRoleListRequest {}).await?;
+    let answer = context.waiting_client().await?.role_list(AuthRoleListRequest {}).await?;
     context.show(&Auth::Roles(answer))
 }
 
@@ -101,7 +101,7 @@ async fn grant_permission(invocation: Invocation) -> Result<(), Failure> {
     let perm = Some(Permission { perm_type: perm_type.into(), key, range_end });
     let context = Context::new(&invocation)?;
     let request = AuthRoleGrantPermissionRequest { name: name.clone(), perm };
-    let answer = context.client().await?.role_grant_permission(request).await?;
+    let answer = context.waiting_client().await?.role_grant_permission(request).await?;
     context.show(&Auth::Changed(answer.header, format!("Role {name} updated")))
 }
 
@@ -119,7 +119,7 @@ async fn revoke_permission(invocation: Invocation) -> Result<(), Failure> {
     };
     let context = Context::new(&invocation)?;
     let request = AuthRoleRevokePermissionRequest { role: role.clone(), key, range_end };
-    let answer = context.client().await?.role_revoke_permission(request).await?;
+    let answer = context.waiting_client().await?.role_revoke_permission(request).await?;
     let text = format!("Permission of {what} is revoked from role {role}");
     context.show(&Auth::Changed(answer.header, text))
 }

@@ -65,7 +65,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     let client = context.client().await?;
     let is_interactive = invocation.values.bool(&INTERACTIVE);
     let request = read(&mut std::io::stdin().lock(), is_interactive).await?;
-    let answer = client.txn(request).await?;
+    let answer = context.with_given_timeout(client).txn(request).await?;
     context.show(&answer)
 }
 

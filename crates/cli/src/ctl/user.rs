@@ -80,7 +80,7 @@ async fn add(invocation: Invocation) -> Result<(), Failure> {
         options: Some(UserAddOptions { no_password }),
         ..AuthUserAddRequest::default()
     };
-    let answer = context.client().await?.user_add(request).await?;
+    let answer = context.waiting_client().await?.user_add(request).await?;
     context.show(&Auth::Changed(answer.header, format!("User {name} created")))
 }
 
@@ -88,14 +88,14 @@ async fn delete(invocation: Invocation) -> Result<(), Failure> {
     let [name] = invocation.texts("user delete command requires user name as its argument")?;
     let context = Context::new(&invocation)?;
     let request = AuthUserDeleteRequest { name: name.clone() };
-    let answer = context.client().await?.user_delete(request).await?;
+    let answer = context.waiting_client().await?.user_delete(request).await?;
     context.show(&Auth::Changed(answer.header, format!("User {name} deleted")))
 }
 
 async fn get(invocation: Invocation) -> Result<(), Failure> {
     let [name] = invocation.texts("user get command requires user name as its argument")?;
     let context = Context::new(&invocation)?;
-    let client = context.client().await?;
+    let client = context.waiting_client().await?;
     let user = client.user_get(AuthUserGetRequest { name: name.clone() }).await?;
     if !invocation.values.bool(&DETAIL) {
         return context.show(&Auth::User(&name, user));
@@ -112,7 +112,7 @@ async fn get(invocation: Invocation) -> Result<(), Failure> {
 async fn list(invocation: Invocation) -> Result<(), Failure> {
     let [] = invocation.texts("user list command requires no arguments")?;
     let context = Context::new(&invocation)?;
-    let answer = context.client().await?.user_list(AuthUserListRequest {}).await?;
+    let answer = context.waiting_client().await?.user_list(AuthUserListRequest {}).await?;
     context.show(&Auth::Users(answer))
 }
 
@@ -121,7 +121,7 @@ async fn change_password(invocation: Invocation) -> Result<(), Failure> {
     let password = new_password(&name, invocation.values.bool(&INTERACTIVE_CHANGE))?;
     let context = Context::new(&invocation)?;
     let request = AuthUserChangePasswordRequest { name, password, ..Default::default() };
-    let answer = context.client().await?.user_change_password(request).await?;
+    let answer = context.waiting_client().await?.user_change_password(request).await?;
     context.show(&Auth::Changed(answer.header, "Password updated".to_owned()))
 }
 
@@ -130,7 +130,7 @@ async fn grant_role(invocation: Invocation) -> Result<(), Failure> {
         invocation.texts("user grant command requires user name and role name as its argument")?;
     let context = Context::new(&invocation)?;
     let request = AuthUserGrantRoleRequest { user: user.clone(), role: role.clone() };
-    let answer = context.client().await?.user_grant_role(request).await?;
+    let answer = context.waiting_client().await?.user_grant_role(request).await?;
     context.show(&Auth::Changed(answer.header, format!("Role {role} is granted to user {user}")))
 }
 
@@ -139,7 +139,7 @@ async fn revoke_role(invocation: Invocation) -> Result<(), Failure> {
         invocation.texts("user revoke-role requires user name and role name as its argument")?;
     let context = Context::new(&invocation)?;
     let request = AuthUserRevokeRoleRequest { name: name.clone(), role: role.clone() };
-    let answer = context.client().await?.user_revoke_role(request).await?;
+    let answer = context.waiting_client().await?.user_revoke_role(request).await?;
     context.show(&Auth::Changed(answer.header, format!("Role {role} is revoked from user {name}")))
 }
 

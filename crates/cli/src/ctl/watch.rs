@@ -188,8 +188,8 @@ async fn run_for_events(
             .await;
         let error = match outcome {
             Ok(status) if status.success() => continue,
-            Ok(status) => super::lock::exit_text(status),
-            Err(error) => super::lock::start_text(&command[0], &error),
+            Ok(status) => crate::job::exit_text(status),
+            Err(error) => crate::job::start_text(&command[0], &error),
         };
         let words: Vec<String> =
             command.iter().map(|word| quote(word.to_string_lossy().as_bytes())).collect();

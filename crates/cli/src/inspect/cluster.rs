@@ -81,12 +81,15 @@ impl Cluster {
         if !invocation.values.is_set("debug") {
             log::start_quietly();
         }
-        let mut context = Context::new(invocation)?;
+        Context::new(invocation).map(Self::of)
+    }
+
+    pub(crate) fn of(mut context: Context) -> Self {
         let config = &mut context.config;
         config.response_bytes_max =
             config.response_bytes_max.min(RESPONSE_BYTES_MAX.max(config.request_bytes_max));
         let (clients, surveys, surveying) = Default::default();
-        Ok(Self { context, clients, surveys, surveying })
+        Self { context, clients, surveys, surveying }
     }
 
     /// Asks all members now. Fails only if none has ever answered.
@@ -107,6 +110,12 @@ impl Cluster {
             Some(recent) => Ok(recent),
             None => self.survey().await,
         }
+    }
+
+    /// Returns whether a member says that it serves the v2 API.
+    pub(crate) async fn serves_v2(&self) -> bool {
+        let serves = |reading: &Reading| reading.info.as_ref().is_ok_and(|info| info.serves_v2);
+        self.recent().await.is_ok_and(|survey| survey.up().any(|(_, reading)| serves(reading)))
     }
 
     /// Returns the surveys of the last 15 minutes, the oldest first.

@@ -151,7 +151,7 @@ impl Cluster {
     }
 
     /// Returns when `revisions` were applied, and why some times are missing.
-    pub(super) async fn times(&self, revisions: Vec<i64>) -> (Vec<Option<i64>>, Option<String>) {
+    pub(crate) async fn times(&self, revisions: Vec<i64>) -> (Vec<Option<i64>>, Option<String>) {
         let request = TimesRequest { revisions, time_ms: 0 };
         let (answers, missing) = self
             .ask_all(async |client| client.inspect_times(request.clone()).await)

@@ -5,6 +5,7 @@ use client::{Client, prefix_end};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{AuthRoleGetRequest, AuthUserGetRequest, RangeRequest};
+use rpc::api::V2_PREFIX;
 use serde::Serialize;
 
 use super::Problem;
@@ -230,8 +231,9 @@ impl Reader<'_> {
 impl Folder {
     /// Returns false if the page has no room for `key`.
     fn add(&mut self, prefix: &[u8], key: &[u8]) -> bool {
+        let slash = if key.starts_with(V2_PREFIX) { 0 } else { b'/' };
         // A leading slash belongs to the first folder.
-        let end = (prefix.len().max(1)..key.len()).find(|at| key[*at] == b'/');
+        let end = (prefix.len().max(1)..key.len()).find(|at| key[*at] == slash);
         let name = end.map_or(key, |end| &key[..=end]);
         if let Some(Entry { keys: Some(keys), .. }) =
             self.entries.last_mut().filter(|last| last.name.0 == name)
@@ -240,12 +242,15 @@ impl Folder {
         } else if self.entries.len() < ENTRIES_MAX {
             let own = prefix
                 .iter()
-                .rposition(|byte| *byte == b'/')
+                .rposition(|byte| *byte == slash)
                 .and_then(|slash| name.get(slash + 1..))
                 .filter(|own| !own.is_empty());
+            let own = own.map(|own| {
+                own.iter().map(|byte| if *byte == slash { b'/' } else { *byte }).collect()
+            });
             self.entries.push(Entry {
                 name: Name::of(name),
-                label: Name::of(own.unwrap_or(name)).text(),
+                label: own.map_or_else(|| Name::of(name), Name).text(),
                 keys: end.map(|_| 1),
             });
         } else {

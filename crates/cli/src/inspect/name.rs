@@ -1,7 +1,10 @@
 //! How bytes and large numbers appear in reports.
 
+use std::borrow::Cow;
+
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
+use rpc::api::V2_PREFIX;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -9,6 +12,7 @@ use crate::go::quote;
 use crate::text::shell_word;
 
 const SHOWN_BYTES_MAX: usize = 512;
+pub(super) const V2_NODES: &[u8] = b"\0v2n";
 
 /// A key, a prefix or the name of a user. It is written as its text and its base64, and read from base64.
 #[derive(Debug, Default, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,10 +24,17 @@ impl Name {
         Self(Bytes::copy_from_slice(bytes))
     }
 
+    /// Returns the key under which the v2 API stores the file at `path`.
+    pub(crate) fn of_v2(path: &[u8]) -> Self {
+        let key = [V2_NODES, b"/", path.strip_prefix(b"/").unwrap_or(path)].concat();
+        Self(key.into_iter().map(|byte| if byte == b'/' { 0 } else { byte }).collect())
+    }
+
     pub(crate) fn text(&self) -> String {
-        match self.0.split_at_checked(SHOWN_BYTES_MAX) {
+        let name = readable(&self.0);
+        match name.split_at_checked(SHOWN_BYTES_MAX) {
             Some((shown, [_, ..])) => escaped(shown) + "…",
-            _ => escaped(&self.0),
+            _ => escaped(&name),
         }
     }
 
@@ -67,23 +78,55 @@ impl<'de> Deserialize<'de> for Revision {
     }
 }
 
+/// Returns the path of a node of v2, whose key has zeros for slashes.
+pub(super) fn v2_path(key: &[u8]) -> Option<Vec<u8>> {
+    key.strip_prefix(V2_NODES).map(with_slashes)
+}
+
+fn with_slashes(stored: &[u8]) -> Vec<u8> {
+    stored.iter().map(|byte| if *byte == 0 { b'/' } else { *byte }).collect()
+}
+
+/// Returns a key as its user knows it.
+pub(super) fn readable(key: &[u8]) -> Cow<'_, [u8]> {
+    match (v2_path(key), key.strip_prefix(V2_PREFIX)) {
+        (Some(path), _) => [b"(v2) ", &path[..]].concat().into(),
+        (None, Some(rest)) => [b"(v2 internal) ", &with_slashes(rest)[..]].concat().into(),
+        (None, None) => key.into(),
+    }
+}
+
+/// Returns whether a character moves the cursor, changes the direction of text, or is none.
+pub(crate) fn is_control(letter: char) -> bool {
+    letter.is_control()
+        || matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
+}
+
 /// Returns one line, with escapes for control characters, bidirectional marks and invalid UTF-8.
 pub(crate) fn escaped(bytes: &[u8]) -> String {
-    escaped_except(bytes, b"\"\\")
+    escaped_except(bytes, |letter| letter.is_ascii_graphic())
 }
 
-/// Like [`escaped`], with line breaks and tabs.
+/// Like [`escaped`], with line breaks, tabs, and the spaces and joiners of all scripts.
 pub(crate) fn escaped_lines(bytes: &[u8]) -> String {
-    escaped_except(bytes, b"\"\\\n\t")
+    escaped_except(bytes, |letter| matches!(letter, '\n' | '\t') || !is_control(letter))
 }
 
-fn escaped_except(bytes: &[u8], kept: &[u8]) -> String {
+fn escaped_except(bytes: &[u8], is_kept: fn(char) -> bool) -> String {
     let mut text = String::with_capacity(bytes.len());
-    for piece in bytes.split_inclusive(|byte| kept.contains(byte)) {
-        let end = piece.last().filter(|byte| kept.contains(byte));
-        let quoted = quote(&piece[..piece.len() - usize::from(end.is_some())]);
+    let escape = |text: &mut String, piece: &[u8]| {
+        let quoted = quote(piece);
         text.push_str(&quoted[1..quoted.len() - 1]);
-        text.extend(end.copied().map(char::from));
+    };
+    for chunk in bytes.utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            if is_kept(letter) {
+                text.push(letter);
+            } else {
+                escape(&mut text, letter.encode_utf8(&mut [0; 4]).as_bytes());
+            }
+        }
+        escape(&mut text, chunk.invalid());
     }
     text
 }

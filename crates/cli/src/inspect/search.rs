@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::Problem;
 use super::cluster::Cluster;
 use super::keys::{NO_LEADER, ONLY_READABLE, Range, is_before, readable, remaining};
-use super::name::{Name, escaped};
+use super::name::{self, Name, escaped};
 
 const MATCHES_MAX: usize = 200;
 /// etcd counts the whole range for each read, so a few large reads cost less than many small ones.
@@ -99,11 +99,12 @@ impl Search<'_> {
 
     /// Returns false if `key` matches and there is no room for it.
     fn add(&mut self, key: &[u8]) -> bool {
+        let shown = name::readable(key);
         // Bytes that cannot be typed are found by the escapes that the page shows for them.
         let name = if self.part.contains('\\') {
-            escaped(key).into()
+            escaped(&shown).into()
         } else {
-            String::from_utf8_lossy(key)
+            String::from_utf8_lossy(&shown)
         };
         if lowercase(&name).contains(&self.part) {
             if self.found.keys.len() == MATCHES_MAX {

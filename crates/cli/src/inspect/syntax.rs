@@ -7,7 +7,7 @@ use serde::{Deserialize as _, Serialize};
 
 use super::name::escaped;
 
-pub(super) const BOM: &[u8] = b"\xef\xbb\xbf";
+pub(crate) const BOM: &[u8] = b"\xef\xbb\xbf";
 const YAML_BYTES_MAX: usize = 512 << 10;
 /// Bounds bytes times opening brackets, because the YAML scanner visits every open bracket for each token.
 const YAML_STEPS_MAX: usize = 1 << 28;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use similar::{ChangeTag, TextDiff};
 
 use super::kubernetes;
-use super::name::{Name, escaped_lines};
+use super::name::{Name, V2_NODES, escaped_lines, v2_path};
 use super::syntax::{BOM, Syntax, is_json};
 use crate::go::push;
 
@@ -17,7 +17,6 @@ pub(super) const LEVELS_MAX: usize = 32;
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 const DIFF_CONTEXT_LINES: usize = 3;
 const DIFF_LINES_MAX: usize = 2000;
-const V2_NODES: &[u8] = b"\0v2n";
 const WITHHELD: &str = "This value is a secret, and is withheld. --show-secrets shows it.";
 
 /// Decides which values are withheld.
@@ -80,8 +79,16 @@ impl Secrets {
         if [before, after].iter().any(|value| self.withholds(&key.0, value.unwrap_or_default())) {
             return Difference { note: Some(WITHHELD), ..Difference::default() };
         }
-        let [mut old, new] =
+        let [mut old, mut new] =
             [before, after].map(|value| value.map(|value| of_key(key, value)).unwrap_or_default());
+        // A review has to show an edit that lies beyond the end of the indented text.
+        if (old.is_cut || new.is_cut) && old.editable.is_some() && new.editable.is_some() {
+            for value in [&mut old, &mut new] {
+                let stored = value.editable.take().unwrap_or_default();
+                (value.text, value.is_cut) =
+                    (escaped_lines(stored.replace(',', ",\n").as_bytes()), false);
+            }
+        }
         // Broken JSON cannot be indented. Compared with an indented version, all of its lines would differ.
         if new.format == "text"
             && let Some(stored) =
@@ -117,10 +124,7 @@ impl Secrets {
     }
 
     fn withholds(&self, key: &[u8], value: &[u8]) -> bool {
-        // A node of v2 has zeros for the slashes of its path.
-        let node = key.strip_prefix(V2_NODES).map(|path| {
-            path.iter().map(|byte| if *byte == 0 { b'/' } else { *byte }).collect::<Vec<_>>()
-        });
+        let node = v2_path(key);
         let path = node.as_deref().unwrap_or(key);
         let is_secret = self.prefixes.iter().any(|prefix| path.starts_with(prefix.as_bytes()))
             || path
@@ -190,7 +194,7 @@ fn decode(value: &[u8]) -> Value {
     };
     let is_cut = value.len() > shown || text.len() > TEXT_BYTES_MAX;
     text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
-    let editable = match (is_binary, is_cut) {
+    let editable = match (is_binary, value.len() > TEXT_BYTES_MAX) {
         (true, _) => Err("it is not stored as text"),
         (_, true) => Err("it is too long"),
         _ => editable(value),
@@ -204,7 +208,7 @@ fn editable(value: &[u8]) -> Result<String, &'static str> {
     let text = String::from_utf8_lossy(value.strip_prefix(BOM).unwrap_or(value));
     let plain = text.replace("\r\n", "\n");
     if escaped_lines(plain.as_bytes()) != plain {
-        return Err("it has control or invisible characters");
+        return Err("it has control characters");
     }
     if plain != text && plain.replace('\n', "\r\n") != text {
         return Err("it mixes CRLF and LF line endings");

@@ -16,7 +16,7 @@ use crate::exit::{ERROR, Failure};
 use crate::program::is_quorate;
 use crate::session::run_line;
 
-const COMMANDS: &[Command] =
+pub(crate) const COMMANDS: &[Command] =
     &[
         Command {
             usage: "gateway <subcommand>",

@@ -5,6 +5,7 @@ use clap_complete::Shell;
 use super::{UTILITY, print};
 use crate::command::{Command, Invocation};
 use crate::exit::{BAD_ARGUMENTS, Failure};
+use crate::program::is_quorate;
 
 /// The command.
 pub(crate) const COMPLETION: Command = Command {
@@ -69,13 +70,14 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         }
     };
     let mut script = Vec::new();
-    let root = invocation.path.top();
-    clap_complete::generate(shell, &mut described(root), root.name(), &mut script);
+    let mut root = if is_quorate() { crate::described() } else { described(invocation.path.top()) };
+    let name = root.get_name().to_owned();
+    clap_complete::generate(shell, &mut root, name, &mut script);
     print(&String::from_utf8_lossy(&script))
 }
 
 /// Converts the table of commands for the script generator.
-fn described(command: &'static Command) -> clap::Command {
+pub(crate) fn described(command: &'static Command) -> clap::Command {
     let option = |flag: &'static crate::command::Flag, is_global: bool| {
         let option = clap::Arg::new(flag.name).long(flag.name).help(flag.usage).global(is_global);
         let option = match flag.short {

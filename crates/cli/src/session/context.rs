@@ -24,6 +24,16 @@ impl Context {
         Ok(self.client().await?.with_timeout(self.command_timeout))
     }
 
+    /// A client whose calls end with the timeout only if the user has given one. Scripts for etcdctl rely on such commands
+    /// waiting until a cluster has formed.
+    pub(crate) async fn waiting_client(&self) -> Result<Client, Failure> {
+        Ok(self.with_given_timeout(self.client().await?))
+    }
+
+    pub(crate) fn with_given_timeout(&self, client: Client) -> Client {
+        if self.is_timeout_given { client.with_timeout(self.command_timeout) } else { client }
+    }
+
     /// Connects to a cluster and logs in.
     pub(crate) async fn connect(&self, config: client::Config) -> Result<Client, Failure> {
         let client = Client::open(config).map_err(bad_config)?;

@@ -131,6 +131,13 @@ impl Subscriber for Lines {
         let mut line = begin(&level, metadata.target(), file, number.unwrap_or_default());
         let mut fields = Fields::default();
         event.record(&mut fields);
+        // The command's own error says the same, if the call fails in the end.
+        if self.max <= Level::WARN
+            && program::is_for_people()
+            && fields.message.starts_with("retrying of unary")
+        {
+            return;
+        }
         line.insert("msg".to_owned(), fields.message.into());
         line.extend(fields.others);
         (self.write)(line);

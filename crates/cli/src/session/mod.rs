@@ -6,6 +6,7 @@ pub(crate) mod global;
 pub(crate) mod help;
 pub(crate) mod log;
 pub(crate) mod page;
+pub(crate) mod pages;
 pub(crate) mod prompt;
 pub(crate) mod range;
 pub(crate) mod signal;
@@ -47,6 +48,11 @@ pub(crate) fn run_line(
             printed.and_then(|()| Err(Failure::silent(ERROR)))
         }
     };
+    exit_code(outcome)
+}
+
+/// Prints the error, if there is one.
+pub(crate) fn exit_code(outcome: Result<(), Failure>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure { code, message }) => {

@@ -8,4 +8,4 @@ pub mod http2;
 pub mod server;
 mod turns;
 
-pub use self::turns::heavy;
+pub use self::turns::{heavy, wait as wait_for_turn};

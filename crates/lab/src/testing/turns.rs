@@ -68,6 +68,6 @@ pub(super) fn timeout() -> Duration {
 }
 
 /// Waits for the turn of the calling test, unless it has one.
-pub(super) fn wait() {
+pub fn wait() {
     LIGHT.wait();
 }

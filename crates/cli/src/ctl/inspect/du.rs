@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use super::{command, paragraphs, show};
+use super::{V2, command, key, paragraphs, show};
 use crate::command::{self, Command, Flag, Invocation, run};
 use crate::exit::Failure;
 use crate::inspect::cluster::Cluster;
@@ -27,7 +27,7 @@ pub(crate) const DU: Command = command(
     run!(run),
 )
 .example("  etcdctl du\n  etcdctl du /registry/ --depth 2")
-.flags(&[DEPTH, KEYS]);
+.flags(&[DEPTH, KEYS, V2]);
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {
     let (Ok(depth @ 1..=4), 0 | 1) =
@@ -37,7 +37,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     };
     let keys = invocation.values.unsigned(&KEYS).try_into().unwrap_or(usize::MAX);
     let (cluster, read) = (Cluster::new(&invocation)?, Cell::new(0));
-    let space = cluster.space(Name(invocation.bytes(0).unwrap_or_default()), depth, &read);
+    let space = cluster.space(Name(key(&invocation).unwrap_or_default()), depth, &read);
     let space = showing(|| format!("read {}", counted(read.get(), "key")), space).await?;
     show(&cluster, &space, |space| text(space, keys))
 }

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::{HIDE, SHOW_SECRETS, command, paragraphs, secrets, show};
+use super::{HIDE, SHOW_SECRETS, V2, command, key, paragraphs, secrets, show};
 use crate::command::{Command, Flag, Invocation, Kind, run};
 use crate::exit::Failure;
 use crate::inspect::Problem;
@@ -31,7 +31,7 @@ pub(crate) const HISTORY: Command = command(
     "Shows the last changes with their times, and who has made large deletions",
     run!(run),
 ).example("  etcdctl history /app/config --diff\n  etcdctl history /app/ --prefix --deletions --since 30m")
-.flags(&[DELETIONS, DIFF, HIDE, LIMIT, PREFIX, REV, SHOW_SECRETS, SINCE]);
+.flags(&[DELETIONS, DIFF, HIDE, LIMIT, PREFIX, REV, SHOW_SECRETS, SINCE, V2]);
 
 #[derive(Serialize)]
 struct History {
@@ -44,7 +44,7 @@ struct History {
 }
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {
-    let (values, key) = (&invocation.values, invocation.bytes(0));
+    let (values, key) = (&invocation.values, key(&invocation));
     let (Ok(limit @ 1..=REVISIONS_MAX), 0 | 1) =
         (values.unsigned(&LIMIT).try_into(), invocation.arguments.len())
     else {
@@ -59,7 +59,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         None => None,
     };
     let query = Query {
-        is_prefix: key.is_none() || values.bool(&PREFIX),
+        is_prefix: invocation.arguments.is_empty() || values.bool(&PREFIX),
         key: Name(key.clone().unwrap_or_default()),
         only_deletions: values.bool(&DELETIONS),
         until: Some(Revision(values.int(&REV))).filter(|revision| revision.0 > 0),
@@ -73,9 +73,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
                 .to_owned(),
         );
     }
-    if page.changes.is_empty() && !query.is_prefix {
-        page.notes.push("For the keys that begin with this one, add --prefix.".to_owned());
-    }
+    page.notes.extend(hints(&cluster, &query, &page).await);
     let has_diffs = if values.is_set(DIFF.name) { values.bool(&DIFF) } else { !query.is_prefix };
     if has_diffs {
         for change in &mut page.changes {
@@ -103,6 +101,21 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     }
     let undo = undo(&cluster, &query, &page, &calls).await;
     show(&cluster, &History { page, calls, undo }, text)
+}
+
+/// Returns what else an argument without changes may have meant.
+async fn hints(cluster: &Cluster, query: &Query, page: &Page) -> Vec<String> {
+    let mut hints = Vec::new();
+    if page.changes.is_empty() && !query.is_prefix {
+        hints.push("For the keys that begin with this one, add --prefix.".to_owned());
+    }
+    if page.changes.is_empty()
+        && !query.key.0.starts_with(rpc::api::V2_PREFIX)
+        && cluster.serves_v2().await
+    {
+        hints.push("For a path of the v2 API, add --v2.".to_owned());
+    }
+    hints
 }
 
 /// Names no more keys than were asked for, and nothing that is compacted.

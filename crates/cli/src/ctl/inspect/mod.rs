@@ -6,19 +6,22 @@ mod du;
 mod history;
 mod top;
 
+use bytes::Bytes;
 use serde::Serialize;
 
 use crate::command::{Command, Flag, Invocation, Kind, Running, Values};
 use crate::exit::{ERROR, Failure};
 use crate::inspect::cluster::Cluster;
+use crate::inspect::name::Name;
 use crate::inspect::value::Secrets;
 use crate::session::print;
 use crate::text::is_json;
 pub(super) use {console::CONSOLE, doctor::DOCTOR, du::DU, history::HISTORY, top::TOP};
 
-const HIDE: Flag =
+pub(super) const HIDE: Flag =
     Flag::with("hide", Kind::Strings, "", "Also withhold the values below these prefixes");
-const SHOW_SECRETS: Flag =
+const V2: Flag = Flag::switch("v2", "The argument is a path of the v2 API");
+pub(super) const SHOW_SECRETS: Flag =
     Flag::switch("show-secrets", "Show the values that are withheld as secrets");
 
 const fn command(
@@ -29,7 +32,17 @@ const fn command(
     Command { group: super::INSPECTION, is_exact: true, ..Command::leaf(usage, short, run) }
 }
 
-fn secrets(values: &Values) -> Secrets {
+/// Returns the key or prefix that the first argument names.
+fn key(invocation: &Invocation) -> Option<Bytes> {
+    let given = invocation.bytes(0);
+    if invocation.values.bool(&V2) {
+        Some(Name::of_v2(&given.unwrap_or_default()).0)
+    } else {
+        given
+    }
+}
+
+pub(super) fn secrets(values: &Values) -> Secrets {
     let prefixes = values
         .given(HIDE.name)
         .into_iter()

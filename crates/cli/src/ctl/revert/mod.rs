@@ -19,19 +19,23 @@ use crate::backup_flags::{self, CHAIN, HISTORY, KEY_FILE, TO_REVISION, TO_TIME};
 use crate::command::{Command, Flag, Invocation, run};
 use crate::exit::{ERROR, Failure};
 use crate::go::quote;
+use crate::inspect::cluster::Cluster;
 use crate::inspect::name::Name;
 use crate::offer;
+use crate::session::complain;
 use crate::session::context::Context;
 use crate::session::range::range;
-use crate::text::{is_json, shell_word};
+use crate::text::{is_json, shell_word, time};
 use report::Report;
 use source::Source;
 use writer::Writer;
 
 const APPLY: Flag =
     Flag::switch("apply", "Write the keys; without it, only show what would be done");
-const BACKUP_URL: Flag =
-    Flag::text("backup-url", "The backup to read if the revision is compacted, and for --to-time");
+const BACKUP_URL: Flag = Flag::text(
+    "backup-url",
+    "The backup to read if the revision is compacted, or the members do not know the time",
+);
 const FROM_KEY: Flag =
     Flag::switch("from-key", "Revert keys that are greater than or equal to the given key");
 const LIST: Flag = Flag::switch("list", "Name all keys, not only the first ten of each kind");
@@ -79,14 +83,20 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     if target == Target::Latest {
         return Err(Failure::bad_arguments("revert needs --to-revision or --to-time"));
     }
-    if values.text(&BACKUP_URL).is_empty()
-        && (values.is_set(TO_TIME.name) || backup_flags::scope(values)?.is_some())
-    {
-        return Err(Failure::bad_arguments("--to-time, --history and --chain need --backup-url"));
+    let has_backup = !values.text(&BACKUP_URL).is_empty();
+    if !has_backup && backup_flags::scope(values)?.is_some() {
+        return Err(Failure::bad_arguments("--history and --chain need --backup-url"));
     }
-    let context = Context::new(&invocation)?;
+    let members = Cluster::of(Context::new(&invocation)?);
+    let context = &members.context;
     let is_json = is_json(context.printer.format)?;
     let (client, done) = (context.client().await?, Cell::new(0));
+    let target = match target {
+        Target::Time(time) if !has_backup => {
+            Target::Revision(Box::pin(revision_at(&members, time.0)).await?)
+        }
+        target => target,
+    };
     let (mut source, cluster) =
         (Source::new(values, keys, target), (&client, context.command_timeout));
     if !values.bool(&APPLY) || !values.bool(&FORCE) {
@@ -114,6 +124,26 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         report.print(is_json)?;
     }
     reverted.and_then(|()| report.result())
+}
+
+/// Returns the last revision that the members have noted by `time_ms`.
+async fn revision_at(members: &Cluster, time_ms: i64) -> Result<i64, Failure> {
+    let unknown = || {
+        Failure::new(
+            ERROR,
+            "no member tells this user the revision at that time; give --to-revision, or --backup-url",
+        )
+    };
+    let revision = members.revision_at(time_ms).await.ok_or_else(unknown)?.0;
+    // If no member has seen the next revision arrive, that may be older than the time too.
+    let next_ms = members.times(vec![revision + 1]).await.0[0].ok_or_else(|| {
+Failure::new(ERROR, format!("no member knows of a change after that time, at which it had revision {revision}; give --to-revision, or --backup-url"))
+})?;
+    complain(&format!(
+        "That is revision {revision}; the next change was noted at {}. Members note each second, and older changes by the minute.\n",
+        time(next_ms)
+    ))?;
+    Ok(revision)
 }
 
 /// Returns the command that follows a dry run. It has an absolute time, because `15m` moves on while the user reads.

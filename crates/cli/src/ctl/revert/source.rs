@@ -12,11 +12,8 @@ use crate::backup_flags;
 use crate::command::Values;
 use crate::exit::{ERROR, Failure};
 use crate::progress::{showing, steps};
+use crate::session::pages::Pages;
 use crate::text::counted;
-
-/// Pages of history grow up to this many keys while they stay below `PAGE_BYTES`.
-const PAGE_KEYS_MAX: i64 = 1024;
-const PAGE_BYTES: usize = 2 << 20;
 
 pub(super) struct Source<'a> {
     values: &'a Values,
@@ -122,19 +119,15 @@ async fn from_history(
     keys: &mut RangeRequest,
     revision: i64,
 ) -> Result<(), client::Error> {
-    let mut limit = 16;
-    loop {
-        let page = writer.client().range(RangeRequest { revision, limit, ..keys.clone() }).await?;
-        limit = if page.encoded_len() < PAGE_BYTES { limit * 2 } else { limit / 2 }
-            .clamp(1, PAGE_KEYS_MAX);
-        let next = page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat());
-        for old in page.kvs {
+    let mut pages = Pages::new(RangeRequest { revision, ..keys.clone() });
+    while let Some(page) = pages.next(&writer.client()).await? {
+        for old in page {
             writer.add(old).await?;
         }
         writer.flush().await?;
-        let Some(next) = next else { return Ok(()) };
-        keys.key = next.into();
+        keys.key = pages.rest.key.clone();
     }
+    Ok(())
 }
 
 /// Asks with a read that the user needs the permission for anyway.

@@ -2,11 +2,15 @@
 
 mod bench;
 mod causes;
+mod certs;
 mod command_line;
+mod demo;
 mod failover;
 mod locks;
 mod members;
 mod scripts;
+mod transfer;
+mod typed;
 mod unavailable;
 mod v2;
 
@@ -17,7 +21,7 @@ use std::process::{Child, Command, Stdio};
 
 use lab::testing::cluster::Cluster;
 use lab::testing::server::{Server, binary, eventually};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 /// How the client is called.
@@ -50,6 +54,11 @@ impl Ctl {
         Self { name: "quorate", first, api: "3" }
     }
 
+    /// `quorate` with another first word.
+    fn tool(word: &str) -> Self {
+        Self { name: "quorate", first: vec![word.to_owned()], api: "3" }
+    }
+
     /// The same by the name `etcdctl`.
     fn etcdctl(self) -> Self {
         Self { name: "etcdctl", first: self.first[1..].to_vec(), ..self }
@@ -66,9 +75,17 @@ impl Ctl {
     }
 
     fn spawn(&self, words: &[&str], input: &[u8]) -> Running {
+        let mut running = self.open(words);
+        // A command that does not read leaves the pipe broken.
+        drop(running.child.stdin.take().expect("piped").write_all(input));
+        running
+    }
+
+    /// Leaves the standard input open.
+    fn open(&self, words: &[&str]) -> Running {
         let outputs = TempDir::new().expect("a temporary directory");
         let file = |name| File::create(outputs.path().join(name)).expect("a file");
-        let mut child = Command::new(binary())
+        let child = Command::new(binary())
             .arg0(self.name)
             .args(&self.first)
             .args(words)
@@ -81,8 +98,6 @@ impl Ctl {
             .stderr(file("err"))
             .spawn()
             .expect("the binary runs");
-        // A command that does not read leaves the pipe broken.
-        drop(child.stdin.take().expect("piped").write_all(input));
         Running { child, outputs }
     }
 
@@ -118,6 +133,10 @@ impl Ctl {
 }
 
 impl Running {
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).expect("it runs");
+    }
+
     fn read(&self, name: &str) -> String {
         let bytes = std::fs::read(self.outputs.path().join(name)).expect("it is there");
         String::from_utf8_lossy(&bytes).into_owned()

@@ -1,0 +1,177 @@
+//! The files of variables with which members and clients use their certificates. A shell and systemd both read those of members.
+
+use std::net::IpAddr;
+
+use super::folder::{Folder, Kind};
+use super::{LOOPBACK, Member, Result};
+use crate::go::push;
+use crate::text::shell_word;
+
+const CLIENT_PORT: usize = 2379;
+/// The distance between the ports of members on one machine.
+const PORT_STEP: usize = 10;
+const CLIENT_URLS: &str = "ETCD_ADVERTISE_CLIENT_URLS";
+const PEER_URLS: &str = "ETCD_INITIAL_ADVERTISE_PEER_URLS";
+
+#[derive(Clone)]
+struct Urls {
+    client: String,
+    peer: String,
+}
+
+impl Urls {
+    fn new(host: &str, port: usize) -> Self {
+        let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+        Self {
+            client: format!("https://{host}:{port}"),
+            peer: format!("https://{host}:{}", port + 1),
+        }
+    }
+}
+
+struct Place {
+    name: String,
+    advertised: Urls,
+    /// Only for a member that gets its settings now.
+    listened: Option<Urls>,
+}
+
+/// Adds the settings of new members and clients to the folder, and returns them with advice.
+pub(super) fn add(folder: &mut Folder, members: &[Member], clients: &[String]) -> Result<String> {
+    let mut places = known(folder)?;
+    let joins = !places.is_empty() || !folder.names("-peer.pem")?.is_empty();
+    // A member whose certificates were deleted keeps its settings.
+    for member in members.iter().filter(|member| !folder.has(&format!("{}.env", member.name))) {
+        places.push(place(member, &places));
+    }
+    let mut report = String::new();
+    for (index, place) in places.iter().enumerate() {
+        let Place { name, advertised, listened: Some(listened) } = place else { continue };
+        // Members join one at a time.
+        let cluster = if joins { &places[..=index] } else { &places };
+        let text = of_member(folder, place, listened, cluster, joins);
+        let file = path(folder, &format!("{name}.env"));
+        push(&mut report, format_args!("# {file}\n{text}\n"));
+        if joins {
+            push(
+                &mut report,
+                format_args!(
+                    "{name} joins the running cluster of the earlier members. Add it first:\n  quorate ctl member add {name} --peer-urls {}\n",
+                    advertised.peer
+                ),
+            );
+        }
+        push(
+            &mut report,
+            format_args!("Start {name} with:\n  (set -a; . {file}; exec quorate)\n\n"),
+        );
+        folder.add(&format!("{name}.env"), Kind::Settings, text);
+    }
+    let endpoints: Vec<&str> = places.iter().map(|place| &*place.advertised.client).collect();
+    for name in clients {
+        let file = format!("{name}.env");
+        if !folder.has(&file) {
+            folder.add(&file, Kind::Settings, of_client(folder, name, &endpoints));
+        }
+        push(
+            &mut report,
+            format_args!("Use the cluster as {name} with:\n  . {}\n\n", path(folder, &file)),
+        );
+    }
+    Ok(report
+        + "Another machine needs the files that its settings name. Keep client-ca.key and peer-ca.key off the members.\n")
+}
+
+/// Returns the members that have settings in the folder.
+fn known(folder: &Folder) -> Result<Vec<Place>> {
+    let mut places = Vec::new();
+    for name in folder.names(".env")? {
+        let text = folder.read(&format!("{name}.env"))?;
+        let value = |variable: &str| {
+            let value = text
+                .lines()
+                .rev()
+                .find_map(|line| line.strip_prefix(variable)?.strip_prefix('='))?;
+            Some(value.trim().trim_matches(['"', '\'']).to_owned())
+        };
+        if let Some((client, peer)) = value(CLIENT_URLS).zip(value(PEER_URLS)) {
+            places.push(Place { name, advertised: Urls { client, peer }, listened: None });
+        }
+    }
+    Ok(places)
+}
+
+fn place(member: &Member, others: &[Place]) -> Place {
+    let host = member
+        .hosts
+        .first()
+        .map(String::as_str)
+        .filter(|host| *host != "localhost")
+        .unwrap_or(LOOPBACK);
+    let mut port = CLIENT_PORT;
+    while others.iter().any(|other| other.advertised.peer == Urls::new(host, port).peer) {
+        port += PORT_STEP;
+    }
+    // A member can listen only on addresses, and its other hosts may be on other interfaces.
+    let is_only_address =
+        host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback() || member.hosts.len() == 1);
+    let listened = Urls::new(if is_only_address { host } else { "0.0.0.0" }, port);
+    Place { name: member.name.clone(), advertised: Urls::new(host, port), listened: Some(listened) }
+}
+
+fn of_member(
+    folder: &Folder,
+    own: &Place,
+    listened: &Urls,
+    cluster: &[Place],
+    joins: bool,
+) -> String {
+    let Place { name, advertised, .. } = own;
+    let cluster: Vec<String> =
+        cluster.iter().map(|it| format!("{}={}", it.name, it.advertised.peer)).collect();
+    let mut text = String::new();
+    for (variable, value) in [
+        ("ETCD_NAME", name.as_str()),
+        ("ETCD_LISTEN_CLIENT_URLS", &listened.client),
+        (CLIENT_URLS, &advertised.client),
+        ("ETCD_LISTEN_PEER_URLS", &listened.peer),
+        (PEER_URLS, &advertised.peer),
+        ("ETCD_INITIAL_CLUSTER", &cluster.join(",")),
+        ("ETCD_INITIAL_CLUSTER_STATE", if joins { "existing" } else { "new" }),
+    ] {
+        push(&mut text, format_args!("{variable}={value}\n"));
+    }
+    for (prefix, stem, ca) in [
+        ("ETCD", name.clone(), "client-ca.pem"),
+        ("ETCD_PEER", format!("{name}-peer"), "peer-ca.pem"),
+    ] {
+        let [cert, key, ca] =
+            [&format!("{stem}.pem"), &format!("{stem}.key"), ca].map(|file| path(folder, file));
+        push(&mut text, format_args!("{prefix}_CERT_FILE={cert}\n{prefix}_KEY_FILE={key}\n"));
+        push(
+            &mut text,
+            format_args!("{prefix}_TRUSTED_CA_FILE={ca}\n{prefix}_CLIENT_CERT_AUTH=true\n"),
+        );
+    }
+    text
+}
+
+fn of_client(folder: &Folder, name: &str, endpoints: &[&str]) -> String {
+    let [ca, cert, key] = ["client-ca.pem", &format!("{name}.pem"), &format!("{name}.key")]
+        .map(|file| path(folder, file));
+    let mut text = format!(
+        "export ETCDCTL_CACERT={ca}\nexport ETCDCTL_CERT={cert}\nexport ETCDCTL_KEY={key}\n"
+    );
+    if !endpoints.is_empty() {
+        push(
+            &mut text,
+            format_args!("export ETCDCTL_ENDPOINTS={}\n", shell_word(&endpoints.join(","))),
+        );
+    }
+    text
+}
+
+/// Returns the path of a file as a word of a shell.
+fn path(folder: &Folder, file: &str) -> String {
+    shell_word(&folder.path(file).to_string_lossy())
+}

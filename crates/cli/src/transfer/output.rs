@@ -1,0 +1,107 @@
+//! Writes an export under a temporary name, so that a failed one leaves nothing that looks complete.
+
+use std::fs::{self, Permissions};
+use std::io::{self, BufWriter, Seek as _, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use tempfile::{NamedTempFile, SpooledTempFile, TempDir};
+
+use super::scalar::{encode, quoted};
+use super::{Format, STANDARD, folder, yaml};
+
+const SPOOL_MEMORY_BYTES: usize = 8 << 20;
+
+pub(crate) struct Output {
+    path: PathBuf,
+    format: Format,
+    target: Target,
+    last_name: Option<Vec<u8>>,
+}
+
+enum Target {
+    /// Printed at the end: half of a YAML file is valid too, and `import --delete` may read it from a pipe.
+    Standard(BufWriter<SpooledTempFile>),
+    File(BufWriter<NamedTempFile>),
+    Folder(TempDir),
+}
+
+impl Output {
+    /// Only the user can read what is created: values may be secrets.
+    pub(crate) fn create(path: &Path, format: Format, overwrites: bool) -> io::Result<Self> {
+        let is_standard = path == Path::new(STANDARD);
+        let path = path.canonicalize().or_else(|_missing| std::path::absolute(path))?;
+        let parent = path.parent().unwrap_or(&path);
+        let target = match format {
+            Format::Folder
+                if is_standard || (path.exists() && fs::read_dir(&path)?.next().is_some()) =>
+            {
+                return Err(io::Error::other("name a new or empty folder"));
+            }
+            // The shell would stay in the folder that the new one replaces.
+            Format::Folder if std::env::current_dir().is_ok_and(|current| current == path) => {
+                return Err(io::Error::other("name a folder other than the current one"));
+            }
+            Format::Folder => Target::Folder(
+                tempfile::Builder::new()
+                    .permissions(Permissions::from_mode(0o700))
+                    .tempdir_in(parent)?,
+            ),
+            _ if is_standard => {
+                Target::Standard(BufWriter::new(SpooledTempFile::new(SPOOL_MEMORY_BYTES)))
+            }
+            _ if path.exists() && !path.is_file() => {
+                return Err(io::Error::other("it is no regular file"));
+            }
+            _ if path.exists() && !overwrites => {
+                return Err(io::Error::other("it exists; --overwrite replaces it"));
+            }
+            _ => Target::File(BufWriter::new(NamedTempFile::new_in(parent)?)),
+        };
+        Ok(Self { path, format, target, last_name: None })
+    }
+
+    /// Names have to ascend.
+    pub(crate) fn add(&mut self, name: &[u8], value: &[u8]) -> io::Result<()> {
+        let previous = self.last_name.replace(name.to_vec());
+        if let Target::Folder(root) = &self.target {
+            return folder::write(root.path(), &previous.unwrap_or_default(), name, value);
+        }
+        let (name, value) = (encode(name), encode(value));
+        if self.format == Format::Yaml {
+            return self.write(&yaml::entry(&name, &value));
+        }
+        let before = if previous.is_some() { ',' } else { '{' };
+        self.write(&format!("{before}\n  {}: {}", quoted(&name), quoted(&value)))
+    }
+
+    pub(crate) fn finish(mut self) -> io::Result<()> {
+        if self.last_name.is_none() {
+            self.write("{}\n")?;
+        } else if self.format == Format::Json {
+            self.write("\n}\n")?;
+        }
+        match self.target {
+            Target::Standard(spool) => {
+                let mut spool = spool.into_inner()?;
+                spool.rewind()?;
+                io::copy(&mut spool, &mut io::stdout().lock())?;
+            }
+            Target::File(file) => {
+                let file = file.into_inner()?;
+                file.as_file().sync_all()?;
+                file.persist(self.path)?;
+            }
+            Target::Folder(root) => fs::rename(root.path(), self.path)?,
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, text: &str) -> io::Result<()> {
+        match &mut self.target {
+            Target::Standard(spool) => spool.write_all(text.as_bytes()),
+            Target::File(file) => file.write_all(text.as_bytes()),
+            Target::Folder(_) => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! `quorate demo`.
+
+use std::io::Write as _;
+use std::net::TcpStream;
+use std::path::Path;
+
+use lab::testing::server::{binary, eventually};
+use rustix::process::Signal;
+
+use super::{Ctl, Running};
+
+fn printed(demo: &mut Running, before: &str) -> String {
+    demo.wait_for("Type a word", 1);
+    let out = demo.read("out");
+    out.lines().find_map(|line| line.strip_prefix(before)).expect("it is printed").to_owned()
+}
+
+fn order(demo: &mut Running, line: &str, reply: &str) {
+    writeln!(demo.child.stdin.as_mut().expect("piped"), "{line}").expect("it reads");
+    demo.wait_for(reply, 1);
+}
+
+fn wait_for_followers(demo: &Running, count: usize) {
+    eventually("a leader and its followers", || {
+        let out = demo.read("out");
+        let last = out.lines().last().unwrap_or_default();
+        last.contains(" leader")
+            && !last.contains("without")
+            && last.matches("follower").count() == count
+    });
+}
+
+fn is_down(endpoints: &str) -> bool {
+    endpoints.split(',').all(|url| TcpStream::connect(url.trim_start_matches("http://")).is_err())
+}
+
+#[test]
+fn a_demo_heals_and_leaves_nothing_behind() {
+    lab::testing::wait_for_turn();
+    let mut demo = Ctl::tool("demo").open(&[]);
+    let endpoints = printed(&mut demo, "export ETCDCTL_ENDPOINTS=");
+    let directory = printed(&mut demo, "Data and logs: ").replace(", until the demo ends", "");
+    order(&mut demo, "kill m1", "Killed m1");
+    wait_for_followers(&demo, 1);
+    order(&mut demo, "wipe m2", "Nothing was erased");
+    order(&mut demo, "s", "");
+    wait_for_followers(&demo, 2);
+    order(&mut demo, "wipe m1", "m1 rejoining");
+    wait_for_followers(&demo, 2);
+    let wiped = Ctl::at(endpoints.split(',').next().unwrap());
+    assert_eq!(wiped.ok("get /demo/config/log-level --print-value-only"), "info\n");
+    assert!(Path::new(&directory).exists());
+    order(&mut demo, "quit", "");
+    assert_eq!(demo.wait().code, Some(0));
+    assert!(is_down(&endpoints) && !Path::new(&directory).exists());
+}
+
+#[test]
+fn a_killed_demo_leaves_no_member_and_its_directory_serves_the_next_one() {
+    lab::testing::wait_for_turn();
+    let parent = tempfile::tempdir().unwrap();
+    let tool = Ctl::tool("demo").with(&format!("--dir={}/demo", parent.path().display()));
+    let mut demo = tool.start("--members=1 --empty");
+    let endpoints = printed(&mut demo, "export ETCDCTL_ENDPOINTS=");
+    Ctl::at(&endpoints).ok("put a kept");
+    tool.fails("--empty", "another demo runs there");
+    demo.signal(Signal::KILL);
+    eventually("the member ends", || is_down(&endpoints));
+
+    let script = "\"$0\" ctl get '' --prefix; exit 7";
+    let ended = tool.spawn(&["--", "sh", "-c", script, binary().to_str().unwrap()], b"").wait();
+    assert_eq!((ended.code, &*ended.out), (Some(7), "a\nkept\n"), "{ended:?}");
+    tool.fails("--flag=--nonsense", "unknown flag --nonsense");
+    Ctl::tool("demo").fails(&format!("--dir={}", parent.path().display()), "it has other files");
+}
