@@ -293,6 +293,26 @@ suite("commands", { concurrency: 3 }, () => {
     }
   });
 
+  test("ordinary text is editable, an edit brings back no expired key, and nodes of v2 have their paths", async () => {
+    const cluster = await Cluster.of([OURS], FAST, "--enable-v2");
+    const [client, { call }] = await Promise.all([cluster.client(), cluster.console("--allow-writes")]);
+    const [key, long] = [base64("key"), JSON.stringify(Array.from({ length: 6000 }, (_, id) => ({ id, t: [1, 2, 3] })))];
+    for (const text of ["Prix\u00a0: 10 €", "山田\u3000太郎", "👩\u200d💻", long]) {
+      await client.put("key", text);
+      assert.equal((await call("key", { key })).key.value.editable, text);
+    }
+    const review = await call("write", { key, action: { put: long.replace("5999", "7777") } });
+    assert.ok(review.difference.lines.includes('+{"id":7777,'));
+    await cluster.ctl("del", "key");
+    for (const confirmed of [undefined, review.current, "0"]) {
+      assert.match((await call("write", { key, action: { put: "edited" }, since: review.current, confirmed })).error, /lease has expired/);
+    }
+    await fetch(`${cluster.urls[0]}/v2/keys/network/config?value=1`, { method: "PUT" });
+    assert.equal((await call("search", { part: "network/config" })).keys[0].text, "(v2) /network/config");
+    const root = (await call("folder", { key: "" })).entries.find((entry) => entry.label === "(v2) /");
+    assert.deepEqual((await call("folder", { key: root.name.base64 })).entries.map((entry) => entry.label), ["network/"]);
+  });
+
   test("the tree counts large folders, has pages, and shows a user only its own keys", async () => {
     const cluster = await Cluster.of([OURS], FAST);
     const client = await cluster.client();

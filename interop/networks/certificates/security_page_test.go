@@ -32,11 +32,14 @@ func TestSecurityPage(t *testing.T) {
 	}
 	path := "PATH=" + programs + ":" + os.Getenv("PATH")
 
-	shell(t, directory, block("tls-certificates"), path)
+	shell(t, directory, block("tls-certificates")+block("tls-lists"), path)
+	for _, file := range must(filepath.Glob(filepath.Join(directory, "certs", "*.env"))) {
+		must(0, os.WriteFile(file, []byte(here.Replace(string(must(os.ReadFile(file))))), 0o644))
+	}
 	var logs []string
 	start := block("tls-member")
 	for number := 1; number <= 3; number++ {
-		environment := []string{path, fmt.Sprint("NAME=m", number), fmt.Sprint("ADDRESS=", network, number)}
+		environment := []string{path, fmt.Sprint("NAME=m", number)}
 		logs = append(logs, background(t, directory, environment, "bash", "-euc", start))
 	}
 	allLog := func(text string) func() bool {
@@ -53,7 +56,7 @@ func TestSecurityPage(t *testing.T) {
 	client := block("tls-client")
 	shell(t, directory, client+block("tls-users"), path)
 	asApp := func(words string) (string, error) {
-		output, log, err := try(directory, strings.SplitN(client, "\nquorate", 2)[0]+"\nETCDCTL_CERT=app.pem ETCDCTL_KEY=app.key quorate ctl "+words, path)
+		output, log, err := try(directory, ". certs/app.env; quorate ctl "+words, path)
 		return output + log, err
 	}
 	if output, err := asApp("get /app/greeting"); err != nil || !strings.Contains(output, "hello") {

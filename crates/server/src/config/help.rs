@@ -55,9 +55,6 @@ Flags of the server are those of etcd; --log-level is also ETCD_LOG_LEVEL:
   backup       --backup-url --backup-retention --restore-from-backup ...
   sites        --zone --arbiter --replica
   unsafe       --force-new-cluster --unsafe-no-fsync
-
-Examples: quorate --data-dir /var/lib/quorate
-          quorate ctl put greeting hello
 ";
 
 /// The first screen: what the program is, and where to read on.

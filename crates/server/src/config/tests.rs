@@ -560,7 +560,7 @@ const WRONG_TYPES: &[(&str, &str)] = &[
     ),
     (
         "grpc-keepalive-interval: 10s",
-        "string into Go struct field configYAML.Config.grpc-keepalive-interval of type time.Duration",
+        "string into Go struct field configYAML.Config.grpc-keepalive-interval of type time.Duration; write 10000000000, as for etcd",
     ),
     ("name: 1", "number into Go struct field configYAML.Config.name of type string"),
     ("name: [a]", "array into Go struct field configYAML.Config.name of type string"),
