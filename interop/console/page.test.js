@@ -242,6 +242,15 @@ test("markup, control characters and formulas stay text", async () => {
   }
   const [download] = await Promise.all([page.waitForEvent("download"), click("CSV", "button")]);
   assert.match(readFileSync(await download.path(), "utf8"), /\r\n"'=1\+1,""<img[^\r]*\\x1b\/","\d+",/);
+  await view("keys", { key });
+  await shows(/Changed by user "<img src=x onerror=alert\(1\)>" at 127/);
+  await view("changes", { prefix: "=" });
+  await page.locator(".revisions a").first().click();
+  await shows(/Changed by user "<img src=x/);
+  assert.equal(await page.locator("main img").count(), 0);
+  await (await cluster.client({ user: markup, member: 1 })).put("unrecorded", "1");
+  await view("keys", { key: "unrecorded" });
+  await shows(/author of this change is not known.*no --audit-log is set on m2/s);
   await open(`${console.origin}/#/keys?prefix=*`);
   await shows(/No such view/);
 });

@@ -15,7 +15,7 @@ const replaced = (value, text, other) => Buffer.from(value.toString("latin1").re
 const document = (kind, lines) => JSON.stringify({ kind, spec: { steps: Array.from({ length: lines }, (_, step) => ({ step, state: "Succeeded" })) } });
 
 export async function scene() {
-  const cluster = await Cluster.of([OURS, OURS, ETCD]);
+  const cluster = await Cluster.of([[OURS, `--audit-log=${process.env.WORK}/audit.log`], OURS, ETCD]);
   await cluster.enableAuth("apiserver", "inventory-sync", "cleanup-job", "cilium");
   const client = (user, host, member) => cluster.client({ user, member, localAddress: `127.0.0.${host}` });
   const servers = await Promise.all([0, 1, 2].map((member) => client("apiserver", 11 + member, member)));

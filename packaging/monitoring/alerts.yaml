@@ -227,3 +227,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} began 3 or more backup chains in an hour"
           description: Each costs a snapshot and may leave a gap. The store is slow or loses files, or the member lags.
+
+      - alert: QuorateAuditLinesLost
+        expr: increase(quorate_audit_lost_lines_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The audit log of {{ $labels.instance }} has a gap"
+          description: Calls were served without a record. The output is full, fails, or is slower than the calls.
+
+      - alert: QuorateAuditLogStalled
+        expr: quorate_audit_delay_seconds > 30
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log"
+          description: The output hangs or fails. Calls go on, and their lines are lost once the buffer is full.

@@ -441,3 +441,21 @@ tests:
             exp_annotations:
               summary: ids has several leaders, cluster IDs or histories
               description: Each side may take writes and give out the same locks. Run `quorate ctl doctor` with all endpoints.
+
+  - name: the output of an audit log hangs, and later its buffer is full
+    interval: 1m
+    input_series:
+      - series: quorate_audit_delay_seconds{job="quorate", instance="a"}
+        values: 0+60x10
+      - series: quorate_audit_lost_lines_total{job="quorate", instance="a"}
+        values: 0x5 7x4
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="QuorateAuditLogStalled"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="QuorateAuditLogStalled"}', value: 1}
+          - {labels: '{alertname="QuorateAuditLinesLost"}', value: 1}

@@ -6,7 +6,7 @@ import { editButton } from "./edit.js";
 import { counted, decode, number, time } from "./format.js";
 import { LIVE_MS, call, here, link, use } from "./state.js";
 import { table } from "./table.js";
-import { badge, caller, card, command, empty, heading, keyLink, loaded, notes, place, tabs } from "./widgets.js";
+import { badge, byline, caller, card, command, empty, heading, keyLink, loaded, notes, place, tabs } from "./widgets.js";
 
 const PAGE_REVISIONS = 50;
 /** @type {Params} */
@@ -35,7 +35,7 @@ export function changes({ prefix = "", exact, only, until, key, revision }) {
   const state = isLive ? badge("live", "healthy") : h("a.button", { href: newest(only) }, "Follow live");
   const chosen = history.data?.changes.find((change) => change.revision === revision);
   return [
-    heading("Changes", "What has changed, and when?", kinds),
+    heading("Changes", "What has changed, when, and by whom?", kinds),
     place("changes", prefix, { only }),
     h("div.slot", {}, !prefix && loaded(destructive, (found) => [administration(found), notes(found.notes)])),
     h(`div.pair.top.${revision ? "chosen" : ""}`, {},
@@ -83,6 +83,7 @@ function details(revision, key, change, made) {
   const hasEarlier = change?.keys.some((each) => each.key.base64 === key && each.action !== "created");
   const restore = hasEarlier && editButton({ title: "Bring back the version before", key, action: { restore: String(BigInt(revision) - 1n) } });
   return card(`Revision ${revision}`, [h("small", {}, change?.timeMs ? time(change.timeMs) : null), restore],
+    change && (change.author || !made) && byline(change.author),
     made && h("div.inset", {}, h("p", {}, h("b", {}, caller(made)), ` deleted ${counted(made.deleted ?? 0, "key")}.`, made.undo && " To bring them back:"), command(made.undo)),
     keys.length > 0 && h("ul.list.whole", {}, keys.map((each) =>
       h("li", {}, h("a", { "href": here({ key: each.key.base64 }), "aria-current": each.key.base64 === key }, badge(each.action, TONES[each.action]), h("span.name", {}, each.key.text))))),

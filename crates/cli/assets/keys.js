@@ -8,7 +8,7 @@ import { bytes, decode, number, period, time } from "./format.js";
 import { matches, searchField } from "./search.js";
 import { here, link, reloadAll, use } from "./state.js";
 import { figure, table } from "./table.js";
-import { badge, bar, button, card, empty, heading, icon, keyLink, loaded, notes, place, tabs } from "./widgets.js";
+import { badge, bar, button, byline, card, empty, heading, icon, keyLink, loaded, notes, place, tabs } from "./widgets.js";
 
 const PAGE_LEASES = 50;
 
@@ -74,6 +74,7 @@ function details({ name, value: current, createRevision, lease, versions, notes:
   return [
     card(h("span.name", {}, name.text), actions,
       h("dl.facts", {}, Object.entries(facts).map(([label, fact]) => h("div", {}, h("dt", {}, label), h("dd", {}, fact)))),
+      byline(versions.find((version) => version.revision === shown)?.author),
       h("div.inset", {}, tabs([["Current value", here({ revision: undefined }), !revision], [`Change in revision ${shown}`, here({ revision: shown }), Boolean(revision)]])),
       revision ? loaded(use("difference", { key, revision }), difference) : value(current),
       notes([use("session").data?.allowsWrites === true && current.readOnly && `This value cannot be edited here, because ${current.readOnly}.`])),

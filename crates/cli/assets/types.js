@@ -29,7 +29,8 @@
  *   & Record<"clients" | "users" | "methods" | "prefixes", LoadRow[]>} Load
  *
  * @typedef {{key: Name, action: string, bytes: number}} Changed
- * @typedef {{revision: string, timeMs: Figure, put: number, deleted: number, keys: Changed[]}} Change
+ * @typedef {{text: string}} Author
+ * @typedef {{revision: string, timeMs: Figure, author: ?Author, put: number, deleted: number, keys: Changed[]}} Change
  * @typedef {{changes: Change[], until: string, older: ?string, compacted: ?string, notes: string[]}} Page
  * @typedef {{lines: string[], note: ?string, undo: ?string}} Difference
  *
@@ -38,7 +39,7 @@
  * @typedef {{keys: Name[], searched: number, next: ?Name, notes: string[]}} Matches
  * @typedef {"JSON" | "YAML"} Syntax
  * @typedef {{format: string, text: string, isCut: boolean, editable: ?string, readOnly: ?string, syntax: ?Syntax}} Value
- * @typedef {{revision: string, number: number, bytes: number, timeMs: Figure}} Version
+ * @typedef {{revision: string, number: number, bytes: number, timeMs: Figure, author: ?Author}} Version
  * @typedef {{name: Name, value: Value, createRevision: string, lease: ?Lease, versions: Version[], notes: string[]}} Key
  * @typedef {{isWritten: boolean, current: string, difference: Difference, warning: ?{text: string, line: Figure}}} Outcome
  *

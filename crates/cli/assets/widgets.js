@@ -57,6 +57,9 @@ export const keyLink = (name, text = name.text) =>
 /** @param {Call} call */
 export const caller = (call) => `${call.user ? `${call.user} at ` : ""}${call.client}`;
 
+/** @param {?Author} [author] */
+export const byline = (author) => h("p.inset", {}, author ? ["Changed by ", h("span.name", {}, author.text)] : "The author of this change is not known.");
+
 /**
  * Shows a report, or that it is loading or has failed. After a failed update the old one stays, dimmed.
  * @type {<T>(resource: Resource<T>, show: (data: T) => Child, waiting?: string) => Child}

@@ -3,6 +3,7 @@
 //! Flags, threads, the peer protocol and the routes of HTTP are here. The client port is in [`port`], and what an RPC means in
 //! [`service`].
 
+mod audit;
 mod availability;
 pub mod cluster;
 pub mod config;

@@ -40,10 +40,16 @@ pub(crate) fn start_observed(
     // Received snapshots that were not installed before a crash.
     let snap_dir = started.data_dir.snap();
     snap::release_databases(&**disk, snap_dir, u64::MAX).map_err(start_failed)?;
-    let metrics = Arc::new(Metrics::new(config).map_err(start_failed)?);
+    let mut metrics = Metrics::new(config).map_err(start_failed)?;
+    metrics.audit = process.audit.map(|audit| Arc::clone(&audit.output));
+    let audit = process.audit.map(|audit| Arc::clone(&audit.log));
     let expected = config.monitoring.warning_apply_duration;
-    started.node.set_observer(Box::new(ApplyObserver::new(Arc::clone(&metrics.apply), expected)));
-    Ok((started, known_members, metrics))
+    started.node.set_observer(Box::new(ApplyObserver::new(
+        Arc::clone(&metrics.apply),
+        expected,
+        audit,
+    )));
+    Ok((started, known_members, Arc::new(metrics)))
 }
 
 /// A node, and the existing members if it joins them.

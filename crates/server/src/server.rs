@@ -37,6 +37,7 @@ use storage::os::OsDisk;
 use storage::wal::Wal;
 use tokio::sync::oneshot;
 
+use crate::audit::Audit;
 use crate::cluster::restore;
 use crate::config::{self, Config, Environment, Exit, Feature, Memory, texts};
 use crate::listeners::{Bound, Listeners};
@@ -169,8 +170,14 @@ fn start_and_serve(
         tracing::info!(name = config.name, %data_dir, "starting Quorate {}", env!("CARGO_PKG_VERSION"));
     }
     let notify = environment.get("NOTIFY_SOCKET").map(String::as_str);
-    let process =
-        Process { runtime: &runtime, listeners: &listeners, connector: &connector, notify };
+    let audit = Audit::start(config)?;
+    let process = Process {
+        runtime: &runtime,
+        listeners: &listeners,
+        connector: &connector,
+        notify,
+        audit: audit.as_ref(),
+    };
     let member = Member::start(config, &process, spans, backup, stores.as_ref())?;
     runtime.block_on(member.serve(config, listeners, signals.first(), notify))
 }
@@ -301,9 +308,9 @@ impl Member {
         let (drain, draining) = drain::channel();
         let long_threads = LongThreads::new().map_err(start_failed)?;
         let queues = (inbox.clone(), Arc::clone(&mailboxes));
-        let members = member_clients(config, connector, &node);
+        let links = (queues, member_clients(config, connector, &node));
         let (member, limits) =
-            access(config, &node, (queues, members), &long_threads, &metrics, origin)?;
+            access(config, process.audit, &node, links, &long_threads, &metrics, origin)?;
         let gate = Arc::new(Gate::new(Access::Starting));
         let shared =
             Shared { member, limits, metrics: Arc::clone(&metrics), spans, gate, draining };
@@ -548,6 +555,7 @@ fn spawn_serving_threads(
 /// Returns what threads need to have services, and the limits on their connections.
 fn access(
     config: &Config,
+    audit: Option<&Audit>,
     node: &Node,
     ((inbox, mailboxes), members): ((Inbox, Arc<[Mailbox]>), MemberClients),
     long_threads: &LongThreads,
@@ -570,7 +578,9 @@ fn access(
             peers: Arc::default(),
             long_work: LongWork::new(long_threads.count()),
             hashes: Arc::default(),
-            inspection: Arc::new(inspection::new(config)),
+            inspection: Arc::new(
+                inspection::new(config).with_audit(audit.map(|it| Arc::clone(&it.log))),
+            ),
             pressure: memory::watch(config.memory.limit_bytes, config.memory.limit_source)
                 .map_err(no_thread)?,
         },

@@ -182,6 +182,11 @@ impl Context {
         self.node.reader()
     }
 
+    /// Returns the audit log, if the member has one.
+    pub(crate) fn audit(&self) -> Option<&crate::audit::Log> {
+        self.inspect.audit.as_deref()
+    }
+
     pub(crate) fn status(&self) -> &SharedStatus {
         self.node.status()
     }

@@ -16,6 +16,7 @@ pub mod stats;
 pub mod worker_pool;
 
 mod admission;
+pub mod audit;
 mod auth;
 mod cluster;
 pub mod corruption;
@@ -40,6 +41,7 @@ mod write;
 pub mod fault_injection;
 pub mod redact;
 pub mod slow_log;
+pub mod text;
 
 pub use machine::ETCD_VERSION;
 

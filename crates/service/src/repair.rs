@@ -25,6 +25,7 @@ use rpc::api::errors;
 use rpc::api::payload::Payload;
 use rpc::api::status::{Code, Status};
 
+use crate::audit::repair_step;
 use crate::cluster::{self, change};
 use crate::context::Context;
 use crate::runtime::{MemberError, MemberRequest};
@@ -82,6 +83,7 @@ pub(crate) async fn offer_copy(
         let confirmation = context.within(context.options.election_timeout, context.read_index());
         let is_confirmed =
             request.wants_confirmation && confirmation.await.is_some_and(|read| read.is_ok());
+        repair_step(context, "RefillOffer", request.identity.member, None);
         return Ok(CopyOffer { source: status.member(), bytes: 0, is_confirmed });
     };
     Err(Refusal::Later(reason.to_owned()))
@@ -126,7 +128,9 @@ pub(crate) async fn place(
             else {
                 return Ok(Place::Approved(replacement(holder, request.random)));
             };
-            remove(context, approved).await.map_err(later)?;
+            let removed = remove(context, approved).await;
+            repair_step(context, "RejoinRemove", approved.old, removed.as_ref().err());
+            removed.map_err(later)?;
             replaced.0.borrow_mut().push((context.now(), holder.peer_urls.clone()));
             approved
         }
@@ -136,7 +140,9 @@ pub(crate) async fn place(
             approved.filter(is_half_done).ok_or(Refusal::NoMember)?
         }
     };
-    add_learner(context, replacement).await.map_err(later)?;
+    let added = add_learner(context, replacement).await;
+    repair_step(context, "RejoinAdd", replacement.new, added.as_ref().err());
+    added.map_err(later)?;
     Ok(Place::Ready(joining(context, replacement.new)))
 }
 
@@ -228,7 +234,10 @@ pub(crate) async fn promote_itself(context: &Rc<Context>) {
         was_late = is_late;
         if !is_late && context.since(ready_since) >= READY_AFTER {
             let promoted = schema::conf_change_context(&Member { id, ..Member::default() }, true);
-            match change(context, ConfChangeType::ConfChangeAddNode, id, promoted, None).await {
+            let result =
+                change(context, ConfChangeType::ConfChangeAddNode, id, promoted, None).await;
+            repair_step(context, "MemberPromote", id, result.as_ref().err());
+            match result {
                 Ok(()) => tracing::info!("this learner has caught up, and votes now"),
                 Err(status) => {
                     tracing::warn!(%status, "this learner could not promote itself; it tries again");

@@ -25,6 +25,7 @@ use rpc::budget::{Budget, Reservation};
 
 use crate::admission::require_leader::{require_leader, watch_leader};
 use crate::admission::{Permit, Route, admit, role};
+use crate::audit::Trail;
 use crate::auth::v2::store::Store;
 use crate::context::{Context, MemberHandles, Options};
 use crate::inspect::count::{Call, Measuring};
@@ -96,30 +97,36 @@ impl Services {
     ) -> Result<Payload, Status> {
         let context = &self.context;
         let mut call = Call::new(context, caller, method, &message);
-        let permit = &admit(context, Route::Rpc(method), caller, message.len()).await?;
-        call.measured.started = Some(permit.started);
-        let response = match method {
-            Method::Range => kv::range(context, permit, range_request(context, message)?).await,
-            Method::Put => kv::put(context, permit, decode(message)?).await,
-            Method::Txn if is_long_txn(context, &message) => {
-                Box::pin(long_txn(context, permit, message)).await
-            }
-            Method::Txn => {
-                kv::txn(context, permit, decode_txn(message, txn_bounds(context))?).await
-            }
-            Method::DeleteRange => {
-                Box::pin(kv::delete_range(context, permit, decode(message)?)).await
-            }
-            _ => {
-                let administration = noted::administration(method, &message);
-                let response = Box::pin(rarer_unary(context, permit, method, message)).await;
-                slow_log::log_call(context, permit, Content::unknown);
-                if let (Some(text), Ok(_)) = (administration, &response) {
-                    noted::destructive(context, permit, &text);
+        let trail = Trail::of_call(context, caller, method, &message);
+        let served = async {
+            let permit = &admit(context, Route::Rpc(method), caller, message.len(), &trail).await?;
+            call.measured.started = Some(permit.started);
+            match method {
+                Method::Range => kv::range(context, permit, range_request(context, message)?).await,
+                Method::Put => kv::put(context, permit, decode(message)?).await,
+                Method::Txn if is_long_txn(context, &message) => {
+                    Box::pin(long_txn(context, permit, message)).await
                 }
-                response
+                Method::Txn => {
+                    kv::txn(context, permit, decode_txn(message, txn_bounds(context))?).await
+                }
+                Method::DeleteRange => {
+                    Box::pin(kv::delete_range(context, permit, decode(message)?)).await
+                }
+                _ => {
+                    let administration = noted::administration(method, &message);
+                    let response = Box::pin(rarer_unary(context, permit, method, message)).await;
+                    slow_log::log_call(context, permit, Content::unknown);
+                    if let (Some(text), Ok(_)) = (administration, &response) {
+                        noted::destructive(context, permit, &text);
+                    }
+                    response
+                }
             }
-        }?;
+        }
+        .await;
+        trail.end(served.as_ref().err());
+        let response = served?;
         (call.measured.response_bytes, call.measured.is_error) = (response.message_len(), false);
         Ok(response)
     }
@@ -134,30 +141,36 @@ impl Services {
     ) -> Result<(), Status> {
         let context = &self.context;
         let mut call = Call::new(context, caller, method, &message);
-        let permit = &admit(context, Route::Rpc(method), caller, message.len()).await?;
-        call.measured.started = Some(permit.started);
-        let out = &mut Measuring(out, &mut call.measured.response_bytes);
-        match method {
-            Method::InspectUsage => {
-                Box::pin(inspect::usage::stream(context, permit, decode(message)?, out)).await
+        let trail = Trail::of_call(context, caller, method, &message);
+        let served = async {
+            let permit = &admit(context, Route::Rpc(method), caller, message.len(), &trail).await?;
+            call.measured.started = Some(permit.started);
+            let out = &mut Measuring(out, &mut call.measured.response_bytes);
+            match method {
+                Method::InspectUsage => {
+                    Box::pin(inspect::usage::stream(context, permit, decode(message)?, out)).await
+                }
+                Method::RangeStream => {
+                    range_stream::stream(context, permit, decode(message)?, out).await
+                }
+                Method::Snapshot => snapshot::stream(context, permit, out).await,
+                Method::Observe => {
+                    let observed =
+                        Box::pin(election::observe(context, permit, decode(message)?, out));
+                    require_leader(context, caller, observed).await
+                }
+                Method::HealthWatch => {
+                    let request = decode(message)?;
+                    require_leader(context, caller, Box::pin(health::watch(context, &request, out)))
+                        .await
+                }
+                _ => unreachable!("{} is no server-streaming method", method.path()),
             }
-            Method::RangeStream => {
-                range_stream::stream(context, permit, decode(message)?, out).await
-            }
-            Method::Snapshot => snapshot::stream(context, permit, out).await,
-            Method::Observe => {
-                let observed = Box::pin(election::observe(context, permit, decode(message)?, out));
-                require_leader(context, caller, observed).await
-            }
-            Method::HealthWatch => {
-                let request = decode(message)?;
-                require_leader(context, caller, Box::pin(health::watch(context, &request, out)))
-                    .await
-            }
-            _ => unreachable!("{} is no server-streaming method", method.path()),
-        }?;
-        call.measured.is_error = false;
-        Ok(())
+        }
+        .await;
+        trail.end(served.as_ref().err());
+        call.measured.is_error = served.is_err();
+        served
     }
 
     /// Serves a method with messages both ways.
@@ -169,8 +182,11 @@ impl Services {
         out: &mut impl ResponseStream,
     ) -> Result<(), Status> {
         let context = &self.context;
-        let permit = &admit(context, Route::Rpc(method), caller, 0).await?;
-        match method {
+        let trail = Trail::of_call(context, caller, method, &Bytes::new());
+        let permit = &admit(context, Route::Rpc(method), caller, 0, &trail)
+            .await
+            .inspect_err(|status| trail.end(Some(status)))?;
+        let served = match method {
             Method::Watch => watch::serve(context, permit, requests, out).await,
             Method::LeaseKeepAlive if caller.requires_leader() => {
                 let renewed = Box::pin(lease::keep_alive_stream(context, permit, requests, out));
@@ -180,7 +196,9 @@ impl Services {
                 lease::keep_alive_stream(context, permit, requests, out).await
             }
             _ => unreachable!("{} is no bidirectional method", method.path()),
-        }
+        };
+        trail.end(served.as_ref().err());
+        served
     }
 
     /// Returns the time since the process started.
@@ -193,9 +211,14 @@ impl Services {
         self.context.runtime.unix_time()
     }
 
+    /// Begins the audit of an HTTP request that is no call of v3. The caller ends it.
+    pub fn audit_http(&self, caller: &Caller, verb: &str, path: &str) -> Trail {
+        Trail::of_http(&self.context, caller, verb, path)
+    }
+
     /// Admits a request of the v2 API.
-    pub async fn v2(&self, caller: &Caller) -> Result<v2::Api, Status> {
-        let permit = admit(&self.context, Route::V2, caller, 0).await?;
+    pub async fn v2(&self, caller: &Caller, trail: &Trail) -> Result<v2::Api, Status> {
+        let permit = admit(&self.context, Route::V2, caller, 0, trail).await?;
         Ok(v2::Api::new(&self.context, permit.to_owned()))
     }
 
@@ -405,9 +428,7 @@ async fn rarer_unary(
         Method::StandbyStatus
         | Method::StandbyDetach
         | Method::StandbyPromote
-        | Method::StandbyCancel => {
-            standby::serve(context, permit.caller(), method, decode(message)?).await
-        }
+        | Method::StandbyCancel => standby::serve(context, permit, method, decode(message)?).await,
         Method::Alarm => maintenance::alarm(context, permit, decode(message)?).await,
         Method::StatusOf => Ok(maintenance::status(context)),
         Method::Defragment => maintenance::defragment(context).await,

@@ -8,12 +8,12 @@ use node::Now;
 use node::standby::{Error, Stage, Standby};
 use proto::etcdserverpb::AlarmType;
 use proto::quoratepb::{PromotionPlan, StandbyRequest, StandbyStatus};
-use rpc::Caller;
 use rpc::api::errors;
 use rpc::api::method::Method;
 use rpc::api::payload::Payload;
 use rpc::api::status::{Code, Status};
 
+use crate::admission::Permit;
 use crate::auth::{password, v2};
 use crate::cluster;
 use crate::context::Context;
@@ -58,11 +58,11 @@ pub(crate) async fn confirm(context: &Context) {
 /// Serves a method of the service.
 pub(crate) async fn serve(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     method: Method,
     request: StandbyRequest,
 ) -> Result<Payload, Status> {
-    authorize(context, caller, request.user, request.password).await?;
+    authorize(context, permit, request.user, request.password).await?;
     let plan = request.plan.unwrap_or_default();
     if method != Method::StandbyStatus {
         check(context, method, &plan)?;
@@ -133,16 +133,17 @@ async fn change(
 /// member cannot know which have expired.
 async fn authorize(
     context: &Context,
-    caller: &Caller,
+    permit: &Permit<'_>,
     user: String,
     password: String,
 ) -> Result<(), Status> {
     let (auth, password) = (context.reader().auth(), password::shorten(password));
     if !auth.is_enabled() {
         let is_admitted = !context.options.v2
-            || v2::login::admits_as_root(context, caller, &user, password).await?;
+            || v2::login::admits_as_root(context, permit, &user, password).await?;
         return if is_admitted { Ok(()) } else { Err(errors::NEEDS_ROOT_OF_V2) };
     }
+    let caller = permit.caller();
     let user = if user.is_empty() {
         // A proxy sends a token, so that its own certificate does not count for its clients.
         caller
@@ -154,11 +155,13 @@ async fn authorize(
         let (hash, _) = auth.password_hash(&user).map_err(IntoStatus::into_status)?;
         if !password::is_known(context, caller, password, hash).await? {
             password::log_failure(caller, &user);
+            permit.trail.checked_password(&user, false);
             return Err(errors::AUTH_FAILED);
         }
         user
     };
     let author = Author { username: user.into(), revision: auth.revision() };
+    permit.trail.verified(|| Some(author.username.clone()).filter(|name| auth.has_user(name)));
     auth.check_admin(&author).map_err(IntoStatus::into_status)
 }
 

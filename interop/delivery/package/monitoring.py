@@ -11,14 +11,14 @@ from clusters import OURS, WORK, Cluster, eventually
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 
-# Some metrics exist only with a backup, or after a repair.
+# Some metrics exist only with a backup, with an audit log, or after a repair.
 (WORK / "store").mkdir()
-cluster, option = Cluster("monitored", 3), f"--backup-url={WORK}/store"
-cluster.start([OURS], option)
+cluster, options = Cluster("monitored", 3), [f"--backup-url={WORK}/store", "--audit-log=stdout"]
+cluster.start([OURS], *options)
 cluster.stop(members=[0])
 with open(cluster.dirs[0] / "member/snap/db", "r+b") as database:
     database.truncate(4096)
-cluster.start([OURS], option, members=[0])
+cluster.start([OURS], *options, members=[0])
 eventually("the member is repaired", lambda: "replaced the database" in cluster.log(0).read_text())
 
 files = [ROOT / "packaging/monitoring" / name for name in ["alerts.yaml", "dashboard.json"]]

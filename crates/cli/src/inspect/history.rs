@@ -1,4 +1,4 @@
-//! The newest revisions that have changed a key or prefix. It uses etcd's API; only times come from the Inspect service.
+//! The newest revisions that have changed a key or prefix. It uses etcd's API; only times and authors come from the Inspect service.
 //!
 //! A watch reads forward. So the search goes back in windows that grow, and keeps the end of each.
 
@@ -14,6 +14,7 @@ use proto::quoratepb::TimesRequest;
 use serde::{Deserialize, Serialize};
 
 use super::Problem;
+use super::author::{self, Author};
 use super::calls::undo;
 use super::cluster::Cluster;
 use super::name::{Name, Revision};
@@ -58,12 +59,21 @@ pub(crate) struct Page {
     pub(crate) notes: Vec<String>,
 }
 
+/// When a revision was made, and by whom, as far as members know.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Origin {
+    pub(crate) time_ms: Option<i64>,
+    pub(crate) author: Option<Author>,
+}
+
 /// One revision.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Change {
     pub(crate) revision: Revision,
-    pub(crate) time_ms: Option<i64>,
+    #[serde(flatten)]
+    pub(crate) origin: Origin,
     pub(crate) put: u64,
     pub(crate) deleted: u64,
     /// The first few.
@@ -143,15 +153,15 @@ impl Cluster {
             }
         }
         page.older = (last >= floor).then_some(Revision(last));
-        let (times, note) =
-            self.times(page.changes.iter().map(|change| change.revision.0).collect()).await;
-        page.changes.iter_mut().zip(times).for_each(|(change, time)| change.time_ms = time);
-        page.notes.extend(note);
+        let (origins, notes) =
+            self.origins(page.changes.iter().map(|change| change.revision.0).collect()).await;
+        page.changes.iter_mut().zip(origins).for_each(|(change, origin)| change.origin = origin);
+        page.notes.extend(notes);
         Ok(page)
     }
 
-    /// Returns when `revisions` were applied, and why some times are missing.
-    pub(crate) async fn times(&self, revisions: Vec<i64>) -> (Vec<Option<i64>>, Option<String>) {
+    /// Returns the origins of `revisions`, and why parts of them are missing.
+    pub(crate) async fn origins(&self, revisions: Vec<i64>) -> (Vec<Origin>, Vec<String>) {
         let request = TimesRequest { revisions, time_ms: 0 };
         let (answers, missing) = self
             .ask_all(async |client| client.inspect_times(request.clone()).await)
@@ -165,8 +175,12 @@ impl Cluster {
                 .filter(|time| *time > 0)
                 .min()
         };
-        let times: Vec<_> = (0..request.revisions.len()).map(time).collect();
-        let note = times.contains(&None).then(|| {
+        let origin = |(place, revision): (usize, &i64)| Origin {
+            time_ms: time(place),
+            author: Author::find(&answers, *revision),
+        };
+        let origins: Vec<Origin> = request.revisions.iter().enumerate().map(origin).collect();
+        let note = origins.iter().any(|origin| origin.time_ms.is_none()).then(|| {
             match answers.iter().map(|(_, times)| times.first_time_ms).min() {
                 Some(first) => format!(
                     "Members know the times of revisions since {}, except while they were paused or cut off.",
@@ -177,7 +191,13 @@ impl Cluster {
                 }
             }
         });
-        (times, note)
+        let lacks_author = origins.iter().any(|origin| origin.author.is_none());
+        (
+            origins,
+            note.into_iter()
+                .chain(lacks_author.then(|| author::why_unknown(&answers, &missing)))
+                .collect(),
+        )
     }
 
     /// Returns the revision at `time_ms`; `None` if no member knows it.
@@ -307,7 +327,7 @@ impl Change {
             });
         Self {
             revision: Revision(revision),
-            time_ms: None,
+            origin: Origin::default(),
             put: (events.len() - deleted) as u64,
             deleted: deleted as u64,
             keys: keys.collect(),

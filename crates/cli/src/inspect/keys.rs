@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::Problem;
 use super::cluster::Cluster;
+use super::history::Origin;
 use super::name::{Name, Revision};
 use super::value::{Secrets, Value};
 use crate::session::range::range;
@@ -65,7 +66,8 @@ struct Version {
     revision: Revision,
     number: i64,
     bytes: usize,
-    time_ms: Option<i64>,
+    #[serde(flatten)]
+    origin: Origin,
 }
 
 #[derive(Debug, Serialize)]
@@ -115,16 +117,16 @@ impl Cluster {
                 revision: Revision(found.mod_revision),
                 number: found.version,
                 bytes: found.value.len(),
-                time_ms: None,
+                origin: Origin::default(),
             });
             if found.version > 1 && versions.len() < VERSIONS_MAX {
                 next = self.version(&name, found.mod_revision - 1).await?.unwrap_or_default();
                 notes.extend(next.is_none().then(|| "Earlier versions are compacted.".to_owned()));
             }
         }
-        let (times, note) =
-            self.times(versions.iter().map(|version| version.revision.0).collect()).await;
-        versions.iter_mut().zip(times).for_each(|(version, time)| version.time_ms = time);
+        let (origins, note) =
+            self.origins(versions.iter().map(|version| version.revision.0).collect()).await;
+        versions.iter_mut().zip(origins).for_each(|(version, origin)| version.origin = origin);
         notes.extend(note);
         let lease = match current.lease {
             0 => None,

@@ -5,6 +5,7 @@
 
 #![expect(clippy::cast_precision_loss, reason = "figures for people")]
 
+pub(crate) mod author;
 mod backup;
 pub(crate) mod calls;
 pub(crate) mod cluster;

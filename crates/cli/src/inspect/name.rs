@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rpc::api::V2_PREFIX;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use service::text::is_control;
 
 use crate::go::quote;
 use crate::text::shell_word;
@@ -94,12 +95,6 @@ pub(super) fn readable(key: &[u8]) -> Cow<'_, [u8]> {
         (None, Some(rest)) => [b"(v2 internal) ", &with_slashes(rest)[..]].concat().into(),
         (None, None) => key.into(),
     }
-}
-
-/// Returns whether a character moves the cursor, changes the direction of text, or is none.
-pub(crate) fn is_control(letter: char) -> bool {
-    letter.is_control()
-        || matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
 /// Returns one line, with escapes for control characters, bidirectional marks and invalid UTF-8.

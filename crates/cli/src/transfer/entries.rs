@@ -5,7 +5,7 @@ use std::io::{self, BufReader, BufWriter, Read as _, Write as _};
 use bytes::Bytes;
 use tempfile::SpooledTempFile;
 
-use super::{at_line, scalar};
+use super::at_line;
 use crate::inspect::name::Name;
 use crate::progress::Line;
 use crate::text::counted;
@@ -44,7 +44,7 @@ impl Collector {
 
     /// Adds the strings of a file.
     pub(super) fn add_text(&mut self, name: &str, value: &str, line: usize) -> io::Result<()> {
-        let decode = |text| scalar::decode(text).map_err(|cause| at_line(line, cause));
+        let decode = |text| service::text::decode(text).map_err(|cause| at_line(line, cause));
         self.add(&decode(name)?, &decode(value)?, line).map_err(|error| at_line(line, error))
     }
 

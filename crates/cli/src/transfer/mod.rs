@@ -6,7 +6,6 @@ mod folder;
 mod json;
 pub(crate) mod output;
 pub(crate) mod plan;
-mod scalar;
 #[cfg(test)]
 mod tests;
 mod yaml;

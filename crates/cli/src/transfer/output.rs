@@ -5,9 +5,9 @@ use std::io::{self, BufWriter, Seek as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use service::text::{encode, quoted};
 use tempfile::{NamedTempFile, SpooledTempFile, TempDir};
 
-use super::scalar::{encode, quoted};
 use super::{Format, STANDARD, folder, yaml};
 
 const SPOOL_MEMORY_BYTES: usize = 8 << 20;

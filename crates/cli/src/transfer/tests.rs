@@ -82,7 +82,7 @@ proptest! {
                 Format::Yaml => yaml_serde::from_slice(&fs::read(&path).unwrap()).unwrap(),
                 Format::Folder => continue,
             };
-            let encoded = keys.iter().map(|(name, value)| (scalar::encode(name).into(), scalar::encode(value).into()));
+            let encoded = keys.iter().map(|(name, value)| (service::text::encode(name).into(), service::text::encode(value).into()));
             prop_assert_eq!(texts, encoded.collect::<BTreeMap<String, String>>());
         }
     }

@@ -3,11 +3,10 @@
 use std::io;
 
 use saphyr_parser::{Event, Parser, ScalarStyle};
+use service::text::{is_control, quoted};
 
 use super::entries::Collector;
-use super::scalar::quoted;
 use super::{DEPTH_MAX, LIST, TOO_DEEP, at_line};
-use crate::inspect::name::is_control;
 
 /// YAML needs a question mark before a key of more than 1,024 characters.
 const SIMPLE_KEY_BYTES_MAX: usize = 1000;

@@ -66,7 +66,7 @@ impl Default for Connection {
 /// Reads the sender of a call from gRPC metadata.
 pub fn caller(metadata: &HeaderMap, client: &Client) -> Result<Caller, Status> {
     let (mut has_leader, mut api_version, mut is_forwarded) = (None, None, false);
-    let (mut token, mut authorization) = (None, None);
+    let (mut token, mut authorization, mut claim) = (None, None, None);
     // A call has few headers, so one pass costs less than a lookup for each name.
     for (name, value) in metadata {
         let value = Some(value.as_bytes());
@@ -77,6 +77,7 @@ pub fn caller(metadata: &HeaderMap, client: &Client) -> Result<Caller, Status> {
             // Proxies and browsers send the token this way.
             "authorization" => authorization = authorization.or(value),
             "grpcgateway-accept" => is_forwarded = true,
+            rpc::api::call::FORWARDED_FOR => claim = value,
             _ => {}
         }
     }
@@ -86,6 +87,7 @@ pub fn caller(metadata: &HeaderMap, client: &Client) -> Result<Caller, Status> {
     let token = token.map(|text| text.strip_prefix("Bearer ").unwrap_or(&text).into());
     let caller =
         Caller::new(client.clone(), has_leader == Some(b"true"), api_version.map(Into::into))
-            .with_token(token);
+            .with_token(token)
+            .claiming(claim);
     Ok(if is_forwarded { caller.forwarded() } else { caller })
 }

@@ -139,7 +139,7 @@ where
     let Some(stream) = slot.unless_closed(pin!(tls.accept(stream, &remote))).await? else {
         return Ok(ended());
     };
-    let remote = remote.with_common_name(tls.user_of(&stream));
+    let remote = tls.identify(remote, &stream);
     let refusal = tls.refusal(&stream);
     // Each future that the stream passes through keeps space for it.
     let stream = Box::new(stream);

@@ -17,6 +17,7 @@
 //! and counted. After 100 equal messages in a second, only every 100th is logged. [`Logger::flush`] waits, for a
 //! limited time, until the queue is written.
 
+mod audit;
 mod event;
 mod line;
 mod options;
@@ -34,6 +35,7 @@ use std::io::Write as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+pub use audit::AuditOutput;
 pub use line::{List, Notice};
 pub use options::{Format, Options, OptionsError, Output, RawOptions, Rotation, json_type};
 

@@ -182,6 +182,13 @@ impl Options {
     }
 }
 
+impl Output {
+    /// Parses one output. A file is rotated as `rotation_json` says.
+    pub fn parse(text: &str, rotation_json: &str) -> Result<Self, OptionsError> {
+        Ok(outputs(&[text.to_owned()], Some(rotation(&[], rotation_json)?)).remove(0))
+    }
+}
+
 fn outputs(texts: &[String], rotation: Option<Rotation>) -> Vec<Output> {
     // `/dev/null` among other outputs disables all of them.
     if texts.iter().any(|text| text == "/dev/null") {

@@ -108,7 +108,8 @@ impl Writer {
 
     fn write(&mut self, level: Level, text: &str) {
         for sink in &mut self.sinks {
-            sink.write(level, text);
+            // There is no place left to report a failure.
+            let _unheard = sink.write(level, text);
         }
     }
 }

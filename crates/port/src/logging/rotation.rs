@@ -49,6 +49,11 @@ impl RotatedFile {
         written
     }
 
+    /// Makes the next write open the path again.
+    pub(super) fn close(&mut self) {
+        self.open = None;
+    }
+
     fn reopen(&self) -> io::Result<(File, u64)> {
         if let Some(directory) = self.path.parent().filter(|path| !path.as_os_str().is_empty()) {
             fs::create_dir_all(directory)?;

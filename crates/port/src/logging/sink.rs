@@ -1,4 +1,4 @@
-//! Outputs of the log. Failed writes are ignored, since there is no place left to report them.
+//! Outputs of the log.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
@@ -57,8 +57,8 @@ impl Sink {
     }
 
     /// Writes a line, including its line feed, with one write.
-    pub(super) fn write(&mut self, level: Level, line: &str) {
-        let _unheard = match self {
+    pub(super) fn write(&mut self, level: Level, line: &str) -> std::io::Result<()> {
+        match self {
             Self::Stderr => std::io::stderr().lock().write_all(line.as_bytes()),
             Self::Stdout => {
                 let mut stdout = std::io::stdout().lock();
@@ -72,7 +72,7 @@ impl Sink {
                 .send_to(&datagram(level, identifier, line.trim_end()), path)
                 .map(|_bytes| ())
                 .or_else(|_unsent| std::io::stderr().lock().write_all(line.as_bytes())),
-        };
+        }
     }
 }
 
@@ -110,7 +110,7 @@ mod tests {
         for line in ["first\n", "second\n"] {
             let (journal, mut entry) = (UnixDatagram::bind(&path).unwrap(), [0; 100]);
             journal.set_nonblocking(true).unwrap();
-            sink.write(Level::Info, line);
+            sink.write(Level::Info, line).unwrap();
             let length = journal.recv(&mut entry).unwrap();
             assert!(entry[..length].ends_with(line.as_bytes()));
             std::fs::remove_file(&path).unwrap();

@@ -97,10 +97,12 @@ impl ServerTls {
         Ok(Self { configured, endpoint, names_users, checks_addresses })
     }
 
-    /// Returns the user that the client's certificate names. Only `--client-cert-auth` gives certificates this meaning.
-    pub fn user_of<S>(&self, stream: &TlsStream<S>) -> Option<Arc<str>> {
-        let name = self.names_users.then(|| client_common_name(stream.get_ref().1)).flatten();
-        name.map(Arc::from)
+    /// Adds the name in the client's certificate. Only `--client-cert-auth` makes that name a user.
+    pub fn identify<S>(&self, remote: rpc::Remote, stream: &TlsStream<S>) -> rpc::Remote {
+        remote.with_common_name(
+            client_common_name(stream.get_ref().1).map(Arc::from),
+            self.names_users,
+        )
     }
 
     /// Does the handshake with the client at `remote`. Returns `None` after logging an error or timeout.

@@ -170,7 +170,7 @@ pub struct TimesRequest {
     #[prost(int64, tag = "2")]
     pub time_ms: i64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TimesResponse {
     /// For each of the first 1,000 revisions; 0 if it is unknown.
     #[prost(int64, repeated, tag = "1")]
@@ -181,6 +181,31 @@ pub struct TimesResponse {
     /// From when on times are known.
     #[prost(int64, tag = "3")]
     pub first_time_ms: i64,
+    /// For those of the revisions that were made through this member, as far as it remembers.
+    #[prost(message, repeated, tag = "4")]
+    pub authors: ::prost::alloc::vec::Vec<Author>,
+    /// Without an audit log, it remembers none.
+    #[prost(bool, tag = "5")]
+    pub has_audit_log: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Author {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub user: ::prost::bytes::Bytes,
+    #[prost(string, tag = "3")]
+    pub certificate: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub address: ::prost::alloc::string::String,
+    /// What a proxy has said; it is not verified.
+    #[prost(string, tag = "5")]
+    pub claimed_address: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub method: ::prost::alloc::string::String,
+    /// Whether the member has acted by itself.
+    #[prost(bool, tag = "7")]
+    pub is_automatic: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InfoRequest {}

@@ -44,6 +44,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
 const UNUSED_MAX: Duration = Duration::from_mins(1);
 
 const TOKEN: HeaderName = HeaderName::from_static("token");
+const FORWARDED_FOR: HeaderName = HeaderName::from_static(rpc::api::call::FORWARDED_FOR);
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 const API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 /// Makes members ignore the certificate of the connection.
@@ -192,7 +193,7 @@ impl Connection {
     }
 
     fn metadata(&self, sender: Sender<'_>) -> HeaderMap {
-        let mut headers = HeaderMap::with_capacity(6);
+        let mut headers = HeaderMap::with_capacity(7);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(TE, HeaderValue::from_static("trailers"));
         let requires_leader = match sender {
@@ -205,6 +206,10 @@ impl Connection {
                         text.and_then(|text| Some((name, HeaderValue::from_str(text).ok()?))),
                     );
                 }
+                // For the audit log. What the client itself has claimed is not passed on.
+                let address =
+                    caller.remote().ip().and_then(|ip| HeaderValue::try_from(ip.to_string()).ok());
+                headers.extend(address.map(|address| (FORWARDED_FOR, address)));
                 caller.requires_leader()
             }
         };

@@ -33,7 +33,10 @@ fn rows<'a>(page: &'a str, prefix: &str) -> Vec<(&'a str, &'a str)> {
 #[tokio::test]
 async fn the_page_names_all_own_metrics_and_only_metrics_that_are_served() {
     let backup = tempfile::tempdir().expect("a directory");
-    let server = Setup::new().flag(format!("--backup-url={}", backup.path().display())).start();
+    let server = Setup::new()
+        .flag("--audit-log=stdout")
+        .flag(format!("--backup-url={}", backup.path().display()))
+        .start();
     // The metric of alarms appears with the first one.
     let alarm = r#"{"action":"ACTIVATE","memberID":"1","alarm":"NOSPACE"}"#;
     assert_eq!(http1::post(server.address(), "/v3/maintenance/alarm", alarm).await.status, 200);

@@ -10,18 +10,24 @@ use crate::budget::Budget;
 /// ask for a new token at once.
 const PASSWORDS_WAITING_MAX: usize = 256;
 
+/// The header in which a proxy names its client.
+pub const FORWARDED_FOR: &str = "x-forwarded-for";
+const CLAIM_BYTES_MAX: usize = 128;
+
 /// The other end of a connection. By default a client on this machine, over a Unix domain socket.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Remote {
     /// `None` for a Unix domain socket.
     address: Option<SocketAddr>,
     common_name: Option<Arc<str>>,
+    /// Whether that name counts as a user.
+    names_user: bool,
 }
 
 impl Remote {
     /// A client over TCP.
     pub fn tcp(address: SocketAddr) -> Self {
-        Self { address: Some(address), common_name: None }
+        Self { address: Some(address), ..Self::default() }
     }
 
     /// Returns whether the client came over a Unix domain socket.
@@ -34,9 +40,14 @@ impl Remote {
         self.address.map(|address| address.ip().to_canonical())
     }
 
-    /// Adds the common name in the client's certificate, which was verified. It counts as the name of a user.
-    pub fn with_common_name(self, common_name: Option<Arc<str>>) -> Self {
-        Self { common_name, ..self }
+    /// Adds the common name in the client's certificate, which was verified. With `names_user`, it counts as a user.
+    pub fn with_common_name(self, common_name: Option<Arc<str>>, names_user: bool) -> Self {
+        Self { common_name, names_user, ..self }
+    }
+
+    /// Returns that name, whether or not it counts as a user.
+    pub fn certificate_name(&self) -> Option<&Arc<str>> {
+        self.common_name.as_ref()
     }
 }
 
@@ -142,12 +153,20 @@ pub struct Caller {
     token: Option<Box<str>>,
     /// Whether the request was forwarded by a proxy or a browser, whose certificate says nothing about the client.
     is_forwarded: bool,
+    claimed_address: Option<Arc<str>>,
 }
 
 impl Caller {
     /// Creates the sender of a request. `api_version` is the client's, if it sent one.
     pub fn new(client: Client, requires_leader: bool, api_version: Option<Box<str>>) -> Self {
-        Self { client, requires_leader, api_version, token: None, is_forwarded: false }
+        Self {
+            client,
+            requires_leader,
+            api_version,
+            token: None,
+            is_forwarded: false,
+            claimed_address: None,
+        }
     }
 
     /// Adds the auth token that the client has sent.
@@ -160,6 +179,19 @@ impl Caller {
         Self { is_forwarded: true, ..self }
     }
 
+    /// Adds the last [`FORWARDED_FOR`] header. Each proxy appends to it, so its end is kept.
+    pub fn claiming(self, header: Option<&[u8]>) -> Self {
+        let end = header.map(|text| {
+            String::from_utf8_lossy(&text[text.len().saturating_sub(CLAIM_BYTES_MAX)..])
+        });
+        Self { claimed_address: end.map(Arc::from), ..self }
+    }
+
+    /// For whom the sender says that it forwards the request. Nothing verifies that.
+    pub fn claimed_address(&self) -> Option<&Arc<str>> {
+        self.claimed_address.as_ref()
+    }
+
     /// The auth token that the client has sent.
     pub fn token(&self) -> Option<&str> {
         self.token.as_deref()
@@ -167,7 +199,8 @@ impl Caller {
 
     /// The common name in the client's own certificate.
     pub fn common_name(&self) -> Option<&str> {
-        self.client.0.remote.common_name.as_deref().filter(|_| !self.is_forwarded)
+        let remote = self.remote();
+        remote.common_name.as_deref().filter(|_| remote.names_user && !self.is_forwarded)
     }
 
     /// Whether the call must be refused while no leader is known.

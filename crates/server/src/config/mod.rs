@@ -8,6 +8,7 @@
 //! number of processors and, for a default URL, this machine's address. It does not log, because the logger is
 //! configured here: log lines are returned as [`Notice`]s.
 
+mod audit;
 mod backup;
 mod bootstrap;
 mod command_line;
@@ -46,6 +47,7 @@ pub use rpc::go_duration::GoDuration;
 pub use service::ETCD_VERSION;
 
 pub use self::backup::{Backup, Restore};
+pub use audit::Audit;
 pub use bootstrap::{
     BootstrapError, NAMES_PAUSE, NAMES_TIMEOUT, Resolve, equal as equal_urls, members_in,
     patient_resolver, print_members,
@@ -320,6 +322,8 @@ pub enum TokenKind {
 /// Metrics, profiling, tracing, warnings.
 #[derive(Debug, Clone)]
 pub struct Monitoring {
+    /// The audit log, if there is one.
+    pub audit: Option<Audit>,
     /// Export histograms of gRPC calls, too.
     pub extensive_metrics: bool,
     /// Where spans go, if they are exported.

@@ -79,7 +79,13 @@ impl Config {
         )
     }
 
-    fn with_own(&self, notice: Notice) -> Notice {
+    fn with_own(&self, mut notice: Notice) -> Notice {
+        if let Some(audit) = &self.monitoring.audit {
+            notice = notice
+                .with("audit-log", audit.name.clone())
+                .with("audit-read-prefixes", audit.read_prefixes.clone())
+                .with("audit-log-rotation-config-json", audit.rotation.clone());
+        }
         let (site, health) = (&self.cluster.site, &self.raft.health);
         notice
             .with("zone", site.zone.clone())

@@ -76,7 +76,7 @@ pub(super) fn config(
         },
         tls: tls(values).map_err(Exit::invalid)?,
         auth: auth(values, notices).map_err(Exit::start_failed)?,
-        monitoring: monitoring(values),
+        monitoring: monitoring(values, super::audit::resolve(values).map_err(Exit::invalid)?),
         logging: logging(values).map_err(|error| Exit::invalid(error.to_string()))?,
         features: values.gates("feature-gates"),
         restore: super::backup::restore(values).map_err(Exit::invalid)?,
@@ -471,9 +471,10 @@ fn auth(values: &Values, notices: &mut Vec<Notice>) -> Result<Auth, String> {
     })
 }
 
-fn monitoring(values: &Values) -> Monitoring {
+fn monitoring(values: &Values, audit: Option<super::Audit>) -> Monitoring {
     let warning = values.duration("warning-unary-request-duration");
     Monitoring {
+        audit,
         extensive_metrics: values.text("metrics") == "extensive",
         tracing: values.bool("enable-distributed-tracing").then(|| Tracing {
             address: values.text("distributed-tracing-address"),

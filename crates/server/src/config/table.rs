@@ -40,6 +40,7 @@ pub(super) const SECTIONS: &[Section] = &[
     Section { title: "Memory and threads (Quorate only)", flags: MEMORY },
     Section { title: "Backup (Quorate only)", flags: BACKUP },
     Section { title: "Sites (Quorate only)", flags: SITES },
+    Section { title: "Audit (Quorate only)", flags: AUDIT },
     Section { title: "Unsafe feature", flags: UNSAFE },
 ];
 
@@ -108,7 +109,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Flag> {
 
 /// The flags of the sections that etcd lacks.
 pub(super) fn own() -> impl Iterator<Item = &'static Flag> {
-    MEMORY.iter().chain(BACKUP).chain(SITES)
+    MEMORY.iter().chain(BACKUP).chain(SITES).chain(AUDIT)
 }
 
 /// Returns each flag with the prefix `experimental-`, which many had up to etcd 3.6.
@@ -391,6 +392,13 @@ const BACKUP: &[Flag] = flags! {
     "restore-from-backup": Text = "", Top,
         "What a member without data restores: CHAIN@REVISION, or 'latest' in a cluster of one.";
     "restore-from-url": Text = "", Top, "The backup to restore, if not --backup-url. It is never written to.";
+};
+
+const AUDIT: &[Flag] = flags! {
+    "audit-log": Text = "", Top, "Record who changes what: in a file, 'stdout', 'stderr' or 'systemd/journal'.";
+    "audit-read-prefixes": Words = "", Top, "Also record reads and watches below these prefixes; * for all.";
+    "audit-log-rotation-config-json": Text = r#"{"maxsize": 100, "maxbackups": 10}"#, Top,
+        "How the file is rotated, with the keys of --log-rotation-config-json.";
 };
 
 const UNSAFE: &[Flag] = flags! {

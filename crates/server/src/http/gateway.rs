@@ -16,6 +16,7 @@ use port::http::partial_request::PartialRequest;
 use port::http::{JSON, access, answer};
 use port::spans::CallSpan;
 use rpc::Caller;
+use rpc::api::call::FORWARDED_FOR;
 use rpc::api::errors;
 use rpc::api::method::{Kind, Method};
 use rpc::api::payload::{PIECE_BYTES, Payload};
@@ -468,6 +469,7 @@ fn caller(
     let needs_user = serving.services.reader().auth().is_enabled()
         && !matches!(method, Method::Authenticate | Method::AuthStatus);
     if needs_user && caller.token().is_none() && caller.common_name().is_some() {
+        super::audit_denial(serving, head, "the certificate of a browser does not count as a user");
         return Err(errors::CERTIFICATE_OF_BROWSER);
     }
     Ok(caller.forwarded())
@@ -489,6 +491,10 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
         } else if name == AUTHORIZATION {
             metadata.append(name, value.clone());
         }
+    }
+    // A proxy's own header comes last, and so prevails over metadata of that name.
+    for value in headers.get_all(FORWARDED_FOR) {
+        metadata.append(FORWARDED_FOR, value.clone());
     }
     metadata
 }

@@ -50,6 +50,7 @@ pub async fn respond(
         && let Err(reason) = access::check_host(&head.headers, &options.hosts)
     {
         tracing::warn!("rejected HTTP request from client to prevent DNS rebinding attacks");
+        audit_denial(&serving, &head, "the Host is not listed in --host-whitelist");
         return text(StatusCode::MISDIRECTED_REQUEST, reason + "\n");
     }
     let mut response = if head.method == Method::OPTIONS {
@@ -57,12 +58,21 @@ pub async fn respond(
     } else if is_api(head.uri.path())
         && !access::has_allowed_origin(&head.headers, &options.origins)
     {
+        audit_denial(&serving, &head, "the Origin is not listed in --cors");
         text(StatusCode::FORBIDDEN, "the Origin of the request is not listed in --cors\n")
     } else {
         routed(serving, options, &head, body).await
     };
     access::add_cors(&head.headers, &options.origins, response.headers_mut());
     response
+}
+
+/// Records a request that is denied before it reaches the services.
+fn audit_denial(serving: &Serving, head: &::http::request::Parts, reason: &'static str) {
+    serving
+        .services
+        .audit_http(&v2::caller(head), head.method.as_str(), head.uri.path())
+        .deny(reason);
 }
 
 /// Returns whether requests for a path may change something.

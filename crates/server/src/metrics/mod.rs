@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use port::logging::AuditOutput;
 use port::metrics::family::{Family, families, labels, load};
 use port::metrics::{GrpcMetrics, queue_families, registered};
 use prometheus::{GaugeVec, IntCounter, IntCounterVec, Opts, Registry, TextEncoder};
@@ -50,6 +51,8 @@ pub struct Metrics {
     pub services: Arc<Stats>,
     /// Counters of the backup, if there is one.
     pub backup: Option<Arc<::backup::ship::Stats>>,
+    /// The output of the audit log, if there is one.
+    pub audit: Option<Arc<AuditOutput>>,
     /// Memory, disk space and connections.
     pub resources: Resources,
     /// The last repairs, once the member serves.
@@ -83,6 +86,7 @@ impl Metrics {
             network: Arc::default(),
             services: Arc::new(Stats::new(threads)),
             backup: config.backup.is_some().then(Arc::default),
+            audit: None,
             resources: Resources::new(config)?,
             repairs: OnceLock::new(),
             fixed: core::fixed(config),
@@ -105,6 +109,7 @@ impl Metrics {
         families.extend(requests::families(&self.services, &self.apply));
         families.extend(queue_families(services.options().queues.named()));
         families.extend(self.backup.iter().flat_map(|stats| backup::families(stats)));
+        families.extend(self.audit.iter().flat_map(|output| audit_families(output)));
         families.extend(self.resources.families());
         families.extend(repair_families(self.repairs.get().map_or(&[], Vec::as_slice), false));
         families.extend(self.fixed.iter().cloned());
@@ -140,6 +145,16 @@ impl Metrics {
         let status = if is_ok { "success" } else { "error" };
         self.health.runs.with_label_values(&[endpoint, check, status]).inc();
         self.health.last.with_label_values(&[endpoint, check]).set(f64::from(u8::from(is_ok)));
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "Prometheus knows only floats")]
+fn audit_families(output: &AuditOutput) -> Vec<Family> {
+    families! {
+        counter "quorate_audit_lost_lines_total" = output.lost() as f64,
+            "Lines of the audit log that were dropped, or whose write has failed.";
+        gauge "quorate_audit_delay_seconds" = output.delay().as_secs_f64(),
+            "For how long the output of the audit log has not taken the lines that wait.";
     }
 }
 

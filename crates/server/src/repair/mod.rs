@@ -37,6 +37,7 @@ pub(crate) struct Process<'a> {
     pub(crate) connector: &'a Connector,
     /// The value of `NOTIFY_SOCKET`.
     pub(crate) notify: Option<&'a str>,
+    pub(crate) audit: Option<&'a crate::audit::Audit>,
 }
 
 /// What the asking thread and the ports share.

@@ -1,4 +1,4 @@
-//! Measures how long each request takes to be applied.
+//! Measures how long each request takes to be applied, and reports the node's own requests to the audit log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,13 +8,13 @@ use bytes::Bytes;
 use machine::{Outcome, RequestKind};
 use prost::Message as _;
 use proto::etcdserverpb::InternalRaftRequest;
-use service::redact;
 use service::slow_log::{self, SlowApply};
+use service::{audit, redact};
 
 use crate::metrics::ApplyStats;
 
 /// Requests of the member itself that are timed at once.
-const OWN_MAX: usize = 1024;
+const OWN_MAX: usize = 16_384;
 
 /// Measures what the node applies.
 #[derive(Debug)]
@@ -27,11 +27,16 @@ pub(crate) struct ApplyObserver {
     last: RequestKind,
     /// When requests of the member itself were proposed. Those that time out stay, up to [`OWN_MAX`].
     own: BTreeMap<u64, Instant>,
+    audit: Option<Arc<audit::Log>>,
 }
 
 impl ApplyObserver {
     /// Creates an observer that counts in `stats`.
-    pub(crate) fn new(stats: Arc<ApplyStats>, expected: Duration) -> Self {
+    pub(crate) fn new(
+        stats: Arc<ApplyStats>,
+        expected: Duration,
+        audit: Option<Arc<audit::Log>>,
+    ) -> Self {
         let now = Instant::now();
         Self {
             stats,
@@ -40,6 +45,7 @@ impl ApplyObserver {
             began: now,
             last: RequestKind::NoOp,
             own: BTreeMap::new(),
+            audit,
         }
     }
 
@@ -73,6 +79,14 @@ impl node::ApplyObserver for ApplyObserver {
         let took = self.began.elapsed();
         self.last = kind;
         self.stats.applied(kind, outcome, took);
+        // Also a request that has timed out here may be applied. The node proposes no transactions.
+        if let Some(log) =
+            self.audit.as_ref().filter(|_| kind != RequestKind::Txn && audit::Log::records(kind))
+            && let Ok(request) = InternalRaftRequest::decode(data.clone())
+            && request.header.as_ref().is_some_and(|header| self.own.contains_key(&header.id))
+        {
+            log.own_request(crate::audit::now(), &request, Some(outcome));
+        }
         if took > self.expected && kind != RequestKind::NoOp {
             self.log(took, data, outcome);
         }

@@ -54,6 +54,25 @@ pub(super) fn may_be_new(context: &Context, permit: &Permit<'_>) -> bool {
 
 /// Returns the caller's user, who exists. Called only while authentication is enabled.
 pub(super) fn user(context: &Context, auth: &Auth, permit: &Permit<'_>) -> Result<Author, Status> {
+    // Authentication may have been enabled since the call was admitted.
+    find_user(context, auth, permit)
+        .inspect(|user| permit.trail.verified(|| Some(user.username.clone())))
+}
+
+/// Returns the caller's user for the audit log, if the call can have one. It logs no refusal.
+pub(super) fn verified_name(context: &Context, permit: &Permit<'_>) -> Option<Bytes> {
+    let (auth, caller) = (context.reader().auth(), permit.caller());
+    if !auth.is_enabled() || permit.route.needs() == Needs::Nothing {
+        return None;
+    }
+    let user = match caller.token() {
+        Some(token) => token_user(context, auth, token).ok(),
+        None => find_user(context, auth, permit).ok(),
+    };
+    user.map(|user| user.username)
+}
+
+fn find_user(context: &Context, auth: &Auth, permit: &Permit<'_>) -> Result<Author, Status> {
     let Some(token) = permit.caller().token() else {
         let name = permit.caller().common_name().ok_or(errors::USER_EMPTY)?.as_bytes();
         if !auth.has_user(name) {

@@ -12,6 +12,7 @@ use rpc::budget::Budget;
 use rpc::fair_queue::{self, Cost, FairQueue, Units};
 use rpc::pressure::Level;
 
+use crate::audit::Trail;
 use crate::auth::v2::store::Store;
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
@@ -63,6 +64,7 @@ pub(crate) struct Permit<'a> {
     /// When the call was admitted.
     pub(crate) started: Now,
     login: Option<Box<Login>>,
+    pub(crate) trail: Trail,
 }
 
 impl Permit<'_> {
@@ -114,7 +116,12 @@ impl Permit<'_> {
 
     /// Copies the permit for a task that may outlast the call.
     pub(crate) fn to_owned(&self) -> Permit<'static> {
-        Permit { caller: Cow::Owned(self.caller().clone()), login: self.login.clone(), ..*self }
+        Permit {
+            caller: Cow::Owned(self.caller().clone()),
+            login: self.login.clone(),
+            trail: self.trail.clone(),
+            ..*self
+        }
     }
 }
 
@@ -125,9 +132,15 @@ pub(crate) async fn admit<'a>(
     route: Route,
     caller: &'a Caller,
     bytes: usize,
+    trail: &Trail,
 ) -> Result<Permit<'a>, Status> {
-    let mut permit =
-        Permit { caller: Cow::Borrowed(caller), route, started: context.now(), login: None };
+    let mut permit = Permit {
+        caller: Cow::Borrowed(caller),
+        route,
+        started: context.now(),
+        login: None,
+        trail: trail.clone(),
+    };
     let queue = match route {
         Route::Rpc(Method::LeaseKeepAlive) => &context.queues.keep_alives,
         Route::Rpc(_) | Route::V2 => &context.queues.calls,
@@ -153,6 +166,7 @@ pub(crate) async fn admit<'a>(
         Box::pin(wait(context, &permit)).await?;
         permit.started = context.now();
     }
+    trail.verified(|| identity::verified_name(context, &permit));
     authorize(context, &permit)?;
     match route {
         Route::V2 if context.reader().auth().is_enabled() => {

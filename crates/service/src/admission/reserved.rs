@@ -120,7 +120,7 @@ pub(crate) async fn is_hidden(context: &Context, permit: &Permit<'_>) -> Result<
     if auth.is_enabled() {
         return Ok(!author(context, Some(permit)).is_ok_and(|it| auth.check_admin(&it).is_ok()));
     }
-    Ok(!is_root(&store, permit.caller()).await?)
+    Ok(!is_root(&store, permit).await?)
 }
 
 /// Returns the reader for a client of v3 whose request includes keys of the v2 API.

@@ -108,9 +108,7 @@ pub(crate) async fn authenticate(
 ) -> Result<Payload, Status> {
     let AuthenticateRequest { name, password } = request;
     let password = password::shorten(password);
-    if let Some(token) =
-        v2::login::token_of_root(context, permit.caller(), &name, &password).await?
-    {
+    if let Some(token) = v2::login::token_of_root(context, permit, &name, &password).await? {
         let header = Some(context.header(context.reader().revision()));
         return Ok(Payload::of(&AuthenticateResponse { header, token }));
     }
@@ -125,7 +123,9 @@ pub(crate) async fn authenticate(
                 }
             })
             .map_err(IntoStatus::into_status)?;
-        if !password::is_right(context, permit.caller(), password.clone(), hash).await? {
+        let is_right = password::is_right(context, permit.caller(), password.clone(), hash).await?;
+        permit.trail.checked_password(&name, is_right);
+        if !is_right {
             password::log_failure(permit.caller(), &name);
             return Err(errors::AUTH_FAILED);
         }

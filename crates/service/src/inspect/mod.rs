@@ -29,6 +29,7 @@ use rpc::api::{decode, errors};
 use rpc::budget::{Budget, Reservation};
 
 use crate::admission::Permit;
+use crate::audit;
 use crate::context::Context;
 use crate::stats::KnownClients;
 
@@ -44,6 +45,7 @@ pub struct Inspection {
     threads: Mutex<Vec<watchers::Thread>>,
     walks: Line,
     censuses: Line,
+    audit: Option<Arc<audit::Log>>,
 }
 
 impl Inspection {
@@ -58,7 +60,13 @@ impl Inspection {
             threads,
             walks: Line::new(),
             censuses: Line::new(),
+            audit: None,
         }
+    }
+
+    /// Lets all calls be recorded in `audit`.
+    pub fn with_audit(self, audit: Option<Arc<audit::Log>>) -> Self {
+        Self { audit, ..self }
     }
 }
 
@@ -79,12 +87,18 @@ impl fmt::Debug for Inspection {
 pub(crate) struct Local {
     member: Arc<Inspection>,
     counter: count::Counter,
+    pub(crate) audit: Option<Arc<audit::Log>>,
     pub(crate) known_clients: KnownClients,
 }
 
 impl Local {
     pub(crate) fn new(member: Arc<Inspection>) -> Self {
-        Self { member, counter: count::Counter::default(), known_clients: KnownClients::default() }
+        Self {
+            audit: member.audit.clone(),
+            member,
+            counter: count::Counter::default(),
+            known_clients: KnownClients::default(),
+        }
     }
 }
 
@@ -128,7 +142,12 @@ pub(crate) async fn unary(
         Method::InspectWatchers => Payload::of(&watchers::census(context).await?),
         Method::InspectTimes => {
             let (request, now) = (decode(message)?, times::Mark::now(context));
-            Payload::of(&inspection.times.lock().convert(&request, now))
+            let mut response = inspection.times.lock().convert(&request, now);
+            if let Some(log) = context.audit() {
+                response.authors = log.authors(&request.revisions[..response.times_ms.len()]);
+                response.has_audit_log = true;
+            }
+            Payload::of(&response)
         }
         _ => Payload::of(&InfoResponse {
             time_ms: unix_ms(context),

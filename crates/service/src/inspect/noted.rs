@@ -86,7 +86,7 @@ pub(crate) fn applied(
     }
 }
 
-fn deleted(reply: &Reply) -> i64 {
+pub(crate) fn deleted(reply: &Reply) -> i64 {
     match reply {
         Reply::DeleteRange { deleted, .. } | Reply::LeaseRevoke { deleted } => *deleted,
         Reply::Txn(txn) => txn.responses.iter().map(|(_, reply)| deleted(reply)).sum(),

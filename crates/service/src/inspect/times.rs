@@ -81,6 +81,7 @@ impl Times {
             times_ms: request.revisions.iter().take(REVISIONS_MAX).map(time).collect(),
             revision: before.map_or(0, |place| self.marks[place].revision),
             first_time_ms: self.marks.front().unwrap_or(&now).time_ms,
+            ..TimesResponse::default()
         }
     }
 }

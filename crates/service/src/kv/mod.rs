@@ -275,6 +275,7 @@ pub(crate) async fn txn(
     permit: &Permit<'_>,
     request: TxnRequest,
 ) -> Result<Payload, Status> {
+    permit.trail.txn(&request);
     check_space(context, Some(permit), quota::txn_cost(&request)).await?;
     validate::txn(&request, context.options.txn_ops_max)?;
     if !is_read_only(&request) {

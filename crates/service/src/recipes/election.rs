@@ -84,6 +84,8 @@ pub(crate) async fn observe(
 ) -> Result<(), Status> {
     let subscriber = Subscriber::new(context, permit)?;
     let current = current_leader(context, Some(permit), &request.name).await?;
+    // The stream may last for days.
+    permit.trail.end(None);
     let prefix = prefix_of(&request.name);
     let leaders = send_leaders(context, &subscriber, &request.name, current, out);
     unless(leaders, subscriber.lost(context, &prefix, &prefix_end(&prefix))).await?

@@ -46,7 +46,7 @@ impl Access {
             // It may be enabled by now, at a member that is ahead.
             return Ok(store.into_unchanged());
         }
-        let roles = match identify(&store, self.permit.caller()).await? {
+        let roles = match identify(&store, &self.permit).await? {
             Identity::User(user) => user.roles.unwrap_or_default(),
             Identity::Guest => vec![GUEST.to_owned()],
             Identity::Invalid => Vec::new(),

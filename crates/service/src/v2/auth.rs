@@ -64,8 +64,8 @@ impl Auth {
     /// Returns the users and roles to an administrator.
     async fn open(&self) -> Result<Store<'_>, Refusal> {
         let store = Store::current(&self.context).await?;
-        let is_allowed = !store.is_closed()
-            && (!store.is_enabled || is_root(&store, self.permit.caller()).await?);
+        let is_allowed =
+            !store.is_closed() && (!store.is_enabled || is_root(&store, &self.permit).await?);
         if is_allowed { Ok(store) } else { Err(errors::PERMISSION_DENIED.into()) }
     }
 

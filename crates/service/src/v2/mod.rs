@@ -42,6 +42,7 @@ use rpc::api::errors;
 
 use crate::admission::Permit;
 pub use crate::admission::reserved::{has_lease_prefix, lease_id};
+use crate::audit;
 pub use crate::auth::v2::Refusal;
 pub use crate::auth::v2::login::basic_token;
 use crate::context::Context;
@@ -95,6 +96,7 @@ pub struct Found {
 impl Nodes {
     /// Reads a node. The answer may be old unless `is_linearizable` is set.
     pub async fn get(&self, path: &Path, is_linearizable: bool) -> Result<Counted<Found>, Error> {
+        self.access.permit.trail.v2_node("v2 get", audit::Access::Read, path.as_str());
         let found = self.read(path, is_linearizable).await;
         self.count(Action::Get, found.is_ok());
         let sent = found
@@ -131,6 +133,14 @@ impl Nodes {
         let action = change.operation.action();
         let (path, [received, _]) = (change.path.clone(), change.operation.value_lengths());
         let is_recursive = matches!(change.operation, Operation::Delete { is_recursive: true, .. });
+        let (method, access) = match change.operation {
+            Operation::Delete { .. } | Operation::CompareAndDelete(_) => {
+                ("v2 delete", audit::Access::Delete)
+            }
+            Operation::Append(_) => ("v2 append", audit::Access::Put),
+            _ => ("v2 set", audit::Access::Put),
+        };
+        self.access.permit.trail.v2_node(method, access, path.as_str());
         let changed = change::change(&self.context, self.access.clone(), change, has_nodes).await;
         self.count(action, changed.is_ok());
         self.count_load("v2 change", &path, received, changed.is_ok().then_some(0));
@@ -146,6 +156,7 @@ impl Nodes {
 
     /// Watches a node, or all nodes below it, too, from an index on; 0 stands for the next one.
     pub async fn watch(self, path: Path, from: i64) -> Result<Watcher, Error> {
+        self.access.permit.trail.v2_node("v2 wait", audit::Access::Read, path.as_str());
         self.access.check_watch(&self.context, &path).await?;
         self.count_load("v2 wait", &path, 0, Some(0));
         Watcher::new(&self.context, self.access, path, from)

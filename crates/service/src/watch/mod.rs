@@ -321,6 +321,7 @@ impl OpenStream {
                 let subscriber = room
                     .map_err(|status| Refused::Denied(status.message))
                     .and_then(|()| rights::check(&self.context, permit, &create));
+                permit.trail.watcher(&create, subscriber.as_ref().err());
                 let measured = Measured {
                     request_bytes,
                     is_error: subscriber.is_err(),

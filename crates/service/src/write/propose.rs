@@ -13,6 +13,7 @@ use rpc::fair_queue::{self, Cost};
 use crate::admission::access::ReadRight;
 use crate::admission::identity::author;
 use crate::admission::{Permit, Route, reserved};
+use crate::audit;
 use crate::context::Context;
 use crate::into_status::IntoStatus;
 
@@ -147,7 +148,19 @@ impl Entry {
             None => Ok(None),
         };
         let proposed = match units {
-            Ok(units) => context.node.propose(self.id, self.data.clone(), units).await,
+            Ok(units) => {
+                if let Some(permit) = permit {
+                    permit.trail.proposing();
+                }
+                let proposed = context.node.propose(self.id, self.data.clone(), units).await;
+                match permit {
+                    Some(permit) => permit.trail.proposed(&proposed),
+                    None => {
+                        audit::own_entry(context, self.kind, &self.data, proposed.as_ref().ok())
+                    }
+                }
+                proposed
+            }
             Err(fair_queue::Error::TooManyRequests) => Err(Failure::TooManyRequests),
             Err(fair_queue::Error::TimedOut) => Err(Failure::TimedOut),
         };

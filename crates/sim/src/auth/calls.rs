@@ -9,6 +9,7 @@ use rpc::api::method::Method;
 use rpc::api::status::Status;
 use rpc::budget::Budget;
 use rpc::{Caller, Client, Remote};
+use service::audit::Trail;
 use service::v2::{self, Change, Content, Operation, Path, Scope};
 use service::{Services, SignedTokens};
 
@@ -116,7 +117,8 @@ impl Credentials {
             Self::V2(password) => (None, Some(v2::basic_token("u", &password.to_string()).into())),
         };
         let budget = || Budget::new(1 << 30);
-        let client = Client::new(Remote::default().with_common_name(name), budget(), budget());
+        let client =
+            Client::new(Remote::default().with_common_name(name, true), budget(), budget());
         Caller::new(client, false, None).with_token(token)
     }
 }
@@ -155,7 +157,7 @@ pub(super) async fn serve(services: &Services, caller: &Caller, op: Op) -> Answe
 }
 
 async fn serve_v2(services: &Services, caller: &Caller, op: Op) -> Result<(), v2::Refusal> {
-    let api = services.v2(caller).await?;
+    let api = services.v2(caller, &Trail::default()).await?;
     let refusal = |error: v2::Error| v2::Refusal {
         http_status: error.code.http_status(),
         message: error.cause,

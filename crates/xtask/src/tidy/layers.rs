@@ -87,12 +87,13 @@ const LAYERS: [Crate; 7] = [
     Crate {
         name: "service",
         layers: &[
-            &["fault_injection", "into_status", "peer_activity", "redact", "signal"],
+            &["fault_injection", "into_status", "peer_activity", "redact", "signal", "text"],
             &["runtime", "stats"],
             &["node_client", "queues", "worker_pool"],
             // The context holds what single RPCs keep between calls.
             &[
                 "admission",
+                "audit",
                 "auth",
                 "cluster",
                 "context",
@@ -129,7 +130,7 @@ const LAYERS: [Crate; 7] = [
         name: "server",
         layers: &[
             &["config", "jwt"],
-            &["metrics"],
+            &["audit", "metrics"],
             &["runtime"],
             &["http"],
             &["availability", "listeners", "shared"],

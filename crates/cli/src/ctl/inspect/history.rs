@@ -28,7 +28,7 @@ const SINCE: Flag = Flag::text(
 
 pub(crate) const HISTORY: Command = command(
     "history [key]",
-    "Shows the last changes with their times, and who has made large deletions",
+    "Shows the last changes with their times and authors",
     run!(run),
 ).example("  etcdctl history /app/config --diff\n  etcdctl history /app/ --prefix --deletions --since 30m")
 .flags(&[DELETIONS, DIFF, HIDE, LIMIT, PREFIX, REV, SHOW_SECRETS, SINCE, V2]);
@@ -200,7 +200,7 @@ fn text(History { page, calls, undo }: &History) -> String {
 fn change(change: &Change) -> String {
     let head = format!(
         "{:<20}  revision {}",
-        change.time_ms.map_or_else(|| "-".to_owned(), time),
+        change.origin.time_ms.map_or_else(|| "-".to_owned(), time),
         change.revision.0
     );
     let (count, mut lines) = (change.put + change.deleted, Vec::new());
@@ -225,5 +225,8 @@ fn change(change: &Change) -> String {
             .filter(|more| *more > 0)
             .map(|more| format!("  and {} more", grouped(more))),
     );
+    if let Some(author) = &change.origin.author {
+        lines.insert(1, format!("  by {}", author.text));
+    }
     lines.join("\n") + "\n"
 }

@@ -136,7 +136,7 @@ async fn revision_at(members: &Cluster, time_ms: i64) -> Result<i64, Failure> {
     };
     let revision = members.revision_at(time_ms).await.ok_or_else(unknown)?.0;
     // If no member has seen the next revision arrive, that may be older than the time too.
-    let next_ms = members.times(vec![revision + 1]).await.0[0].ok_or_else(|| {
+    let next_ms = members.origins(vec![revision + 1]).await.0[0].time_ms.ok_or_else(|| {
 Failure::new(ERROR, format!("no member knows of a change after that time, at which it had revision {revision}; give --to-revision, or --backup-url"))
 })?;
     complain(&format!(

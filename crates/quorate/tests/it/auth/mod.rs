@@ -3,6 +3,7 @@
 //! With `QUORATE_BINARY` these tests run against an etcd, too: what they expect is what it does, unless they say otherwise.
 
 mod advisories;
+mod audit;
 mod certificates;
 mod ending;
 mod hostile;

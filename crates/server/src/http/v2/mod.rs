@@ -19,7 +19,9 @@ use port::http::connection::Connection;
 use port::http::partial_request::PartialRequest;
 use port::http::{JSON, access, header_value};
 use rpc::Caller;
+use rpc::api::call::FORWARDED_FOR;
 use rpc::budget::{FREE_BYTES, Reservation};
+use service::audit::Trail;
 
 use super::serving::Serving;
 
@@ -40,6 +42,22 @@ pub(super) async fn respond(
     head: &http::request::Parts,
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, RequestBody> {
+    let caller = caller(head);
+    let trail = serving.services.audit_http(&caller, head.method.as_str(), head.uri.path());
+    let response = route(serving, &caller, &trail, path, head, body).await;
+    let status = response.as_ref().map_or(StatusCode::NOT_FOUND, Response::status);
+    trail.end_http(status.as_u16(), status.canonical_reason().unwrap_or_default());
+    response
+}
+
+async fn route(
+    serving: &Rc<Serving>,
+    caller: &Caller,
+    trail: &Trail,
+    path: &str,
+    head: &http::request::Parts,
+    body: RequestBody,
+) -> Result<Response<ResponseBody>, RequestBody> {
     let below = |name: &str| {
         path.strip_prefix(name).filter(|rest| rest.is_empty() || rest.starts_with('/'))
     };
@@ -48,7 +66,7 @@ pub(super) async fn respond(
     if !is_known && path != "/machines" {
         return Err(body);
     }
-    let api = match serving.services.v2(&caller(head)).await {
+    let api = match serving.services.v2(caller, trail).await {
         Ok(api) => api,
         Err(status) if below("/keys").is_some() => {
             return Ok(keys::refuse(serving, head, status.into()));
@@ -75,10 +93,14 @@ fn connection(head: &http::request::Parts) -> Connection {
 }
 
 /// Returns who sends a request.
-fn caller(head: &http::request::Parts) -> Caller {
+pub(super) fn caller(head: &http::request::Parts) -> Caller {
     let token = head.headers.get(AUTHORIZATION).filter(|value| !value.is_empty());
     let token = token.map(|value| String::from_utf8_lossy(value.as_bytes()).into());
-    let caller = Caller::new(connection(head).client().clone(), false, None).with_token(token);
+    let claim =
+        head.headers.get_all(FORWARDED_FOR).iter().next_back().map(|value| value.as_bytes());
+    let caller = Caller::new(connection(head).client().clone(), false, None)
+        .with_token(token)
+        .claiming(claim);
     if access::is_from_page(&head.headers) { caller.forwarded() } else { caller }
 }
 

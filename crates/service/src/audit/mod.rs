@@ -1,0 +1,149 @@
+//! The audit log: who has done what at this member (`docs/formats/audit.md`).
+//!
+//! Each call has a [`Trail`], on which the services note its keys, its verified user and its log entry. The trail writes at most
+//! one line, when the call ends or is dropped. Nothing here waits, and nothing is replicated.
+
+mod authors;
+mod keys;
+mod line;
+mod request;
+mod trail;
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use machine::{Outcome, RequestKind};
+use parking_lot::Mutex;
+use proto::etcdserverpb::InternalRaftRequest;
+use proto::quoratepb as pb;
+use rpc::api::status::Status;
+
+use crate::context::Context;
+use crate::redact;
+use authors::Authors;
+pub(crate) use keys::Access;
+use keys::Prefixes;
+use line::{Line, Verdict};
+pub use trail::Trail;
+
+/// Which lines an output that is behind keeps longest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Priority {
+    /// The call has changed something, or may have.
+    High,
+    /// A read, or a call that anybody can make fail.
+    Low,
+}
+
+/// Takes a line with its line feed, and never waits.
+pub type Write = Box<dyn Fn(&str, Priority) + Send + Sync>;
+
+/// The audit log of a member; all its threads share it.
+pub struct Log {
+    member: String,
+    reads: Prefixes,
+    write: Write,
+    authors: Mutex<Authors>,
+}
+
+impl fmt::Debug for Log {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Log")
+    }
+}
+
+impl Log {
+    /// Creates the log of the member with this name. Reads are recorded if they reach below one of `read_prefixes`.
+    pub fn new(member: String, read_prefixes: &[String], write: Write) -> Self {
+        Self { member, reads: Prefixes::new(read_prefixes), write, authors: Mutex::default() }
+    }
+
+    /// Records something that the member has done by itself, at the time `now` since 1970.
+    pub fn event(&self, now: Duration, method: &'static str) {
+        self.add(now, &Line::automatic(method), Verdict::Ok);
+    }
+
+    /// Returns whether [`Self::own_request`] records such requests. The others are the members' bookkeeping.
+    pub fn records(kind: RequestKind) -> bool {
+        matches!(
+            kind,
+            RequestKind::LeaseRevoke
+                | RequestKind::Compaction
+                | RequestKind::Alarm
+                | RequestKind::Txn
+        )
+    }
+
+    /// Records a request that the member has proposed by itself, with its outcome if that is known.
+    pub fn own_request(
+        &self,
+        now: Duration,
+        request: &InternalRaftRequest,
+        outcome: Option<&Outcome>,
+    ) {
+        let mut line = Line::automatic("Txn");
+        if let Some(revoke) = &request.lease_revoke {
+            (line.author.method, line.lease) = ("LeaseExpire", revoke.id);
+        } else if let Some(compaction) = &request.compaction {
+            (line.author.method, line.subject) =
+                ("Compact", format!("revision {}", compaction.revision));
+        } else if let Some(alarm) = &request.alarm {
+            (line.author.method, line.subject) = ("Alarm", redact::alarm(alarm));
+        } else if let Some(txn) = &request.txn {
+            line.keys.set_txn(&self.reads, txn);
+        }
+        let Some(outcome) = outcome else { return self.add(now, &line, Verdict::Unknown) };
+        self.applied(&mut line, outcome);
+        self.add(now, &line, if outcome.result.is_ok() { Verdict::Ok } else { Verdict::Failed });
+    }
+
+    /// Returns the authors of those `revisions` that this member remembers.
+    pub(crate) fn authors(&self, revisions: &[i64]) -> Vec<pb::Author> {
+        let authors = self.authors.lock();
+        revisions.iter().filter_map(|revision| authors.of(*revision)).collect()
+    }
+
+    fn applied(&self, line: &mut Line, outcome: &Outcome) {
+        if line.applied(outcome) {
+            self.authors.lock().add(outcome.revision, &line.author);
+        }
+    }
+
+    fn add(&self, now: Duration, line: &Line, verdict: Verdict) {
+        let has_effect =
+            line.has_changed || (line.acts() && matches!(verdict, Verdict::Ok | Verdict::Unknown));
+        (self.write)(
+            &line.json(now, &self.member, verdict),
+            if has_effect { Priority::High } else { Priority::Low },
+        );
+    }
+}
+
+/// Records a log entry that the services have proposed without a client.
+pub(crate) fn own_entry(
+    context: &Context,
+    kind: RequestKind,
+    data: &Bytes,
+    outcome: Option<&Outcome>,
+) {
+    if let Some(log) = context.audit().filter(|_| Log::records(kind))
+        && let Ok(request) = rpc::api::decode(data.clone())
+    {
+        log.own_request(context.runtime.unix_time(), &request, outcome);
+    }
+}
+
+/// Records a step of the repair of `member`.
+pub(crate) fn repair_step(
+    context: &Context,
+    method: &'static str,
+    member: u64,
+    error: Option<&Status>,
+) {
+    let Some(log) = context.audit() else { return };
+    let mut line = Line { subject: format!("member {member:x}"), ..Line::automatic(method) };
+    line.revision = context.reader().revision();
+    let verdict = error.map_or(Verdict::Ok, |status| line.failed(status));
+    log.add(context.runtime.unix_time(), &line, verdict);
+}
