@@ -95,7 +95,13 @@ impl<'a> Claim<'a> {
 
     /// Returns when the lease is lost, or the key is deleted.
     pub(crate) async fn lost(&self) {
-        let State::Created(revision) = self.state else { return };
+        let revision = match self.state {
+            State::Created(revision) => Some(revision),
+            // After a canceled second call, the key of the first one is still there.
+            State::Creating(_) | State::Unknown => self.owned,
+            State::Absent => None,
+        };
+        let Some(revision) = revision else { return };
         let client = self.session.client().without_timeout();
         tokio::select! {
             // If the key cannot be watched, the renewals still tell about the lease.

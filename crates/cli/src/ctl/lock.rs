@@ -58,8 +58,9 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
             |when: &str| Failure::new(ERROR, format!("lock {} was lost {when}", quote(&name)));
         let revision = mutex.revision().to_string();
         let key = OsStr::from_bytes(mutex.key());
-        let mut job =
-            Job::start(command, &[("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision.as_ref())])?;
+        let variables = [("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision.as_ref())];
+        // As with etcdctl, the command does not consume the input of a shell's loop.
+        let mut job = Job::start(command, std::fs::File::open("/dev/null")?, &variables)?;
         let outcome = tokio::select! {
             outcome = job.wait(&mut interruption) => outcome,
             () = mutex.lost() => {

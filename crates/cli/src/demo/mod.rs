@@ -86,7 +86,8 @@ async fn run(options: Options) -> Result<(), Failure> {
     };
     let endpoints = config.endpoints.join(",");
     if !options.command.is_empty() {
-        let mut job = Job::start(&options.command, &[("ETCDCTL_ENDPOINTS", endpoints.as_ref())])?;
+        let variables = [("ETCDCTL_ENDPOINTS", endpoints.as_ref())];
+        let mut job = Job::start(&options.command, std::io::stdin(), &variables)?;
         return job.wait(&mut interruption).await;
     }
 

@@ -1,6 +1,6 @@
 //! The sample keys of a demo, and its load.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -36,6 +36,8 @@ async fn put(client: &Client, key: &'static str, value: String) -> Result<(), Er
 pub(super) struct Load {
     written: Cell<u64>,
     failed: Cell<u64>,
+    /// Of the last write.
+    error: RefCell<Option<Error>>,
 }
 
 impl Load {
@@ -44,10 +46,10 @@ impl Load {
         let load = Rc::clone(&shared);
         tokio::task::spawn_local(async move {
             loop {
-                match put(&client, "/demo/counter", load.written.get().to_string()).await {
-                    Ok(()) => load.written.update(|count| count + 1),
-                    Err(_) => load.failed.update(|count| count + 1),
-                }
+                let result = put(&client, "/demo/counter", load.written.get().to_string()).await;
+                let count = if result.is_ok() { &load.written } else { &load.failed };
+                count.update(|count| count + 1);
+                load.error.replace(result.err());
                 tokio::time::sleep(WRITE_PAUSE).await;
             }
         });
@@ -55,8 +57,10 @@ impl Load {
     }
 
     pub(super) fn text(&self) -> String {
+        let cause =
+            self.error.borrow().as_ref().map(|error| format!(": {error}")).unwrap_or_default();
         format!(
-            "  ({}, {} failed)",
+            "  ({}, {} failed{cause})",
             counted(self.written.get(), "write"),
             grouped(self.failed.get())
         )

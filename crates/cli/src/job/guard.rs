@@ -1,20 +1,20 @@
-//! The parent process of a job. Its standard input is the socket to its owner: a byte asks it to end the job, and the end of
-//! the input to kill the job if need be.
+//! The parent process of a job. Its standard input is the socket to its owner. The first byte comes with the job's own
+//! input. Each further one asks it to end the job, and the end of the stream to kill the job if need be.
 //!
 //! A command that exits by itself may leave processes behind, for example a service that it has restarted. They keep running.
 
 use std::ffi::OsString;
 use std::io;
-use std::os::fd::AsFd as _;
-use std::process::{Command, ExitCode, Stdio};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, wait};
+use rustix::process::{Pid, Signal, WaitOptions, getpgid, getpgrp, getpid, kill_process, wait};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{Report, start_text};
+use super::{Report, descriptor, start_text};
 use crate::session::{exit_code, run_to_end};
 
 /// The first argument of a guard.
@@ -30,9 +30,10 @@ pub fn main(command: Vec<OsString>) -> ExitCode {
     exit_code(run_to_end(Box::pin(async move {
         let socket =
             std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+        let input = descriptor::receive(&socket)?;
         socket.set_nonblocking(true)?;
         let mut socket = UnixStream::from_std(socket)?;
-        let status = run(&command, &mut socket).await;
+        let status = run(&command, input, &mut socket).await;
         let report = status.map_or_else(|error| Report::Failed(error.to_string()), Report::Exited);
         let report = serde_json::to_vec(&report).map_err(io::Error::from)?;
         let _owner_is_gone = socket.write_all(&report).await;
@@ -46,36 +47,44 @@ enum Stage {
     Running,
     /// SIGTERM is to be sent.
     Requested,
-    /// The terminal has sent SIGINT to the job. SIGTERM would disturb the command's clean-up, so it follows the command's exit.
+    /// The terminal has sent SIGINT to the job. SIGTERM would disturb the command's clean-up, so it follows the command's exit
+    /// or a second interruption.
     Interrupted,
     /// The job has got SIGTERM. Many programs skip their clean-up at a second one.
     Terminated,
 }
 
-async fn run(command: &[OsString], owner: &mut UnixStream) -> io::Result<i32> {
+async fn run(command: &[OsString], input: OwnedFd, owner: &mut UnixStream) -> io::Result<i32> {
     let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let adopts = sys::process::adopt_orphans();
     let mut exits = signal(SignalKind::child())?;
     let mut interrupts = signal(SignalKind::interrupt())?;
     let mut terminations = signal(SignalKind::terminate())?;
-    let child = Command::new(program).args(arguments).stdin(Stdio::null()).spawn();
+    let child = Command::new(program).args(arguments).stdin(input).spawn();
     let child =
         Pid::from_child(&child.map_err(|error| io::Error::other(start_text(program, &error)))?);
     // The guard has to outlive its owner. Set before the start, these handlers would undo `nohup` for the command.
     let _survived = (signal(SignalKind::hangup())?, signal(SignalKind::quit())?);
 
     let (mut stage, mut status, mut abandoned) = (Stage::Running, None, None::<Instant>);
-    let mut job = Vec::new();
+    let (mut job, mut orders) = (Vec::new(), 0);
     let mut next_poll = Instant::now();
     loop {
         let before = stage;
         // Signals that reach the guard were sent to the whole process group or service.
         tokio::select! {
             biased;
-            _ = terminations.recv() => stage = Stage::Terminated,
-            _ = interrupts.recv() => stage = stage.max(Stage::Interrupted),
+            _ = terminations.recv() => {
+                stage = Stage::Terminated;
+                forward(Signal::TERM, &job);
+            }
+            _ = interrupts.recv() => {
+                stage = stage.max(Stage::Interrupted);
+                forward(Signal::INT, &job);
+            }
             order = owner.read_u8(), if abandoned.is_none() => {
                 stage = stage.max(Stage::Requested);
+                orders += 1;
                 abandoned = order.is_err().then(Instant::now);
             }
             () = tokio::time::sleep_until(next_poll.into()), if stage != Stage::Running || !adopts => {
@@ -85,7 +94,7 @@ async fn run(command: &[OsString], owner: &mut UnixStream) -> io::Result<i32> {
                 if let Some(status) = status.filter(|_| job.is_empty() && wait(WaitOptions::NOHANG).is_err()) {
                     return Ok(status);
                 }
-                stage = send_signals(&job, stage, status.is_some(), abandoned)?;
+                stage = send_signals(&job, stage, status.is_some() || orders > 1, abandoned)?;
                 next_poll = Instant::now() + if stage == Stage::Running { RUN_POLL } else { STOP_POLL };
             }
             _ = exits.recv() => {
@@ -103,11 +112,20 @@ async fn run(command: &[OsString], owner: &mut UnixStream) -> io::Result<i32> {
     }
 }
 
+/// Passes a signal of the process group on to those that have left the group, as `timeout` and `setsid` do.
+fn forward(signal: Signal, known: &[Pid]) {
+    for pid in descendants(known).unwrap_or_else(|_| known.to_vec()) {
+        if getpgid(Some(pid)) != Ok(getpgrp()) {
+            let _has_exited = kill_process(pid, signal);
+        }
+    }
+}
+
 /// Sends the signal that is due, and returns the next stage.
 fn send_signals(
     job: &[Pid],
     stage: Stage,
-    has_exited: bool,
+    ends_interruption: bool,
     abandoned: Option<Instant>,
 ) -> io::Result<Stage> {
     let waited = abandoned.map(|since| since.elapsed());
@@ -121,7 +139,7 @@ fn send_signals(
     let due = match stage {
         _ if waited > Some(STOP_TIMEOUT) => Signal::KILL,
         Stage::Requested => Signal::TERM,
-        Stage::Interrupted if has_exited || waited.is_some() => Signal::TERM,
+        Stage::Interrupted if ends_interruption || waited.is_some() => Signal::TERM,
         _ => return Ok(stage),
     };
     for pid in job {

@@ -4,10 +4,11 @@
 //! happens when this process is killed. A process group would not do: it takes the terminal away from the command, and a child
 //! can leave it.
 
+mod descriptor;
 pub(crate) mod guard;
 
 use std::ffi::{OsStr, OsString};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -39,12 +40,14 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    /// Starts `command` without standard input, and with further `variables`.
+    /// Starts `command` with that standard `input`, and with further `variables`.
     pub(crate) fn start(
         command: &[OsString],
+        input: impl AsFd,
         variables: &[(&str, &OsStr)],
     ) -> Result<Self, Failure> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+        descriptor::send(&ours, input.as_fd())?;
         ours.set_nonblocking(true)?;
         let guard = tokio::process::Command::new(sys::process::program()?)
             // Under another name, it survives `pkill quorate`.

@@ -67,8 +67,9 @@ fn a_killed_demo_leaves_no_member_and_its_directory_serves_the_next_one() {
     demo.signal(Signal::KILL);
     eventually("the member ends", || is_down(&endpoints));
 
-    let script = "\"$0\" ctl get '' --prefix; exit 7";
-    let ended = tool.spawn(&["--", "sh", "-c", script, binary().to_str().unwrap()], b"").wait();
+    let script = "\"$1\" ctl get '' --prefix; exit 7";
+    let ended =
+        tool.spawn(&["--", "sh", "-s", binary().to_str().unwrap()], script.as_bytes()).wait();
     assert_eq!((ended.code, &*ended.out), (Some(7), "a\nkept\n"), "{ended:?}");
     tool.fails("--flag=--nonsense", "unknown flag --nonsense");
     Ctl::tool("demo").fails(&format!("--dir={}", parent.path().display()), "it has other files");

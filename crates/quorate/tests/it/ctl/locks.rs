@@ -86,3 +86,22 @@ fn a_command_that_succeeds_may_leave_a_service_running() {
     assert!(ended.code == Some(0) && runs(ended.out.trim()), "{ended:?}");
     kill_process(Pid::from_raw(ended.out.trim().parse().unwrap()).unwrap(), Signal::KILL).unwrap();
 }
+
+#[test]
+fn a_signal_to_the_group_reaches_workers_that_have_left_it_or_ignore_it() {
+    let server = Setup::new().start();
+    let ctl = Ctl::at(server.url());
+    for (signal, script) in [
+        (Signal::TERM, "setsid sh -c \"echo $PPID; exec sleep 600\" & wait"),
+        (Signal::INT, "trap '' INT; echo $PPID; sleep 600"),
+    ] {
+        let mut holder = ctl.spawn(&["lock", "job", "--", "sh", "-c", script], b"");
+        holder.wait_for("\n", 1);
+        let guard = holder.read("out");
+        kill_process(Pid::from_raw(guard.trim().parse().unwrap()).unwrap(), signal).unwrap();
+        eventually("the job ends", || {
+            holder.signal(signal);
+            !runs(guard.trim())
+        });
+    }
+}
