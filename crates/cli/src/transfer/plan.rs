@@ -10,11 +10,13 @@ use rpc::api::V2_PREFIX;
 
 use super::entries::Entries;
 use crate::exit::{ERROR, Failure};
+use crate::go::quote;
 use crate::progress::steps;
 use crate::session::pages::Pages;
 use crate::session::range::range;
 
 /// The keys of a cluster below a prefix.
+#[derive(Clone)]
 pub(crate) struct Remote {
     pub(crate) client: Client,
     /// For each call: the whole command may take long.
@@ -155,6 +157,30 @@ impl Plan {
         remote.scan("comparing", compare).await?;
         changes.extend((next..entries.all.len()).map(|entry| Change::Create { entry }));
         Ok(Self { remote, entries, changes, unchanged, extra, left_out })
+    }
+
+    /// Fails if a key that needed no change at the plan's revision was written or deleted since. No transaction would notice.
+    pub(crate) async fn check_unchanged(&self) -> Result<(), Failure> {
+        let (entries, revision) = (&self.entries.all, self.remote.revision);
+        let mut is_settled = vec![false; entries.len()];
+        for entry in self.changes.iter().filter_map(Change::entry) {
+            is_settled[entry] = true;
+        }
+        let settle = |name: &[u8], found: &KeyValue| {
+            if let Ok(entry) = entries.binary_search_by(|entry| (*entry.name).cmp(name)) {
+                is_settled[entry] |= found.mod_revision <= revision;
+            }
+            Ok(())
+        };
+        Remote { revision: 0, ..self.remote.clone() }.scan("checking", settle).await?;
+        let Some(entry) = is_settled.iter().position(|it| !it) else { return Ok(()) };
+        let key = quote(&[&self.remote.prefix[..], &entries[entry].name].concat());
+        Err(Failure::new(
+            ERROR,
+            format!(
+                "{key} has changed since revision {revision}. Nothing was written; compare again without --rev"
+            ),
+        ))
     }
 
     pub(crate) fn key(&self, change: &Change) -> Bytes {

@@ -1,3 +1,5 @@
+//! Arbitrary keys through each format, and files as people save them.
+
 use std::collections::BTreeMap;
 use std::fs;
 

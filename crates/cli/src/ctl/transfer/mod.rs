@@ -130,7 +130,22 @@ impl Arguments {
     async fn plan(&self, deletes: bool) -> Result<Plan, Failure> {
         let entries =
             transfer::read(&self.path, self.format, self.context.config.request_bytes_max);
-        let entries = entries.map_err(|error| self.failure(error))?;
+        let entries = entries.map_err(|error| {
+            if self.path == Path::new(STANDARD) && self.format == Format::Json {
+                return Failure::new(
+                    ERROR,
+                    format!("{error} (read as JSON; YAML needs --format yaml)"),
+                );
+            }
+            self.failure(error)
+        })?;
+        if !self.prefix.is_empty()
+            && entries.all.iter().any(|entry| entry.name.starts_with(&self.prefix))
+        {
+            complain(
+                "Note: names in the file begin with the prefix, so their keys have it twice.\n",
+            )?;
+        }
         Plan::new(self.remote().await?, entries, deletes).await
     }
 
@@ -167,6 +182,11 @@ async fn export(invocation: Invocation) -> Result<(), Failure> {
         Some(()) = OptionFuture::from(interruption.as_mut().map(Interruption::wait)) => {
             return Err(Failure::new(INTERRUPTED, "interrupted; nothing was exported"));
         }
+    }
+    if exported == 0 && invocation.values.bool(&OVERWRITE) && arguments.path.is_file() {
+        let why =
+            "it was not replaced, because no key has the prefix; check that, or delete the file";
+        return Err(arguments.failure(std::io::Error::other(why)));
     }
     output.finish().map_err(|error| arguments.failure(error))?;
     complain(&format!(
@@ -212,6 +232,9 @@ async fn import(invocation: Invocation) -> Result<(), Failure> {
         return Err(arguments.failure(std::io::Error::other(
             "it has no keys, so all would be deleted; `del --prefix` does that",
         )));
+    }
+    if arguments.revision != 0 && plan.unchanged > 0 {
+        plan.check_unchanged().await?;
     }
     let operations_max =
         values.unsigned(&MAX_TXN_OPS).try_into().ok().filter(|_| !values.bool(&ATOMIC));

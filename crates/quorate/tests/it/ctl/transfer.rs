@@ -36,6 +36,7 @@ fn an_import_shows_its_changes_and_overwrites_no_later_write() {
             file,
             "\"/app/a\" has changed since revision 4. Nothing was written",
         ),
+        ("import /app/ - --apply --rev 4", r#"{"a": "old"}"#, "has changed since revision 4"),
         ("import /app - --apply --delete", file, "ends with a separator"),
         ("import /app/ - --apply --delete", "{}", "all would be deleted"),
         ("import /app/ - --apply", &format!("{{{}", numbered(300)), "the file ends"),
@@ -79,6 +80,7 @@ fn an_export_has_one_revision_in_every_format() {
         let path = folder.path().join(name).display().to_string();
         ctl.ok(&format!("export /a/ {path} --rev 3"));
         ctl.fails(&format!("export /other/ {path}"), &path);
+        ctl.fails(&format!("export /mistyped/ {path} --overwrite"), &path);
         ctl.ok(&format!("import /{name}/ {path} --apply"));
         assert_eq!(ctl.ok(&format!("export /{name}/")), expected);
     }
