@@ -38,8 +38,9 @@ pub fn restore_name() {
 
 /// Returns the highest limit on open descriptors that the process may set.
 pub fn descriptors_max() -> u64 {
-    let hard = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
-    if crate::is_linux() { hard } else { hard.min(OPEN_MAX) }
+    let limit = getrlimit(Resource::Nofile);
+    let hard = limit.maximum.unwrap_or(u64::MAX);
+    if crate::is_linux() { hard } else { hard.min(OPEN_MAX).max(limit.current.unwrap_or(0)) }
 }
 
 /// Returns the memory of the machine.
