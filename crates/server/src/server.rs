@@ -310,7 +310,7 @@ impl Member {
         let queues = (inbox.clone(), Arc::clone(&mailboxes));
         let links = (queues, member_clients(config, connector, &node));
         let (member, limits) =
-            access(config, process.audit, &node, links, &long_threads, &metrics, origin)?;
+            access((config, process.audit), &node, links, &long_threads, &metrics, origin)?;
         let gate = Arc::new(Gate::new(Access::Starting));
         let shared =
             Shared { member, limits, metrics: Arc::clone(&metrics), spans, gate, draining };
@@ -554,8 +554,7 @@ fn spawn_serving_threads(
 
 /// Returns what threads need to have services, and the limits on their connections.
 fn access(
-    config: &Config,
-    audit: Option<&Audit>,
+    (config, audit): (&Config, Option<&Audit>),
     node: &Node,
     ((inbox, mailboxes), members): ((Inbox, Arc<[Mailbox]>), MemberClients),
     long_threads: &LongThreads,

@@ -1,16 +1,20 @@
 //! The part of `--check-settings` that reads the files which the settings name. It writes nothing, and takes no lock or port.
 
 use std::error::Error;
+use std::io;
+use std::path::Path;
 
 use port::config::TlsInfo;
+use port::logging::Output;
 use port::tls::{ClientTls, Endpoint, ServerTls};
 use storage::datadir::DataDir;
+use storage::disk::Disk as _;
 use storage::os::OsDisk;
 
 use crate::config::{Config, TokenKind, Url};
 use crate::jwt::WebTokens;
 
-/// Returns the first error that a start would meet in certificates, keys and the list of initial members.
+/// Returns the first error that a start would meet in certificates, keys, permissions and the list of initial members.
 pub(crate) fn check(config: &Config) -> Result<(), Box<dyn Error>> {
     let (urls, tls) = (&config.urls, &config.tls);
     let is_generated = |info: &TlsInfo| info.auto && info.is_empty();
@@ -32,10 +36,47 @@ pub(crate) fn check(config: &Config) -> Result<(), Box<dyn Error>> {
         backup::Keys::read(path.as_deref())?;
     }
     let data_dir = DataDir::locate(&config.data_dir, config.wal_dir.as_deref());
+    check_writable(&config.data_dir, Missing::Created)?;
+    check_writable(data_dir.wal(), Missing::Created)?;
+    let audit = config.monitoring.audit.iter().map(|audit| &audit.output);
+    for output in config.logging.outputs.iter().chain(audit) {
+        match output {
+            Output::File(path) => check_writable(path, Missing::Refused)?,
+            Output::Rotated(path, _) => check_writable(path, Missing::Created)?,
+            Output::Stderr | Output::Stdout | Output::Journal => {}
+        }
+    }
     let discovers = config.cluster.discovery.is_some() || config.cluster.discovery_srv.is_some();
     // A member that has a log ignores the list.
     if !discovers && !storage::wal::exists(&OsDisk, data_dir.wal())? {
         config.bootstrap_members()?;
     }
     Ok(())
+}
+
+/// What a start does about missing directories above a path.
+#[derive(Clone, Copy, PartialEq)]
+enum Missing {
+    Created,
+    Refused,
+}
+
+fn check_writable(path: &Path, missing: Missing) -> Result<(), String> {
+    let check = || {
+        for (level, place) in std::path::absolute(path)?.ancestors().enumerate() {
+            if place.try_exists()? {
+                return OsDisk.check_writable(place);
+            }
+            if level > 0 && missing == Missing::Refused {
+                break;
+            }
+        }
+        Err(io::Error::other("its directory does not exist"))
+    };
+    check().map_err(|error| {
+        format!(
+            "cannot write to {}: {error}; correct the path, or run the check as the member's user",
+            path.display()
+        )
+    })
 }

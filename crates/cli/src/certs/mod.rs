@@ -26,6 +26,9 @@ Examples:
   quorate certs m1 m2 m3 --client root    three members on this machine
   quorate certs m4=10.0.0.4,etcd.example  one more member, with a second name
   quorate certs --renew m1 --client app";
+/// Words that would otherwise become the names of members.
+const MISTAKEN_COMMANDS: [&str; 8] =
+    ["add", "client", "create", "generate", "help", "init", "list", "renew"];
 const LOOPBACK: &str = "127.0.0.1";
 
 /// Makes the CAs, certificates and settings of a cluster with TLS
@@ -36,7 +39,7 @@ pub(crate) struct Options {
     #[arg(value_name = "NAME[=HOST,...]", value_parser = parse_member, required_unless_present = "clients")]
     members: Vec<Member>,
     /// Clients. With authentication, the name is the user
-    #[arg(long = "client", value_name = "NAME,...", value_delimiter = ',', value_parser = parse_name)]
+    #[arg(long = "client", value_name = "NAME,...", value_delimiter = ',', num_args = 1.., value_parser = parse_name)]
     clients: Vec<String>,
     /// The directory of all files
     #[arg(long, default_value = "certs")]
@@ -91,7 +94,7 @@ fn run(options: &Options) -> Result<String> {
         }
     }
     let advice = if options.renew {
-        "Copy the new .pem files to their machines. Members read them again within five seconds.\n"
+        "Copy the new .pem files to their machines. Members read them again within five seconds.\nThe .env files keep their addresses.\n"
             .to_owned()
     } else {
         settings::add(&mut folder, &options.members, &options.clients)?
@@ -111,6 +114,9 @@ fn check_names(options: &Options, folder: &Folder) -> Result<()> {
         let was_member = folder.has(&format!("{name}-peer.pem"));
         let problem = match (exists, options.renew) {
             _ if !seen.insert(name.to_lowercase()) => "is named twice",
+            (false, false) if is_member && MISTAKEN_COMMANDS.contains(&name.as_str()) => {
+                "is no command of `quorate certs`; see --help"
+            }
             (true, false) => "has a certificate; leave it out, or renew it with --renew",
             (false, true) => "has no certificate to renew; check the name and --dir",
             (true, true) if is_member && !was_member => "is a client; name it with --client",

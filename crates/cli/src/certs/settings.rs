@@ -44,6 +44,13 @@ pub(super) fn add(folder: &mut Folder, members: &[Member], clients: &[String]) -
     for member in members.iter().filter(|member| !folder.has(&format!("{}.env", member.name))) {
         places.push(place(member, &places));
     }
+    let is_local =
+        |place: &&Place| ["//127.", "//[::1]"].iter().any(|it| place.advertised.peer.contains(it));
+    let (local, remote): (Vec<_>, Vec<_>) = places.iter().partition(is_local);
+    if let ([local, ..], [remote, ..], [_, ..]) = (&local[..], &remote[..], members) {
+        let (local, remote) = (&local.name, &remote.name);
+        return Err(format!("{remote} could not reach {local} on a loopback address; give each member its host, as in NAME=10.0.0.1. Nothing was written").into());
+    }
     let mut report = String::new();
     for (index, place) in places.iter().enumerate() {
         let Place { name, advertised, listened: Some(listened) } = place else { continue };
@@ -53,10 +60,13 @@ pub(super) fn add(folder: &mut Folder, members: &[Member], clients: &[String]) -
         let file = path(folder, &format!("{name}.env"));
         push(&mut report, format_args!("# {file}\n{text}\n"));
         if joins {
+            let earlier: Vec<&str> = places[..index].iter().map(|it| &*it.name).collect();
             push(
                 &mut report,
                 format_args!(
-                    "{name} joins the running cluster of the earlier members. Add it first:\n  quorate ctl member add {name} --peer-urls {}\n",
+                    "{name} joins the running cluster of {}. If one of them was removed, delete its .env file, and its entry in \
+                     ETCD_INITIAL_CLUSTER of {name}.env.\nAdd {name} first:\n  quorate ctl member add {name} --peer-urls {}\n",
+                    earlier.join(", "),
                     advertised.peer
                 ),
             );

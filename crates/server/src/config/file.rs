@@ -196,15 +196,19 @@ fn take_own(values: &mut Values, flag: &'static Flag, json: &Json) -> Result<(),
         (Ok(Value::Bool(on)), _) => on.to_string(),
         (Ok(Value::Unsigned(number)), _) => number.to_string(),
         (Ok(Value::Words(words)), _) => words.join(","),
-        // A number means nanoseconds, as for etcd. Whoever writes a small one means another unit.
-        (Ok(Value::Duration(period)), _) if !(1..1_000_000).contains(&period.as_nanos()) => {
-            period.to_string()
-        }
+        // A number means nanoseconds, as for etcd.
+        (Ok(Value::Duration(period)), _) if !means_another_unit(flag, period) => period.to_string(),
         (_, Json::String(text)) => text.clone(),
         (_, Json::Number(number)) if !number.is_f64() => number.to_string(),
         _ => return Err("write one text, in quotes".to_owned()),
     };
     if text.is_empty() { Ok(()) } else { values.set(flag, &text) }
+}
+
+/// Returns whether a number of nanoseconds is below a millisecond, or far below the default, as a week in milliseconds is.
+fn means_another_unit(flag: &Flag, period: GoDuration) -> bool {
+    let default = GoDuration::parse(flag.default).unwrap_or_default().as_nanos();
+    (1..(default / 10_000).max(1_000_000)).contains(&period.as_nanos())
 }
 
 /// Converts a value. Returns what was found and the Go type that was expected if that is not possible.

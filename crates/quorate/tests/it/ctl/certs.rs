@@ -35,10 +35,10 @@ fn later_calls_add_and_renew_and_replace_no_key() {
     let directory = tempfile::TempDir::with_prefix("it's a ").unwrap();
     let directory = directory.path();
     let certs = Ctl::tool("certs").with(&format!("--dir={}", directory.display()));
-    certs.ok("m1 m2 m3=fd00::3,etcd.example --client root");
+    certs.ok("m1=10.0.0.1 m2=10.0.0.1 m3=fd00::3,etcd.example --client root other");
     let first = files(directory);
     assert!(first["m2.env"].contains(
-        "=m1=https://127.0.0.1:2380,m2=https://127.0.0.1:2390,m3=https://[fd00::3]:2380\n"
+        "=m1=https://10.0.0.1:2380,m2=https://10.0.0.1:2390,m3=https://[fd00::3]:2380\n"
     ));
     assert_eq!(
         fs::metadata(directory.join("root.key")).unwrap().permissions().mode() & 0o777,
@@ -46,6 +46,8 @@ fn later_calls_add_and_renew_and_replace_no_key() {
     );
     for (line, error) in [
         ("m4 m1", "m1 has a certificate"),
+        ("m4", "could not reach m4"),
+        ("renew m9", "is no command"),
         ("--renew m9", "no certificate to renew"),
         ("--renew root", "root is a client"),
         ("a --client A", "named twice"),
@@ -56,9 +58,12 @@ fn later_calls_add_and_renew_and_replace_no_key() {
         certs.fails(line, error);
     }
     assert!(check(directory, "m3").status.success());
+    for flag in ["--log-outputs", "--audit-log", "--data-dir"] {
+        Ctl::tool("--check-settings").fails(&format!("{flag}=/dev/null/x"), "cannot write to");
+    }
     assert_eq!(files(directory), first);
 
-    assert!(certs.ok("m4").contains("member add m4 --peer-urls https://127.0.0.1:2400"));
+    assert!(certs.ok("m4=10.0.0.1").contains("member add m4 --peer-urls https://10.0.0.1:2400"));
     certs.ok("--renew m3");
     let now = files(directory);
     assert_eq!(

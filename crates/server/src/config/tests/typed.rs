@@ -27,6 +27,7 @@ fn all_sources_read_a_value_alike() {
         ("value-cache-bytes", "1,5GB", None),
         ("value-cache-bytes", "99999999999TiB", None),
         ("backup-retention", "7d", Some("168h0m0s")),
+        ("backup-retention", "604800000", None),
         ("scrub-interval", "2 weeks", Some("336h0m0s")),
         ("scrub-interval", "0", Some("0s")),
         ("scrub-interval", "24", None),
