@@ -85,6 +85,7 @@ pub(crate) async fn time_to_live(
     if context.options.v2 && times.keys.iter().any(|key| key.starts_with(RESERVED)) {
         return Err(errors::RESERVED_LEASE);
     }
+    permit.trail.listed(&times.keys);
     ReadRight::to_access(context, permit, Access::Read, &times.keys)?.confirm(context)?;
     let header = Some(context.header(context.reader().revision()));
     Ok(Payload::of(&LeaseTimeToLiveResponse { header, ..times }))

@@ -4,7 +4,7 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -188,6 +188,11 @@ impl Writer {
     }
 
     fn write(&mut self, mut lines: &str) -> io::Result<()> {
+        if let (Output::File(path), Some(Sink::File(file))) = (&self.output, &self.sink)
+            && is_replaced(file, path)?
+        {
+            self.sink = None;
+        }
         let sink = match &mut self.sink {
             Some(sink) => sink,
             closed => closed.insert(
@@ -220,6 +225,15 @@ impl Writer {
         self.may_be_torn = false;
         Ok(())
     }
+}
+
+/// Returns whether `path` has to be opened again. A file must not be created where a pipe is about to come back.
+fn is_replaced(file: &File, path: &Path) -> io::Result<bool> {
+    let open = file.metadata()?;
+    Ok(match path.metadata() {
+        Ok(named) => (named.dev(), named.ino()) != (open.dev(), open.ino()),
+        Err(_missing) => open.is_file(),
+    })
 }
 
 fn ends_within_line(path: &Path) -> bool {
@@ -278,6 +292,19 @@ mod tests {
         wait_for(|| output.delay().is_zero());
         let gap: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         assert_eq!(gap["lostLines"], 2);
+    }
+
+    #[test]
+    fn lines_follow_a_link_whose_target_was_moved_away() {
+        let directory = tempfile::tempdir().unwrap();
+        let [link, target, old] = ["link", "target", "old"].map(|it| directory.path().join(it));
+        std::os::unix::fs::symlink(&target, &link).unwrap();
+        let output = start(&link).unwrap();
+        for line in ["first\n", "second\n"] {
+            output.push(line, true);
+            wait_for(|| fs::read_to_string(&target).is_ok_and(|text| text == line));
+            fs::rename(&target, &old).unwrap();
+        }
     }
 
     #[test]

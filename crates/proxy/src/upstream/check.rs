@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use proto::quoratepb::TimesRequest;
-use rpc::api::errors;
 use rpc::api::status::{Code, Status};
+use rpc::api::{PROXY_CHECK_KEY, errors};
 
 use super::Call;
 
@@ -33,7 +33,7 @@ pub(crate) enum Checked {
 pub(super) async fn send(call: Call, consistency: Consistency) -> Result<Checked, Status> {
     let serializable = consistency == Consistency::Serializable;
     let request = RangeRequest {
-        key: Bytes::from_static(b"a"),
+        key: Bytes::from_static(PROXY_CHECK_KEY),
         count_only: true,
         serializable,
         ..RangeRequest::default()

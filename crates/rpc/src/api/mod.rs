@@ -14,6 +14,8 @@ pub mod streams;
 
 /// All keys of the v2 API begin with this.
 pub const V2_PREFIX: &[u8] = b"\0v2";
+/// The key that the gRPC proxy counts to check a member.
+pub const PROXY_CHECK_KEY: &[u8] = b"a";
 /// The key that says whether authentication of the v2 API is enabled.
 pub const V2_AUTH_KEY: Bytes = Bytes::from_static(b"\0v2a");
 

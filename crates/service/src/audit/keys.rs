@@ -1,7 +1,7 @@
 //! The keys of a call, copied within bounds. Values are never looked at.
 
 use bytes::Bytes;
-use machine::{Reply, TxnReply};
+use machine::Reply;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{RequestOp, TxnRequest};
 
@@ -9,6 +9,8 @@ use crate::records::prefix_end;
 
 /// Longer keys and names are cut.
 pub(super) const TEXT_BYTES_MAX: usize = 1024;
+/// Keys in the line of a call that has had no effect. Anybody can cause such lines.
+pub(super) const REFUSED_KEYS_MAX: usize = 8;
 /// The memory for the keys of one call. Further ones are only counted.
 const CALL_BYTES_MAX: usize = 256 << 10;
 
@@ -60,31 +62,20 @@ pub(super) struct Key {
     pub(super) is_recorded: bool,
 }
 
-#[derive(Debug)]
-enum Operation {
-    Key(Key),
-    Txn(Box<Txn>),
-}
-
-#[derive(Debug, Default)]
-struct Txn {
-    compares: Vec<Operation>,
-    success: Vec<Operation>,
-    failure: Vec<Operation>,
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Keys {
-    root: Option<Operation>,
+    pub(super) kept: Vec<Key>,
     bytes: usize,
     pub(super) omitted: usize,
-    /// These two also cover the omitted keys.
+    /// These three also cover the omitted keys.
     pub(super) has_write: bool,
     pub(super) has_recorded_read: bool,
+    /// Whether a transaction has a put; `None` for other calls.
+    pub(super) txn_has_put: Option<bool>,
 }
 
 impl Keys {
-    pub(super) fn set(
+    pub(super) fn add(
         &mut self,
         reads: &Prefixes,
         access: Access,
@@ -92,125 +83,75 @@ impl Keys {
         range_end: &[u8],
         lease: i64,
     ) {
-        self.root = self.key(reads, access, key, range_end, lease);
+        let is_recorded = access != Access::Read || reads.overlap(key, range_end);
+        self.has_write |= access != Access::Read;
+        self.has_recorded_read |= access == Access::Read && is_recorded;
+        // Other reads appear only in the line of a denial, and must not displace what is recorded.
+        if !is_recorded && self.kept.len() >= REFUSED_KEYS_MAX {
+            return;
+        }
+        let is_cut = key.len().max(range_end.len()) > TEXT_BYTES_MAX;
+        let [start, range_end] =
+            [key, range_end].map(|bytes| &bytes[..bytes.len().min(TEXT_BYTES_MAX)]);
+        self.bytes += size_of::<Key>() + start.len() + range_end.len();
+        if self.bytes > CALL_BYTES_MAX {
+            self.omitted += 1;
+            return;
+        }
+        let (start, range_end) = (start.into(), range_end.into());
+        self.kept.push(Key { access, start, range_end, lease, is_cut, is_recorded });
     }
 
     /// A read of a directory also counts for what is below it.
     pub(super) fn set_v2(&mut self, reads: &Prefixes, access: Access, path: &str) {
-        self.set(reads, access, path.as_bytes(), b"", 0);
-        if let (Access::Read, Some(Operation::Key(key))) = (access, &mut self.root) {
+        self.kept.clear();
+        self.add(reads, access, path.as_bytes(), b"", 0);
+        if let (Access::Read, [key]) = (access, &mut self.kept[..]) {
             let stored = v2_key(path.trim_end_matches('/'));
             key.is_recorded = reads.overlap(stored.as_bytes(), format!("{stored}\x01").as_bytes());
             self.has_recorded_read = key.is_recorded;
         }
     }
 
-    pub(super) fn set_txn(&mut self, reads: &Prefixes, txn: &TxnRequest) {
-        self.root = self.txn(reads, txn);
+    /// Takes the keys that a transaction has executed, or without its `reply` those of both branches.
+    pub(super) fn set_txn(&mut self, reads: &Prefixes, txn: &TxnRequest, reply: Option<&Reply>) {
+        *self = Self { has_write: self.has_write, txn_has_put: Some(false), ..Self::default() };
+        self.add_txn(reads, txn, reply);
     }
 
-    /// If these are the keys of a transaction, drops the branches that were not taken, and returns whether a put is left.
-    pub(super) fn keep_executed(&mut self, reply: &Reply) -> Option<bool> {
-        let (Some(Operation::Txn(txn)), Reply::Txn(reply)) = (&mut self.root, reply) else {
-            return None;
-        };
-        Some(txn.keep_executed(reply))
-    }
-
-    pub(super) fn visit(&self, visit: &mut impl FnMut(&Key)) {
-        if let Some(root) = &self.root {
-            root.visit(visit);
-        }
-    }
-
-    fn key(
-        &mut self,
-        reads: &Prefixes,
-        access: Access,
-        key: &[u8],
-        range_end: &[u8],
-        lease: i64,
-    ) -> Option<Operation> {
-        let is_recorded = access != Access::Read || reads.overlap(key, range_end);
-        self.has_write |= access != Access::Read;
-        self.has_recorded_read |= access == Access::Read && is_recorded;
-        let is_cut = key.len().max(range_end.len()) > TEXT_BYTES_MAX;
-        let [start, range_end] =
-            [key, range_end].map(|bytes| &bytes[..bytes.len().min(TEXT_BYTES_MAX)]);
-        self.bytes += size_of::<Operation>() + start.len() + range_end.len();
-        if self.bytes > CALL_BYTES_MAX {
-            self.omitted += usize::from(is_recorded);
-            return None;
-        }
-        Some(Operation::Key(Key {
-            access,
-            start: start.into(),
-            range_end: range_end.into(),
-            lease,
-            is_cut,
-            is_recorded,
-        }))
-    }
-
-    /// Once an operation is omitted, all later ones are too. So each one that is kept has the index of its response.
-    fn txn(&mut self, reads: &Prefixes, txn: &TxnRequest) -> Option<Operation> {
-        self.bytes += size_of::<Operation>() + size_of::<Txn>();
-        let fits = self.bytes <= CALL_BYTES_MAX;
-        let [success, failure] = [&txn.success, &txn.failure]
-            .map(|branch| branch.iter().filter_map(|it| self.operation(reads, it)).collect());
-        let compares = txn
-            .compare
-            .iter()
-            .filter_map(|it| self.key(reads, Access::Read, &it.key, &it.range_end, 0))
-            .collect();
-        fits.then(|| Operation::Txn(Box::new(Txn { compares, success, failure })))
-    }
-
-    fn operation(&mut self, reads: &Prefixes, operation: &RequestOp) -> Option<Operation> {
-        match operation.request.as_ref()? {
-            Request::RequestRange(it) => self.key(reads, Access::Read, &it.key, &it.range_end, 0),
-            Request::RequestPut(it) => self.key(reads, Access::Put, &it.key, b"", it.lease),
-            Request::RequestDeleteRange(it) => {
-                self.key(reads, Access::Delete, &it.key, &it.range_end, 0)
+    fn add_txn(&mut self, reads: &Prefixes, txn: &TxnRequest, reply: Option<&Reply>) {
+        if let Some(Reply::Txn(reply)) = reply {
+            let branch = if reply.succeeded { &txn.success } else { &txn.failure };
+            for (operation, (_, reply)) in requests(branch).zip(&reply.responses) {
+                self.add_operation(reads, operation, Some(reply));
             }
-            Request::RequestTxn(nested) => self.txn(reads, nested),
-        }
-    }
-}
-
-impl Operation {
-    fn visit(&self, visit: &mut impl FnMut(&Key)) {
-        match self {
-            Self::Key(key) => visit(key),
-            Self::Txn(txn) => {
-                for operation in txn.success.iter().chain(&txn.failure).chain(&txn.compares) {
-                    operation.visit(visit);
-                }
-            }
-        }
-    }
-}
-
-impl Txn {
-    fn keep_executed(&mut self, reply: &TxnReply) -> bool {
-        if reply.succeeded {
-            self.failure.clear()
         } else {
-            self.success.clear()
+            for operation in requests(&txn.success).chain(requests(&txn.failure)) {
+                self.add_operation(reads, operation, None);
+            }
         }
-        let mut has_put = false;
-        for (operation, (_, reply)) in
-            self.success.iter_mut().chain(&mut self.failure).zip(&reply.responses)
-        {
-            has_put |= match (operation, reply) {
-                (Operation::Txn(nested), Reply::Txn(reply)) => nested.keep_executed(reply),
-                (operation, _) => {
-                    matches!(operation, Operation::Key(Key { access: Access::Put, .. }))
-                }
-            };
+        for compare in &txn.compare {
+            self.add(reads, Access::Read, &compare.key, &compare.range_end, 0);
         }
-        has_put
     }
+
+    fn add_operation(&mut self, reads: &Prefixes, operation: &Request, reply: Option<&Reply>) {
+        match operation {
+            Request::RequestRange(it) => self.add(reads, Access::Read, &it.key, &it.range_end, 0),
+            Request::RequestPut(it) => {
+                self.txn_has_put = Some(true);
+                self.add(reads, Access::Put, &it.key, b"", it.lease);
+            }
+            Request::RequestDeleteRange(it) => {
+                self.add(reads, Access::Delete, &it.key, &it.range_end, 0)
+            }
+            Request::RequestTxn(nested) => self.add_txn(reads, nested, reply),
+        }
+    }
+}
+
+fn requests(branch: &[RequestOp]) -> impl Iterator<Item = &Request> {
+    branch.iter().filter_map(|operation| operation.request.as_ref())
 }
 
 #[cfg(test)]
@@ -248,12 +189,13 @@ mod tests {
             key: vec![b'k'; 5000].into(),
             ..Default::default()
         }));
-        let (mut keys, mut kept) = (Keys::default(), 0);
+        let mut keys = Keys::default();
         keys.set_txn(
             &Prefixes::new(&[]),
             &TxnRequest { success: vec![put; 1000], ..Default::default() },
+            None,
         );
-        keys.visit(&mut |key| kept += usize::from(key.is_cut));
+        let kept = keys.kept.iter().filter(|key| key.is_cut).count();
         assert!((128..256).contains(&kept) && kept + keys.omitted == 1000, "{kept}");
     }
 }

@@ -10,11 +10,9 @@ use rpc::api::errors;
 use rpc::api::status::{Code, Status};
 
 use super::authors::Author;
-use super::keys::{Access, Key, Keys, TEXT_BYTES_MAX};
+use super::keys::{Access, Key, Keys, REFUSED_KEYS_MAX, TEXT_BYTES_MAX};
 use crate::text::{encode, push_quoted};
 
-/// Keys in the line of a call that has had no effect. Anybody can cause such lines.
-const REFUSED_KEYS_MAX: usize = 8;
 /// Locks, elections and watches keep the texts of these errors, but not their codes.
 static DENIALS: [Status; 8] = [
     errors::PERMISSION_DENIED,
@@ -47,6 +45,8 @@ pub(super) enum Class {
     Always,
     /// Always. It goes on without its caller, so a timeout leaves its outcome open.
     Detached,
+    /// Like [`Self::ByKeys`], but not for a denial: that is how a proxy learns that authentication is enabled.
+    ProxyCheck,
 }
 
 #[derive(Debug, Default)]
@@ -76,7 +76,7 @@ impl Line {
 
     /// Returns whether the call is more than a read of keys.
     pub(super) fn acts(&self) -> bool {
-        self.class != Class::ByKeys || self.keys.has_write
+        matches!(self.class, Class::Always | Class::Detached) || self.keys.has_write
     }
 
     /// Notes the outcome of an entry, and returns whether the entry has made its revision.
@@ -86,10 +86,9 @@ impl Line {
         let mut has_changed = false;
         if let Ok(reply) = &outcome.result {
             // Only a client's own transaction can read an old revision, which looks like a put that returns the former value.
-            let known_put = self.keys.keep_executed(reply);
-            let before = if known_put.is_some() { 0 } else { outcome.revision };
+            let puts = self.keys.txn_has_put.unwrap_or_else(|| has_put(reply, outcome.revision));
             let deleted = crate::inspect::noted::deleted(reply);
-            has_changed = deleted > 0 || known_put == Some(true) || has_put(reply, before);
+            has_changed = deleted > 0 || puts;
             self.deleted += deleted;
             if let Reply::LeaseGrant { id, .. } = reply {
                 self.lease = *id;
@@ -162,7 +161,7 @@ impl Line {
     fn push_keys(&self, out: &mut Json, verdict: Verdict) {
         let is_refused = !self.has_changed && !matches!(verdict, Verdict::Ok | Verdict::Unknown);
         let (mut shown, mut omitted) = (0, self.keys.omitted);
-        self.keys.visit(&mut |key| {
+        for key in &self.keys.kept {
             if is_refused && shown == REFUSED_KEYS_MAX {
                 omitted += 1;
             } else if key.is_recorded || verdict == Verdict::Denied {
@@ -170,7 +169,7 @@ impl Line {
                 out.key(key);
                 shown += 1;
             }
-        });
+        }
         out.0.extend((shown > 0).then_some(']'));
         out.number("omittedKeys", &omitted);
     }

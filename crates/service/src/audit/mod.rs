@@ -91,7 +91,7 @@ impl Log {
         } else if let Some(alarm) = &request.alarm {
             (line.author.method, line.subject) = ("Alarm", redact::alarm(alarm));
         } else if let Some(txn) = &request.txn {
-            line.keys.set_txn(&self.reads, txn);
+            line.keys.set_txn(&self.reads, txn, outcome.and_then(|it| it.result.as_ref().ok()));
         }
         let Some(outcome) = outcome else { return self.add(now, &line, Verdict::Unknown) };
         self.applied(&mut line, outcome);

@@ -5,6 +5,7 @@ use prost::Message;
 use proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use proto::v3electionpb::{LeaderRequest, ResignRequest};
 use proto::v3lockpb::{LockRequest, UnlockRequest};
+use rpc::api::PROXY_CHECK_KEY;
 use rpc::api::method::Method;
 
 use super::keys::{Access, Prefixes};
@@ -17,6 +18,7 @@ fn class(method: Method, message: &Bytes) -> Class {
     use Method as M;
     match method {
         M::Alarm if decoded::<pb::AlarmRequest>(message).action() == AlarmAction::Get => Class::ByKeys,
+        M::InspectTimes if message.is_empty() => Class::ProxyCheck,
         M::Range | M::RangeStream | M::Watch | M::Leader | M::Observe | M::Txn
         // These have no keys, so only their denial is recorded. Monitors and sessions call them all the time.
         | M::LeaseKeepAlive | M::LeaseTimeToLive | M::LeaseLeases | M::MemberList | M::StatusOf | M::StandbyStatus
@@ -42,7 +44,7 @@ fn class(method: Method, message: &Bytes) -> Class {
 pub(super) fn describe(line: &mut Line, reads: &Prefixes, method: Method, message: &Bytes) {
     line.class = class(method, message);
     let mut set = |access, key: &[u8], range_end: &[u8], lease| {
-        line.keys.set(reads, access, key, range_end, lease)
+        line.keys.add(reads, access, key, range_end, lease)
     };
     match method {
         Method::Put => {
@@ -52,6 +54,9 @@ pub(super) fn describe(line: &mut Line, reads: &Prefixes, method: Method, messag
         Method::Range | Method::RangeStream => {
             let range: pb::RangeRequest = decoded(message);
             set(Access::Read, &range.key, &range.range_end, 0);
+            if range.count_only && range.key == PROXY_CHECK_KEY && range.range_end.is_empty() {
+                line.class = Class::ProxyCheck;
+            }
         }
         Method::DeleteRange => {
             let range: pb::DeleteRangeRequest = decoded(message);
@@ -73,6 +78,12 @@ pub(super) fn describe(line: &mut Line, reads: &Prefixes, method: Method, messag
         Method::Unlock => set(Access::Delete, &decoded::<UnlockRequest>(message).key, b"", 0),
         Method::LeaseRevoke | Method::LeaseTimeToLive => {
             line.lease = decoded::<pb::LeaseRevokeRequest>(message).id
+        }
+        Method::MemberAdd
+        | Method::MemberAddPromoting
+        | Method::MemberReplace
+        | Method::MemberUpdate => {
+            line.subject = without_logins(&subject(method, message));
         }
         _ => line.subject = subject(method, message),
     }
@@ -106,6 +117,15 @@ fn subject(method: Method, message: &Bytes) -> String {
         }
         _ => text,
     }
+}
+
+/// Removes users and passwords from the URLs in `text`.
+fn without_logins(text: &str) -> String {
+    let mut parts: Vec<&str> = text.split("://").collect();
+    for part in &mut parts[1..] {
+        *part = part.rsplit('@').next().unwrap_or_default();
+    }
+    parts.join("://")
 }
 
 /// A request that cannot be decoded fails, and its line says so.

@@ -7,11 +7,13 @@ use bytes::Bytes;
 use machine::Outcome;
 use machine::watch::Refused;
 use node::Failure;
-use proto::etcdserverpb::{TxnRequest, WatchCreateRequest};
+use proto::etcdserverpb::{InternalRaftRequest, TxnRequest, WatchCreateRequest};
 use rpc::Caller;
-use rpc::api::errors;
 use rpc::api::method::Method;
 use rpc::api::status::{Code, Status};
+use rpc::api::{decode, errors};
+use rpc::fair_queue::Units;
+use rpc::future::LocalFuture;
 
 use super::authors::Author;
 use super::keys::Access;
@@ -76,7 +78,16 @@ impl Trail {
     }
 
     pub(crate) fn txn(&self, txn: &TxnRequest) {
-        self.update(|line, log| line.keys.set_txn(&log.reads, txn));
+        self.update(|line, log| line.keys.set_txn(&log.reads, txn, None));
+    }
+
+    /// Notes keys whose names a response shows.
+    pub(crate) fn listed(&self, keys: &[Bytes]) {
+        self.update(|line, log| {
+            for key in keys {
+                line.keys.add(&log.reads, Access::Read, key, b"", 0);
+            }
+        });
     }
 
     /// Notes that a request of the v2 API is for the node at `path`.
@@ -109,14 +120,34 @@ impl Trail {
         }
     }
 
-    /// Notes that an entry is on its way into the log.
-    pub(crate) fn proposing(&self) {
-        self.update(|line, _| line.is_pending = true);
+    /// Proposes an entry, and notes its outcome even if the caller goes away before that.
+    pub(crate) fn propose(
+        &self,
+        context: &Context,
+        id: u64,
+        data: Bytes,
+        units: Option<Units>,
+    ) -> Proposal {
+        let (trail, node) = (self.clone(), context.node.clone());
+        let outcome = async move {
+            trail.update(|line, _| line.is_pending = true);
+            let result = node.propose(id, data.clone(), units).await;
+            trail.proposed(data, &result);
+            result
+        };
+        Proposal { trail: self.clone(), outcome: Some(Box::pin(outcome)) }
     }
 
-    pub(crate) fn proposed(&self, result: &Result<Outcome, Failure>) {
+    fn proposed(&self, data: Bytes, result: &Result<Outcome, Failure>) {
         self.update(|line, log| match result {
-            Ok(outcome) => log.applied(line, outcome),
+            Ok(outcome) => {
+                if line.keys.txn_has_put.is_some()
+                    && let Ok(InternalRaftRequest { txn: Some(txn), .. }) = decode(data)
+                {
+                    line.keys.set_txn(&log.reads, &txn, outcome.result.as_ref().ok());
+                }
+                log.applied(line, outcome);
+            }
             Err(Failure::TooManyRequests) => line.is_pending = false,
             Err(_may_be_applied) => {}
         });
@@ -131,7 +162,7 @@ impl Trail {
                 remote: stream.remote.clone(),
                 ..Line::default()
             };
-            line.keys.set(&log.reads, Access::Read, &create.key, &create.range_end, 0);
+            line.keys.add(&log.reads, Access::Read, &create.key, &create.range_end, 0);
             let error = refused.map(|refused| Status::new(Code::Unavailable, refused.to_string()));
             write(&shared.context, &mut line, error.as_ref());
         });
@@ -159,6 +190,32 @@ impl Trail {
     /// Ends the trail of a request that the transport has denied.
     pub fn deny(&self, reason: &'static str) {
         self.end(Some(&Status::fixed(Code::PermissionDenied, reason)));
+    }
+}
+
+/// An entry on its way through the log. If it is dropped, a task goes on waiting; the units of the log bound their number.
+pub(crate) struct Proposal {
+    trail: Trail,
+    outcome: Option<LocalFuture<Result<Outcome, Failure>>>,
+}
+
+impl Proposal {
+    pub(crate) async fn outcome(mut self) -> Result<Outcome, Failure> {
+        let result = self.outcome.as_mut().expect("only the end takes it").await;
+        self.outcome = None;
+        result
+    }
+}
+
+impl Drop for Proposal {
+    fn drop(&mut self) {
+        let (Some(outcome), Some(shared)) = (self.outcome.take(), &self.trail.0) else { return };
+        let trail = self.trail.clone();
+        shared.context.runtime.spawn(Box::pin(async move {
+            let is_applied = outcome.await.is_ok_and(|outcome| outcome.result.is_ok());
+            // Without `changed`, a canceled call would seem to have had no effect.
+            trail.update(|line, _| line.is_pending |= is_applied && !line.has_changed);
+        }));
     }
 }
 
@@ -190,7 +247,10 @@ fn line_of(caller: &Caller, method: &'static str) -> Line {
 
 fn write(context: &Context, line: &mut Line, error: Option<&Status>) {
     let verdict = error.map_or(Verdict::Ok, |status| line.failed(status));
-    let is_recorded = line.acts() || line.keys.has_recorded_read || verdict == Verdict::Denied;
+    let is_recorded = match verdict {
+        Verdict::Denied => line.class != Class::ProxyCheck,
+        _ => line.acts() || line.keys.has_recorded_read,
+    };
     if let Some(log) = context.audit().filter(|_| is_recorded) {
         if line.revision == 0 {
             line.revision = context.reader().revision();

@@ -149,17 +149,13 @@ impl Entry {
         };
         let proposed = match units {
             Ok(units) => {
-                if let Some(permit) = permit {
-                    permit.trail.proposing();
+                if let Some(permit) = permit.filter(|_| context.audit().is_some()) {
+                    permit.trail.propose(context, self.id, self.data.clone(), units).outcome().await
+                } else {
+                    let proposed = context.node.propose(self.id, self.data.clone(), units).await;
+                    audit::own_entry(context, self.kind, &self.data, proposed.as_ref().ok());
+                    proposed
                 }
-                let proposed = context.node.propose(self.id, self.data.clone(), units).await;
-                match permit {
-                    Some(permit) => permit.trail.proposed(&proposed),
-                    None => {
-                        audit::own_entry(context, self.kind, &self.data, proposed.as_ref().ok())
-                    }
-                }
-                proposed
             }
             Err(fair_queue::Error::TooManyRequests) => Err(Failure::TooManyRequests),
             Err(fair_queue::Error::TimedOut) => Err(Failure::TimedOut),

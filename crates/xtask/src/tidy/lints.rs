@@ -45,6 +45,7 @@ fn own_versions(manifest: &Text) -> Vec<String> {
     for line in manifest.content.lines() {
         if line.starts_with('[') {
             section = line;
+            continue;
         }
         let is_dependency = section.contains("dependencies") && line.contains('=');
         if is_dependency && !line.contains("workspace = true") {

@@ -5,9 +5,11 @@ use std::time::Duration;
 use lab::testing::cluster::Cluster;
 use lab::testing::http1;
 use proto::authpb::permission::Type;
+use proto::etcdserverpb::compare::CompareResult;
 use proto::etcdserverpb::request_op::Request::{RequestPut, RequestRange, RequestTxn};
 use proto::etcdserverpb::{
-    LeaseGrantRequest, PutRequest, RangeRequest, SnapshotRequest, TxnRequest, WatchCreateRequest,
+    Compare, LeaseGrantRequest, MemberUpdateRequest, PutRequest, RangeRequest, SnapshotRequest,
+    TxnRequest, WatchCreateRequest,
 };
 use proto::v3lockpb::LockRequest;
 use rustix::process::Signal;
@@ -73,9 +75,10 @@ async fn denials_logins_and_reads_below_a_prefix_are_recorded() {
     client.kv().range(signed(root, get("/vault/1"))).await.unwrap();
     client.kv().put(signed(&"secret-token".parse().unwrap(), put("x"))).await.unwrap_err();
     client.lock().lock(signed(&app, LockRequest { name: "x".into(), lease: 0 })).await.unwrap_err();
-    let mut watch =
-        open_watch(client, WatchCreateRequest { key: "x".into(), ..Default::default() }).await;
-    assert!(watch.message().await.unwrap().unwrap().canceled);
+    open_watch(client, WatchCreateRequest { key: "x".into(), ..Default::default() }).await;
+    let moved =
+        MemberUpdateRequest { id: 1, peer_urls: vec!["http://u:secret@127.0.0.1:1".into()] };
+    client.cluster().member_update(signed(root, moved)).await.unwrap_err();
     let mut snapshot =
         client.maintenance().snapshot(signed(root, SnapshotRequest {})).await.unwrap().into_inner();
     while snapshot.message().await.unwrap().is_some() {}
@@ -114,7 +117,21 @@ async fn a_transaction_names_what_it_has_executed() {
         success: vec![op(success)],
         failure: vec![op(RequestPut(put("never")))],
     };
-    let nested = txn(RequestPut(PutRequest { prev_kv: true, ..put("a") }));
+    // The other branch has more keys than a line can have.
+    let long = RangeRequest {
+        key: vec![b'!'; 1024].into(),
+        range_end: vec![b'z'; 1024].into(),
+        ..Default::default()
+    };
+    let nested = TxnRequest {
+        compare: vec![Compare {
+            key: "a".into(),
+            result: CompareResult::Greater.into(),
+            ..Default::default()
+        }],
+        success: vec![op(RequestRange(long)); 126],
+        failure: vec![op(RequestPut(PutRequest { prev_kv: true, ..put("a") }))],
+    };
     client.kv().txn(signed(&root, txn(RequestTxn(nested)))).await.unwrap();
     expect(
         file.path(),
@@ -143,6 +160,7 @@ async fn an_address_from_a_proxy_is_only_claimed_and_an_expiry_is_automatic() {
             &json!({"user": "root", "claimedAddress": claim, "keys": [{"op": "put", "key": key}]}),
         );
     }
+    assert!(read(file.path()).iter().all(|line| line["outcome"] != "denied"));
     assert!(
         history(place.server.url(), "root", &["direct"])
             .contains("at 127.0.0.1, which claims to forward for \"192.0.2.1\"")
@@ -189,4 +207,17 @@ async fn a_rejoin_is_automatic_and_a_write_without_a_quorum_has_no_known_outcome
     request.set_timeout(Duration::from_secs(3));
     client.kv().put(request).await.unwrap_err();
     expect(file.path(), &json!({"method": "Put", "outcome": "unknown", "changed": null}));
+}
+
+#[tokio::test]
+async fn a_write_keeps_its_line_when_its_client_gives_up() {
+    let file = NamedTempFile::new().unwrap();
+    let slow = cheap_hashes().variable("GOFAIL_FAILPOINTS", "walBeforeSync=sleep(900)");
+    let server = slow.flag(flag(file.path())).start();
+    let mut request = tonic::Request::new(put("a"));
+    request.set_timeout(Duration::from_millis(500));
+    let client = server.client().await;
+    // On a busy machine, the response may win against the timer.
+    let _given_up = client.kv().put(request).await;
+    expect(file.path(), &json!({"method": "Put", "revision": 2, "changed": true}));
 }

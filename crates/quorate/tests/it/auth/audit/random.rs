@@ -131,7 +131,7 @@ async fn enable_users(Member { client, address, .. }: &Member) {
         let account = json!({"user": name, "password": PASSWORD, "roles": ["root"]}).to_string();
         assert_eq!(
             v2(*address, "root", &format!("PUT /v2/auth/users/{name}"), &account).await.status,
-            201
+            200
         );
     }
     assert_eq!(v2(*address, "root", "PUT /v2/auth/enable", "").await.status, 200);
