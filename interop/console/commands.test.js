@@ -181,7 +181,7 @@ suite("commands", { concurrency: 3 }, () => {
       `--peer-trusted-ca-file=${ca}`, "--quota-backend-bytes=20000000");
     const client = await cluster.client({ localAddress: "127.0.0.9" });
     await request(`${cluster.urls[0]}/v2/keys/a/b?value=plain`, "", { method: "PUT" });
-    assert.match(await cluster.ctl("du") + await cluster.ctl("history", "--diff"), /v2n\\x00a\\x00\n.* \+plain\n/s);
+    assert.match(await cluster.ctl("du") + await cluster.ctl("history", "--diff"), /\(v2\) \/a\/\n.* \+plain\n/s);
     await new Promise((resolve) => client.watch("large/", resolve));
     await assert.rejects(client.putAll(3000, (number) => [`large/${number}`, randomBytes(10_000)]), /space exceeded/);
     // With v2, the member clears the alarm by itself.

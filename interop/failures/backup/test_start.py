@@ -84,7 +84,7 @@ def test_mistakes_in_settings_are_named():
     assert "credentials belong in" in refusal(cluster, "--backup-url", "s3://dummy:hunter2@bucket?endpoint=http://127.0.0.1:1")
     assert "hunter2" not in cluster.log(0).read_text()
     (WORK / "config.yml").write_text(f"backup-url: {WORK}/store\nbackup-interval: 5s\nbackup-retention: 168\n")
-    assert "--backup-retention must be at least" in refusal(cluster, f"--config-file={WORK}/config.yml")
+    assert "backup-retention in the configuration file: give it a unit" in refusal(cluster, f"--config-file={WORK}/config.yml")
 
 
 def test_turning_encryption_on_leaves_the_backup_valid():

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lab::testing::client::Client;
 use lab::testing::cluster::Cluster;
 use lab::testing::http1;
 use proto::authpb::permission::Type;
@@ -216,7 +217,7 @@ async fn a_write_keeps_its_line_when_its_client_gives_up() {
     let server = slow.flag(flag(file.path())).start();
     let mut request = tonic::Request::new(put("a"));
     request.set_timeout(Duration::from_millis(500));
-    let client = server.client().await;
+    let client = Client::connect(&server).await;
     // On a busy machine, the response may win against the timer.
     let _given_up = client.kv().put(request).await;
     expect(file.path(), &json!({"method": "Put", "revision": 2, "changed": true}));
