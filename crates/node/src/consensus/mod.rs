@@ -22,6 +22,7 @@ mod log;
 mod logger;
 mod proposal_buffer;
 mod read_contexts;
+mod shortcuts;
 mod step_down;
 #[cfg(test)]
 mod tests;
@@ -492,6 +493,10 @@ impl Consensus {
         if kind == raftpb::MessageType::MsgReadIndex && status.is_leader() {
             // Before the term's first commit raft drops reads, and the follower repeats them.
             self.read_contexts.replace(&mut message, context, status.term)?;
+            return self.step_read(message);
+        }
+        if kind == raftpb::MessageType::MsgApp && message.entries.is_empty() {
+            return self.step_empty_append(message);
         }
         #[cfg(feature = "planted-faults")]
         if is_planted(Planted::SecondVote) && kind == raftpb::MessageType::MsgVote {

@@ -1,6 +1,7 @@
 //! Members in one process that exchange messages, with disks that finish their jobs on request.
 
 mod degraded;
+mod shortcuts;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -662,7 +663,7 @@ fn a_learner_never_campaigns() {
 
 #[test]
 fn read_contexts_are_unique_even_if_followers_repeat_theirs() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = Cluster::new(5);
     let leader = cluster.elect();
     let follower = 1 + leader % 3;
     cluster.propose(leader, &["a"]);

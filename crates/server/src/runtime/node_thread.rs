@@ -6,7 +6,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use machine::BackendJob;
-use node::{Completion, Effects, Event, LogRead, Node, Now, Stop, WalJob};
+use node::{COMMIT_DELAY_MAX, Completion, Effects, Event, LogRead, Node, Now, Stop, WalJob};
 use port::system::scheduling;
 use service::node_client::thread_of;
 
@@ -71,6 +71,8 @@ pub(super) struct Runner {
     load: Load,
     tick: Duration,
     next_tick: Instant,
+    /// When followers have last lacked the commit index.
+    unsent_commit_at: Instant,
 }
 
 impl Runner {
@@ -83,6 +85,7 @@ impl Runner {
             load: Load::new(),
             tick,
             next_tick: Instant::now() + tick,
+            unsent_commit_at: Instant::now(),
         }
     }
 
@@ -139,6 +142,15 @@ impl Runner {
             effects.append(self.thread.node.handle(event));
         }
         effects.append(self.thread.node.advance());
+        if effects.has_unsent_commit {
+            let pause = now.duration_since(std::mem::replace(&mut self.unsent_commit_at, now));
+            // At this rate, no entry will take the index along in time, and a timer costs two wake-ups.
+            if pause > 2 * COMMIT_DELAY_MAX && !effects.has_more {
+                effects.has_unsent_commit = false;
+                effects.append(self.thread.node.handle(Event::SendCommit));
+                effects.append(self.thread.node.advance());
+            }
+        }
         self.has_more = effects.has_more;
         self.load.has_peers |= !effects.messages.is_empty();
         self.load.note(count, now);
