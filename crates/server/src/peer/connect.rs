@@ -39,6 +39,22 @@ impl Connection {
         self.sender.is_closed()
     }
 
+    /// Like [`Connector::get`], on this connection to `url`.
+    pub async fn get(
+        &mut self,
+        url: &Url,
+        path: &str,
+        bytes_max: usize,
+        timeout: Duration,
+    ) -> io::Result<(HeaderMap, Bytes)> {
+        let request = request(Method::GET, url, path, HeaderMap::new(), Bytes::new());
+        let (head, body) = send(self, request, timeout).await?.into_parts();
+        if head.status != StatusCode::OK {
+            return Err(io::Error::other(format!("it answered {}", head.status)));
+        }
+        Ok((head.headers, collect(body, bytes_max, timeout).await?))
+    }
+
     /// Sends a request once the previous one is done, and waits for the head of the response.
     pub async fn send(
         &mut self,
@@ -50,6 +66,16 @@ impl Connection {
         self.sender.ready().await.map_err(io::Error::other)?;
         self.sender.send_request(request).await.map_err(io::Error::other)
     }
+}
+
+/// A connection for periodic requests. Each new one would cost both members a TLS handshake.
+#[derive(Debug)]
+pub struct Kept {
+    url: Url,
+    /// Of the certificates.
+    version: u64,
+    /// The connection itself.
+    pub connection: Connection,
 }
 
 /// Opens connections to other members.
@@ -110,13 +136,20 @@ impl Connector {
         bytes_max: usize,
         timeout: Duration,
     ) -> io::Result<(HeaderMap, Bytes)> {
-        let mut connection = self.open(url).await?;
-        let request = request(Method::GET, url, path, HeaderMap::new(), Bytes::new());
-        let (head, body) = send(&mut connection, request, timeout).await?.into_parts();
-        if head.status != StatusCode::OK {
-            return Err(io::Error::other(format!("it answered {}", head.status)));
+        self.open(url).await?.get(url, path, bytes_max, timeout).await
+    }
+
+    /// Returns `former` if it is open, leads to `url` and has the current certificates, or else a new connection.
+    pub async fn keep(&self, former: Option<Kept>, url: &Url) -> io::Result<Kept> {
+        let version = self.certificates_version(url);
+        match former {
+            Some(kept)
+                if kept.url == *url && kept.version == version && !kept.connection.is_closed() =>
+            {
+                Ok(kept)
+            }
+            _ => Ok(Kept { url: url.clone(), version, connection: self.open(url).await? }),
         }
-        Ok((head.headers, collect(body, bytes_max, timeout).await?))
     }
 
     /// Returns a number that grows when new connections to `url` would use other certificates than open ones.

@@ -16,10 +16,11 @@ use port::listen::accept::AcceptedSocket;
 use port::listen::negotiate::Socket;
 use port::system::scheduling;
 use port::tls::ServerTls;
+use proto::raftpb::MessageType;
 use rpc::future::LocalFuture;
 use service::Services;
 use service::{ThreadRole, corruption};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::LocalSet;
 
 use self::http::PeerHttp;
@@ -143,6 +144,8 @@ impl PeerThread {
         let server =
             PeerHttp::new(Rc::clone(&transport), services.clone(), self.snapshots, network);
         let connector = transport.settings().connector.clone();
+        let heartbeat = Rc::new(Notify::new());
+        let versions = version_monitor::watch(Rc::clone(&transport), status, Rc::clone(&heartbeat));
         let tasks = [
             tokio::task::spawn_local(survey::watch(
                 connector,
@@ -151,25 +154,33 @@ impl PeerThread {
             )),
             tokio::task::spawn_local(accept(self.sockets, Rc::new(server))),
             tokio::task::spawn_local(send_heartbeats(Rc::clone(&transport))),
-            tokio::task::spawn_local(version_monitor::watch(Rc::clone(&transport), status)),
+            tokio::task::spawn_local(versions),
             tokio::task::spawn_local(downgrade),
         ];
-        loop {
-            let outgoing = poll_fn(|context| self.outbox.poll_take(context)).await;
-            let closed = outgoing.closed;
-            if outgoing.has_unsent_commit {
-                let node_inbox = transport.node_inbox().clone();
-                tokio::task::spawn_local(send_commit(Arc::clone(&self.outbox), node_inbox));
-            }
-            transport.send(outgoing);
-            if closed {
-                break;
-            }
-        }
+        send_all(&self.outbox, &transport, &heartbeat).await;
         if transport.has_peers() {
             tokio::time::sleep(LAST_MESSAGES_TIMEOUT).await;
         }
         tasks.iter().chain(&own_tasks).for_each(tokio::task::JoinHandle::abort);
+    }
+}
+
+/// Sends the messages of the node until it has ended.
+async fn send_all(outbox: &Arc<Outbox>, transport: &Transport, heartbeat: &Notify) {
+    loop {
+        let outgoing = poll_fn(|context| outbox.poll_take(context)).await;
+        let closed = outgoing.closed;
+        if outgoing.has_unsent_commit {
+            let node_inbox = transport.node_inbox().clone();
+            tokio::task::spawn_local(send_commit(Arc::clone(outbox), node_inbox));
+        }
+        if outgoing.messages.iter().any(|it| it.r#type() == MessageType::MsgHeartbeat) {
+            heartbeat.notify_one();
+        }
+        transport.send(outgoing);
+        if closed {
+            break;
+        }
     }
 }
 

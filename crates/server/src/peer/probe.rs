@@ -5,12 +5,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use http::{HeaderMap, Method, StatusCode};
 use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 
-use super::connect::{self, Connection};
+use super::connect::Kept;
 use super::pipeline::Settings;
 use super::urls::Urls;
 use crate::config::{GoDuration, Url};
@@ -39,14 +37,6 @@ const BYTES_MAX: usize = 4 << 10;
 struct Response {
     #[serde(rename = "Now")]
     now: String,
-}
-
-/// The connection of the former probe.
-struct Idle {
-    url: Url,
-    /// Of the certificates.
-    version: u64,
-    connection: Connection,
 }
 
 /// The result of a probe.
@@ -87,25 +77,13 @@ pub async fn run(peer: u64, urls: Rc<Urls>, settings: Rc<Settings>, stats: Arc<P
 }
 
 /// Sends one probe, on the former connection if it is still open.
-async fn probe(url: &Url, settings: &Settings, idle: &mut Option<Idle>) -> io::Result<Measurement> {
-    let version = settings.connector.certificates_version(url);
-    let kept = idle
-        .take()
-        .filter(|idle| idle.url == *url && idle.version == version && !idle.connection.is_closed());
-    let mut connection = match kept {
-        Some(Idle { connection, .. }) => connection,
-        None => settings.connector.open(url).await?,
-    };
-    let request = connect::request(Method::GET, url, PATH, HeaderMap::new(), Bytes::new());
+async fn probe(url: &Url, settings: &Settings, idle: &mut Option<Kept>) -> io::Result<Measurement> {
+    let mut kept = settings.connector.keep(idle.take(), url).await?;
     let (asked, asked_at) = (Instant::now(), Timestamp::now());
-    let answer = connect::send(&mut connection, request, TIMEOUT).await?;
+    let (_, body) = kept.connection.get(url, PATH, BYTES_MAX, TIMEOUT).await?;
     let round_trip = asked.elapsed();
-    if answer.status() != StatusCode::OK {
-        return Err(io::Error::other(format!("it answered {}", answer.status())));
-    }
-    let body = connect::collect(answer.into_body(), BYTES_MAX, TIMEOUT).await?;
     let now = parse(&body)?;
-    *idle = Some(Idle { url: url.clone(), version, connection });
+    *idle = Some(kept);
     Ok(Measurement { round_trip, drift: drift(asked_at, round_trip, now) })
 }
 

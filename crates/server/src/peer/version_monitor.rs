@@ -11,7 +11,9 @@ use machine::membership::Version;
 use node::{Event, SharedStatus};
 use serde::Deserialize;
 use service::Services;
+use tokio::sync::Notify;
 
+use super::connect::Kept;
 use super::handshake::{self, hex};
 use super::transport::Transport;
 use super::urls::Urls;
@@ -19,9 +21,6 @@ use crate::config::ETCD_VERSION;
 
 /// Time between two rounds, as in etcd.
 const INTERVAL: Duration = Duration::from_secs(4);
-
-/// Time between two checks whether a round is due. A new leader starts one immediately.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time for a response.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,33 +35,42 @@ struct Response {
 }
 
 /// Asks the other members periodically while this member is the leader. Runs as a task of the peer thread.
-pub async fn watch(transport: Rc<Transport>, gate: std::sync::Arc<SharedStatus>) {
+///
+/// `heartbeat` is notified when this member sends one, so that a new leader asks at once.
+pub async fn watch(
+    transport: Rc<Transport>,
+    gate: std::sync::Arc<SharedStatus>,
+    heartbeat: Rc<Notify>,
+) {
+    let mut connections = BTreeMap::new();
     let mut last: Option<(u64, Instant)> = None;
     loop {
         let term = gate.term();
         let is_due = last.is_none_or(|(in_term, at)| in_term != term || at.elapsed() >= INTERVAL);
         if gate.is_leader() && gate.applied_term() == term && is_due {
             last = Some((term, Instant::now()));
-            let lowest = lowest(&transport).await;
+            let lowest =
+                all(&transport, &mut connections).await.and_then(|all| all.into_values().min());
             transport.node_inbox().send(Event::PeerVersions { lowest }).await;
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        let _without_followers = tokio::time::timeout(INTERVAL, heartbeat.notified()).await;
     }
 }
 
-/// Returns the lowest release of the other members, or `None` if one of them does not respond.
-async fn lowest(transport: &Transport) -> Option<Version> {
-    all(transport).await?.into_values().min()
-}
-
 /// Returns the releases of the other members, or `None` if one of them does not respond.
-async fn all(transport: &Transport) -> Option<BTreeMap<u64, Version>> {
+async fn all(
+    transport: &Transport,
+    connections: &mut BTreeMap<u64, Kept>,
+) -> Option<BTreeMap<u64, Version>> {
     let own = transport.own().member;
     let membership = transport.membership();
-    let mut versions = BTreeMap::new();
+    let (mut versions, mut former) = (BTreeMap::new(), std::mem::take(connections));
     for member in membership.members().filter(|member| member.id != own) {
-        match ask(transport, &member.peer_urls).await {
-            Ok(version) => versions.insert(member.id, version),
+        match ask(transport, &member.peer_urls, former.remove(&member.id)).await {
+            Ok((version, kept)) => {
+                connections.insert(member.id, kept);
+                versions.insert(member.id, version)
+            }
             Err(error) => {
                 tracing::warn!(
                     remote_member_id = hex(member.id),
@@ -91,7 +99,7 @@ pub async fn watch_downgrade(transport: Rc<Transport>, services: Services, inter
         if !services.status().is_leader() {
             continue;
         }
-        let Some(mut versions) = all(&transport).await else { continue };
+        let Some(mut versions) = all(&transport, &mut BTreeMap::new()).await else { continue };
         versions.insert(transport.own().member, handshake::own_version(ETCD_VERSION));
         if !are_at(target, &versions) {
             continue;
@@ -116,12 +124,20 @@ fn are_at(target: Version, versions: &BTreeMap<u64, Version>) -> bool {
     other.is_none()
 }
 
-async fn ask(transport: &Transport, urls: &[String]) -> io::Result<Version> {
+async fn ask(
+    transport: &Transport,
+    urls: &[String],
+    mut former: Option<Kept>,
+) -> io::Result<(Version, Kept)> {
     let mut failed = io::Error::new(io::ErrorKind::AddrNotAvailable, "it has no usable URL");
     for url in Urls::parse(urls) {
-        let asked = transport.settings().connector.get(&url, "/version", BYTES_MAX, TIMEOUT).await;
-        match asked.and_then(|(_, said)| parse(&said)) {
-            Ok(version) => return Ok(version),
+        let asked = async {
+            let mut kept = transport.settings().connector.keep(former.take(), &url).await?;
+            let (_, said) = kept.connection.get(&url, "/version", BYTES_MAX, TIMEOUT).await?;
+            Ok((parse(&said)?, kept))
+        };
+        match asked.await {
+            Ok(answer) => return Ok(answer),
             Err(error) => failed = error,
         }
     }
