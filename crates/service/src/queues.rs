@@ -25,6 +25,8 @@ pub struct Sizes {
 #[derive(Debug, Clone)]
 pub(crate) struct ThreadQueues {
     pub(crate) calls: FairQueue,
+    /// Of large lists. Among calls, they would make a put wait for a page of each of its client's connections.
+    pub(crate) pages: FairQueue,
     pub(crate) keep_alives: FairQueue,
     pub(crate) forwarded_calls: FairQueue,
     pub(crate) forwarded_keep_alives: FairQueue,
@@ -35,6 +37,7 @@ impl Queues {
     pub fn new(threads: usize, sizes: Sizes) -> Self {
         let thread = |_| ThreadQueues {
             calls: FairQueue::per_turn(sizes.thread),
+            pages: FairQueue::per_turn(sizes.thread),
             keep_alives: FairQueue::per_turn(sizes.thread),
             forwarded_calls: FairQueue::in_flight(sizes.forwarded),
             forwarded_keep_alives: FairQueue::in_flight(sizes.forwarded),
@@ -47,6 +50,7 @@ impl Queues {
         let of_threads = self.threads.iter().flat_map(|thread| {
             [
                 ("calls", &thread.calls),
+                ("pages", &thread.pages),
                 ("keep_alives", &thread.keep_alives),
                 ("forwarded_calls", &thread.forwarded_calls),
                 ("forwarded_keep_alives", &thread.forwarded_keep_alives),

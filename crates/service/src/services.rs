@@ -362,7 +362,7 @@ impl Services {
     /// Starts the part of [`Self::start_tasks`] without which only the first calls are served.
     pub fn start_queues(&self) {
         let Context { queues, runtime, .. } = &*self.context;
-        for queue in [queues.calls.clone(), queues.keep_alives.clone()] {
+        for queue in [queues.calls.clone(), queues.pages.clone(), queues.keep_alives.clone()] {
             let own = Rc::clone(runtime);
             runtime.spawn(Box::pin(async move { queue.refill(|| own.yield_now()).await }));
         }
