@@ -7,8 +7,8 @@
 //! A turn ends when it has buffered `TURN_WRITE_BYTES_MAX`, so that a connection with much to send does not delay the
 //! others of its thread.
 //!
-//! Reading is limited per turn too: the library parses everything it can read before any call sees it, and never
-//! shrinks its queue of frames, which for a burst of small calls takes many times their length.
+//! Reading is limited per turn too: the library parses everything it can read before any call sees it, into
+//! its queue of frames, which for a burst of small calls takes many times their length.
 //!
 //! The buffer holds `TURN_WRITE_BYTES_MAX` and at most one further write. A connection has it only until the socket has taken
 //! its content; then the next connection of the thread uses it.

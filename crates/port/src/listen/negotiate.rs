@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use rpc::Remote;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
@@ -272,7 +272,8 @@ impl<T: AsyncRead + Unpin> AsyncRead for Prefixed<T> {
         if !self.first.is_empty() {
             let taken = self.first.len().min(buf.remaining());
             buf.put_slice(&self.first[..taken]);
-            self.first.advance(taken);
+            // Unlike `advance`, this frees the memory at the end.
+            self.first = self.first.slice(taken..);
             if buf.remaining() == 0 {
                 return Poll::Ready(Ok(()));
             }
