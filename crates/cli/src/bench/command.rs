@@ -55,6 +55,10 @@ const COMPACTION_INTERVAL: Flag = Flag::with(
 );
 const API_SERVERS: Flag =
     number("watchers", "3", "API servers, each with a watcher for each resource");
+const CACHED_GETS: Flag = Flag::switch(
+    "cached-gets",
+    "as Kubernetes 1.38: watch without previous values, and let gets wait for the watch",
+);
 const DURATION: Flag =
     Flag::with("duration", Kind::Duration, "10s", "length of the run, unless --total is given");
 const TOTAL: Flag = number("total", "0", "number of operations after which the run ends");
@@ -127,6 +131,7 @@ pub(crate) static ROOT: Command = Command {
                 "Writes, reads, lists, watches and compacts as Kubernetes' API servers do",
                 [
                     clients("64"),
+                    CACHED_GETS,
                     COMPACT,
                     COMPACTION_INTERVAL,
                     keys("10000"),
@@ -184,7 +189,7 @@ pub(super) struct Options {
     pub(super) limit: usize,
     pub(super) ttl_seconds: usize,
     pub(super) get_percent: usize,
-    pub(super) is_serializable: bool,
+    pub(super) reads: Reads,
     pub(super) compaction: Compaction,
     pub(super) prefix: String,
     /// The whole prefix of an earlier run.
@@ -192,6 +197,15 @@ pub(super) struct Options {
     pub(super) writes_objects: bool,
     pub(super) keeps_keys: bool,
     pub(super) server_pids: Vec<u32>,
+}
+
+/// What a read waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reads {
+    Linearizable,
+    Serializable,
+    /// It asks for the current revision, and waits until the first API server's watch has reached that.
+    Cached,
 }
 
 /// When the workload `kubernetes` compacts.
@@ -211,6 +225,19 @@ pub(super) struct Load {
     pub(super) rate: Option<u32>,
     pub(super) total: Option<usize>,
     pub(super) duration: Option<Duration>,
+}
+
+impl Reads {
+    fn new(invocation: &Invocation, watchers: usize) -> Result<Self, Failure> {
+        match (invocation.values.bool(&CACHED_GETS), invocation.values.bool(&SERIALIZABLE)) {
+            (true, _) if watchers == 0 => {
+                Err(Failure::bad_arguments("--cached-gets needs --watchers of at least 1"))
+            }
+            (true, _) => Ok(Self::Cached),
+            (false, true) => Ok(Self::Serializable),
+            (false, false) => Ok(Self::Linearizable),
+        }
+    }
 }
 
 impl Options {
@@ -265,7 +292,7 @@ impl Options {
             limit: number("limit", 0..=100_000_000)?,
             ttl_seconds: number("ttl", 1..=3600)?,
             get_percent: number("get-percent", 0..=100)?,
-            is_serializable: values.bool(&SERIALIZABLE),
+            reads: Reads::new(invocation, watchers)?,
             compaction: Compaction { interval, is_forced: values.bool(&COMPACT) },
             prefix: values.text(&PREFIX).to_owned(),
             keeps_keys: values.bool(&KEEP),

@@ -256,9 +256,9 @@ pub(super) async fn conflict(to: &RawConnection, put: PutRequest) -> Result<(), 
 }
 
 /// Reads a key that does not exist, as Kubernetes does to learn the current revision.
-pub(super) async fn probe(to: &RawConnection, key: Bytes) -> Result<(), OperationError> {
-    to.call::<RangeResponse>(RANGE, &RangeRequest { key, limit: 1, ..Default::default() }).await?;
-    Ok(())
+pub(super) async fn probe(to: &RawConnection, key: Bytes) -> Result<i64, OperationError> {
+    let request = RangeRequest { key, limit: 1, ..Default::default() };
+    Ok(to.call::<RangeResponse>(RANGE, &request).await?.header.unwrap_or_default().revision)
 }
 
 /// Returns the revision, or `None` if the comparison has failed.

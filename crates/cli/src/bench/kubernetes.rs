@@ -21,6 +21,7 @@ use super::housekeeping;
 use super::keys::{self, Keys, random};
 use super::objects::Kind;
 use super::operations::{Operation, grant};
+use super::watchers::Cache;
 use crate::exit::Failure;
 use crate::session::complain;
 
@@ -48,6 +49,7 @@ pub(super) struct Resources {
     pub(super) node_leases: Keys,
     /// Objects that are created and deleted.
     pub(super) transient: Keys,
+    pub(super) cache: Cache,
     events: Keys,
     /// The oldest first.
     event_leases: Mutex<VecDeque<EventLease>>,
@@ -81,6 +83,7 @@ impl Resources {
             transient: keys("transient", nodes, options.value_bytes, Kind::Pod),
             events: keys("events", options.keys, EVENT_BYTES, Kind::Event),
             event_leases: Mutex::default(),
+            cache: Cache::default(),
         }
     }
 

@@ -7,7 +7,7 @@ use proto::etcdserverpb::{
     PutRequest, RangeRequest,
 };
 
-use super::command::{Options, Workload};
+use super::command::{Options, Reads, Workload};
 use super::driver::{OperationError, Run};
 use super::keys::{Keys, conflict, create, delete, probe, put, random};
 use super::kubernetes;
@@ -103,11 +103,14 @@ impl Worker {
             Operation::Put => {
                 put(to, &keys.put_request(keys.scattered(number), number, epoch)).await
             }
+            Operation::Get if options.reads == Reads::Cached => {
+                run.resources.cache.wait_for(probe(to, keys.prefix.clone().into()).await?).await
+            }
             Operation::Get => {
                 let limit = i64::from(options.workload == Workload::Kubernetes);
                 let shape = RangeRequest {
                     limit,
-                    serializable: options.is_serializable,
+                    serializable: options.reads == Reads::Serializable,
                     ..RangeRequest::default()
                 };
                 keys.get(to, keys.scattered(number), shape).await
@@ -127,11 +130,13 @@ impl Worker {
             Operation::Conflict => {
                 conflict(to, keys.put_request(keys.scattered(number), number, None)).await
             }
-            Operation::Probe => probe(to, keys.prefix.clone().into()).await,
+            Operation::Probe => probe(to, keys.prefix.clone().into()).await.map(drop),
             Operation::List if options.workload == Workload::Kubernetes => {
                 keys.list(to, kubernetes::PAGE_KEYS, false).await
             }
-            Operation::List => keys.list(to, options.limit, options.is_serializable).await,
+            Operation::List => {
+                keys.list(to, options.limit, options.reads == Reads::Serializable).await
+            }
             Operation::Renew => {
                 let id = run.leases.lock()[keys.scattered(number)];
                 self.renew(id).await

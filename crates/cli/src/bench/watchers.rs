@@ -5,14 +5,27 @@ use std::time::{Duration, Instant};
 
 use client::{RawStream, prefix_end};
 use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
 use tokio::task::JoinSet;
 
-use super::command::Workload;
+use super::command::{Reads, Workload};
 use super::driver::{OperationError, Run};
 use super::kubernetes;
 
 pub(super) const EVENT: &str = "event";
+/// The silence after which an API server asks for its watch's progress, while reads wait.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The revision up to which the first API server has the events of the objects.
+#[derive(Debug, Default)]
+pub(super) struct Cache(tokio::sync::watch::Sender<i64>);
+
+impl Cache {
+    pub(super) async fn wait_for(&self, revision: i64) -> Result<(), OperationError> {
+        self.0.subscribe().wait_for(|reached| *reached >= revision).await?;
+        Ok(())
+    }
+}
 
 /// Creates the watchers, on one stream per connection and prefix. They end when `tasks` is dropped.
 pub(super) async fn start(run: &Arc<Run>, tasks: &mut JoinSet<()>) -> Result<(), OperationError> {
@@ -33,10 +46,12 @@ async fn watch(
     tasks: &mut JoinSet<()>,
 ) -> Result<(), OperationError> {
     let is_api_server = run.options.workload == Workload::Kubernetes;
+    let is_cached = run.options.reads == Reads::Cached;
+    let has_objects = prefix == run.keys.prefix;
     let create = WatchCreateRequest {
         range_end: prefix_end(prefix.as_bytes()),
         key: prefix.into(),
-        prev_kv: is_api_server,
+        prev_kv: is_api_server && !is_cached,
         progress_notify: is_api_server,
         ..WatchCreateRequest::default()
     };
@@ -48,7 +63,8 @@ async fn watch(
             stream.send(&create)?;
             run.in_time(next(&mut stream)).await?;
         }
-        tasks.spawn_on(read(Arc::clone(run), stream), &lane.runtime);
+        let fills_cache = is_cached && has_objects && number == 0;
+        tasks.spawn_on(read(Arc::clone(run), stream, fills_cache), &lane.runtime);
     }
     Ok(())
 }
@@ -62,9 +78,31 @@ async fn next(stream: &mut RawStream) -> Result<WatchResponse, OperationError> {
     }
 }
 
-async fn read(run: Arc<Run>, mut stream: RawStream) {
+/// Like [`next`], and keeps `cache` current.
+async fn next_for(cache: &Cache, stream: &mut RawStream) -> Result<WatchResponse, OperationError> {
     loop {
-        let response = match next(&mut stream).await {
+        if let Ok(response) = tokio::time::timeout(PROGRESS_INTERVAL, next(stream)).await {
+            let response = response?;
+            let last = response.events.last().and_then(|event| event.kv.as_ref());
+            let progress = response.header.unwrap_or_default().revision;
+            cache.0.send_replace(last.map_or(progress, |kv| kv.mod_revision));
+            return Ok(response);
+        }
+        if cache.0.receiver_count() > 0 {
+            let request = RequestUnion::ProgressRequest(WatchProgressRequest {});
+            stream.send(&WatchRequest { request_union: Some(request) })?;
+        }
+    }
+}
+
+async fn read(run: Arc<Run>, mut stream: RawStream, fills_cache: bool) {
+    loop {
+        let response = if fills_cache {
+            next_for(&run.resources.cache, &mut stream).await
+        } else {
+            next(&mut stream).await
+        };
+        let response = match response {
             Ok(response) => response,
             Err(error) => return run.tally.failed(EVENT, 1, &error.to_string()),
         };

@@ -146,6 +146,15 @@ fn the_kubernetes_workload_runs_with_large_values_and_with_frequent_compactions(
 }
 
 #[test]
+fn a_cached_get_asks_for_progress_when_no_event_comes() {
+    let server = Setup::new().start();
+    let bench = Ctl::at(server.url()).bench();
+    let line = "kubernetes --cached-gets --keys 5 --clients 1 --total 60 --command-timeout 1m";
+    assert!(counts(&bench.ok(&format!("{line} -w json"))).iter().any(|(name, _)| name == "get"));
+    bench.fails(&format!("{line} --watchers 0"), "needs --watchers");
+}
+
+#[test]
 fn an_interrupted_run_removes_its_keys() {
     let server = Setup::new().start();
     let ctl = Ctl::at(server.url());
