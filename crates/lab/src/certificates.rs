@@ -12,9 +12,9 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::testing::authority::Authority;
 
-const CA: &str = "ca.pem";
-const CERTIFICATE: &str = "peer.pem";
-const KEY: &str = "peer.key";
+pub const CA: &str = "ca.pem";
+pub const CERTIFICATE: &str = "peer.pem";
+pub const KEY: &str = "peer.key";
 
 /// Writes the files into a new directory.
 pub fn write(directory: &Path, addresses: impl Iterator<Item = IpAddr>) -> Result<()> {

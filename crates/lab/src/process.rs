@@ -52,6 +52,26 @@ pub fn cpu_seconds(pid: u32) -> Result<f64> {
     })
 }
 
+/// Returns how often the present threads of a process have left a CPU.
+pub fn switches(pid: u32) -> Result<f64> {
+    let mut sum = 0.0;
+    for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {
+        // The thread may have ended.
+        let Ok(status) = std::fs::read_to_string(thread?.path().join("status")) else { continue };
+        for (_, count) in status.lines().filter_map(|line| line.split_once("ctxt_switches:")) {
+            sum += count.trim().parse::<f64>()?;
+        }
+    }
+    Ok(sum)
+}
+
+/// Returns the bytes of the pages that a process has given to disks.
+pub fn written_bytes(pid: u32) -> Result<f64> {
+    read(pid, "io", |io| {
+        io.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse().ok()
+    })
+}
+
 fn read<T>(pid: u32, file: &str, parse: impl Fn(&str) -> Option<T>) -> Result<T> {
     let path = format!("/proc/{pid}/{file}");
     parse(&std::fs::read_to_string(&path)?).with_context(|| format!("reading {path}"))

@@ -5,10 +5,12 @@
 mod beside;
 mod chart;
 mod connections;
+mod control_plane;
 mod deletions;
 mod flood_sender;
 mod floods;
 mod growth;
+mod kubernetes;
 mod large;
 mod leases;
 mod memory;
@@ -51,7 +53,8 @@ pub(crate) struct Options {
     rate: Option<NonZeroU32>,
 }
 
-const GROUPS: [&str; 12] = [
+const GROUPS: [&str; 13] = [
+    "kubernetes",
     "cluster",
     "one",
     "three",
@@ -110,6 +113,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 
 async fn measure(group: &str, pair: &Pair, options: &Options) -> Result<Table> {
     match group {
+        "kubernetes" => kubernetes::measure(pair).await,
         "cluster" => requests::measure_cluster(pair).await,
         "one" => requests::measure(pair, 1, requests::ONE_MEMBER).await,
         "three" => requests::measure(pair, 3, requests::THREE_MEMBERS).await,

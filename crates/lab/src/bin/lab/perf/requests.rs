@@ -45,6 +45,8 @@ pub(super) const ONE_MEMBER: &[Load] = &[
 ];
 
 pub(super) const THREE_MEMBERS: &[Load] = &[
+    ("put, 256 in flight", Target::All, "put --connections=33 --total=20000"),
+    ("linearizable get, 256 in flight", Target::All, "get --connections=33 --total=50000"),
     (
         "put, one client, at the leader",
         Target::Leader,

@@ -1,6 +1,7 @@
 //! A fresh cluster of etcd or Quorate, with what is measured of its processes.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::path::PathBuf;
 use std::process::Command;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -147,6 +148,16 @@ impl Server {
         Connection::open_at(self.address(usize::from(self.tls.is_some())), self.tls.as_ref()).await
     }
 
+    /// Returns the folder of the files for TLS with clients.
+    pub(super) fn certificates(&self) -> PathBuf {
+        self.directory.path().join(CERTIFICATES)
+    }
+
+    pub(super) fn tls_endpoints(&self) -> Vec<String> {
+        let count = self.cluster.members.len();
+        (count..2 * count).map(|place| format!("https://{}", self.address(place))).collect()
+    }
+
     /// Returns where clients reach the member in a place of the network.
     fn address(&self, place: usize) -> SocketAddr {
         self.proxy
@@ -194,7 +205,7 @@ impl Server {
         bench.arg("bench").args(arguments.split(' '));
         bench.args(["--keep", "--write-out=json", "--command-timeout=1m"]);
         if self.tls.is_some() {
-            bench.args(certificates::client_flags(&self.directory.path().join(CERTIFICATES)));
+            bench.args(certificates::client_flags(&self.certificates()));
         } else {
             bench.arg("--insecure-skip-tls-verify");
         }
