@@ -203,7 +203,7 @@ test("Changes does not take members that it may not ask for members that remembe
   await cluster.ctl("user", "add", "guest:pw");
   await open((await cluster.console("--user=guest:pw")).url);
   await click("Changes");
-  await shows(/What has changed, and when\?.*Unknown: no member could be asked/s);
+  await shows(/What has changed, when, and by whom\?.*Unknown: no member could be asked/s);
 });
 
 test("at 390 px, no screen cuts off text or scrolls sideways", async (context) => {

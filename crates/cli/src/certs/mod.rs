@@ -39,7 +39,7 @@ pub(crate) struct Options {
     #[arg(value_name = "NAME[=HOST,...]", value_parser = parse_member, required_unless_present = "clients")]
     members: Vec<Member>,
     /// Clients. With authentication, the name is the user
-    #[arg(long = "client", value_name = "NAME,...", value_delimiter = ',', num_args = 1.., value_parser = parse_name)]
+    #[arg(long = "client", value_name = "NAME,...", value_delimiter = ',', value_parser = parse_name)]
     clients: Vec<String>,
     /// The directory of all files
     #[arg(long, default_value = "certs")]
@@ -60,11 +60,23 @@ struct Member {
 
 /// Runs a command line that begins with `certs`.
 pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    let report = run(&Options::parse_from(arguments));
+    let arguments: Vec<OsString> = arguments.collect();
+    let options = Options::parse_from(&arguments);
+    let report = check_order(&arguments).and_then(|()| run(&options));
     exit_code(report.map_err(|error| Failure::new(ERROR, error)).and_then(|text| print(&text)))
 }
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+/// Refuses `--client root app`, in which the last name could mean a client or a member.
+fn check_order(arguments: &[OsString]) -> Result<()> {
+    for words in arguments.windows(3).filter(|words| words[0] == "--client") {
+        if let Ok(name) = parse_name(&words[2].to_string_lossy()) {
+            return Err(format!("{name} could be a client or a member; join clients with commas, and name members before --client").into());
+        }
+    }
+    Ok(())
+}
 
 fn run(options: &Options) -> Result<String> {
     let mut folder = Folder::new(&options.dir)?;

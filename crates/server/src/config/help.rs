@@ -37,7 +37,7 @@ Quorate: a distributed key-value store that takes the place of etcd 3.7
   quorate [flags]         start a server on localhost:2379, data in default.etcd
   quorate demo            try three members: kill one, and watch the others
   quorate certs           make the certificates and settings of a TLS cluster
-  quorate ctl <command>   use a cluster, like etcdctl: put, get, doctor, console
+  quorate ctl <command>   like etcdctl: quorate ctl put a b; doctor; console
   quorate utl <command>   work on files, like etcdutl: snapshot restore, defrag
   quorate bench <load>    measure Quorate or etcd: put, get, watch, kubernetes
   quorate grpc-proxy      serve many clients in front of a cluster; or: gateway

@@ -35,7 +35,7 @@ fn later_calls_add_and_renew_and_replace_no_key() {
     let directory = tempfile::TempDir::with_prefix("it's a ").unwrap();
     let directory = directory.path();
     let certs = Ctl::tool("certs").with(&format!("--dir={}", directory.display()));
-    certs.ok("m1=10.0.0.1 m2=10.0.0.1 m3=fd00::3,etcd.example --client root other");
+    certs.ok("m1=10.0.0.1 m2=10.0.0.1 m3=fd00::3,etcd.example --client root");
     let first = files(directory);
     assert!(first["m2.env"].contains(
         "=m1=https://10.0.0.1:2380,m2=https://10.0.0.1:2390,m3=https://[fd00::3]:2380\n"
@@ -48,6 +48,7 @@ fn later_calls_add_and_renew_and_replace_no_key() {
         ("m4 m1", "m1 has a certificate"),
         ("m4", "could not reach m4"),
         ("renew m9", "is no command"),
+        ("--client a b", "b could be a client or a member"),
         ("--renew m9", "no certificate to renew"),
         ("--renew root", "root is a client"),
         ("a --client A", "named twice"),
