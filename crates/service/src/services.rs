@@ -151,9 +151,9 @@ impl Services {
                     Box::pin(inspect::usage::stream(context, permit, decode(message)?, out)).await
                 }
                 Method::RangeStream => {
-                    range_stream::stream(context, permit, decode(message)?, out).await
+                    Box::pin(range_stream::stream(context, permit, decode(message)?, out)).await
                 }
-                Method::Snapshot => snapshot::stream(context, permit, out).await,
+                Method::Snapshot => Box::pin(snapshot::stream(context, permit, out)).await,
                 Method::Observe => {
                     let observed =
                         Box::pin(election::observe(context, permit, decode(message)?, out));
