@@ -50,6 +50,8 @@ pub struct Profile {
     pub promotion: Option<Promotion>,
     /// A peer URL for each rejoin that it has carried out within a day.
     pub replaced: Vec<String>,
+    /// The rejoining learners that it has been connected to. They may have acknowledged entries without publishing their names.
+    pub met_learners: Vec<u64>,
 }
 
 /// The promotion of a standby.

@@ -69,6 +69,11 @@ impl PeerActivity {
         self.since.lock().contains_key(&peer)
     }
 
+    /// Returns whether this process has ever been connected to `peer`.
+    pub fn has_met(&self, peer: u64) -> bool {
+        self.is_up(peer) || self.lost.lock().contains_key(&peer)
+    }
+
     /// Counts those of `peers` that have been connected for [`SETTLED_AFTER`] at `now`.
     pub fn settled(&self, peers: impl IntoIterator<Item = u64>, now: Now) -> usize {
         let since = self.since.lock();

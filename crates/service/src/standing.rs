@@ -2,6 +2,7 @@
 //!
 //! The caller has the network. It asks [`suspects`], and the members whose connections it has refused.
 
+use machine::membership::is_self_promoting;
 use node::{Profile, Standing, View};
 
 use crate::context::Context;
@@ -10,14 +11,18 @@ use crate::repair::{Replaced, confirmed_cluster, database_bytes};
 /// Returns this member's view, without a confirmation.
 pub(crate) fn view(context: &Context, replaced: &Replaced) -> View {
     let status = context.status();
+    let members = (*context.cluster()).clone();
+    let met = members
+        .members()
+        .filter(|it| it.is_learner && is_self_promoting(it.id) && context.peers.has_met(it.id));
     let profile = Profile {
         history: status.history(),
         is_leaderless: status.leader() == 0,
         database_bytes: database_bytes(context),
         promotion: status.standing().and_then(Standing::promotion),
         replaced: replaced.recent(context),
+        met_learners: met.map(|member| member.id).collect(),
     };
-    let members = (*context.cluster()).clone();
     View { cluster: status.cluster(), members, is_confirmed: false, profile }
 }
 

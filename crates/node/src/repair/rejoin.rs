@@ -20,9 +20,16 @@ impl Repair {
         random: u64,
     ) -> (String, PlaceRequest) {
         self.set_cluster(cluster);
+        let peer_urls = self.config.own_urls();
+        // The peer that is asked may not have met the learner itself.
+        let was_met = self.views.values().any(|view| {
+            view.members
+                .member_at(&peer_urls)
+                .is_some_and(|own| view.profile.met_learners.contains(&own.id))
+        });
         let request = PlaceRequest {
-            peer_urls: self.config.own_urls(),
-            has_run: self.cause == Cause::Log,
+            peer_urls,
+            has_run: self.cause == Cause::Log || was_met,
             may_replace: true,
             random,
             approved: self.pending.approved.clone(),

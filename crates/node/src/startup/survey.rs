@@ -204,9 +204,13 @@ impl Survey<'_> {
         #[cfg(feature = "planted-faults")]
         let makes_majority =
             makes_majority && !(is_planted(Planted::AddedVoterNeedsQuorum) && voters().count() > 2);
-        let has_run =
-            cluster.values().any(|it| it.members.member(own.id).is_some_and(Member::has_started))
-                || (*files == Files::LogLost && evidence.member.is_none_or(|id| id == own.id));
+        let was_met = self.config.repair.mode == crate::AutoRepair::Full
+            && cluster.values().any(|it| it.profile.met_learners.contains(&own.id));
+        let has_run = was_met
+            || cluster
+                .values()
+                .any(|it| it.members.member(own.id).is_some_and(Member::has_started))
+            || (*files == Files::LogLost && evidence.member.is_none_or(|id| id == own.id));
         match files {
             Files::Sound => counted(view.is_confirmed || makes_majority),
             Files::Removed | Files::Replaced if evidence.member == Some(own.id) => Peers::Unsure,
