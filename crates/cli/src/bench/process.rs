@@ -15,6 +15,7 @@ pub(super) fn cpu_time(pids: &[u32]) -> Result<Duration, Failure> {
         let fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
         fields.map(|ticks| Some(TICK * ticks.parse().ok()?)).sum::<Option<Duration>>()
     };
-    let absent = |pid| Failure::bad_arguments(format!("no process {pid} on this machine"));
+    let absent =
+        |pid| Failure::bad_arguments(format!("no process {pid} on this machine, or no /proc"));
     pids.iter().map(|pid| of(pid).ok_or_else(|| absent(pid))).sum()
 }

@@ -33,7 +33,8 @@ pub(super) struct Report {
     seconds: f64,
     /// Successful requests per second; for the workload `watch`, events. CPU times are per one of these.
     per_second: f64,
-    client_cpu_us: f64,
+    /// Known only on Linux.
+    client_cpu_us: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     server_cpu_us: Option<f64>,
     is_client_saturated: bool,
@@ -95,7 +96,7 @@ impl Report {
     pub(super) fn new(
         run: &Run,
         took: Duration,
-        own_cpu: Duration,
+        own_cpu: Option<Duration>,
         server_cpu: Option<Duration>,
     ) -> Self {
         let (seconds, load) = (took.as_secs_f64(), &run.options.load);
@@ -114,10 +115,10 @@ impl Report {
             connections: load.connections,
             seconds,
             per_second: real(count) / seconds,
-            client_cpu_us: each(own_cpu),
+            client_cpu_us: own_cpu.map(each),
             server_cpu_us: server_cpu.map(each),
             is_client_saturated: seconds > 1.0
-                && own_cpu.as_secs_f64() > BUSY_MAX * threads * seconds,
+                && own_cpu.is_some_and(|cpu| cpu.as_secs_f64() > BUSY_MAX * threads * seconds),
             operations,
         }
     }
@@ -132,7 +133,9 @@ impl Report {
         let table = table_with(&HEADINGS, &rows);
         let server = self.server_cpu_us.map(|cpu| format!("servers {cpu:.1} µs, "));
         let server = server.unwrap_or_default();
-        let cpu = format!("CPU per operation: {server}load generator {client_cpu_us:.1} µs\n");
+        let cpu = client_cpu_us
+            .map(|own| format!("CPU per operation: {server}load generator {own:.1} µs\n"))
+            .unwrap_or_default();
         let saturated = "The load generator was the limit: raise --threads and --connections.\n";
         format!(
             "{workload}: {seconds:.1} s, {clients} in flight over {connections} connections, keys in {prefix:?}\n\

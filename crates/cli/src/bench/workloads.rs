@@ -55,14 +55,15 @@ pub(super) async fn measure(run: &Arc<Run>) -> Result<Report, Failure> {
         background.spawn(kubernetes::compact(Arc::clone(run)));
     }
 
-    let (servers_before, own_before) = (cpu_time(&options.server_pids)?, cpu_time(&own)?);
+    let (servers_before, own_before) = (cpu_time(&options.server_pids)?, cpu_time(&own).ok());
     let began = Instant::now();
     run.drive(Phase::Measured).await?;
     let writes = [Operation::Put, Operation::Update, Operation::UpdateNodeLease, Operation::Create];
     watchers::wait_for_events(run, writes.map(|write| run.tally.count(write.name())).iter().sum())
         .await;
     let took = began.elapsed();
-    let own_cpu = cpu_time(&own)?.saturating_sub(own_before);
+    let own_cpu =
+        cpu_time(&own).ok().zip(own_before).map(|(now, before)| now.saturating_sub(before));
     drop(background);
     tokio::time::sleep(commit_time).await;
     // A server that has exited meanwhile has no figure.

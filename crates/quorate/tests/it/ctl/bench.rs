@@ -81,7 +81,7 @@ fn the_kubernetes_workload_compacts_only_a_cluster_without_other_keys() {
     lab::testing::heavy();
     let servers = [Setup::new().start(), Setup::new().start()];
     let [empty, used] = servers.each_ref().map(|server| Ctl::at(server.url()));
-    let line = "kubernetes --keys 600 --clients 2 --rate 50 --duration 6s -w json";
+    let line = "kubernetes --keys 600 --clients 2 --rate 50 --total 300 -w json";
     let runs = [&empty, &used].map(|ctl| ctl.bench().start(line));
     eventually("the run begins", || !used.keys().is_empty());
     used.ok("put other value");
