@@ -45,8 +45,7 @@ pub(super) struct CheckedFile {
     buffer: WriteBuffer,
     /// The first block and the length of each page that was written since the last sync.
     ///
-    /// Its lock makes a thread the writing one. The engine's readers write too, when they need room in its cache, and a flush of
-    /// the buffer would drop their blocks.
+    /// Its lock makes a thread the writing one. The engine's readers write too, when they need room in its cache.
     unsynced: Mutex<BTreeSet<(usize, usize)>>,
     len: AtomicU64,
     /// One checksum per block. Only the writing thread locks it for writing, so no thread waits while that one saves it.
@@ -181,15 +180,21 @@ impl CheckedFile {
         Ok(())
     }
 
+    /// Passes what was written so far to the file. Another thread may go on writing.
+    pub(super) fn flush(&self) -> io::Result<()> {
+        self.buffer.flush(&*self.file)
+    }
+
+    pub(super) fn start_writeback(&self) {
+        self.file.start_writeback();
+    }
+
     pub(super) fn sync_data(&self) -> io::Result<()> {
-        let mut unsynced = self.unsynced.lock();
-        self.buffer.flush(&*self.file)?;
-        unsynced.clear();
-        drop(unsynced);
+        self.unsynced.lock().clear();
         if !self.is_durable.load(Ordering::Relaxed) {
-            self.file.start_writeback();
             return Ok(());
         }
+        self.buffer.flush(&*self.file)?;
         self.file.sync_data()?;
         let mut saved = self.saved.lock();
         let synced = saved.as_mut().map(|saved| saved.sync(&self.header()?, &self.sums.read()));
@@ -231,6 +236,7 @@ mod tests {
         file.set_len(offset(BLOCKS)).unwrap();
         let write = |first| {
             for block in (first..BLOCKS).step_by(4) {
+                file.write(offset(block), &[6; BLOCK_BYTES]).unwrap();
                 file.write(offset(block), &[7; BLOCK_BYTES]).unwrap();
                 if block % 100 == 1 {
                     file.sync_data().unwrap();

@@ -11,7 +11,7 @@ use super::engine::fault;
 use super::reader::View;
 use super::walk::Walk;
 use super::{Backend, Options, TableId, record};
-use crate::fault::Fault;
+use crate::fault::{Fault, OrFault as _};
 use crate::length;
 
 /// The version of the stream. It changes with the form of records, and with the list of tables.
@@ -28,6 +28,9 @@ const RECORD_BYTES_MAX: usize = 512 << 20;
 const CACHE_PARTS: u64 = 8;
 /// Keeps a very small cache from causing a commit for every few records.
 const COMMIT_BYTES_MIN: u64 = 256 << 10;
+/// Each commit changes a few scattered pages, so a writeback after each would take ten times as many writes of the disk.
+const WRITEBACK_BYTES: usize = 16 << 20;
+
 const REMEDY: &str = "the leader sends it again; if that fails too, check the network";
 
 /// The sending side; made by [`super::Reader::copy`].
@@ -83,6 +86,8 @@ pub struct CopyWriter {
     heads_sum: u32,
     /// How many records are checked.
     records: u64,
+    /// What has arrived since the last writeback.
+    cached_bytes: usize,
 }
 
 /// Sees the original bytes of each received record.
@@ -100,7 +105,7 @@ struct Received<'a> {
 impl CopyWriter {
     /// Begins to fill a backend of [`Backend::create_beside`].
     pub fn new(backend: Backend) -> Self {
-        Self { backend, rest: Vec::new(), heads_sum: 0, records: 0 }
+        Self { backend, rest: Vec::new(), heads_sum: 0, records: 0, cached_bytes: 0 }
     }
 
     /// Checks the next part of the stream, of any length. The caller stores the results in their order, and may check the
@@ -119,6 +124,14 @@ impl CopyWriter {
             if self.rest.len() >= commit_bytes {
                 commits.extend(self.check_complete(visit)?);
             }
+        }
+        // The storing thread limits the speed, and writing its pages to the file would be half of its work.
+        let engine = self.backend.engine();
+        engine.file().flush().or_fault("write", &self.backend.shared.home.path)?;
+        self.cached_bytes += piece.len();
+        if self.cached_bytes >= WRITEBACK_BYTES {
+            self.cached_bytes = 0;
+            engine.file().start_writeback();
         }
         Ok(CheckedRecords { commits })
     }

@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::disk::File;
 
@@ -16,11 +17,13 @@ const BLOCKS_MAX: usize = 1024;
 /// Linux caches a file in units as large as its writes, and a later write of one block costs more in a larger unit.
 const WRITE_BYTES_MAX: usize = 128 << 10;
 
-/// The blocks that have not reached the file. The caller lets one thread at a time write or flush.
+/// The blocks that have not reached the file. The caller lets one thread at a time write. Any thread may flush meanwhile.
 #[derive(Debug, Default)]
 pub(super) struct WriteBuffer {
-    /// Only the writing thread locks it for writing, so no thread waits during a flush.
-    blocks: RwLock<BTreeMap<usize, Box<[u8]>>>,
+    /// A block stays until the file has it.
+    blocks: RwLock<BTreeMap<usize, Arc<[u8]>>>,
+    /// Keeps an older version of a block from overtaking a newer one.
+    flushing: Mutex<()>,
     /// Blocks since the last flush, also those that went past the buffer.
     written: AtomicUsize,
 }
@@ -65,9 +68,8 @@ impl WriteBuffer {
                 file.write_all_at(offset as u64, piece)?;
             }
         } else {
-            for (number, block) in (first..).zip(data.chunks(BLOCK_BYTES).map(Box::from)) {
-                self.blocks.write().insert(number, block);
-            }
+            // Under one lock, so that no flush takes a part of the page.
+            self.blocks.write().extend((first..).zip(data.chunks(BLOCK_BYTES).map(Arc::from)));
         }
         let blocks = data.len() / BLOCK_BYTES;
         if self.written.fetch_add(blocks, Ordering::Relaxed) + blocks >= BLOCKS_MAX {
@@ -78,10 +80,11 @@ impl WriteBuffer {
     }
 
     pub(super) fn flush(&self, file: &dyn File) -> io::Result<()> {
+        let _flushing = self.flushing.lock();
         self.written.store(0, Ordering::Relaxed);
-        let locked = self.blocks.read();
-        let mut run = Vec::with_capacity(WRITE_BYTES_MAX.min(locked.len() * BLOCK_BYTES));
-        let mut blocks = locked.iter().peekable();
+        let taken = self.blocks.read().clone();
+        let mut run = Vec::with_capacity(WRITE_BYTES_MAX.min(taken.len() * BLOCK_BYTES));
+        let mut blocks = taken.iter().peekable();
         while let Some((number, block)) = blocks.next() {
             run.extend_from_slice(block);
             let end = (number + 1) * BLOCK_BYTES;
@@ -91,9 +94,9 @@ impl WriteBuffer {
                 run.clear();
             }
         }
-        drop(locked);
-        // The blocks are freed after the lock is released.
-        let _written = std::mem::take(&mut *self.blocks.write());
+        self.blocks.write().retain(|number, block| {
+            taken.get(number).is_none_or(|written| !Arc::ptr_eq(written, block))
+        });
         Ok(())
     }
 }
