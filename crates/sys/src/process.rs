@@ -51,6 +51,18 @@ pub fn machine_bytes() -> usize {
     usize::try_from(pages).unwrap_or(usize::MAX).saturating_mul(rustix::param::page_size())
 }
 
+/// Makes the C library return large blocks to the system when they are freed.
+///
+/// glibc stops doing so after the first one, and would keep 7 MiB from the training of a dictionary.
+pub fn return_large_blocks() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[expect(unsafe_code, reason = "rustix does not have this")]
+    // SAFETY: no memory is passed.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 128 << 10);
+    }
+}
+
 /// Keeps all pages of the process in RAM once they are used.
 pub fn lock_memory() -> io::Result<()> {
     on_linux!({

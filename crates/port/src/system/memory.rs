@@ -114,6 +114,7 @@ pub fn threads_max(limit: usize) -> usize {
 /// and watchers grow with what clients ask for.
 pub fn watch(mut limit: usize, source: Source) -> io::Result<Arc<Pressure>> {
     LIMIT.store(limit, Relaxed);
+    sys::process::return_large_blocks();
     std::thread::Builder::new().name("memory".to_owned()).spawn(move || {
         let mut limit_read = Instant::now();
         loop {
