@@ -31,24 +31,31 @@ pub(super) async fn run<T>(
     pending().await
 }
 
-/// As in grpc-go, any frame shows that the client is there: its answer may be far back in a queue.
 async fn keep_alive<T>(pings: &mut PingPong, limits: &Limits, flusher: &Flusher<T>) {
     if limits.keepalive_interval.is_zero() {
         return pending().await;
     }
     loop {
         tokio::time::sleep(limits.keepalive_interval).await;
-        flusher.take_has_read();
-        let mut pong = pin!(pings.ping(Ping::opaque()));
-        let mut timeout = limits.keepalive_timeout;
-        loop {
-            match tokio::time::timeout(timeout, &mut pong).await {
-                Ok(Ok(_pong)) => break,
-                Err(_elapsed) if flusher.take_has_read() => {
-                    timeout = limits.keepalive_interval.saturating_add(limits.keepalive_timeout);
-                }
-                Ok(Err(_)) | Err(_) => return,
+        // Boxed, so that the future of an idle connection has no space for it.
+        if !Box::pin(responds(pings, limits, flusher)).await {
+            return;
+        }
+    }
+}
+
+/// As in grpc-go, any frame shows that the client is there: its answer may be far back in a queue.
+async fn responds<T>(pings: &mut PingPong, limits: &Limits, flusher: &Flusher<T>) -> bool {
+    flusher.take_has_read();
+    let mut pong = pin!(pings.ping(Ping::opaque()));
+    let mut timeout = limits.keepalive_timeout;
+    loop {
+        match tokio::time::timeout(timeout, &mut pong).await {
+            Ok(pong) => return pong.is_ok(),
+            Err(_elapsed) if flusher.take_has_read() => {
+                timeout = limits.keepalive_interval.saturating_add(limits.keepalive_timeout);
             }
+            Err(_elapsed) => return false,
         }
     }
 }

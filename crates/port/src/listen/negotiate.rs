@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt as _;
 use rpc::Remote;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
@@ -205,10 +206,7 @@ where
             // In plain text, HTTP/2 is for gRPC only. Under TLS it also serves plain requests.
             let http = protocols.http.clone().filter(|_| protocols.tls.is_some());
             let options = grpc::connection::Options { grpc: protocols.grpc, http, remote };
-            Box::pin(async move {
-                grpc::connection::serve(stream, handler, options, draining, slot).await;
-                Ok(())
-            })
+            Box::pin(grpc::connection::serve(stream, handler, options, draining, slot).map(Ok))
         }
         _ => ended(),
     })
