@@ -2,7 +2,7 @@
 
 use std::fs::{self, Permissions};
 use std::io::{self, BufWriter, Seek as _, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use service::text::{encode, quoted};
@@ -27,7 +27,7 @@ enum Target {
 }
 
 impl Output {
-    /// Only the user can read what is created: values may be secrets.
+    /// Only the user can read what is created: values may be secrets. An existing file or folder keeps its owner and mode.
     pub(crate) fn create(path: &Path, format: Format, overwrites: bool) -> io::Result<Self> {
         let is_standard = path == Path::new(STANDARD);
         let path = path.canonicalize().or_else(|_missing| std::path::absolute(path))?;
@@ -38,14 +38,12 @@ impl Output {
             {
                 return Err(io::Error::other("name a new or empty folder"));
             }
-            // The shell would stay in the folder that the new one replaces.
-            Format::Folder if std::env::current_dir().is_ok_and(|current| current == path) => {
-                return Err(io::Error::other("name a folder other than the current one"));
-            }
             Format::Folder => Target::Folder(
                 tempfile::Builder::new()
+                    // An import skips it, if a killed export leaves it behind.
+                    .prefix("..export")
                     .permissions(Permissions::from_mode(0o700))
-                    .tempdir_in(parent)?,
+                    .tempdir_in(if path.exists() { &path } else { parent })?,
             ),
             _ if is_standard => {
                 Target::Standard(BufWriter::new(SpooledTempFile::new(SPOOL_MEMORY_BYTES)))
@@ -56,7 +54,7 @@ impl Output {
             _ if path.exists() && !overwrites => {
                 return Err(io::Error::other("it exists; --overwrite replaces it"));
             }
-            _ => Target::File(BufWriter::new(NamedTempFile::new_in(parent)?)),
+            _ => Target::File(BufWriter::new(replacement(&path, parent)?)),
         };
         Ok(Self { path, format, target, last_name: None })
     }
@@ -92,6 +90,11 @@ impl Output {
                 file.as_file().sync_all()?;
                 file.persist(self.path)?;
             }
+            Target::Folder(root) if root.path().starts_with(&self.path) => {
+                for entry in fs::read_dir(root.path())?.collect::<io::Result<Vec<_>>>()? {
+                    fs::rename(entry.path(), self.path.join(entry.file_name()))?;
+                }
+            }
             Target::Folder(root) => fs::rename(root.path(), self.path)?,
         }
         Ok(())
@@ -104,4 +107,16 @@ impl Output {
             Target::Folder(_) => Ok(()),
         }
     }
+}
+
+/// Creates a file that the readers of `path` can read.
+fn replacement(path: &Path, parent: &Path) -> io::Result<NamedTempFile> {
+    let file = NamedTempFile::new_in(parent)?;
+    if let Ok(old) = path.metadata() {
+        fchown(&file, Some(old.uid()), Some(old.gid())).map_err(|error| {
+            io::Error::other(format!("cannot keep its owner and group: {error}; delete it first"))
+        })?;
+        file.as_file().set_permissions(old.permissions())?;
+    }
+    Ok(file)
 }

@@ -184,8 +184,8 @@ async fn export(invocation: Invocation) -> Result<(), Failure> {
         }
     }
     if exported == 0 && invocation.values.bool(&OVERWRITE) && arguments.path.is_file() {
-        let why =
-            "it was not replaced, because no key has the prefix; check that, or delete the file";
+        complain(&report::left_out(left_out))?;
+        let why = "it was not replaced, because the export is empty; check the prefix, or delete the file";
         return Err(arguments.failure(std::io::Error::other(why)));
     }
     output.finish().map_err(|error| arguments.failure(error))?;

@@ -1,6 +1,7 @@
 //! `export`, `import` and `diff`.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
 use lab::testing::server::Setup;
 
@@ -100,4 +101,18 @@ fn keys_with_a_lease_stay_with_it() {
     assert_eq!(ctl.ok("get /a/ --prefix --print-value-only"), "new\nold\n");
     ctl.ok(&format!("lease revoke {lease}"));
     assert_eq!(ctl.ok("get /a/ --prefix"), "");
+}
+
+#[test]
+fn the_readers_of_a_file_or_folder_can_read_an_export_into_it() {
+    let (server, folder) = (Setup::new().start(), tempfile::tempdir().unwrap());
+    let (ctl, file) = (Ctl::at(server.url()), folder.path().join("b/c.json"));
+    ctl.ok("put /a/b/c.json 1");
+    for path in [folder.path(), &file] {
+        fs::set_permissions(path, fs::Permissions::from_mode(0o750)).unwrap();
+        ctl.ok(&format!("export /a/ {} --overwrite", path.display()));
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o750);
+    }
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    assert_eq!(fs::read_to_string(file).unwrap(), ctl.ok("export /a/"));
 }
