@@ -11,6 +11,7 @@ use crate::command::{Command, Flag, Invocation, Kind};
 use crate::exit::{ERROR, Failure};
 use crate::go::quote;
 use crate::job::Job;
+use crate::job::guard::STOP_TIMEOUT;
 use crate::session::context::Context;
 use crate::session::log;
 use crate::session::signal::Interruption;
@@ -59,8 +60,11 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         let revision = mutex.revision().to_string();
         let key = OsStr::from_bytes(mutex.key());
         let variables = [("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision.as_ref())];
+        // If this process is killed, its lease lasts for two thirds of the TTL.
+        let half_ttl = ttl.map(|ttl| std::time::Duration::from_secs(ttl.unsigned_abs()) / 2);
+        let grace = half_ttl.unwrap_or(STOP_TIMEOUT).min(STOP_TIMEOUT);
         // As with etcdctl, the command does not consume the input of a shell's loop.
-        let mut job = Job::start(command, std::fs::File::open("/dev/null")?, &variables)?;
+        let mut job = Job::start(command, std::fs::File::open("/dev/null")?, &variables, grace)?;
         let outcome = tokio::select! {
             outcome = job.wait(&mut interruption) => outcome,
             () = mutex.lost() => {

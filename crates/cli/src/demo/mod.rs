@@ -22,6 +22,7 @@ use crate::exit::{Failure, INTERRUPTED};
 use crate::inspect::cluster::Cluster;
 use crate::inspect::value::Secrets;
 use crate::job::Job;
+use crate::job::guard::STOP_TIMEOUT;
 use crate::printer::{Format, Printer};
 use crate::session::context::Context;
 use crate::session::signal::Interruption;
@@ -87,7 +88,7 @@ async fn run(options: Options) -> Result<(), Failure> {
     let endpoints = config.endpoints.join(",");
     if !options.command.is_empty() {
         let variables = [("ETCDCTL_ENDPOINTS", endpoints.as_ref())];
-        let mut job = Job::start(&options.command, std::io::stdin(), &variables)?;
+        let mut job = Job::start(&options.command, std::io::stdin(), &variables, STOP_TIMEOUT)?;
         return job.wait(&mut interruption).await;
     }
 

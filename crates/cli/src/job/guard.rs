@@ -19,21 +19,21 @@ use crate::session::{exit_code, run_to_end};
 
 /// The first argument of a guard.
 pub const ARGUMENT: &str = "--guard-of-job";
-/// The time from SIGTERM to SIGKILL, and from there until the guard gives up.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest time from SIGTERM to SIGKILL, and the time from there until the guard gives up.
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time between two lists of processes: while the job stops, and before that where orphans would be lost.
 const STOP_POLL: Duration = Duration::from_millis(50);
 const RUN_POLL: Duration = Duration::from_secs(1);
 
-/// Runs `command` as a job.
-pub fn main(command: Vec<OsString>) -> ExitCode {
+/// Runs a job. The arguments are its grace period in milliseconds, and its command.
+pub fn main(arguments: Vec<OsString>) -> ExitCode {
     exit_code(run_to_end(Box::pin(async move {
         let socket =
             std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
         let input = descriptor::receive(&socket)?;
         socket.set_nonblocking(true)?;
         let mut socket = UnixStream::from_std(socket)?;
-        let status = run(&command, input, &mut socket).await;
+        let status = run(&arguments, input, &mut socket).await;
         let report = status.map_or_else(|error| Report::Failed(error.to_string()), Report::Exited);
         let report = serde_json::to_vec(&report).map_err(io::Error::from)?;
         let _owner_is_gone = socket.write_all(&report).await;
@@ -54,8 +54,11 @@ enum Stage {
     Terminated,
 }
 
-async fn run(command: &[OsString], input: OwnedFd, owner: &mut UnixStream) -> io::Result<i32> {
-    let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+async fn run(arguments: &[OsString], input: OwnedFd, owner: &mut UnixStream) -> io::Result<i32> {
+    let [grace, program, arguments @ ..] = arguments else {
+        return Err(io::ErrorKind::InvalidInput.into());
+    };
+    let grace = Duration::from_millis(grace.to_string_lossy().parse().map_err(io::Error::other)?);
     let adopts = sys::process::adopt_orphans();
     let mut exits = signal(SignalKind::child())?;
     let mut interrupts = signal(SignalKind::interrupt())?;
@@ -66,7 +69,7 @@ async fn run(command: &[OsString], input: OwnedFd, owner: &mut UnixStream) -> io
     // The guard has to outlive its owner. Set before the start, these handlers would undo `nohup` for the command.
     let _survived = (signal(SignalKind::hangup())?, signal(SignalKind::quit())?);
 
-    let (mut stage, mut status, mut abandoned) = (Stage::Running, None, None::<Instant>);
+    let (mut stage, mut status, mut kill_at) = (Stage::Running, None, None::<Instant>);
     let (mut job, mut orders) = (Vec::new(), 0);
     let mut next_poll = Instant::now();
     loop {
@@ -82,10 +85,10 @@ async fn run(command: &[OsString], input: OwnedFd, owner: &mut UnixStream) -> io
                 stage = stage.max(Stage::Interrupted);
                 forward(Signal::INT, &job);
             }
-            order = owner.read_u8(), if abandoned.is_none() => {
+            order = owner.read_u8(), if kill_at.is_none() => {
                 stage = stage.max(Stage::Requested);
                 orders += 1;
-                abandoned = order.is_err().then(Instant::now);
+                kill_at = order.is_err().then(|| Instant::now() + grace);
             }
             () = tokio::time::sleep_until(next_poll.into()), if stage != Stage::Running || !adopts => {
                 // Without a list, at least the command itself is stopped.
@@ -94,7 +97,7 @@ async fn run(command: &[OsString], input: OwnedFd, owner: &mut UnixStream) -> io
                 if let Some(status) = status.filter(|_| job.is_empty() && wait(WaitOptions::NOHANG).is_err()) {
                     return Ok(status);
                 }
-                stage = send_signals(&job, stage, status.is_some() || orders > 1, abandoned)?;
+                stage = send_signals(&job, stage, status.is_some() || orders > 1, kill_at)?;
                 next_poll = Instant::now() + if stage == Stage::Running { RUN_POLL } else { STOP_POLL };
             }
             _ = exits.recv() => {
@@ -126,10 +129,10 @@ fn send_signals(
     job: &[Pid],
     stage: Stage,
     ends_interruption: bool,
-    abandoned: Option<Instant>,
+    kill_at: Option<Instant>,
 ) -> io::Result<Stage> {
-    let waited = abandoned.map(|since| since.elapsed());
-    if waited > Some(2 * STOP_TIMEOUT) {
+    let overdue = kill_at.and_then(|due| Instant::now().checked_duration_since(due));
+    if overdue > Some(STOP_TIMEOUT) {
         let ids: Vec<String> = job.iter().map(|pid| pid.as_raw_nonzero().to_string()).collect();
         return Err(io::Error::other(format!(
             "these processes of the command could not be stopped: {}",
@@ -137,9 +140,9 @@ fn send_signals(
         )));
     }
     let due = match stage {
-        _ if waited > Some(STOP_TIMEOUT) => Signal::KILL,
+        _ if overdue.is_some() => Signal::KILL,
         Stage::Requested => Signal::TERM,
-        Stage::Interrupted if ends_interruption || waited.is_some() => Signal::TERM,
+        Stage::Interrupted if ends_interruption || kill_at.is_some() => Signal::TERM,
         _ => return Ok(stage),
     };
     for pid in job {

@@ -12,6 +12,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -40,11 +41,12 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    /// Starts `command` with that standard `input`, and with further `variables`.
+    /// Starts `command` with that standard `input`, and with further `variables`. `grace` is its time from SIGTERM to SIGKILL.
     pub(crate) fn start(
         command: &[OsString],
         input: impl AsFd,
         variables: &[(&str, &OsStr)],
+        grace: Duration,
     ) -> Result<Self, Failure> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         descriptor::send(&ours, input.as_fd())?;
@@ -53,6 +55,7 @@ impl Job {
             // Under another name, it survives `pkill quorate`.
             .arg0("guard")
             .arg(guard::ARGUMENT)
+            .arg(grace.as_millis().to_string())
             .args(command)
             .envs(variables.iter().copied())
             .stdin(OwnedFd::from(theirs))

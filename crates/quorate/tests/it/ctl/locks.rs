@@ -105,3 +105,15 @@ fn a_signal_to_the_group_reaches_workers_that_have_left_it_or_ignore_it() {
         });
     }
 }
+
+#[test]
+fn the_job_of_a_killed_holder_ends_before_a_short_lease_expires() {
+    let server = Setup::new().start();
+    let ctl = Ctl::at(server.url());
+    let script = "trap '' TERM; echo $$; exec sleep 600";
+    let mut holder = ctl.spawn(&["lock", "job", "--ttl=4", "--", "sh", "-c", script], b"");
+    holder.wait_for("\n", 1);
+    holder.signal(Signal::KILL);
+    ctl.ok("lock job true");
+    assert!(!runs(holder.read("out").trim()));
+}
