@@ -1,11 +1,13 @@
 //! Connects the audit log of the services with its output.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use port::logging::AuditOutput;
+use port::logging::{AuditOutput, Output};
 use port::system::memory;
 use service::audit::{Log, Priority};
+use storage::{Disk as _, OsDisk};
 
 use crate::config::{Config, Exit};
 
@@ -24,6 +26,7 @@ impl Audit {
     /// Returns `None` without `--audit-log`.
     pub(crate) fn start(config: &Config) -> Result<Option<Self>, Exit> {
         let Some(given) = &config.monitoring.audit else { return Ok(None) };
+        check_rotation(&given.output).map_err(Exit::invalid)?;
         let bytes = memory::fit(BUFFER_BYTES, config.memory.limit_bytes).max(BUFFER_BYTES_MIN);
         let output = AuditOutput::start(given.output.clone(), config.name.clone(), bytes).map_err(|error| {
             Exit::invalid(format!("cannot open --audit-log {:?}: {error}; name a file that the member's user can write", given.name))
@@ -42,6 +45,21 @@ impl Drop for Audit {
         self.log.event(now(), "Stop");
         self.output.flush();
     }
+}
+
+/// Fails for a file that could be written only until it is full.
+pub(crate) fn check_rotation(output: &Output) -> Result<(), String> {
+    let Output::Rotated(path, _) = output else { return Ok(()) };
+    let is_denied = |error: std::io::Error| error.kind() == ErrorKind::PermissionDenied;
+    // `/dev/stdout` is a link, which may lead to a file.
+    let is_file = path.symlink_metadata().is_ok_and(|found| found.is_file());
+    if is_file && OsDisk.check_writable(&path.with_file_name(".")).is_err_and(is_denied) {
+        let path = path.display();
+        return Err(format!(
+            "cannot rotate --audit-log {path}: let the member's user write its directory"
+        ));
+    }
+    Ok(())
 }
 
 pub(crate) fn now() -> Duration {

@@ -1,5 +1,6 @@
 //! The part of `--check-settings` that reads the files which the settings name. It writes nothing, and takes no lock or port.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 use std::path::Path;
@@ -14,7 +15,7 @@ use storage::os::OsDisk;
 use crate::config::{Config, TokenKind, Url};
 use crate::jwt::WebTokens;
 
-/// Returns the first error that a start would meet in certificates, keys, permissions and the list of initial members.
+/// Returns the first error that a start would meet in certificates, keys, permissions, addresses and the list of initial members.
 pub(crate) fn check(config: &Config) -> Result<(), Box<dyn Error>> {
     let (urls, tls) = (&config.urls, &config.tls);
     let is_generated = |info: &TlsInfo| info.auto && info.is_empty();
@@ -41,15 +42,43 @@ pub(crate) fn check(config: &Config) -> Result<(), Box<dyn Error>> {
     let audit = config.monitoring.audit.iter().map(|audit| &audit.output);
     for output in config.logging.outputs.iter().chain(audit) {
         match output {
+            Output::File(path) | Output::Rotated(path, _) if path.is_dir() => {
+                let path = path.display();
+                return Err(
+                    format!("cannot write to {path}: it is a directory; name a file").into()
+                );
+            }
             Output::File(path) => check_writable(path, Missing::Refused)?,
             Output::Rotated(path, _) => check_writable(path, Missing::Created)?,
             Output::Stderr | Output::Stdout | Output::Journal => {}
         }
     }
+    config.monitoring.audit.iter().try_for_each(|it| crate::audit::check_rotation(&it.output))?;
+    check_addresses(config)?;
     let discovers = config.cluster.discovery.is_some() || config.cluster.discovery_srv.is_some();
     // A member that has a log ignores the list.
     if !discovers && !storage::wal::exists(&OsDisk, data_dir.wal())? {
         config.bootstrap_members()?;
+    }
+    Ok(())
+}
+
+/// Fails if two kinds of listeners have the same address.
+fn check_addresses(config: &Config) -> Result<(), String> {
+    let mut flags = BTreeMap::new();
+    for (flag, urls) in [
+        ("--listen-peer-urls", &config.urls.listen_peer),
+        ("--listen-client-urls", &config.urls.listen_client),
+        ("--listen-client-http-urls", &config.urls.listen_client_http),
+        ("--listen-metrics-urls", &config.urls.listen_metrics),
+    ] {
+        // With port 0, the system picks a free one.
+        for url in urls.iter().filter(|url| url.port() != 0) {
+            let address = url.address();
+            if let Some(other) = flags.insert(address.clone(), flag).filter(|it| *it != flag) {
+                return Err(format!("{other} and {flag} both have {address}; change one port"));
+            }
+        }
     }
     Ok(())
 }

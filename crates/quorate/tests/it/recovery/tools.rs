@@ -185,6 +185,20 @@ fn a_member_whose_files_are_removed_stops() {
 const WITHOUT_PRIVILEGES: &str = r#"[ "$(id -u)" != 0 ] ||
     set -- setpriv --inh-caps -all --bounding-set -dac_override,-dac_read_search "$@""#;
 
+#[test]
+fn an_audit_log_that_cannot_be_rotated_is_refused() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let path = folder.path().join("audit.log");
+    fs::write(&path, "").expect("ours");
+    let set_mode = |mode| fs::set_permissions(&folder, fs::Permissions::from_mode(mode));
+    set_mode(0o500).expect("ours");
+    let setup = Setup::new().flag(format!("--audit-log={}", path.display()));
+    let mut refused = setup.after_shell(WITHOUT_PRIVILEGES).spawn();
+    assert_eq!(refused.wait_code(), 1);
+    set_mode(0o700).expect("ours");
+    assert!(refused.log().contains("cannot rotate --audit-log"), "{}", refused.log());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_that_cannot_be_written_is_refused_before_any_change() {
     let server = stopped(&Setup::new()).await;
