@@ -26,13 +26,14 @@ pub(crate) fn localized(text: String) -> String {
     if !is_quorate() {
         return text;
     }
-    // The first three are files for the completion of a shell.
+    // The first three are files for the completion of a shell. A link to etcd's repository stays as it is.
     let names = [
         ("/etcdctl", "/quorate"),
         ("_etcdctl", "_quorate"),
         ("etcdctl.ps1", "quorate.ps1"),
         ("etcdctl", "quorate ctl"),
         ("etcdutl", "quorate utl"),
+        ("main/quorate/README.md", "main/etcdctl/README.md"),
         ("etcd3", "Quorate and etcd"),
     ];
     names.into_iter().fold(text, |text, (theirs, ours)| text.replace(theirs, ours))

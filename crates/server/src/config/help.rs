@@ -67,7 +67,9 @@ pub fn overview() -> String {
 pub fn on(topic: &str) -> Option<String> {
     let topic = topic.trim_start_matches('-').to_lowercase();
     if topic == "all" {
-        return Some(flags());
+        let mut text = String::new();
+        table::CONTROL.iter().for_each(|flag| push_flag(&mut text, flag));
+        return Some(text + &flags());
     }
     let mut text = String::new();
     let names = |section: &&Section| {

@@ -90,7 +90,7 @@ const REMOVED: &[Flag] = flags! {
 
 /// Flags that control the parsing itself.
 pub(super) const CONTROL: &[Flag] = flags! {
-    "check-settings": Bool = "false", Nowhere, "Print the effective settings and their sources, and exit: with 1 if one is invalid, with 3 if one is unknown.";
+    "check-settings": Bool = "false", Nowhere, "Print the effective settings and their sources, and exit: with 1 if one is invalid, 2 for an unknown flag, and 3 for an unknown variable or key.";
     "config-file": Text = "", Nowhere,
         "Read the configuration from this file and from nowhere else.";
     "version": Bool = "false", Nowhere, "Print the version and exit.";

@@ -284,7 +284,8 @@ fn the_first_screen_fits_and_leads_on() {
         }
     }
     assert!(help::on("election-timeout").is_some_and(|text| text.contains("--election-timeout")));
-    assert_eq!(help::on("all").as_deref(), Some(help::flags().as_str()));
+    let all = help::on("all").unwrap();
+    assert!(all.contains("--check-settings") && all.ends_with(&help::flags()));
     assert_eq!(help::on("nonsense"), None);
 }
 
