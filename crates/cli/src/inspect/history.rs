@@ -231,6 +231,14 @@ impl Cluster {
         }
     }
 
+    /// Returns whether `revert` would skip a version, because its lease is gone.
+    pub(crate) async fn has_lost_its_lease(&self, version: Option<&KeyValue>) -> bool {
+        let Some(version) = version.filter(|version| version.lease != 0) else { return false };
+        let Ok((client, _)) = self.data().await else { return false };
+        let client = client.with_timeout(self.context.command_timeout);
+        Box::pin(client.lease_time_to_live(version.lease, false)).await.is_ok_and(|it| it.ttl < 0)
+    }
+
     /// Returns what `revision` has done to `key`.
     pub(crate) async fn difference(
         &self,
@@ -251,10 +259,8 @@ impl Cluster {
             before.as_ref().map(|found| &found.value[..]),
             after.as_deref(),
         );
-        Ok(Difference {
-            undo: undo(&key.0, &[], revision).filter(|_| after.is_none()),
-            ..difference
-        })
+        let can_undo = after.is_none() && !self.has_lost_its_lease(before.as_ref()).await;
+        Ok(Difference { undo: undo(&key.0, &[], revision).filter(|_| can_undo), ..difference })
     }
 }
 

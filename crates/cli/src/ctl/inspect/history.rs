@@ -122,7 +122,10 @@ async fn hints(cluster: &Cluster, query: &Query, page: &Page) -> Vec<String> {
 async fn undo(cluster: &Cluster, query: &Query, page: &Page, calls: &[Call]) -> Option<String> {
     let Change { revision, deleted, keys, .. } =
         page.changes.iter().find(|change| change.deleted > 0)?;
-    cluster.version(&keys.first()?.key, revision.0 - 1).await.ok()?.ok()?;
+    let before = cluster.version(&keys.first()?.key, revision.0 - 1).await.ok()?.ok()?;
+    if *deleted == 1 && cluster.has_lost_its_lease(before.as_ref()).await {
+        return None;
+    }
     if let (1, Some(only)) = (deleted, keys.iter().find(|changed| changed.action == "deleted")) {
         return calls::undo(&only.key.0, &[], revision.0);
     }
