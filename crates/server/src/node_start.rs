@@ -83,6 +83,9 @@ impl Starter<'_> {
                     let options = node::Config { unix_ms: unix_ms(), ..options };
                     match Node::start(self.disk, options, Now(self.origin.elapsed())) {
                         Ok(started) => {
+                            if config.cluster.force_new && !is_new {
+                                self.audit("ForceNewCluster");
+                            }
                             startup.started(&started.node).map_err(start_failed)?;
                             self.check_data(
                                 &config,
@@ -108,7 +111,11 @@ impl Starter<'_> {
                     is_looked_up = true;
                 }
                 Step::Restore(started) => {
-                    startup.restored(self.restore(&config, &started)?);
+                    let is_restored = self.restore(&config, &started)?;
+                    if is_restored {
+                        self.audit("RestoreFromBackup");
+                    }
+                    startup.restored(is_restored);
                     unused_point = None;
                 }
                 Step::Ask(request) => {
@@ -120,6 +127,12 @@ impl Starter<'_> {
                     return Err(Exit::done());
                 }
             }
+        }
+    }
+
+    fn audit(&self, method: &'static str) {
+        if let Some(audit) = self.process.audit {
+            audit.log.event(crate::audit::now(), method);
         }
     }
 

@@ -182,10 +182,9 @@ async fn an_address_from_a_proxy_is_only_claimed_and_an_expiry_is_automatic() {
         file.path(),
         &json!({"method": "LeaseExpire", "automatic": true, "user": null, "lease": "0000000000000007", "revision": 5, "deleted": 1}),
     );
-    assert!(
-        history(place.server.url(), "root", &["leased"])
-            .contains("by the cluster (LeaseExpire on default)")
-    );
+    let shown = history(place.server.url(), "root", &["leased"]);
+    assert!(shown.contains("by the cluster (LeaseExpire on default)"), "{shown}");
+    assert!(!shown.contains("revert"), "it would skip the key: {shown}");
 }
 
 #[tokio::test]
@@ -208,6 +207,12 @@ async fn a_rejoin_is_automatic_and_a_write_without_a_quorum_has_no_known_outcome
     request.set_timeout(Duration::from_secs(3));
     client.kv().put(request).await.unwrap_err();
     expect(file.path(), &json!({"method": "Put", "outcome": "unknown", "changed": null}));
+
+    cluster.kill(2);
+    cluster.kill(0);
+    cluster.places[0].flags.push("--force-new-cluster".to_owned());
+    cluster.run(0, &cluster.list(3), "new");
+    expect(file.path(), &json!({"method": "ForceNewCluster", "automatic": true}));
 }
 
 #[tokio::test]
