@@ -5,7 +5,8 @@ use anyhow::{Context as _, Result};
 use super::table::{Table, rounded};
 
 /// The label, the unit, the group, and the beginning of the row's name.
-const BARS: [(&str, &str, &str, &str); 8] = [
+const BARS: [(&str, &str, &str, &str); 9] = [
+    ("CPU per write of an API server, 100/s", "ms", "kubernetes", "100 writes/s"),
     ("CPU per Kubernetes call, 3 members, TLS", "µs", "cluster", "Kubernetes"),
     ("CPU per put, 3 members, TLS", "µs", "cluster", "put"),
     ("CPU per get, 3 members, TLS", "µs", "cluster", "linearizable get"),

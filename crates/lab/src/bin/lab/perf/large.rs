@@ -28,14 +28,12 @@ pub(super) async fn measure(pair: &Pair, keys: u64, are_objects: bool) -> Result
     let mut table = Table::new(&["figure", ""], pair);
     let store = format!("--keys={keys} --value-bytes=3000 --objects={are_objects}");
     table
-        .add(async |side| {
-            rows(Server::start(pair, side, 1, Target::All).await?, pair, &store).await
-        })
+        .add(async |side| rows(Server::start(pair, side, 1, Target::All).await?, &store).await)
         .await?;
     Ok(table)
 }
 
-async fn rows(mut server: Server, pair: &Pair, store: &str) -> Result<Vec<Row>> {
+async fn rows(mut server: Server, store: &str) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     let mut add = |name: &str, figure: f64| {
         workspace::warn(&format!("    {name}: {figure:.2}"));
@@ -54,8 +52,12 @@ async fn rows(mut server: Server, pair: &Pair, store: &str) -> Result<Vec<Row>> 
         let report = server.bench(Target::Leader, &format!("{load} --clients=64 {store}")).await?;
         add(&format!("{name}, 64 in flight, CPU in µs"), number(&report, "server_cpu_us")?);
     }
-    let saved = save_snapshot(&server, pair[1].binary(), &data.with_extension("snapshot"))?;
-    add("`snapshot save`, s", saved.as_secs_f64());
+    let saved = save_snapshot(
+        &server,
+        &super::etcd("etcdctl", "reference")?,
+        &data.with_extension("snapshot"),
+    )?;
+    add("`etcdctl snapshot save`, s", saved.as_secs_f64());
     let (joined, mebibytes) = join(&mut server).await?;
     add("a new member has all data, s", joined.as_secs_f64());
     add("its peak of memory that no file backs, MiB", mebibytes);
@@ -89,9 +91,7 @@ pub(super) fn database_megabytes(server: &Server) -> Result<f64> {
 fn save_snapshot(server: &Server, client: &Path, file: &Path) -> Result<Duration> {
     let (endpoints, started) =
         (format!("--endpoints=127.0.0.1:{}", server.port(0)), Instant::now());
-    workspace::output(
-        Command::new(client).args(["ctl", &endpoints, "snapshot", "save"]).arg(file),
-    )?;
+    workspace::output(Command::new(client).args([&endpoints, "snapshot", "save"]).arg(file))?;
     let took = started.elapsed();
     fs::remove_file(file)?;
     // Freeing the space keeps some disks busy, which must not count for the next figure.

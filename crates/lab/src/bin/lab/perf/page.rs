@@ -1,6 +1,7 @@
 //! Writes the results into `docs/performance.md` and `docs/internals/measurements.md`, between their markers, and the chart.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -24,8 +25,11 @@ pub(super) fn write(tables: &[(&str, Table)], subject: &Software, took: Duration
     let (hardware, minutes) = (hardware()?, took.as_secs().div_ceil(60));
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease")?;
     let kernel = kernel.split(['-', '\n']).next().unwrap_or_default();
-    let run =
-        format!("Measured in {minutes} minutes on {hardware}, Linux {kernel}, with `{version}`.");
+    // Cargo names the directory after the profile.
+    let profile = subject.binary().parent().and_then(Path::file_name).unwrap_or_default().display();
+    let run = format!(
+        "Measured in {minutes} minutes on {hardware}, Linux {kernel}, with `{version}` from the profile `{profile}`."
+    );
     update("run", &run)?;
     for (group, table) in tables {
         let excerpt = (*group == "floods").then(|| floods::excerpt(table));

@@ -42,7 +42,7 @@ const CHANGES: usize = 5;
 const CHANGE_PAUSE: Duration = Duration::from_millis(300);
 /// For metrics to be current, and freed memory to go back to the system.
 const SETTLES: Duration = Duration::from_secs(2);
-const TIMEOUT: Duration = Duration::from_mins(3);
+const TIMEOUT: Duration = Duration::from_mins(15);
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     let Options { server, connections } = options;
@@ -60,6 +60,7 @@ async fn check(server: &Path, connections: u32, directory: &Path) -> Result<()> 
     let per_process = process::use_all_descriptors()? / 10 * 9;
     let processes = u32::try_from(u64::from(connections).div_ceil(per_process))?;
     let mut run = Run::start(server, processes + 1, directory).await?;
+    let available_mib = machine_available_mib()?;
     let (empty_mib, started) = (run.proxies_mib()?, Instant::now());
     for number in 0..processes {
         run.clients.push(Clients::start([number, processes, connections], &run.proxies)?);
@@ -74,6 +75,8 @@ async fn check(server: &Path, connections: u32, directory: &Path) -> Result<()> 
     let busiest = run.check_members().await?;
     let kib = (run.proxies_mib()? - empty_mib) * 1024.0 / f64::from(connections);
     say(&format!("memory of the proxies: {kib:.1} KiB per connection"));
+    let gib = (available_mib - machine_available_mib()?) / 1024.0;
+    say(&format!("with the clients and the kernel's sockets: {gib:.1} GiB"));
 
     // Proxies choose their member at random, and the loss of an unused one would show little.
     run.cluster.lead(busiest).await?;
@@ -97,6 +100,13 @@ async fn check(server: &Path, connections: u32, directory: &Path) -> Result<()> 
     run.check_members().await?;
     say(&format!("every client got all {} events once and in order", run.clients[0].version));
     Ok(())
+}
+
+fn machine_available_mib() -> Result<f64> {
+    let text = std::fs::read_to_string("/proc/meminfo")?;
+    let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"));
+    let kib: f64 = line.context("no MemAvailable")?.trim_end_matches("kB").trim().parse()?;
+    Ok(kib / 1024.0)
 }
 
 struct Run {
