@@ -1,5 +1,7 @@
 //! Replays the kept corpora (`fuzz/corpus/`): every input that once broke something, and one per thing worth reaching.
 
+mod starved;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 

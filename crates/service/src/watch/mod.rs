@@ -298,7 +298,7 @@ impl OpenStream {
         Poll::Pending
     }
 
-    /// Serves a request. If the thread's queue has `refused` it, a creation fails, and the stream's other watchers stay.
+    /// Serves a request. If the thread's queue was full, a creation fails, and the stream's other watchers stay.
     fn request(
         &self,
         permit: &Permit<'_>,
@@ -315,8 +315,11 @@ impl OpenStream {
                     progress.start();
                 }
                 let room = match refused {
-                    Some(failure) => Err(failure.into()),
-                    None => self.context.check_memory(Level::Low),
+                    Some(full @ fair_queue::Error::TooManyRequests) => Err(full.into()),
+                    // Clients repeat a call that has timed out, but not a creation.
+                    Some(fair_queue::Error::TimedOut) | None => {
+                        self.context.check_memory(Level::Low)
+                    }
                 };
                 let subscriber = room
                     .map_err(|status| Refused::Denied(status.message))
