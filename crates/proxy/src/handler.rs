@@ -16,11 +16,12 @@ use port::metrics::GrpcMetrics;
 use port::system::connections::Connections;
 use proto::etcdserverpb::{CompactionRequest, Member};
 use rpc::Caller;
-use rpc::api::decode;
 use rpc::api::method::Method;
 use rpc::api::payload::Payload;
 use rpc::api::status::Status;
 use rpc::api::streams::{RequestStream, ResponseStream};
+use rpc::api::{decode, errors};
+use rpc::future::unless;
 use rpc::pressure::Level;
 use tokio::sync::Notify;
 
@@ -187,7 +188,8 @@ impl Handler for Proxy {
         self.admit(method, caller, 0).await?;
         let mut relayed = None;
         if method == Method::Watch {
-            if let Some(watches) = Box::pin(watch::join(self, caller)).await {
+            let joined = Box::pin(unless(watch::join(self, caller), out.gone())).await;
+            if let Some(watches) = joined.or(Err(errors::WATCH_CANCELED))? {
                 return Box::pin(watch::serve(self, &watches, caller, &mut requests, out)).await;
             }
             relayed = Some(Counted::new(&self.shared.metrics.relayed_streams));

@@ -24,7 +24,7 @@ const HISTORY_BYTES_MAX: usize = 64 << 20;
 const FETCH_BYTES_MAX: usize = 8 << 20;
 /// Time that the feed outlasts its last stream, and that new streams are relayed after a revision that was too large.
 const LINGER: Duration = Duration::from_mins(1);
-/// Time without the feed after which new streams are relayed, and those that require a leader end.
+/// Time without the feed after which new streams are relayed or wait, and those that require a leader end.
 pub(super) const BROKEN_MAX: Duration = Duration::from_secs(3);
 /// Time after which a silent member is asked whether a revision has any event.
 const SILENCE_MAX: Duration = Duration::from_secs(1);

@@ -19,6 +19,7 @@ use port::system::memory;
 use proto::etcdserverpb::ResponseHeader;
 use rpc::Caller;
 use rpc::api::errors;
+use rpc::api::status::Code;
 use rpc::pressure::Level;
 use tokio::sync::Notify;
 use tokio::task::{spawn_local, yield_now};
@@ -34,6 +35,10 @@ use crate::upstream::{Checked, Consistency, RETRY_PAUSE, Upstream};
 
 /// Unread events of a stream, as at a member. Beyond that, its watchers read history.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
+
+/// Relayed streams from which new ones wait for a feed that is down. They would stay relayed after the outage, and all
+/// clients that arrive during it would burden the member.
+const RELAYED_IN_OUTAGE_MAX: i64 = 256;
 
 /// The shared streams of one thread in one epoch of the feed.
 #[derive(Debug)]
@@ -60,21 +65,53 @@ pub(crate) async fn join(proxy: &Proxy, caller: &Caller) -> Option<Rc<Watches>> 
     let Shared { config, metrics, feed, .. } = &*proxy.shared;
     let streams =
         usize::try_from(metrics.relayed_streams.get() + metrics.shared_streams.get()).unwrap_or(0);
-    if streams < config.shared_watch_streams_min || !proxy.may_share(caller) || feed.is_down() {
+    if streams < config.shared_watch_streams_min {
         return None;
     }
-    // Authentication of either API may have been enabled since the last check.
-    let is_ready = async {
-        let upstream = &proxy.upstream;
-        let checks =
-            tokio::join!(upstream.check(Consistency::Serializable), upstream.shows_every_key());
-        matches!(checks, (Ok(Checked::Open(_)), Ok(true))) && feed.start().await
-    };
-    timeout(BROKEN_MAX, is_ready).await.ok().filter(|is_ready| *is_ready)?;
+    loop {
+        match sharing(proxy, caller).await {
+            Sharing::Ready => break,
+            Sharing::Down if metrics.relayed_streams.get() >= RELAYED_IN_OUTAGE_MAX => {
+                sleep(BROKEN_MAX).await;
+            }
+            Sharing::Down | Sharing::Impossible => return None,
+        }
+    }
     let position = feed.position.borrow().clone()?;
     let current =
         proxy.watches.borrow().upgrade().filter(|watches| watches.epoch == position.epoch);
     Some(current.unwrap_or_else(|| Watches::start(proxy, &position)))
+}
+
+/// Whether a new stream can get its events from the feed.
+enum Sharing {
+    Ready,
+    /// The member does not answer in time, or has no quorum.
+    Down,
+    Impossible,
+}
+
+async fn sharing(proxy: &Proxy, caller: &Caller) -> Sharing {
+    let (feed, upstream) = (&proxy.shared.feed, &proxy.upstream);
+    if !proxy.may_share(caller) {
+        return Sharing::Impossible;
+    }
+    if feed.is_down() {
+        return Sharing::Down;
+    }
+    // Authentication of either API may have been enabled since the last check.
+    let checked = async {
+        match tokio::join!(upstream.check(Consistency::Serializable), upstream.shows_every_key()) {
+            (Ok(Checked::Open(_)), Ok(true)) if feed.start().await => Sharing::Ready,
+            (Err(status), _) | (_, Err(status))
+                if matches!(status.code, Code::Unavailable | Code::ResourceExhausted) =>
+            {
+                Sharing::Down
+            }
+            _ => Sharing::Impossible,
+        }
+    };
+    timeout(BROKEN_MAX, checked).await.unwrap_or(Sharing::Down)
 }
 
 fn hub_options() -> Options {

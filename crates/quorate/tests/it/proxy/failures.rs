@@ -111,6 +111,29 @@ async fn without_a_quorum_only_streams_that_require_a_leader_end() {
 }
 
 #[tokio::test]
+async fn few_of_the_streams_that_open_during_an_outage_are_relayed() {
+    let mut cluster = Cluster::start(2).await;
+    cluster.kill(1);
+    let (proxy, client) = proxy(&cluster.places[0].client, &[SHARED, "--serving-threads=1"]).await;
+    // The proxy has found its member after this, although that has no leader.
+    let get = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
+    until("it serves", async || client.kv().range(get.clone()).await.is_ok()).await;
+    let open = |client| async move { open_watch(&client, from(0)).await };
+    let mut opening: JoinSet<_> = vec![client.clone(); 300].into_iter().map(open).collect();
+    let mut watches = Vec::new();
+    for _ in 0..256 {
+        watches.push(opening.join_next().await.unwrap().unwrap());
+    }
+    cluster.rerun(1);
+    watches.extend(opening.join_all().await);
+    assert_eq!(shared_streams(&proxy).await, 44);
+    let revision = client.put("k", "v").await.unwrap();
+    for watch in &mut watches {
+        expect_revisions(watch, 2, revision).await;
+    }
+}
+
+#[tokio::test]
 async fn the_feed_resumes_at_its_next_revision_unless_that_is_compacted() {
     let directory = TempDir::new().unwrap();
     let hidden = Setup::new().data_dir(directory.path());
