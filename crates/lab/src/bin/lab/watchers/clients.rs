@@ -29,6 +29,8 @@ use super::KEY;
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 0);
 /// More could overflow a listener's backlog, and would then wait for a retransmission.
 const CONNECTING_MAX: usize = 200;
+/// Consecutive clients that begin at the same proxy, so that few processes need a CPU at a time.
+const BLOCK_CLIENTS: usize = 500;
 const RESUME_PAUSE: Duration = Duration::from_millis(100);
 
 /// The preface, empty settings, and the acknowledgement of the server's.
@@ -43,10 +45,10 @@ const RST_STREAM: u8 = 3;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// Runs clients until one fails. The arguments are first, step and end of their numbers, and the addresses of the proxies.
+/// Runs clients until one fails. The arguments are first and end of their numbers, and the addresses of the proxies.
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
-    let [first, step, end, proxies @ ..] = arguments else { bail!("too few arguments") };
-    let numbers = (first.parse::<u32>()?..end.parse()?).step_by(step.parse()?);
+    let [first, end, proxies @ ..] = arguments else { bail!("too few arguments") };
+    let numbers = first.parse::<u32>()?..end.parse()?;
     let shared = Rc::new(Shared {
         proxies: proxies.iter().map(|proxy| proxy.parse()).collect::<Result<_, _>>()?,
         clients: numbers.len(),
@@ -111,7 +113,8 @@ struct Client {
 impl Client {
     async fn work(mut self) -> Result<()> {
         let mut random = Random::new(self.number.into());
-        let mut proxy = self.shared.proxies[self.number as usize % self.shared.proxies.len()];
+        let mut proxy =
+            self.shared.proxies[self.number as usize / BLOCK_CLIENTS % self.shared.proxies.len()];
         loop {
             let Err(error) = self.watch(proxy).await;
             ensure!(error.is::<io::Error>(), "client {} at {proxy}: {error:#}", self.number);

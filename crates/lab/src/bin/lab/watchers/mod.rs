@@ -37,6 +37,7 @@ const VALUE_BYTES: usize = 256;
 const MEMBERS: usize = 3;
 /// What a proxy with its defaults may cost the members: the streams that it relays before it shares, and the two watchers of its feed.
 const WATCHERS_PER_PROXY_MAX: f64 = 258.0;
+const NICE_OF_OTHERS: i32 = 19;
 /// Changes in each phase.
 const CHANGES: usize = 5;
 const CHANGE_PAUSE: Duration = Duration::from_millis(300);
@@ -62,10 +63,11 @@ async fn check(server: &Path, connections: u32, directory: &Path) -> Result<()> 
     let mut run = Run::start(server, processes + 1, directory).await?;
     let available_mib = machine_available_mib()?;
     let (empty_mib, started) = (run.proxies_mib()?, Instant::now());
-    for number in 0..processes {
-        run.clients.push(Clients::start([number, processes, connections], &run.proxies)?);
+    let each = connections.div_ceil(processes);
+    for first in (0..connections).step_by(each as usize) {
+        run.clients.push(Clients::start([first, connections.min(first + each)], &run.proxies)?);
+        run.wait_for_clients().await?;
     }
-    run.wait_for_clients().await?;
     say(&format!(
         "{connections} connections of {processes} processes watch through {} proxies after {:.1?}",
         run.proxies.len(),
@@ -123,6 +125,8 @@ impl Run {
             cluster.add(&software)?;
         }
         cluster.start().await?;
+        // Members have machines of their own. Here, a hundred busy processes would leave them no CPU time for heartbeats.
+        rustix::process::nice(NICE_OF_OTHERS)?;
         let mut proxies = Vec::new();
         for _ in 0..proxy_count {
             let mut proxy = Proxy::start(server, &cluster.addresses(), &[], directory).await?;
@@ -208,8 +212,8 @@ struct Clients {
 }
 
 impl Clients {
-    /// Starts the clients whose numbers are given as first, step and end.
-    fn start(numbers: [u32; 3], proxies: &[Proxy]) -> Result<Self> {
+    /// Starts the clients whose numbers are given as first and end.
+    fn start(numbers: [u32; 2], proxies: &[Proxy]) -> Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg(CLIENTS).args(numbers.map(|number| number.to_string()));
         command.args(proxies.iter().map(|proxy| proxy.address.to_string()));
