@@ -2,7 +2,7 @@
 
 use std::fs::{self, Permissions};
 use std::io::{self, BufWriter, Seek as _, Write as _};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, fchown};
 use std::path::{Path, PathBuf};
 
 use service::text::{encode, quoted};
@@ -34,8 +34,17 @@ impl Output {
         let parent = path.parent().unwrap_or(&path);
         let target = match format {
             Format::Folder
-                if is_standard || (path.exists() && fs::read_dir(&path)?.next().is_some()) =>
+                if !is_standard
+                    && path.exists()
+                    && let Some(entry) = fs::read_dir(&path)?.next() =>
             {
+                let name = entry?.file_name();
+                return Err(io::Error::other(format!(
+                    "it has {}; name a new or empty folder",
+                    name.display()
+                )));
+            }
+            Format::Folder if is_standard => {
                 return Err(io::Error::other("name a new or empty folder"));
             }
             Format::Folder => Target::Folder(
@@ -91,9 +100,7 @@ impl Output {
                 file.persist(self.path)?;
             }
             Target::Folder(root) if root.path().starts_with(&self.path) => {
-                for entry in fs::read_dir(root.path())?.collect::<io::Result<Vec<_>>>()? {
-                    fs::rename(entry.path(), self.path.join(entry.file_name()))?;
-                }
+                move_entries(root.path(), &self.path)?
             }
             Target::Folder(root) => fs::rename(root.path(), self.path)?,
         }
@@ -109,13 +116,33 @@ impl Output {
     }
 }
 
+/// Moves all entries of a folder. Only the owner of `to` can read them there.
+fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
+    let owner = to.metadata()?.uid();
+    for entry in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
+        let path = entry.path();
+        fs::set_permissions(&path, Permissions::from_mode(entry.metadata()?.mode() & 0o700))?;
+        let _stays_the_users = chown(&path, Some(owner), None);
+        fs::rename(path, to.join(entry.file_name()))?;
+    }
+    Ok(())
+}
+
 /// Creates a file that the readers of `path` can read.
 fn replacement(path: &Path, parent: &Path) -> io::Result<NamedTempFile> {
     let file = NamedTempFile::new_in(parent)?;
     if let Ok(old) = path.metadata() {
-        fchown(&file, Some(old.uid()), Some(old.gid())).map_err(|error| {
-            io::Error::other(format!("cannot keep its owner and group: {error}; delete it first"))
-        })?;
+        // In these two cases, another group does not change who can read it.
+        let is_public = old.mode() & 0o044 == 0o044;
+        let is_private = old.mode() & 0o044 == 0 && old.uid() == file.as_file().metadata()?.uid();
+        if let Err(error) = fchown(&file, Some(old.uid()), Some(old.gid()))
+            && !is_public
+            && !is_private
+        {
+            return Err(io::Error::other(format!(
+                "cannot keep its owner and group: {error}; delete it first"
+            )));
+        }
         file.as_file().set_permissions(old.permissions())?;
     }
     Ok(file)

@@ -104,7 +104,7 @@ fn keys_with_a_lease_stay_with_it() {
 }
 
 #[test]
-fn the_readers_of_a_file_or_folder_can_read_an_export_into_it() {
+fn an_export_keeps_existing_modes_and_hides_what_it_creates() {
     let (server, folder) = (Setup::new().start(), tempfile::tempdir().unwrap());
     let (ctl, file) = (Ctl::at(server.url()), folder.path().join("b/c.json"));
     ctl.ok("put /a/b/c.json 1");
@@ -114,5 +114,6 @@ fn the_readers_of_a_file_or_folder_can_read_an_export_into_it() {
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o750);
     }
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    assert_eq!(folder.path().join("b").metadata().unwrap().permissions().mode() & 0o777, 0o700);
     assert_eq!(fs::read_to_string(file).unwrap(), ctl.ok("export /a/"));
 }
