@@ -1,6 +1,6 @@
 //! Connects the audit log of the services with its output.
 
-use std::io::ErrorKind;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -50,10 +50,10 @@ impl Drop for Audit {
 /// Fails for a file that could be written only until it is full.
 pub(crate) fn check_rotation(output: &Output) -> Result<(), String> {
     let Output::Rotated(path, _) = output else { return Ok(()) };
-    let is_denied = |error: std::io::Error| error.kind() == ErrorKind::PermissionDenied;
+    let is_writable = |path: &Path| OsDisk.check_writable(path).is_ok();
     // `/dev/stdout` is a link, which may lead to a file.
     let is_file = path.symlink_metadata().is_ok_and(|found| found.is_file());
-    if is_file && OsDisk.check_writable(&path.with_file_name(".")).is_err_and(is_denied) {
+    if is_file && is_writable(path) && !is_writable(&path.with_file_name(".")) {
         let path = path.display();
         return Err(format!(
             "cannot rotate --audit-log {path}: let the member's user write its directory"

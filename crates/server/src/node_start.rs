@@ -83,9 +83,7 @@ impl Starter<'_> {
                     let options = node::Config { unix_ms: unix_ms(), ..options };
                     match Node::start(self.disk, options, Now(self.origin.elapsed())) {
                         Ok(started) => {
-                            if config.cluster.force_new && !is_new {
-                                self.audit("ForceNewCluster");
-                            }
+                            self.audit_if(config.cluster.force_new && !is_new, "ForceNewCluster");
                             startup.started(&started.node).map_err(start_failed)?;
                             self.check_data(
                                 &config,
@@ -112,9 +110,7 @@ impl Starter<'_> {
                 }
                 Step::Restore(started) => {
                     let is_restored = self.restore(&config, &started)?;
-                    if is_restored {
-                        self.audit("RestoreFromBackup");
-                    }
+                    self.audit_if(is_restored, "RestoreFromBackup");
                     startup.restored(is_restored);
                     unused_point = None;
                 }
@@ -130,8 +126,8 @@ impl Starter<'_> {
         }
     }
 
-    fn audit(&self, method: &'static str) {
-        if let Some(audit) = self.process.audit {
+    fn audit_if(&self, has_happened: bool, method: &'static str) {
+        if let Some(audit) = self.process.audit.filter(|_| has_happened) {
             audit.log.event(crate::audit::now(), method);
         }
     }

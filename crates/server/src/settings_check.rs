@@ -1,6 +1,5 @@
 //! The part of `--check-settings` that reads the files which the settings name. It writes nothing, and takes no lock or port.
 
-use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 use std::path::Path;
@@ -65,22 +64,30 @@ pub(crate) fn check(config: &Config) -> Result<(), Box<dyn Error>> {
 
 /// Fails if two kinds of listeners have the same address.
 fn check_addresses(config: &Config) -> Result<(), String> {
-    let mut flags = BTreeMap::new();
+    let mut earlier: Vec<(&str, &Url)> = Vec::new();
     for (flag, urls) in [
         ("--listen-peer-urls", &config.urls.listen_peer),
         ("--listen-client-urls", &config.urls.listen_client),
         ("--listen-client-http-urls", &config.urls.listen_client_http),
         ("--listen-metrics-urls", &config.urls.listen_metrics),
     ] {
-        // With port 0, the system picks a free one.
-        for url in urls.iter().filter(|url| url.port() != 0) {
-            let address = url.address();
-            if let Some(other) = flags.insert(address.clone(), flag).filter(|it| *it != flag) {
-                return Err(format!("{other} and {flag} both have {address}; change one port"));
+        for (other, taken) in &earlier {
+            if urls.iter().any(|url| overlap(url, taken)) && !config.http.reuse_port {
+                let port = taken.port();
+                return Err(format!("{other} and {flag} both have port {port}; change one"));
             }
         }
+        earlier.extend(urls.iter().map(|url| (flag, url)));
     }
     Ok(())
+}
+
+fn overlap(one: &Url, other: &Url) -> bool {
+    let hosts = [one, other].map(|url| url.host().replace("localhost", "127.0.0.1"));
+    let has_wildcard = hosts.iter().any(|host| matches!(&**host, "0.0.0.0" | "::"));
+    // With port 0, the system picks a free one.
+    let has_port = |url: &Url| !url.is_unix() && url.port() != 0 && url.port() == one.port();
+    has_port(one) && has_port(other) && (has_wildcard || hosts[0] == hosts[1])
 }
 
 /// What a start does about missing directories above a path.

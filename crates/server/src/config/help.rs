@@ -68,7 +68,9 @@ pub fn on(topic: &str) -> Option<String> {
     let topic = topic.trim_start_matches('-').to_lowercase();
     if topic == "all" {
         let mut text = String::new();
-        table::CONTROL.iter().for_each(|flag| push_flag(&mut text, flag));
+        for flag in table::CONTROL {
+            push_flag(&mut text, flag);
+        }
         return Some(text + &flags());
     }
     let mut text = String::new();

@@ -63,7 +63,7 @@ fn later_calls_add_and_renew_and_replace_no_key() {
         Ctl::tool("--check-settings").fails(&format!("{flag}=/dev/null/x"), "cannot write to");
     }
     Ctl::tool("--check-settings").fails("--audit-log=/", "it is a directory");
-    Ctl::tool("--check-settings").fails("--listen-metrics-urls=http://localhost:2379", "both have");
+    Ctl::tool("--check-settings").fails("--listen-metrics-urls=http://127.0.0.1:2379", "both have");
     assert_eq!(files(directory), first);
 
     assert!(certs.ok("m4=10.0.0.1").contains("member add m4 --peer-urls https://10.0.0.1:2400"));
