@@ -69,10 +69,11 @@ pub(crate) async fn join(proxy: &Proxy, caller: &Caller) -> Option<Rc<Watches>> 
         return None;
     }
     loop {
+        let mut position = feed.position.subscribe();
         match sharing(proxy, caller).await {
             Sharing::Ready => break,
             Sharing::Down if metrics.relayed_streams.get() >= RELAYED_IN_OUTAGE_MAX => {
-                sleep(BROKEN_MAX).await;
+                drop(timeout(BROKEN_MAX, position.changed()).await);
             }
             Sharing::Down | Sharing::Impossible => return None,
         }
@@ -96,7 +97,7 @@ async fn sharing(proxy: &Proxy, caller: &Caller) -> Sharing {
     if !proxy.may_share(caller) {
         return Sharing::Impossible;
     }
-    if feed.is_down() {
+    if feed.is_down() && proxy.shared.metrics.relayed_streams.get() < RELAYED_IN_OUTAGE_MAX {
         return Sharing::Down;
     }
     // Authentication of either API may have been enabled since the last check.
