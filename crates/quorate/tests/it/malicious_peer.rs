@@ -90,8 +90,7 @@ async fn behave(mut stream: TcpStream, manner: Manner) -> std::io::Result<()> {
             }
         }
         Manner::Continues => loop {
-            stream.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").await?;
-            tokio::task::yield_now().await;
+            stream.write_all(&b"HTTP/1.1 100 Continue\r\n\r\n".repeat(1000)).await?;
         },
         Manner::Endless(piece) => {
             stream.write_all(ok.as_bytes()).await?;
@@ -122,7 +121,7 @@ async fn invalid_responses_of_peers_are_tolerated() {
     for (manner, line) in [
         (Manner::Silent, lost),
         (Manner::Headers, lost),
-        (Manner::Continues, lost),
+        (Manner::Continues, "too many 1xx informational responses"),
         (Manner::Endless(b"\0\0\0\0\0\0\0\x02\x08\x08"), "failed to get version"),
         (Manner::Endless(b"\xff"), "the peer sends what no member sends"),
         (Manner::Says(b"\x03garbage"), "the peer sends what no member sends"),
@@ -149,6 +148,7 @@ async fn a_joining_member_limits_endless_responses() {
     for manner in [
         Manner::Silent,
         Manner::Headers,
+        Manner::Continues,
         Manner::Endless(b"["),
         Manner::Endless(b"[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[["),
         Manner::Garbage,

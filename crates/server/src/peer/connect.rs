@@ -21,6 +21,7 @@ use port::tls::ClientTls;
 use rpc::budget::{Budget, FREE_BYTES, Reservation};
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 
+use super::interim::{InterimCount, Limited};
 use crate::config::Url;
 
 /// Bytes that one system call may read. The TLS library asks for 4 KiB at a time, which is a fraction of a batch.
@@ -31,6 +32,7 @@ const TLS_READ_BYTES: usize = 64 << 10;
 pub struct Connection {
     sender: SendRequest<ResponseBody>,
     route: Option<Route>,
+    interim: InterimCount,
 }
 
 impl Connection {
@@ -64,7 +66,11 @@ impl Connection {
             route.address(&mut request);
         }
         self.sender.ready().await.map_err(io::Error::other)?;
-        self.sender.send_request(request).await.map_err(io::Error::other)
+        self.interim.restart(&mut request);
+        let response = self.sender.send_request(request).await;
+        // The text of hyper's error does not name this cause.
+        self.interim.check()?;
+        response.map_err(io::Error::other)
     }
 }
 
@@ -175,6 +181,8 @@ pub async fn connect_http<T>(
 where
     T: AsyncRead + AsyncWrite + Unpin + 'static,
 {
+    let interim = InterimCount::default();
+    let stream = Limited { stream, count: interim.clone() };
     let (sender, connection) =
         http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     tokio::task::spawn_local(async move {
@@ -188,7 +196,7 @@ where
             }
         }
     });
-    Ok(Connection { sender, route: None })
+    Ok(Connection { sender, route: None, interim })
 }
 
 /// Creates a request to `url`; `headers` identify this member.

@@ -41,6 +41,7 @@ pub mod connection_limit;
 pub mod handshake;
 pub mod http;
 pub mod inbox;
+mod interim;
 pub mod member_client;
 pub mod pipeline;
 pub mod probe;
