@@ -2,12 +2,14 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use client::dns::{Resolver, Srv};
 use client::{Dialer, Tls};
 use futures_util::future::join_all;
 
-use crate::upstream::CONNECT_TIMEOUT;
+/// As in etcd. It is longer than that of other connections, because an endpoint that fails is not tried again.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What to look up.
 #[derive(Debug, Clone)]
@@ -79,6 +81,6 @@ impl Discovery {
         let server_name = Some(self.domain.trim_end_matches('.').to_owned());
         let tls = Tls { cacert: self.ca_file.clone(), server_name, ..Tls::default() };
         let dialer = Dialer::new(url, Some(tls)).map_err(io::Error::other)?;
-        tokio::time::timeout(CONNECT_TIMEOUT, dialer.connect()).await?.map(drop)
+        tokio::time::timeout(VERIFY_TIMEOUT, dialer.connect()).await?.map(drop)
     }
 }
