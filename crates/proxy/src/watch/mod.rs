@@ -68,11 +68,15 @@ pub(crate) async fn join(proxy: &Proxy, caller: &Caller) -> Option<Rc<Watches>> 
     if streams < config.shared_watch_streams_min {
         return None;
     }
+    let may_relay = || metrics.relayed_streams.get() < RELAYED_IN_OUTAGE_MAX;
     loop {
+        if feed.is_down() && may_relay() {
+            return None;
+        }
         let mut position = feed.position.subscribe();
         match sharing(proxy, caller).await {
             Sharing::Ready => break,
-            Sharing::Down if metrics.relayed_streams.get() >= RELAYED_IN_OUTAGE_MAX => {
+            Sharing::Down if !may_relay() => {
                 drop(timeout(BROKEN_MAX, position.changed()).await);
             }
             Sharing::Down | Sharing::Impossible => return None,
@@ -96,9 +100,6 @@ async fn sharing(proxy: &Proxy, caller: &Caller) -> Sharing {
     let (feed, upstream) = (&proxy.shared.feed, &proxy.upstream);
     if !proxy.may_share(caller) {
         return Sharing::Impossible;
-    }
-    if feed.is_down() && proxy.shared.metrics.relayed_streams.get() < RELAYED_IN_OUTAGE_MAX {
-        return Sharing::Down;
     }
     // Authentication of either API may have been enabled since the last check.
     let checked = async {

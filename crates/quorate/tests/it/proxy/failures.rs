@@ -134,6 +134,30 @@ async fn few_of_the_streams_that_open_during_an_outage_are_relayed() {
 }
 
 #[tokio::test]
+async fn streams_that_join_a_broken_feed_get_all_later_events() {
+    let mut cluster = Cluster::start(2).await;
+    let (proxy, client) = proxy(&endpoints(&cluster), &[SHARED, "--serving-threads=1"]).await;
+    let mut watches = vec![open_watch(&client, from(0)).await];
+    let mut ending = open_watch_with(&client, from(0), &[("hasleader", "true")]).await;
+    let used = member_in_use(&cluster, &proxy).await;
+    cluster.kill(used);
+    assert_eq!(next(&mut ending).await.unwrap_err().message(), "etcdserver: no leader");
+    let get = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
+    until("it serves", async || client.kv().range(get.clone()).await.is_ok()).await;
+    let open = |client| async move { open_watch(&client, from(0)).await };
+    let opening: JoinSet<_> = vec![client.clone(); 300].into_iter().map(open).collect();
+    watches.extend(opening.join_all().await);
+    assert!(shared_streams(&proxy).await >= 45);
+
+    cluster.rerun(used);
+    until_healthy(&proxy).await;
+    let revision = client.put("k", "v").await.unwrap();
+    for watch in &mut watches {
+        expect_revisions(watch, 2, revision).await;
+    }
+}
+
+#[tokio::test]
 async fn the_feed_resumes_at_its_next_revision_unless_that_is_compacted() {
     let directory = TempDir::new().unwrap();
     let hidden = Setup::new().data_dir(directory.path());
