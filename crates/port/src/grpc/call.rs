@@ -103,8 +103,7 @@ async fn within(
 ) -> Result<Code, Status> {
     match deadline {
         None => call.await,
-        // Boxed, because watches have no deadline.
-        Some(deadline) => Box::pin(tokio::time::timeout_at(deadline.into(), call))
+        Some(deadline) => tokio::time::timeout_at(deadline.into(), call)
             .await
             .unwrap_or(Err(errors::DEADLINE_EXCEEDED)),
     }
