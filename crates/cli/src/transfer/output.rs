@@ -32,35 +32,21 @@ impl Output {
         let is_standard = path == Path::new(STANDARD);
         let path = path.canonicalize().or_else(|_missing| std::path::absolute(path))?;
         let parent = path.parent().unwrap_or(&path);
+        if !is_standard && path.is_symlink() && !path.exists() {
+            return Err(io::Error::other("it is a link whose target does not exist"));
+        }
+        if !is_standard && !parent.try_exists()? {
+            return Err(io::Error::other(format!("create the folder {} first", parent.display())));
+        }
         let target = match format {
-            Format::Folder
-                if !is_standard
-                    && path.exists()
-                    && let Some(entry) = fs::read_dir(&path)?.next() =>
-            {
-                let name = entry?.file_name();
-                return Err(io::Error::other(format!(
-                    "it has {}; name a new or empty folder",
-                    name.display()
-                )));
-            }
             Format::Folder if is_standard => {
                 return Err(io::Error::other("name a new or empty folder"));
             }
-            Format::Folder => Target::Folder(
-                tempfile::Builder::new()
-                    // An import skips it, if a killed export leaves it behind.
-                    .prefix("..export")
-                    .permissions(Permissions::from_mode(0o700))
-                    .tempdir_in(if path.exists() { &path } else { parent })?,
-            ),
+            Format::Folder => Target::Folder(temporary_folder(&path, parent)?),
             _ if is_standard => {
                 Target::Standard(BufWriter::new(SpooledTempFile::new(SPOOL_MEMORY_BYTES)))
             }
-            _ if path.exists() && !path.is_file() => {
-                return Err(io::Error::other("it is no regular file"));
-            }
-            _ if path.exists() && !overwrites => {
+            _ if path.is_file() && !overwrites => {
                 return Err(io::Error::other("it exists; --overwrite replaces it"));
             }
             _ => Target::File(BufWriter::new(replacement(&path, parent)?)),
@@ -116,6 +102,21 @@ impl Output {
     }
 }
 
+/// Creates a folder inside `path` if that exists, and beside it otherwise.
+fn temporary_folder(path: &Path, parent: &Path) -> io::Result<TempDir> {
+    let exists = path.exists();
+    if exists && let Some(entry) = fs::read_dir(path)?.next() {
+        let name = entry?.file_name();
+        let message = format!("it has {}; name a new or empty folder", name.display());
+        return Err(io::Error::other(message));
+    }
+    tempfile::Builder::new()
+        // An import skips it, if a killed export leaves it behind.
+        .prefix("..export")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir_in(if exists { path } else { parent })
+}
+
 /// Moves all entries of a folder. Only the owner of `to` can read them there.
 fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
     let owner = to.metadata()?.uid();
@@ -130,6 +131,9 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Creates a file that the readers of `path` can read.
 fn replacement(path: &Path, parent: &Path) -> io::Result<NamedTempFile> {
+    if path.exists() && !path.is_file() {
+        return Err(io::Error::other("it is no regular file"));
+    }
     let file = NamedTempFile::new_in(parent)?;
     if let Ok(old) = path.metadata() {
         // In these two cases, another group does not change who can read it.

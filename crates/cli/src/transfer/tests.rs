@@ -148,3 +148,17 @@ fn links_are_followed_only_within_the_folder() {
     std::os::unix::fs::symlink("..", root.join("b")).unwrap();
     assert!(keys_at(&root, Format::Folder).unwrap_err().starts_with("\"b\": this link leads out"));
 }
+
+#[test]
+fn an_export_refuses_a_dangling_link_and_names_a_missing_folder() {
+    let root = tempfile::tempdir().unwrap();
+    let (link, missing) = (root.path().join("link"), root.path().join("missing"));
+    std::os::unix::fs::symlink(&missing, &link).unwrap();
+    for format in [Format::Json, Format::Folder] {
+        let error = |path: &Path| export(&Keys::new(), path, format).unwrap_err().to_string();
+        assert_eq!(error(&link), "it is a link whose target does not exist");
+        let expected = format!("create the folder {} first", missing.display());
+        assert_eq!(error(&missing.join("new")), expected);
+    }
+    assert!(link.is_symlink());
+}
