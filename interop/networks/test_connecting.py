@@ -1,10 +1,10 @@
-"""How members and ctl reach a member: past silent addresses, and through proxies."""
+"""How members and ctl reach a member: past silent addresses, through proxies, and from which address."""
 
 import os
 
 import proxy
-from clusters import ours_only
-from hosts import BOTH, IPV4, IPV6, SILENT
+from clusters import eventually, ours_only
+from hosts import BOTH, IPV4, IPV6, SILENT, add_address
 from members import Members, put
 from name_server import NameServer
 
@@ -36,9 +36,9 @@ def test_ctl_with_silent_address_of_same_family():
     put("m0.test:2379")
 
 
-def use_proxy(cluster, *variables):
+def use_proxy(cluster, *variables, url=proxy.URL):
     """Only the proxy knows the names, unless the test publishes them."""
-    os.environ.update(dict.fromkeys(variables, proxy.URL), NO_PROXY=f"{IPV4}0/24")
+    os.environ.update(dict.fromkeys(variables, url), NO_PROXY=f"{IPV4}0/24")
     return proxy.start({name: host.addresses[0] for name, host in zip(cluster.names, cluster.hosts)})
 
 
@@ -53,6 +53,13 @@ def test_members_with_tls_through_proxy():
     cluster = Members(scheme="https")
     requested = use_proxy(cluster, "https_proxy")
     cluster.form("--peer-auto-tls")
+    assert "m0.test:2380" in requested or "m1.test:2380" in requested
+
+
+def test_members_through_socks_proxy():
+    cluster = Members()
+    requested = use_proxy(cluster, "HTTP_PROXY", url=proxy.SOCKS_URL)
+    cluster.form()
     assert "m0.test:2380" in requested or "m1.test:2380" in requested
 
 
@@ -73,3 +80,15 @@ def test_no_proxy():
     put("m0.test:2379")
     put(cluster.clients[0])
     assert requested == []
+
+
+def test_member_connects_from_its_advertised_address():
+    cluster, advertised = Members(), [f"{IPV4}200", f"{IPV4}201"]
+    # The kernel would choose the first address of each host.
+    for host, address in zip(cluster.hosts, advertised):
+        add_address(host.enter, address)
+    cluster.peers = [f"http://{address}:2380" for address in advertised]
+    cluster.name_first(2)
+    cluster.form("--feature-gates=SetMemberLocalAddr=true")
+    accepted = eventually("m1 has connected to m0", lambda: cluster.hosts[0].connections(2380))
+    assert {line.split()[3].rpartition(":")[0].strip("[:f]") for line in accepted} == {advertised[1]}, accepted
