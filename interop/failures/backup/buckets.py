@@ -1,9 +1,12 @@
-"""A bucket of S3 or GCS on loopback, with a rule of the test's choice."""
+"""A bucket of S3, GCS or Azure on loopback, with a rule of the test's choice."""
 
 import dataclasses
 import datetime
 import email.message
+import email.utils
 import http.server
+import pathlib
+import ssl
 import threading
 import urllib.parse
 from collections.abc import Callable
@@ -18,7 +21,7 @@ class Request:
     body: bytes
 
 
-def serve(answer: Callable[[Request], tuple[int, bytes]]) -> str:
+def serve(answer: Callable[[Request], tuple[int, bytes]], certificate: pathlib.Path | None = None) -> str:
     """Returns the URL of a server that sends the status and the body of `answer`. As a proxy, it answers by itself."""
 
     class Handler(http.server.BaseHTTPRequestHandler):
@@ -34,8 +37,12 @@ def serve(answer: Callable[[Request], tuple[int, bytes]]) -> str:
         do_GET = do_PUT = do_POST = do_DELETE = do_CONNECT = handle_any
 
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+    if certificate:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(certificate / "tls.crt", certificate / "tls.key")
+        server.socket = context.wrap_socket(server.socket, server_side=True)
     threading.Thread(target=server.serve_forever, daemon=True).start()
-    return f"http://127.0.0.1:{server.server_port}"
+    return f"{'https' if certificate else 'http'}://127.0.0.1:{server.server_port}"
 
 
 class Bucket:
@@ -59,6 +66,16 @@ class Bucket:
             return 204, b""
         if name:
             return (200, self.files[name][0]) if name in self.files else (404, b"")
-        rows = [f"<Contents><Key>{key}</Key><Size>{len(body)}</Size><LastModified>{time}</LastModified></Contents>"
-                for key, (body, time) in sorted(self.files.items()) if key.startswith(request.query["prefix"])]
-        return 200, f"<ListBucketResult>{''.join(rows)}</ListBucketResult>".encode()
+        is_azure, rows = "restype" in request.query, ""
+        for key, (body, time) in sorted(self.files.items()):
+            if not key.startswith(request.query["prefix"]):
+                continue
+            if is_azure:
+                date = email.utils.format_datetime(datetime.datetime.fromisoformat(time), usegmt=True)
+                properties = f"<Content-Length>{len(body)}</Content-Length><Content-Type/><Last-Modified>{date}</Last-Modified>"
+                rows += f"<Blob><Name>{key}</Name><Properties>{properties}</Properties></Blob>"
+            else:
+                rows += f"<Contents><Key>{key}</Key><Size>{len(body)}</Size><LastModified>{time}</LastModified></Contents>"
+        if is_azure:
+            return 200, f"<EnumerationResults><Blobs>{rows}</Blobs></EnumerationResults>".encode()
+        return 200, f"<ListBucketResult>{rows}</ListBucketResult>".encode()

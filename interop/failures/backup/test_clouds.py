@@ -7,10 +7,13 @@ import json
 import os
 import urllib.parse
 
+from authority import issue
 from backups import backed_up, backup, put_all, refused, settle
 from buckets import Bucket, serve
 from clusters import OURS, WORK, eventually, metric, run
 from servers import s3_url
+
+VALUES = {"login": ["sas", "secret", "workload"]}
 
 
 def works(url):
@@ -58,6 +61,38 @@ def test_pod_identity_is_a_login():
     os.environ.update(AWS_CONTAINER_CREDENTIALS_FULL_URI=f"{serve(agent)}/v1/credentials", AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE=f"{WORK}/token")
     bucket = Bucket(lambda request: None if "Credential=pod/" in request.headers["Authorization"] and request.headers["x-amz-security-token"] == "session" else 403)
     works(f"s3://bucket/prod?endpoint={bucket.endpoint}")
+
+
+def test_a_web_identity_is_a_login():
+    def sts(request):
+        fields = "<AccessKeyId>web</AccessKeyId><SecretAccessKey>dummy</SecretAccessKey><SessionToken>session</SessionToken><Expiration>2100-01-01T00:00:00Z</Expiration>"
+        result = f"<AssumeRoleWithWebIdentityResult><Credentials>{fields}</Credentials></AssumeRoleWithWebIdentityResult>"
+        is_valid = (request.query["WebIdentityToken"], request.query["RoleArn"]) == ("projected", "role")
+        return 200 if is_valid else 403, f"<AssumeRoleWithWebIdentityResponse>{result}</AssumeRoleWithWebIdentityResponse>".encode()
+
+    certificate = issue("sts", "ca", "IP:127.0.0.1")
+    (WORK / "token").write_text("projected")
+    os.environ.update(AWS_ENDPOINT_URL_STS=serve(sts, certificate), AWS_ROLE_ARN="role", AWS_WEB_IDENTITY_TOKEN_FILE=f"{WORK}/token")
+    bucket = Bucket(lambda request: None if "Credential=web/" in request.headers["Authorization"] else 403)
+    works(f"s3://bucket/prod?endpoint={bucket.endpoint}&cacert={certificate}/ca.crt")
+
+
+def test_azure_without_an_account_key(login):
+    def entra(request):
+        form = dict(urllib.parse.parse_qsl(request.body.decode()))
+        proof = form["client_secret" if login == "secret" else "client_assertion"]
+        is_valid = request.path.endswith("/tenant/oauth2/v2.0/token") and (form["client_id"], proof) == ("client", "proof")
+        return 200 if is_valid else 401, b'{"access_token": "granted", "expires_in": 3600}'
+
+    bucket = Bucket(lambda request: None if request.query.get("sig") == "a+b=" or request.headers["Authorization"] == "Bearer granted" else 403)
+    (WORK / "token").write_text("proof")
+    application = {"AZURE_CLIENT_ID": "client", "AZURE_TENANT_ID": "tenant", "AZURE_AUTHORITY_HOST": f"{serve(entra)}/"}
+    os.environ.update({
+        "sas": {"AZURE_STORAGE_SAS_TOKEN": "?sv=2022-11-02&sig=a%2Bb%3D"},
+        "secret": application | {"AZURE_CLIENT_SECRET": "proof"},
+        "workload": application | {"AZURE_FEDERATED_TOKEN_FILE": f"{WORK}/token"},
+    }[login], AZURE_STORAGE_ACCOUNT_NAME="account")
+    works(f"az://bucket/prod?endpoint={bucket.endpoint}")
 
 
 def test_a_federated_identity_of_google_is_exchanged_and_renewed():
