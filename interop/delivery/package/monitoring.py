@@ -7,9 +7,17 @@ import pathlib
 import re
 import urllib.request
 
-from clusters import OURS, WORK, Cluster, eventually
+from clusters import OURS, WORK, Cluster, eventually, page
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
+# The metrics that the alerts of etcd's mixin need.
+MIXIN = {
+    "etcd_disk_backend_commit_duration_seconds", "etcd_disk_wal_fsync_duration_seconds",
+    "etcd_mvcc_db_total_size_in_bytes", "etcd_mvcc_db_total_size_in_use_in_bytes",
+    "etcd_network_peer_round_trip_time_seconds", "etcd_network_peer_sent_failures_total",
+    "etcd_server_has_leader", "etcd_server_leader_changes_seen_total", "etcd_server_proposals_failed_total", "etcd_server_quota_backend_bytes",
+    "grpc_server_handled_total", "grpc_server_handling_seconds",
+}
 
 # Some metrics exist only with a backup, with an audit log, or after a repair.
 (WORK / "store").mkdir()
@@ -34,3 +42,9 @@ named = {
 } - {"grpc_method", "grpc_code", "grpc_service"}
 missing = named - shown
 assert len(named) > 20 and not missing, f"{len(named)} named, not there: {sorted(missing)}"
+
+# Only a member with a lost peer counts failed messages.
+cluster.stop("kill")
+cluster.start([OURS], "--metrics=extensive", members=[0, 1])
+for name in MIXIN:
+    eventually(f"a member has {name}", lambda: any(f"\n{name}" in page(cluster, "/metrics", member=member) for member in (0, 1)))

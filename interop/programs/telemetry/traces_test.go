@@ -59,7 +59,8 @@ func startServer(t *testing.T, collector string, flags ...string) (*exec.Cmd, *c
 	process := exec.Command(*server, append(flags, "--data-dir", t.TempDir()+"/data", "--log-level=error",
 		"--listen-client-urls", url, "--advertise-client-urls", url, "--listen-peer-urls", peer,
 		"--enable-distributed-tracing", "--distributed-tracing-address", collector, "--distributed-tracing-instance-id=m1")...)
-	process.Env, process.Stderr = []string{"OTEL_BSP_SCHEDULE_DELAY=100"}, os.Stderr
+	process.Env = []string{"OTEL_BSP_SCHEDULE_DELAY=100", "OTEL_RESOURCE_ATTRIBUTES=site=east", "OTEL_EXPORTER_OTLP_HEADERS=tenant=blue"}
+	process.Stderr = os.Stderr
 	check(t, process.Start())
 	t.Cleanup(func() { process.Process.Kill(); process.Wait() })
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{url}, Logger: zap.NewNop()})
@@ -82,7 +83,7 @@ func spansOfPut(t *testing.T, sink *consumertest.TracesSink, act func()) map[str
 		found := map[string][]ptrace.Span{}
 		for _, traces := range sink.AllTraces() {
 			for _, resource := range traces.ResourceSpans().All() {
-				if all := resource.Resource().Attributes().AsRaw(); all["service.name"] != "etcd" || all["service.instance.id"] != "m1" {
+				if all := resource.Resource().Attributes().AsRaw(); all["service.name"] != "etcd" || all["service.instance.id"] != "m1" || all["site"] != "east" {
 					t.Fatalf("resource %v", all)
 				}
 				for _, scope := range resource.ScopeSpans().All() {
@@ -115,6 +116,9 @@ func TestSpansOfAPutAreInTheTraceOfTheClient(t *testing.T) {
 	}
 	if call.TraceID().String() != sampled || operation.TraceID() != call.TraceID() || call.ParentSpanID().String() != caller {
 		t.Errorf("trace %v, parent %v", call.TraceID(), call.ParentSpanID())
+	}
+	if tenant := metadata.ValueFromIncomingContext(sink.Contexts()[0], "tenant"); len(tenant) != 1 || tenant[0] != "blue" {
+		t.Errorf("the header tenant is %v", tenant)
 	}
 	all := call.Attributes().AsRaw()
 	if call.Kind() != ptrace.SpanKindServer || all["rpc.system.name"] != "grpc" || all["rpc.method"] != call.Name() || all["rpc.response.status_code"] != "OK" {
