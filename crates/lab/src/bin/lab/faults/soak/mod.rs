@@ -10,11 +10,12 @@ mod resources;
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use lab::certificates;
-use lab::cluster::{Cluster, Software};
+use lab::cluster::{Cluster, Software, own_id};
 use lab::disk::delay_syncs;
 use lab::network::Network;
 use lab::proxy::Proxy;
@@ -50,6 +51,9 @@ const DISRUPTED_TIME: Duration = Duration::from_secs(16);
 const FAULT_START: Duration = Duration::from_secs(6);
 const FAULT_TIME: Duration = Duration::from_secs(8);
 const REPLICA: usize = MEMBERS;
+/// The voter that loses its data.
+const REJOINING: usize = MEMBERS - 1;
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(90);
 /// Where members require client certificates. Each has a network namespace of its own.
 const TLS_PORT: u16 = 2443;
 
@@ -61,11 +65,20 @@ enum Disruption {
     HungDisk,
     ReplicaIsolated,
     Defragmentation,
+    EmptyDisk,
+    Replacement,
 }
 
 impl Disruption {
     fn all() -> Vec<Self> {
-        let own = [Self::Restart, Self::HungDisk, Self::ReplicaIsolated, Self::Defragmentation];
+        let own = [
+            Self::Restart,
+            Self::HungDisk,
+            Self::ReplicaIsolated,
+            Self::Defragmentation,
+            Self::EmptyDisk,
+            Self::Replacement,
+        ];
         Fault::OF_MEMBERS.map(Self::Brief).into_iter().chain(own).collect()
     }
 
@@ -76,6 +89,8 @@ impl Disruption {
             Self::HungDisk => "syncs of the leader hang",
             Self::ReplicaIsolated => "replica isolated",
             Self::Defragmentation => "voter defragmented",
+            Self::EmptyDisk => "voter's disk wiped",
+            Self::Replacement => "voter replaced",
         }
         .to_owned()
     }
@@ -119,6 +134,8 @@ async fn start(options: &Options, backup: &Backup, directory: &Path) -> Result<R
     cluster.flags.extend(["--client-cert-auth".to_owned(), users::flag(directory)?]);
     // At the default cost, a login under this load would outlast its timeout.
     cluster.flags.push("--bcrypt-cost=4".to_owned());
+    // A voter rejoins as a learner, beside the replica.
+    cluster.flags.extend(["--auto-repair=full", "--max-learners=2"].map(str::to_owned));
     for number in 0..=REPLICA {
         cluster.add(&software)?;
         let member = &mut cluster.members[number];
@@ -232,7 +249,37 @@ impl Run {
             Disruption::Defragmentation => {
                 self.cluster.members[restarted].api.within(ROUND).defragment().await?
             }
+            Disruption::EmptyDisk => {
+                let id = own_id(&self.cluster.members[REJOINING].api.status().await?);
+                self.cluster.kill(REJOINING).await?;
+                std::fs::remove_dir_all(&self.cluster.members[REJOINING].data)?;
+                self.cluster.rerun(REJOINING)?;
+                self.wait_for_rejoin(id).await?;
+            }
+            Disruption::Replacement => {
+                let member = &self.cluster.members[REJOINING];
+                let id = own_id(&member.api.status().await?);
+                let mut command = Command::new(member.software.binary());
+                command.args(["ctl", "--user=root:root", "member", "replace", &member.name]);
+                command.arg(format!("--endpoints={}", self.cluster.members[0].api.address));
+                tokio::task::spawn_blocking(move || workspace::output(&mut command)).await??;
+                self.wait_for_rejoin(id).await?;
+            }
         }
         Ok(())
+    }
+
+    /// Waits until the member that had `old_id` votes under another ID.
+    async fn wait_for_rejoin(&mut self, old_id: u64) -> Result<()> {
+        let began = Instant::now();
+        loop {
+            self.cluster.check_processes()?;
+            let status = self.cluster.members[REJOINING].api.status().await;
+            if status.as_ref().is_ok_and(|status| own_id(status) != old_id && !status.is_learner) {
+                return Ok(());
+            }
+            ensure!(began.elapsed() < REJOIN_TIMEOUT, "the member has not rejoined: {status:?}");
+            sleep(CALM).await;
+        }
     }
 }

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use lab::process;
 use lab::workspace;
 
-use super::REPLICA;
+use super::{REJOINING, REPLICA};
 use crate::faults::Run;
 
 /// Periods in the report.
@@ -31,6 +31,10 @@ impl Resources {
         {
             let name = if number == REPLICA { "replica" } else { &member.name };
             self.sample_process(name, pid)?;
+            // Its files grow again after each rejoin, so their medians show only the order of the faults.
+            if number == REJOINING {
+                continue;
+            }
             self.add("database, MiB", name, directory_mib(&member.data.join("member/snap"))?);
             self.add("log, MiB", name, directory_mib(&member.data.join("member/wal"))?);
         }
