@@ -100,12 +100,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let (started, mut tables) = (Instant::now(), Vec::new());
     for (group, pair) in groups.iter().zip(&pairs) {
         workspace::warn(&format!("{group} (after {} s)", started.elapsed().as_secs()));
-        let attempt = || LocalSet::new().block_on(&runtime, measure(group, pair, options));
-        // etcd's proxy cancels streams on a busy machine, and a failed group would cost an hour of results.
-        let table = attempt().or_else(|error| {
-            workspace::warn(&format!("{group} has failed, and runs once more: {error:#}"));
-            attempt()
-        });
+        let table = LocalSet::new().block_on(&runtime, measure(group, pair, options));
         let table = table.with_context(|| format!("group {group}"))?;
         workspace::say(&format!("\n{}\n", table.markdown()));
         tables.push((*group, table));
