@@ -191,21 +191,32 @@ def take_over(machines, spare):
     everywhere(machines, Machine.lose)
 
 
-def downgrade(machines, keys):
+def wait_for_storage_version(machine, version):
     def lowered():
-        members = json.loads(machines[0].shell("quorate ctl endpoint status --cluster -w json"))
-        return all(member["Status"]["storageVersion"] == "3.6.0" for member in members)
+        members = json.loads(machine.shell("quorate ctl endpoint status --cluster -w json"))
+        return all(member["Status"]["storageVersion"] == version for member in members)
 
-    machines[0].run("downgrade")
     until = time.monotonic() + 30
     while not lowered():
         assert time.monotonic() < until, "the storage version is not lowered"
         time.sleep(0.2)
+
+
+def downgrade(machines, keys):
+    machines[0].run("downgrade")
+    wait_for_storage_version(machines[0], "3.6.0")
     # `interop/reference/build-older` builds it.
     if (REFERENCE / "etcd-3.6").exists():
         for machine in machines[:2]:
             machine.shell(f"ln -sf {REFERENCE}/etcd-3.6 /usr/bin/etcd")
             machine.run("back")
+            keys.check()
+        machines[2].shell(f"ln -sf {REFERENCE}/etcd-3.6 /usr/bin/etcd; systemctl restart etcd")
+        # etcd refuses until it has noticed the end of the first downgrade.
+        machines[0].shell("until quorate ctl downgrade enable 3.5; do sleep 0.5; done")
+        wait_for_storage_version(machines[0], "3.5.0")
+        for machine in machines:
+            machine.shell(f"ln -sf {REFERENCE}/etcd-3.5 /usr/bin/etcd; systemctl restart etcd")
             keys.check()
 
 
