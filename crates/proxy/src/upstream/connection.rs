@@ -193,7 +193,8 @@ impl Connection {
     }
 
     fn metadata(&self, sender: Sender<'_>) -> HeaderMap {
-        let mut headers = HeaderMap::with_capacity(7);
+        // Few calls have all seven, for which the map would be twice as large.
+        let mut headers = HeaderMap::with_capacity(6);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(TE, HeaderValue::from_static("trailers"));
         let requires_leader = match sender {
@@ -202,14 +203,15 @@ impl Connection {
             Sender::Client(caller) => {
                 for (name, text) in [(TOKEN, caller.token()), (API_VERSION, caller.api_version())] {
                     // The texts come from headers, so they fit into headers.
-                    headers.extend(
-                        text.and_then(|text| Some((name, HeaderValue::from_str(text).ok()?))),
-                    );
+                    if let Some(Ok(value)) = text.map(HeaderValue::from_str) {
+                        headers.insert(name, value);
+                    }
                 }
                 // For the audit log. What the client itself has claimed is not passed on.
-                let address =
-                    caller.remote().ip().and_then(|ip| HeaderValue::try_from(ip.to_string()).ok());
-                headers.extend(address.map(|address| (FORWARDED_FOR, address)));
+                if let Some(Ok(ip)) = caller.client().ip_text().map(HeaderValue::from_maybe_shared)
+                {
+                    headers.insert(FORWARDED_FOR, ip);
+                }
                 caller.requires_leader()
             }
         };

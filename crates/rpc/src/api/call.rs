@@ -4,6 +4,8 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
+
 use crate::budget::Budget;
 
 /// Requests of one connection that may wait for the hash of a password. All calls of a client may
@@ -76,6 +78,7 @@ struct Shares {
     password_queue: OnceLock<Budget>,
     short_reads: OnceLock<Budget>,
     lists: OnceLock<Budget>,
+    ip_text: OnceLock<Bytes>,
 }
 
 impl Client {
@@ -90,6 +93,7 @@ impl Client {
             password_queue,
             short_reads,
             lists,
+            ip_text: OnceLock::new(),
         }))
     }
 
@@ -101,6 +105,12 @@ impl Client {
     /// Where the connection comes from.
     pub fn remote(&self) -> &Remote {
         &self.0.remote
+    }
+
+    /// Its IP address as text, which a proxy sends with each call.
+    pub fn ip_text(&self) -> Option<Bytes> {
+        let ip = self.remote().ip()?;
+        Some(self.0.ip_text.get_or_init(|| ip.to_string().into()).clone())
     }
 
     /// Memory for requests that have not arrived completely, or have to wait.
