@@ -99,13 +99,14 @@ def refused(source):
 def moved(release, count):
     """Moves what `count` changes have left. Returns how many nodes that were."""
     theirs, ours = Cluster(f"{release}-{count}", 1), Cluster(f"{release}-{count}-converted", 1)
-    options = ["--enable-v2"] if release != "etcd-2.0" else []
+    has_v3 = release != "etcd-2.0"
+    options = ["--enable-v2"] if release >= "etcd-3.4" else []
     start(theirs, REFERENCE / release, f"--snapshot-count={SNAPSHOT_COUNT}", *options)
     write(theirs, count, count)
     time.sleep(2.6)  # Now the nodes with a short time to live are gone.
     ask(theirs, "PUT", "/short", value="1", ttl=1)
     ask(theirs, "PUT", "/last", value="1", ttl=1000)
-    if options:
+    if has_v3:
         theirs.ctl("put", "v3", "one")
     known = nodes(theirs)
     assert "locked" in refused(theirs.dirs[0]), "the etcd runs"
@@ -117,7 +118,7 @@ def moved(release, count):
     found = nodes(ours)
     different = {key for key in known.keys() | found.keys() if known.get(key) != found.get(key)}
     assert not different, [(known.get(key), found.get(key)) for key in sorted(different)[:5]]
-    if options:
+    if has_v3:
         assert ours.ctl("get", "v3", "--print-value-only") == "one\n"
     last = known["/last"]["modifiedIndex"]
     _, answer = ask(ours, "GET", "/last")
