@@ -109,6 +109,12 @@ def test_from_etcd_to_the_purge():
         assert status(machine)["dbSizeQuota"] == QUOTA
     plain.sh("etcdctl compare")
 
+    step("the audit log")
+    file = "/var/log/quorate/audit.log"
+    for output, reader in [(file, f"cat {file}"), ("systemd/journal", "journalctl --output=cat _TRANSPORT=journal")]:
+        plain.sh(f"echo ETCD_AUDIT_LOG={output} >>/etc/default/quorate; systemctl restart quorate; etcdctl put audited value")
+        plain.wait_for(f"{reader} | grep 'Put.*audited'")
+
     step("a purge")
     mounted.sh("systemctl stop quorate; rm -r /var/lib/quorate/*")
     for machine in machines:
