@@ -174,8 +174,10 @@ impl Run {
         let member = member.within(Duration::from_secs(1));
         loop {
             self.cluster.check_processes()?;
+            // A repaired member serves before it votes.
             if member.get("any").await.is_ok()
                 && let Ok(status) = member.status().await
+                && !status.is_learner
             {
                 return Ok(own_id(&status));
             }
