@@ -72,9 +72,12 @@ pub fn lock_memory() -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Sets the priority of the calling thread. On other systems, the same call would affect the whole process.
-pub fn set_thread_nice(nice: i32) -> io::Result<()> {
-    on_linux!({ Ok(rustix::process::setpriority_process(None, nice)?) });
+/// Adds to the nice value of the calling thread. On other systems, the same call would affect the whole process.
+pub fn add_thread_nice(increment: i32) -> io::Result<()> {
+    on_linux!({
+        let nice = rustix::process::getpriority_process(None)? + increment;
+        Ok(rustix::process::setpriority_process(None, nice)?)
+    });
     Err(io::ErrorKind::Unsupported.into())
 }
 

@@ -11,7 +11,8 @@
 use std::time::Duration;
 
 /// For the backend thread. Writes wait for it only when the write-behind tail is full, so it may be delayed, but it has
-/// to keep up in the long run: it gets about a third of the time of another thread.
+/// to keep up in the long run: it gets about a third of the time of another thread. The value is relative, because
+/// operators run members with a high priority, beside which a fixed one would starve the thread.
 const NICE_OF_BACKEND: i32 = 5;
 
 /// The shortest slice that Linux allows.
@@ -28,7 +29,7 @@ pub fn prefer_latency() {
 
 /// For the backend thread: lowers the priority of the calling thread slightly.
 pub fn prefer_throughput() {
-    if let Err(error) = sys::process::set_thread_nice(NICE_OF_BACKEND) {
+    if let Err(error) = sys::process::add_thread_nice(NICE_OF_BACKEND) {
         tracing::debug!(%error, "cannot lower the priority of a thread");
     }
     ask_for(LONG_TURN_NS);
@@ -104,7 +105,10 @@ mod tests {
 
     #[test]
     fn the_length_of_turns_needs_no_privilege_and_keeps_the_priority() {
+        // As in a process that was started by `nice`.
+        rustix::process::nice(2).expect("a lower priority needs no privilege");
         let before = rustix::process::getpriority_process(None);
+        let lowered = before.map(|nice| (nice + NICE_OF_BACKEND).min(19));
         for turn_ns in [SHORT_TURN_NS, LONG_TURN_NS] {
             let thread = std::thread::spawn(move || {
                 prefer_throughput();
@@ -113,7 +117,7 @@ mod tests {
                     rustix::process::getpriority_process(None),
                 )
             });
-            assert_eq!(thread.join().expect("no panic"), (true, Ok(NICE_OF_BACKEND)));
+            assert_eq!(thread.join().expect("no panic"), (true, lowered));
         }
         assert_eq!(rustix::process::getpriority_process(None), before, "other threads keep theirs");
     }
