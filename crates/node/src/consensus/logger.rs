@@ -32,7 +32,8 @@ impl Drain for ToTracing {
                 tracing::error!(target: "raft", complete = shown.is_ok(), "{text}")
             }
             Level::Warning => tracing::warn!(target: "raft", "{text}"),
-            Level::Info => tracing::info!(target: "raft", "{text}"),
+            // Raft has a line for each vote and each dropped proposal. The node logs the outcomes.
+            Level::Info => tracing::debug!(target: "raft", "{text}"),
             Level::Debug | Level::Trace => tracing::trace!(target: "raft", "{text}"),
         }
         Ok(())
@@ -41,7 +42,7 @@ impl Drain for ToTracing {
     fn is_enabled(&self, level: Level) -> bool {
         match level {
             Level::Critical | Level::Error | Level::Warning => true,
-            Level::Info => tracing::enabled!(target: "raft", tracing::Level::INFO),
+            Level::Info => tracing::enabled!(target: "raft", tracing::Level::DEBUG),
             Level::Debug | Level::Trace => tracing::enabled!(target: "raft", tracing::Level::TRACE),
         }
     }

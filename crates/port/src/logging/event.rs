@@ -48,7 +48,8 @@ impl Subscriber for EventLog {
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && level_of(metadata) >= Some(self.logger.shared.level)
+        // What `tracing::enabled!` asks about is neither an event nor a span.
+        !metadata.is_span() && level_of(metadata) >= Some(self.logger.shared.level)
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {

@@ -37,6 +37,18 @@ fn names(line: &Value) -> Vec<&str> {
 }
 
 #[tokio::test]
+async fn the_debug_level_has_every_call_and_the_steps_of_raft() {
+    let setup = Setup::new().flag("--log-level=debug");
+    let server = setup.flag("--warning-unary-request-duration=1h").start();
+    let put = format!(r#"{{"key":"YQ==","value":"{SECRET}"}}"#);
+    assert_eq!(call(&server, "/v3/kv/put", &put).await, 200);
+    let stats = line(&server, STATS, "/etcdserverpb.KV/Put");
+    assert_eq!(stats["level"], "debug");
+    assert!(!stats.to_string().contains("secret"), "{stats}");
+    assert!(server.log().contains("became leader at term"));
+}
+
+#[tokio::test]
 async fn a_slow_put_is_logged_without_its_value() {
     let server = impatient();
     let put = format!(r#"{{"key":"YQ==","value":"{SECRET}"}}"#);
