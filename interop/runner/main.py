@@ -11,6 +11,7 @@ import math
 import os
 import pathlib
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -104,9 +105,26 @@ class Run:
     def execute(self, suite: Step) -> None:
         server_log = LOGS / f"{suite.name}.server.log"
         with_member = [sys.executable, str(INTEROP / "runner/clusters.py"), str(server_log)]
+        kept = LOGS / f"{suite.name}.failed"
+        shutil.rmtree(kept, ignore_errors=True)
         with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as work:
             variables = {"SIZE": suite.size, "WORK": work, "TMPDIR": work, "PYTHONPATH": str(INTEROP / "runner")}
-            self.shell("the suite", suite, variables, LOGS / f"{suite.name}.log", with_member)
+            try:
+                self.shell("the suite", suite, variables, LOGS / f"{suite.name}.log", with_member)
+            except Failure:
+                keep_logs(work, kept)
+                raise
+
+
+def keep_logs(work: str, kept: pathlib.Path) -> None:
+    """Copies the logs and reports of a failed suite. Its data may take gigabytes."""
+    for folder, _, names in os.walk(work):
+        for name in names:
+            source = pathlib.Path(folder, name)
+            if source.suffix in (".log", ".md") and source.is_file():
+                copy = kept / source.relative_to(work)
+                copy.parent.mkdir(parents=True, exist_ok=True)
+                shutil.copyfile(source, copy)
 
 
 def command_line() -> argparse.ArgumentParser:

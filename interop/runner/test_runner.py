@@ -37,6 +37,11 @@ class Command(unittest.TestCase):
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         return done.returncode, done.stdout
 
+    def test_the_logs_of_a_failed_suite_are_kept_without_its_data(self):
+        self.run_table("""always.a = { run = 'mkdir "$WORK/m"; cd "$WORK/m"; echo cause | tee m.log db; mkfifo pipe.log; false' }""")
+        kept = self.folder / ".cache/logs/a.failed/m"
+        self.assertEqual({path.name: path.read_text() for path in kept.iterdir()}, {"m.log": "cause\n"})
+
     def test_a_broken_prerequisite_runs_once_and_fails_each_of_its_suites(self):
         status, output = self.run_table("""
             prerequisites.broken = { run = 'echo once >>count; echo the cause; false; true' }
