@@ -34,13 +34,15 @@ class Application:
     starts_anew = True
     # The seconds that it gets to work again once the cluster is whole. gRPC's backoff may take most of them.
     recovery = 20
+    # How many of it run when it has several endpoints. Its harm is their median.
+    copies = 1
 
     def __init__(self, name: str, members: Members) -> None:
         self.name, self.members, self.host = name, members, Host()
         self.program, self.mode = name.split("/")
         self.address = self.host.addresses[0]
         self.urls = [f"http://{members.clients[member]}" for member in ([AFFECTED] if self.mode == "one" else VOTERS)]
-        self.folder = pathlib.Path("/run", f"{self.program}-{self.mode}")
+        self.folder = pathlib.Path("/run", f"{self.program}-{self.mode}-{self.address}")
         self.folder.mkdir()
         self.observations: list[Observation] = []
         self.process: subprocess.Popen[str] | None = None
@@ -52,7 +54,7 @@ class Application:
         if self.process:
             self.process.kill()
             self.process.wait()
-        settings = [f"ENDPOINTS={','.join(self.urls)}", f"MODE={self.mode}", f"KEY=/{self.name}", f"LOGIN={self.members.login}"]
+        settings = [f"ENDPOINTS={','.join(self.urls)}", f"MODE={self.mode}", f"KEY=/{self.folder.name}", f"LOGIN={self.members.login}"]
         self.process = subprocess.Popen([*self.host.enter, "env", *settings, *self.command()], cwd=self.folder, text=True, errors="replace",
                                         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         threading.Thread(target=self.follow, args=[self.process], daemon=True).start()
@@ -142,6 +144,10 @@ class Jetcd(Application):
 class Rust(Application):
     # It cannot log in while an endpoint is unreachable.
     starts_anew = False
+    # It keeps the error of a failed connection for that endpoint's next request, so the event waits for all connections.
+    balances = True
+    # Each request goes to a random endpoint, so luck decides whether one client loses its lease beside an isolated member.
+    copies = 9
 
     def command(self) -> Command:
         return [CACHE / "rust/debug/twin"]

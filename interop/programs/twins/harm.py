@@ -2,6 +2,7 @@
 
 import dataclasses
 import itertools
+import statistics
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -49,6 +50,14 @@ class Harm:
 
     def figures(self) -> dict[str, float]:
         return {"stuck": int(self.is_stuck), "lost": self.lost, "errors": self.errors, "ended": self.ended, "pause": self.pause, "silence": self.silence}
+
+
+def median(harms: Sequence[Harm]) -> Harm:
+    """Returns the median of each figure. Being stuck is no matter of luck, so one stuck copy counts."""
+    figures = {}
+    for name in ("errors", "failing", "last_error", "ended", "lost", "pause", "silence"):
+        figures[name] = statistics.median_high(getattr(each, name) for each in harms)
+    return Harm(**figures, is_stuck=any(each.is_stuck for each in harms), messages=max((each.messages for each in harms), key=len))
 
 
 def is_clearly_more(value: float, other: float) -> bool:

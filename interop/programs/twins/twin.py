@@ -16,7 +16,7 @@ import hosts
 from applications import Application, Etcd3gw, Etcdctl, Go, Jetcd, Rust
 from clusters import OURS, REFERENCE
 from events import KINDS
-from harm import Harm, measure
+from harm import Harm, measure, median
 from members import AFFECTED, OTHERS, Members
 from plan import SETUPS, family
 from servers import ApiServer, Patroni, Vault
@@ -37,14 +37,22 @@ def run_event(kind: str, members: Members, applications: list[Application]) -> d
     end = time.monotonic()
     members.check_processes()
     next(steps, None)
-    return {each.name: measure(each.observations, start, end, "seen" in each.signs, each in stuck) for each in applications}
+    harms: dict[str, list[Harm]] = {}
+    for each in applications:
+        harm = measure(each.observations, start, end, "seen" in each.signs, each in stuck)
+        print(each.name, json.dumps(harm.figures()), file=sys.stderr, flush=True)
+        harms.setdefault(each.name, []).append(harm)
+    return {name: median(copies) for name, copies in harms.items()}
 
 
 def main(system: str, setup_name: str) -> None:
     hosts.set_up()
     setup, is_ours = SETUPS[setup_name], system == "quorate"
     members = Members(OURS if is_ours else REFERENCE / setup.etcd, is_ours, setup)
-    applications = [FAMILIES[family(name)](name, members) for name in setup.programs]
+    applications: list[Application] = []
+    for name in setup.programs:
+        program = FAMILIES[family(name)]
+        applications += [program(name, members) for _ in range(1 if name.endswith("/one") else program.copies)]
     # One at a time: together, they would starve each other into timeouts.
     for each in applications:
         if not each.starts_anew:
