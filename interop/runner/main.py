@@ -112,7 +112,10 @@ class Run:
             try:
                 self.shell("the suite", suite, variables, LOGS / f"{suite.name}.log", with_member)
             except Failure:
-                keep_logs(work, kept)
+                try:
+                    keep_logs(work, kept)
+                except OSError as error:
+                    print(f"cannot keep the logs of {suite.name}: {error}", file=sys.stderr)
                 raise
 
 
