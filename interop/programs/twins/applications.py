@@ -34,8 +34,6 @@ class Application:
     starts_anew = True
     # The seconds that it gets to work again once the cluster is whole. gRPC's backoff may take most of them.
     recovery = 20
-    # How many of it run when it has several endpoints. Its harm is their median.
-    copies = 1
 
     def __init__(self, name: str, members: Members) -> None:
         self.name, self.members, self.host = name, members, Host()
@@ -50,10 +48,13 @@ class Application:
     def command(self) -> Command:
         raise NotImplementedError
 
-    def start(self) -> None:
+    def stop(self) -> None:
         if self.process:
             self.process.kill()
             self.process.wait()
+
+    def start(self) -> None:
+        self.stop()
         settings = [f"ENDPOINTS={','.join(self.urls)}", f"MODE={self.mode}", f"KEY=/{self.folder.name}", f"LOGIN={self.members.login}"]
         self.process = subprocess.Popen([*self.host.enter, "env", *settings, *self.command()], cwd=self.folder, text=True, errors="replace",
                                         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
@@ -146,8 +147,6 @@ class Rust(Application):
     starts_anew = False
     # It keeps the error of a failed connection for that endpoint's next request, so the event waits for all connections.
     balances = True
-    # Each request goes to a random endpoint, so luck decides whether one client loses its lease beside an isolated member.
-    copies = 9
 
     def command(self) -> Command:
         return [CACHE / "rust/debug/twin"]

@@ -53,11 +53,11 @@ class Harm:
 
 
 def median(harms: Sequence[Harm]) -> Harm:
-    """Returns the median of each figure. Being stuck is no matter of luck, so one stuck copy counts."""
+    """Returns the median of each figure. The messages are those of the client that has the most."""
     figures = {}
-    for name in ("errors", "failing", "last_error", "ended", "lost", "pause", "silence"):
+    for name in ("errors", "failing", "last_error", "ended", "lost", "pause", "silence", "is_stuck"):
         figures[name] = statistics.median_high(getattr(each, name) for each in harms)
-    return Harm(**figures, is_stuck=any(each.is_stuck for each in harms), messages=max((each.messages for each in harms), key=len))
+    return Harm(**figures, messages=max((each.messages for each in harms), key=len))
 
 
 def is_clearly_more(value: float, other: float) -> bool:

@@ -22,6 +22,8 @@ from plan import SETUPS, family
 from servers import ApiServer, Patroni, Vault
 
 FAMILIES: dict[str, type[Application]] = {kind.__name__.lower(): kind for kind in (Patroni, ApiServer, Vault, Go, Etcd3gw, Jetcd, Rust, Etcdctl)}
+# Clients that spread their calls keep sending some to an isolated member, and luck decides which. One of them shows little.
+CLIENTS_IN_CUT_LINK = 9
 
 
 def run_event(kind: str, members: Members, applications: list[Application]) -> dict[str, Harm]:
@@ -49,27 +51,34 @@ def main(system: str, setup_name: str) -> None:
     hosts.set_up()
     setup, is_ours = SETUPS[setup_name], system == "quorate"
     members = Members(OURS if is_ours else REFERENCE / setup.etcd, is_ours, setup)
-    applications: list[Application] = []
-    for name in setup.programs:
-        program = FAMILIES[family(name)]
-        applications += [program(name, members) for _ in range(1 if name.endswith("/one") else program.copies)]
+    applications = [FAMILIES[family(name)](name, members) for name in setup.programs]
+    copies: list[Application] = []
+    for each in applications:
+        if isinstance(each, Go | Rust) and each.mode != "one":
+            copies += [type(each)(each.name, members) for _ in range(CLIENTS_IN_CUT_LINK - 1)]
     # One at a time: together, they would starve each other into timeouts.
     for each in applications:
         if not each.starts_anew:
             each.start()
             each.expect(each.signs, 0)
     harm = {name: Harm() for name in setup.programs}
-    pool = ThreadPoolExecutor(len(applications))
+    pool = ThreadPoolExecutor(len(applications + copies))
     while event := sys.stdin.readline().strip():
         kind, role = event.split("@")
         leader = AFFECTED if role == "leader" else OTHERS[0]
         members.elect(leader)
-        list(pool.map(lambda each: each.prepare(harm[each.name].is_stuck), applications))
+        extra = copies if kind == "cut-link" else []
+        for each in extra:
+            if not each.starts_anew:
+                each.start()
+        list(pool.map(lambda each: each.prepare(harm[each.name].is_stuck), applications + extra))
         print("ready", flush=True)
         sys.stdin.readline()
         assert members.leads(AFFECTED) == (leader == AFFECTED), "the leader has changed before the event"
         print(time.strftime("%T"), event, file=sys.stderr, flush=True)
-        harm = run_event(kind, members, applications)
+        harm = run_event(kind, members, applications + extra)
+        for each in extra:
+            each.stop()
         print(json.dumps({name: dataclasses.asdict(each) for name, each in harm.items()}), flush=True)
 
 
