@@ -21,7 +21,7 @@ use tokio::sync::{Notify, SetOnce, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::{Connection, Sender};
-use super::{Checked, Consistency, MEMBER_LOST, RETRY_PAUSE, check};
+use super::{Checked, Consistency, Lane, MEMBER_LOST, RETRY_PAUSE, check};
 use crate::Members;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -59,20 +59,29 @@ pub(crate) struct Member {
     /// 0 if unknown: with authentication, checks get no header.
     id: AtomicU64,
     refuses_connections: AtomicBool,
-    left: SetOnce<()>,
+    left: SetOnce<Departure>,
+}
+
+/// Why the proxy has left a member.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Departure {
+    /// The member has closed the connection of the checks. If it stops gracefully, it still answers open calls.
+    Closed,
+    /// The proxy has given up on the member.
+    Abandoned,
 }
 
 impl Member {
-    fn leave(&self) {
-        let _already = self.left.set(());
+    fn leave(&self, departure: Departure) {
+        let _already = self.left.set(departure);
     }
 
     pub(crate) fn is_left(&self) -> bool {
         self.left.initialized()
     }
 
-    pub(crate) async fn left(&self) {
-        self.left.wait().await;
+    pub(crate) async fn left(&self) -> Departure {
+        *self.left.wait().await
     }
 }
 
@@ -116,19 +125,27 @@ impl Cluster {
     }
 
     /// Opens another connection to `member`.
-    pub(super) async fn connect(&self, member: &Arc<Member>) -> io::Result<Rc<Connection>> {
-        let connected = self.connect_to_same(member).await;
+    pub(super) async fn connect(
+        &self,
+        member: &Arc<Member>,
+        lane: Lane,
+    ) -> io::Result<Rc<Connection>> {
+        let connected = self.connect_to_same(member, lane).await;
         member.refuses_connections.store(connected.is_err(), Relaxed);
         connected.inspect_err(|_| self.check_now.notify_one())
     }
 
     /// The endpoint may be a load balancer, or a name of several members.
-    async fn connect_to_same(&self, member: &Arc<Member>) -> io::Result<Rc<Connection>> {
+    async fn connect_to_same(
+        &self,
+        member: &Arc<Member>,
+        lane: Lane,
+    ) -> io::Result<Rc<Connection>> {
         let id = member.id.load(Relaxed);
         // Connections to other members stay open, or a least-connections balancer would repeat its choice.
         let mut others = Vec::new();
         while id != 0 && others.len() < REDIALS_MAX {
-            let connection = Connection::new(member, &self.settings).await?;
+            let connection = Connection::new(member, lane, &self.settings).await?;
             match timeout(CHECK_TIMEOUT, self.check(&connection, Consistency::Serializable, false))
                 .await?
             {
@@ -141,9 +158,9 @@ impl Cluster {
                 endpoint = member.endpoint,
                 "the endpoint now leads to other members; list each member in --endpoints"
             );
-            member.leave();
+            member.leave(Departure::Abandoned);
         }
-        Connection::new(member, &self.settings).await
+        Connection::new(member, lane, &self.settings).await
     }
 
     /// Runs as long as the process.
@@ -154,15 +171,15 @@ impl Cluster {
             let member = &connection.member;
             tracing::info!(endpoint = member.endpoint, has_quorum = is_current, "using a member");
             self.member.send_replace(Some(Arc::clone(member)));
-            let reason = tokio::select! {
-                () = connection.closed() => MEMBER_LOST,
-                () = member.left() => MEMBER_LOST,
-                reason = self.until_silent(&connection) => reason,
-                reason = self.until_another_is_better(&connection) => reason,
+            let (departure, reason) = tokio::select! {
+                () = connection.closed() => (Departure::Closed, MEMBER_LOST),
+                departure = member.left() => (departure, MEMBER_LOST),
+                reason = self.until_silent(&connection) => (Departure::Abandoned, reason),
+                reason = self.until_another_is_better(&connection) => (Departure::Abandoned, reason),
             };
             tracing::warn!(endpoint = member.endpoint, reason = %reason.message, "leaving the member");
             self.member.send_replace(None);
-            member.leave();
+            member.leave(departure);
             former.clone_from(&member.endpoint);
         }
     }
@@ -275,8 +292,9 @@ impl Cluster {
         consistency: Consistency,
     ) -> Result<Rc<Connection>, String> {
         let member = Arc::new(Member { endpoint: endpoint.to_owned(), ..Member::default() });
-        let connection =
-            Connection::new(&member, &self.settings).await.map_err(|error| error.to_string())?;
+        let connection = Connection::new(&member, Lane::Urgent, &self.settings)
+            .await
+            .map_err(|error| error.to_string())?;
         loop {
             match self.check(&connection, consistency, false).await {
                 Err(status) if status == errors::LEADER_CHANGED || status == errors::NO_LEADER => {

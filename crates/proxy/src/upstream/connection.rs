@@ -24,7 +24,7 @@ use tokio::sync::SetOnce;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{CONNECT_TIMEOUT, Call, Member};
+use super::{CONNECT_TIMEOUT, Call, Departure, Lane, Member};
 use crate::Members;
 
 /// Open calls, with those that were canceled within [`CANCELED_FOR`]. All of them may be canceled at once, and a member
@@ -38,8 +38,10 @@ const _: () = assert!(
     LOAD_MAX < (CONNECTION_WINDOW_BYTES / STREAM_WINDOW_BYTES) as usize,
     "slow readers block no others"
 );
-/// Time for open calls after the proxy has left a member. One that stops gracefully still answers them.
+/// Time for open calls after the proxy has left a member.
 const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The same for calls that clients do not repeat, at a member that stops gracefully. It is etcd's request timeout.
+const STOP_TIMEOUT: Duration = Duration::from_secs(7);
 /// Time without a call after which an additional connection closes.
 const UNUSED_MAX: Duration = Duration::from_mins(1);
 
@@ -93,13 +95,17 @@ pub(super) struct Load {
 }
 
 impl Connection {
-    pub(super) async fn new(member: &Arc<Member>, settings: &Members) -> io::Result<Rc<Self>> {
-        timeout(CONNECT_TIMEOUT, Self::connect(member, settings))
+    pub(super) async fn new(
+        member: &Arc<Member>,
+        lane: Lane,
+        settings: &Members,
+    ) -> io::Result<Rc<Self>> {
+        timeout(CONNECT_TIMEOUT, Self::connect(member, lane, settings))
             .await
             .map_err(|_elapsed| io::ErrorKind::TimedOut)?
     }
 
-    async fn connect(member: &Arc<Member>, settings: &Members) -> io::Result<Rc<Self>> {
+    async fn connect(member: &Arc<Member>, lane: Lane, settings: &Members) -> io::Result<Rc<Self>> {
         let dialer =
             Dialer::new(&member.endpoint, settings.tls.clone()).map_err(io::Error::other)?;
         let (io, flusher) = buffer_writes(dialer.connect().await?, None);
@@ -123,15 +129,15 @@ impl Connection {
         }
         let closed = Rc::new(SetOnce::new());
         let (left, close) = (Arc::clone(member), Rc::clone(&closed));
-        // A late answer of the former member could be newer than the state of the next one.
-        let leave_timeout = if settings.keeps_order { Duration::ZERO } else { LEAVE_TIMEOUT };
+        let keeps_order = settings.keeps_order;
         let mut task = JoinSet::new();
         task.spawn_local(async move {
             tokio::select! {
                 biased;
                 () = async {
-                    left.left().await;
-                    if !leave_timeout.is_zero() { sleep(leave_timeout).await }
+                    let departure = left.left().await;
+                    // A late answer of the former member could be newer than the state of the next one.
+                    if !keeps_order { sleep(leave_timeout(departure, lane)).await }
                 } => {}
                 ended = turns => tracing::debug!(?ended, "a connection to the member closed"),
             }
@@ -222,6 +228,14 @@ impl Connection {
             headers.insert(FORWARDED, HeaderValue::from_static("application/grpc"));
         }
         headers
+    }
+}
+
+/// Reads get little time: new ones wait behind those that they are merged with.
+fn leave_timeout(departure: Departure, lane: Lane) -> Duration {
+    match (departure, lane) {
+        (Departure::Closed, Lane::Writes | Lane::Logins | Lane::Other) => STOP_TIMEOUT,
+        _ => LEAVE_TIMEOUT,
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 pub(crate) use call::{Call, Responses};
 pub(crate) use check::{Checked, Consistency, NOT_IN_NAMESPACE};
-pub(crate) use cluster::{Cluster, Member};
+pub(crate) use cluster::{Cluster, Departure, Member};
 use connection::Connection;
 pub(crate) use connection::{STREAM_WINDOW_BYTES, Sender};
 
@@ -106,7 +106,7 @@ impl Upstream {
                 if let Some(call) = pool.open(method, sender) {
                     return call;
                 }
-                self.add_connection(pool).await;
+                self.add_connection(pool, lane).await;
             }
         };
         Box::pin(timeout(MEMBER_WAIT_MAX, connected)).await.or(Err(NO_MEMBER))
@@ -139,10 +139,10 @@ impl Upstream {
         self.0.key_checks.run((), send).await
     }
 
-    async fn add_connection(&self, pool: &Pool) {
+    async fn add_connection(&self, pool: &Pool, lane: Lane) {
         let member = self.cluster().member().await;
         // Boxed, so that the calls that only wait take little memory.
-        match Box::pin(self.cluster().connect(&member)).await {
+        match Box::pin(self.cluster().connect(&member, lane)).await {
             Ok(connection) => pool.connections.borrow_mut().push(connection),
             Err(error) => {
                 tracing::warn!(endpoint = member.endpoint, %error, "could not open another connection to the member");

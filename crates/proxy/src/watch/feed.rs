@@ -148,7 +148,7 @@ impl Feed {
             let followed = tokio::select! {
                 // First, so that nothing of the next member is taken for this one's.
                 biased;
-                () = member.left() => Err(MEMBER_LOST),
+                _ = member.left() => Err(MEMBER_LOST),
                 followed = self.follow(upstream, &member, epoch) => followed,
             };
             match followed {

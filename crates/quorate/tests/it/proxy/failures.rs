@@ -1,5 +1,7 @@
 //! Members that are absent, lost, silent, without a quorum, or replaced.
 
+use std::time::Duration;
+
 use lab::testing::client::{Client, in_time};
 use lab::testing::cluster::Cluster;
 use lab::testing::http1;
@@ -75,6 +77,34 @@ async fn shared_streams_outlast_their_member_and_relayed_calls_do_not() {
         expect_revisions(&mut shared, 2, client.put("k", "v").await.unwrap()).await;
         keep_alive(&client, id).await;
     }
+}
+
+#[tokio::test]
+async fn a_write_outlasts_the_graceful_stop_of_its_member() {
+    let mut cluster = Cluster::planned(2);
+    for place in &mut cluster.places {
+        place.flags.push("--election-timeout=5000".to_owned());
+    }
+    cluster.run_all();
+    let leader = cluster.wait_for_leader().await;
+    let server = |number: usize| cluster.places[number].server.as_ref().unwrap();
+    let (leader, follower) = (server(leader), server(1 - leader));
+    let (proxy, client) = proxy(follower.url(), &[]).await;
+    client.put("k", "v").await.unwrap();
+
+    leader.signal(Signal::STOP);
+    let put = tokio::spawn(async move { client.put("k", "v").await });
+    until("the put waits", async || {
+        let metrics = http1::get(follower.address(), "/metrics").await.body;
+        metrics.contains("\netcd_server_proposals_pending 1")
+    })
+    .await;
+    follower.signal(Signal::TERM);
+    proxy.wait_for_line("leaving the member");
+    // Longer than the proxy waits for a member that has failed.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    leader.signal(Signal::CONT);
+    assert_eq!(put.await.unwrap().unwrap(), 3);
 }
 
 #[tokio::test]
