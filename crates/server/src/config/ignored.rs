@@ -73,7 +73,8 @@ pub(super) fn warn_of_replaced(
     environment: &Environment,
     notices: &mut Vec<Notice>,
 ) {
-    let flags = || table::all().filter(|flag| flag.name != "config-file");
+    let flags =
+        || table::all().filter(|flag| !matches!(flag.name, "config-file" | "check-settings"));
     let given =
         flags().filter(|flag| line.is_given(flag.name)).map(|flag| format!("--{}", flag.name));
     let is_set = |key: &String| environment.get(key).is_some_and(|value| !value.is_empty());

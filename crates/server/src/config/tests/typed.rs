@@ -99,6 +99,15 @@ fn a_check_shows_effective_values_with_their_sources() {
 }
 
 #[test]
+fn a_file_does_not_replace_the_check() {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    file.write_all(b"name: a").unwrap();
+    let exit = check(&["--config-file", file.path().to_str().unwrap(), "--name=b"], &[]);
+    assert!(exit.stderr.contains("--name"), "{}", exit.stderr);
+    assert!(!exit.stderr.contains("--check-settings"), "{}", exit.stderr);
+}
+
+#[test]
 fn a_check_fails_for_unknown_and_invalid_settings_and_shows_no_secret() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(b"datadir: hunter2").unwrap();
