@@ -8,14 +8,14 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::{JoinSet, LocalSet};
+use tokio::task::JoinSet;
 
 use super::accept::{AcceptedSocket, Acceptor};
 use super::negotiate;
 use crate::http::handler::Handler;
 use crate::system::connections::Connections;
 use crate::system::drain::Draining;
-use crate::system::scheduling;
+use crate::system::{local_tasks, scheduling};
 
 /// Threads in one serving thread's pool for work that may touch the disk.
 pub const BLOCKING_THREADS_MAX: usize = 8;
@@ -42,7 +42,7 @@ pub fn spawn<H: Handler>(
         threads.push(thread.spawn(move || {
             scheduling::prefer_latency();
             let served = async { run(Rc::new(handler(number)), draining, sockets).await };
-            LocalSet::new().block_on(&runtime, served);
+            local_tasks::block_on(&runtime, served);
         })?);
     }
     Ok((acceptor, threads))

@@ -4,6 +4,7 @@ pub mod connections;
 pub mod descriptors;
 pub mod drain;
 pub mod gate;
+pub mod local_tasks;
 pub mod memory;
 pub mod process;
 pub mod scheduling;

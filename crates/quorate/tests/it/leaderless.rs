@@ -1,5 +1,6 @@
 //! What a member refuses that has no vote, or knows no leader.
 
+use std::os::unix::process::ExitStatusExt as _;
 use std::time::{Duration, Instant};
 
 use lab::testing::client::{Client, in_time};
@@ -203,4 +204,32 @@ async fn requests_that_require_a_leader_fail_without_one() {
     let event = in_time("an event", kept.message()).await.expect("it goes on");
     assert_eq!(event.expect("it goes on").events.len(), 1);
     watch(&client, true).await.expect("there is a leader");
+}
+
+/// The call outlives its connection, so the serving thread drops it at its own end.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_stops_cleanly_while_an_abandoned_renewal_waits_for_the_leader() {
+    let mut cluster = Cluster::start(2).await;
+    let leader = cluster.wait_for_leader().await;
+    let follower = 1 - leader;
+    let client = cluster.client(follower).await;
+    client.lease().lease_grant(LeaseGrantRequest { id: 7, ttl: 60 }).await.expect("granted");
+    cluster.kill(leader);
+    let mut server = cluster.places[follower].server.take().expect("it runs");
+
+    // The end of this runtime closes the connection, as the end of a client's process does.
+    let process = tokio::runtime::Runtime::new().expect("a runtime");
+    let url = server.url().to_owned();
+    let client = process.spawn(async move { Client::connect_to(&url).await });
+    let client = client.await.expect("connected");
+    let renewals = tokio_stream::iter([LeaseKeepAliveRequest { id: 7 }]);
+    let open = renewals.chain(tokio_stream::pending());
+    let renewal =
+        async { client.lease().lease_keep_alive(open).await?.into_inner().message().await };
+    let answer = tokio::time::timeout(Duration::from_millis(400), renewal).await;
+    process.shutdown_background();
+    answer.expect_err("the renewal waits for a leader");
+
+    server.signal(Signal::TERM);
+    assert_eq!(server.wait().signal(), Some(Signal::TERM.as_raw()), "{}", server.log());
 }

@@ -6,10 +6,10 @@ pub mod restore;
 
 use std::io;
 
-use tokio::task::LocalSet;
+use port::system::local_tasks;
 
 /// Runs `work`, which connects to other processes, on the calling thread.
 pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> io::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    Ok(LocalSet::new().block_on(&runtime, work))
+    Ok(local_tasks::block_on(&runtime, work))
 }

@@ -14,14 +14,13 @@ use std::time::{Duration, Instant};
 use node::{COMMIT_DELAY_MAX, Event};
 use port::listen::accept::AcceptedSocket;
 use port::listen::negotiate::Socket;
-use port::system::scheduling;
+use port::system::{local_tasks, scheduling};
 use port::tls::ServerTls;
 use proto::raftpb::MessageType;
 use rpc::future::LocalFuture;
 use service::Services;
 use service::{ThreadRole, corruption};
 use tokio::sync::{Notify, mpsc};
-use tokio::task::LocalSet;
 
 use self::http::PeerHttp;
 use crate::runtime::message_bytes::QueuedBytes;
@@ -101,7 +100,7 @@ impl PeerThread {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         thread::Builder::new().name("peers".into()).spawn(move || {
             scheduling::prefer_latency();
-            LocalSet::new().block_on(&runtime, self.run());
+            local_tasks::block_on(&runtime, self.run());
         })
     }
 

@@ -11,9 +11,8 @@ use std::time::Duration;
 use node::startup::{Request, Startup, Step};
 use parking_lot::Mutex;
 use port::system::gate::{Access, Gate};
-use port::system::shutdown;
+use port::system::{local_tasks, shutdown};
 use tokio::runtime::Runtime;
-use tokio::task::LocalSet;
 
 use self::ask::Asker;
 use crate::cluster::block_on;
@@ -99,7 +98,7 @@ impl Process<'_> {
             .runtime
             .spawn_blocking(move || (block_on(asker.run(&mut startup, request)), startup));
         let ports = ports::Ports::start(config, Arc::clone(&shared)).map_err(start_failed)?;
-        let asked = LocalSet::new().block_on(self.runtime, async {
+        let asked = local_tasks::block_on(self.runtime, async {
             tokio::select! {
                 asked = asking => asked,
                 never = keep_notifying(self.notify, || shared.describe()) => match never {},
