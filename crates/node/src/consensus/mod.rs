@@ -395,7 +395,7 @@ impl Consensus {
         self.propose_entries(entries)
     }
 
-    /// Proposes an encoded `raftpb.ConfChange`. While another one is not applied, raft replaces it by an empty entry.
+    /// Proposes an encoded `raftpb.ConfChange`. While another one is not committed, raft replaces it by an empty entry.
     /// A leader first transfers its leadership if the change removes it.
     pub(crate) fn propose_conf_change(&mut self, change: Bytes) -> Result<(), Dropped> {
         let entry = raftpb::Entry {
@@ -558,7 +558,13 @@ impl Consensus {
     fn accepts_changes(&self) -> bool {
         let raft = &self.raw.raft;
         match raft.state {
-            StateRole::Leader => raft.apply_to_current_term(),
+            StateRole::Leader => {
+                // A follower with a faster disk may have answered the last change already, and sent the next one. A change
+                // beside an uncommitted one does not wait, because it was checked against the old members.
+                let is_behind =
+                    raft.has_pending_conf() && raft.pending_conf_index <= raft.raft_log.committed;
+                raft.apply_to_current_term() && !is_behind
+            }
             _ => self.term.settled_ticks >= SETTLED_TICKS,
         }
     }

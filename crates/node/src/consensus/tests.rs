@@ -424,6 +424,30 @@ fn a_leader_transfers_its_leadership_before_its_removal() {
     }
 }
 
+/// A replacement makes two changes in a row, and followers apply the first one without the leader's disk.
+#[test]
+fn a_change_waits_until_the_leader_has_applied_the_committed_one() {
+    let mut cluster = Cluster::new(3);
+    let leader = cluster.elect();
+    let_leader_apply(&mut cluster);
+    let follower = leader % 3 + 1;
+    for learner in [4, 5] {
+        let change = conf_change(raftpb::ConfChangeType::ConfChangeAddLearnerNode, learner);
+        cluster.member(follower).consensus.propose_conf_change(change).expect("it is forwarded");
+        for id in [1, 2, 3].repeat(10) {
+            let mut messages = cluster.member(id).work();
+            if id != leader {
+                messages.extend(cluster.member(id).sync());
+            }
+            cluster.deliver(messages);
+        }
+        assert_eq!(cluster.member(follower).consensus.conf_state().learners, [4]);
+        assert!(cluster.member(leader).consensus.conf_state().learners.is_empty());
+    }
+    cluster.settle();
+    assert_eq!(cluster.member(follower).consensus.conf_state().learners.len(), 2);
+}
+
 #[test]
 fn a_leader_without_followers_proposes_its_removal_after_a_timeout() {
     let mut cluster = Cluster::new(3);
