@@ -559,8 +559,8 @@ impl Consensus {
         let raft = &self.raw.raft;
         match raft.state {
             StateRole::Leader => {
-                // A follower with a faster disk may have answered the last change already, and sent the next one. A change
-                // beside an uncommitted one does not wait, because it was checked against the old members.
+                // A follower with a faster disk may have applied the pending change, and proposed the next one. While the pending
+                // change is uncommitted, raft drops another one as in etcd: its quorum check has used the old membership.
                 let is_behind =
                     raft.has_pending_conf() && raft.pending_conf_index <= raft.raft_log.committed;
                 raft.apply_to_current_term() && !is_behind

@@ -3,7 +3,7 @@
 //! Raft drops what is proposed to a leader during a transfer, and to a follower that does not know the new leader
 //! yet. The peer that forwarded the proposal cannot know that, so its caller would wait for a timeout of seconds, as
 //! in etcd. Therefore such proposals are buffered for the few round trips that a transfer takes, and then forwarded
-//! to the new leader, each of them once.
+//! to the new leader, each of them once. A membership change also waits here until the leader accepts changes.
 
 use std::collections::VecDeque;
 
