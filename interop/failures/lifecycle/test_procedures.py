@@ -43,6 +43,28 @@ def test_add_and_remove(mode: str, formation: str) -> None:
     cluster.restart_all()
 
 
+def test_fourth_empty_disk_needs_an_operator() -> None:
+    cluster = Operated("--auto-repair=full").form()
+
+    def rejoin() -> None:
+        cluster.resume(2)
+        eventually("it votes", lambda: cluster.is_ready() and not cluster.listed()[2].get("isLearner"), TIMEOUT, 0.5)
+        cluster.check()
+
+    for _ in range(3):
+        cluster.lose(2)
+        rejoin()
+    before = cluster.listed()
+    cluster.lose(2)
+    cluster.resume(2)
+    assert cluster.processes.pop(2).wait(TIMEOUT) == 1
+    assert cluster.listed() == before
+    assert f"quorate ctl member replace {cluster.id(2)}" in cluster.log(2).read_text().splitlines()[-1]
+    replaced = cluster.ours("member", "replace", cluster.id(2), "--command-timeout=30s")
+    assert replaced.returncode == 0, replaced.stderr
+    rejoin()
+
+
 def test_added_voter_restores_the_quorum(mode: str, formation: str) -> None:
     cluster = Operated(f"--auto-repair={mode}").form(formation)
     cluster.register(3, "voter")

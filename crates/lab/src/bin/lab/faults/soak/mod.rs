@@ -54,6 +54,8 @@ const REPLICA: usize = MEMBERS;
 /// The voter that loses its data.
 const REJOINING: usize = MEMBERS - 1;
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(90);
+/// A member may refuse to rejoin by itself more often within a day. After that, an operator must replace it.
+const AUTOMATIC_REJOINS_MAX: usize = 3;
 /// Where members require client certificates. Each has a network namespace of its own.
 const TLS_PORT: u16 = 2443;
 
@@ -66,17 +68,20 @@ enum Disruption {
     ReplicaIsolated,
     Defragmentation,
     EmptyDisk,
+    EmptyDiskAndReplacement,
     Replacement,
 }
 
 impl Disruption {
-    fn all() -> Vec<Self> {
+    /// Returns the faults of the next cycle of rounds.
+    fn cycle(past_cycles: usize) -> Vec<Self> {
+        let may_rejoin = past_cycles < AUTOMATIC_REJOINS_MAX;
         let own = [
             Self::Restart,
             Self::HungDisk,
             Self::ReplicaIsolated,
             Self::Defragmentation,
-            Self::EmptyDisk,
+            if may_rejoin { Self::EmptyDisk } else { Self::EmptyDiskAndReplacement },
             Self::Replacement,
         ];
         Fault::OF_MEMBERS.map(Self::Brief).into_iter().chain(own).collect()
@@ -90,6 +95,7 @@ impl Disruption {
             Self::ReplicaIsolated => "replica isolated",
             Self::Defragmentation => "voter defragmented",
             Self::EmptyDisk => "voter's disk wiped",
+            Self::EmptyDiskAndReplacement => "voter's disk wiped, and voter replaced",
             Self::Replacement => "voter replaced",
         }
         .to_owned()
@@ -106,9 +112,11 @@ async fn soak(options: &Options, directory: &Path) -> Result<()> {
     let kubernetes = Kubernetes::fill(&run.cluster, options.rate).await?;
     let (started, mut resources, mut left) = (Instant::now(), Resources::default(), Vec::new());
     let mut outcome = Ok(());
+    let mut cycles = 0;
     while outcome.is_ok() && (run.rounds == 0 || started.elapsed() < options.duration) {
         if left.is_empty() {
-            left = Disruption::all();
+            left = Disruption::cycle(cycles);
+            cycles += 1;
         }
         let disruption = left.swap_remove(run.random.below(left.len()));
         let round =
@@ -249,23 +257,32 @@ impl Run {
             Disruption::Defragmentation => {
                 self.cluster.members[restarted].api.within(ROUND).defragment().await?
             }
-            Disruption::EmptyDisk => {
+            Disruption::EmptyDisk | Disruption::EmptyDiskAndReplacement => {
                 let id = own_id(&self.cluster.members[REJOINING].api.status().await?);
                 self.cluster.kill(REJOINING).await?;
                 std::fs::remove_dir_all(&self.cluster.members[REJOINING].data)?;
+                if matches!(disruption, Disruption::EmptyDiskAndReplacement) {
+                    self.cluster.wait_for_leader().await?;
+                    self.replace_voter().await?;
+                }
                 self.cluster.rerun(REJOINING)?;
                 self.wait_for_rejoin(id).await?;
             }
             Disruption::Replacement => {
-                let member = &self.cluster.members[REJOINING];
-                let id = own_id(&member.api.status().await?);
-                let mut command = Command::new(member.software.binary());
-                command.args(["ctl", "--user=root:root", "member", "replace", &member.name]);
-                command.arg(format!("--endpoints={}", self.cluster.members[0].api.address));
-                tokio::task::spawn_blocking(move || workspace::output(&mut command)).await??;
+                let id = own_id(&self.cluster.members[REJOINING].api.status().await?);
+                self.replace_voter().await?;
                 self.wait_for_rejoin(id).await?;
             }
         }
+        Ok(())
+    }
+
+    async fn replace_voter(&self) -> Result<()> {
+        let member = &self.cluster.members[REJOINING];
+        let mut command = Command::new(member.software.binary());
+        command.args(["ctl", "--user=root:root", "member", "replace", &member.name]);
+        command.arg(format!("--endpoints={}", self.cluster.members[0].api.address));
+        tokio::task::spawn_blocking(move || workspace::output(&mut command)).await??;
         Ok(())
     }
 
