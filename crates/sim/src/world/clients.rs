@@ -175,7 +175,7 @@ impl World {
 
     /// Checks that reads have failed only on a bad disk.
     pub(super) fn check_read_faults(&self, member: usize) -> Result<(), Violation> {
-        let has_reason = self.members[member].disk.faults_struck() > 0 || self.is_damaged(member);
+        let has_reason = self.has_bad_disk(member);
         let process = self.members[member].process.as_ref();
         let faults = process.map_or(0, |process| process.serving.read_faults());
         check(has_reason || faults == 0, || "a read meets a fault on a good disk".to_owned())

@@ -41,6 +41,11 @@ impl World {
         self.disks.damaged == Some(member)
     }
 
+    /// Returns whether a member's reads may fail.
+    pub(super) fn has_bad_disk(&self, member: usize) -> bool {
+        self.members[member].disk.faults_struck() > 0 || self.is_damaged(member)
+    }
+
     pub(super) fn plan_start(&mut self, member: usize) {
         let pause = self.rng.micros(1_000..400_000);
         self.queue.after(pause, Due::Start { member });

@@ -66,7 +66,7 @@ impl World {
         let made = made_of(&reader, &mut message);
         let file = match made {
             Ok(file) => file,
-            Err(error) if self.members[from].disk.faults_struck() == 0 => {
+            Err(error) if !self.has_bad_disk(from) => {
                 return Err(Violation(format!("a snapshot cannot be made: {error}")));
             }
             Err(_) => {

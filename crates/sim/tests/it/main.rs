@@ -92,6 +92,15 @@ fn the_operator_finds_a_way_out_of_rare_states() {
 }
 
 #[test]
+fn a_leader_that_meets_damage_in_a_snapshot_gives_way() {
+    const SEED: u64 = 1_164_114;
+    let summary = runner::run_seed(SEED, false).result;
+    let summary =
+        summary.unwrap_or_else(|violation| panic!("{violation}; {}", runner::replay(SEED)));
+    assert_eq!(summary.damage_found, Some(true));
+}
+
+#[test]
 fn a_leader_renews_no_lease_in_the_turn_in_which_it_steps_down() {
     if let Err(violation) = runner::run_seed(110, false).result {
         panic!("{violation}; {}", runner::replay(110));
