@@ -36,6 +36,30 @@ pub fn restore_name() {
     });
 }
 
+/// Keeps `signals` from the calling thread. They stay blocked and pending across an `exec`.
+pub fn block_signals(signals: &[i32]) -> io::Result<()> {
+    change_signal_mask(libc::SIG_BLOCK, signals)
+}
+
+/// Lets the calling thread receive `signals`, including pending ones.
+pub fn unblock_signals(signals: &[i32]) -> io::Result<()> {
+    change_signal_mask(libc::SIG_UNBLOCK, signals)
+}
+
+#[expect(unsafe_code, reason = "rustix has no safe wrapper")]
+fn change_signal_mask(how: i32, signals: &[i32]) -> io::Result<()> {
+    let mut set = std::mem::MaybeUninit::<libc::sigset_t>::zeroed();
+    // SAFETY: the call writes only `set`.
+    unsafe { libc::sigemptyset(set.as_mut_ptr()) };
+    for &signal in signals {
+        // SAFETY: `set` is initialized.
+        unsafe { libc::sigaddset(set.as_mut_ptr(), signal) };
+    }
+    // SAFETY: `set` is initialized, and the last argument may be null.
+    let error = unsafe { libc::pthread_sigmask(how, set.as_ptr(), std::ptr::null_mut()) };
+    if error == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(error)) }
+}
+
 /// Returns the highest limit on open descriptors that the process may set.
 pub fn descriptors_max() -> u64 {
     let limit = getrlimit(Resource::Nofile);

@@ -5,17 +5,25 @@ use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
+use signal_hook::flag;
 use signal_hook::iterator::Signals;
 use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 
 use crate::logging::DETAIL;
+
+const STOP_SIGNALS: [i32; 2] = [SIGINT, SIGTERM];
+
+// The handlers use these themselves, because a restart does not wait for the thread that reports signals.
+static HAS_STOP_SIGNAL: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+static IS_RESTARTING: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 
 /// A signal that stops the process: `SIGINT` from the keyboard, or `SIGTERM` from the service manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,10 +49,15 @@ impl StopSignals {
         sys::process::restore_name();
         // The last two are ignored, as in etcd; unhandled they would end the process.
         let mut signals = Signals::new([SIGINT, SIGTERM, SIGUSR1, SIGUSR2])?;
+        for signal in STOP_SIGNALS {
+            flag::register(signal, Arc::clone(&HAS_STOP_SIGNAL))?;
+            flag::register_conditional_shutdown(signal, 0, Arc::clone(&IS_RESTARTING))?;
+        }
+        sys::process::unblock_signals(&STOP_SIGNALS)?;
         let installed = Self::default();
         let Self(waiter) = installed.clone();
         thread::Builder::new().name("signals".to_owned()).spawn(move || {
-            let stops = |number: &i32| [SIGINT, SIGTERM].contains(number);
+            let stops = |number: &i32| STOP_SIGNALS.contains(number);
             let mut arrived = signals.forever().filter(stops).map(Signal);
             let Some(first) = arrived.next() else { return };
             info!(target: DETAIL, signal = first.name(), "received signal; shutting down");
@@ -107,7 +120,17 @@ pub fn notify_busy(socket: Option<&str>, status: &str, time: Duration) {
 }
 
 /// Runs the program again in this process, so that its supervisor notices nothing. Returns only if that fails.
+///
+/// After a stop signal, the process exits with 0 instead.
 pub fn restart() -> io::Error {
+    IS_RESTARTING.store(true, Ordering::SeqCst);
+    if HAS_STOP_SIGNAL.load(Ordering::SeqCst) {
+        exit();
+    }
+    // Until it has handlers again, the first process of a container loses the signals that it does not block.
+    if let Err(error) = sys::process::block_signals(&STOP_SIGNALS) {
+        return error;
+    }
     let mut arguments = std::env::args_os();
     // Another release may have been installed at the program's path, and a restart must not be an upgrade.
     match sys::process::program() {
@@ -141,6 +164,12 @@ fn abstract_address(_name: &str) -> io::Result<std::os::unix::net::SocketAddr> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::ExitStatusExt as _;
+    use std::process::Output;
+
+    use rustix::process::{getpid, kill_process};
+    use signal_hook::low_level::raise;
+
     use super::*;
 
     #[test]
@@ -169,23 +198,58 @@ mod tests {
         assert_eq!(socket.recv(&mut buffer).unwrap(), 7);
     }
 
-    /// Runs itself through a link, which it removes before the restart.
-    #[test]
-    fn a_restart_keeps_the_program_and_its_name() {
+    /// Runs `test` again in a child, through a link, and returns its output. The child calls `before`, removes the link,
+    /// restarts, and calls `after`.
+    fn around_restart(test: &str, before: fn(), after: fn()) -> Output {
         let called = std::path::PathBuf::from(std::env::args_os().next().unwrap());
         if !called.ends_with("restarting") {
             let directory = tempfile::tempdir().unwrap();
             let link = directory.path().join("restarting");
             std::os::unix::fs::symlink(std::env::current_exe().unwrap(), &link).unwrap();
-            let output = Command::new(&link).arg("a_restart_keeps_the_program").output().unwrap();
-            assert!(output.status.success() && !link.exists(), "{output:?}");
-            return;
+            let output = Command::new(&link).arg(test).output().unwrap();
+            assert!(!link.exists(), "{output:?}");
+            return output;
         }
-        if std::fs::remove_file(&called).is_ok() {
+        if called.exists() {
+            before();
+            std::fs::remove_file(&called).unwrap();
             let error = restart();
             panic!("cannot restart: {error}");
         }
-        StopSignals::install().unwrap();
-        assert_eq!(std::fs::read_to_string("/proc/self/comm").unwrap(), "restarting\n");
+        after();
+        exit()
+    }
+
+    #[test]
+    fn a_restart_keeps_the_program_and_its_name() {
+        let after = || {
+            StopSignals::install().unwrap();
+            assert_eq!(std::fs::read_to_string("/proc/self/comm").unwrap(), "restarting\n");
+        };
+        let output = around_restart("a_restart_keeps_the_program", || (), after);
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    #[test]
+    fn a_signal_after_the_stop_prevents_the_restart() {
+        let before = || {
+            drop(StopSignals::install().unwrap().first());
+            raise(SIGTERM).unwrap();
+        };
+        let output = around_restart("a_signal_after_the_stop", before, || panic!("it runs again"));
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    #[test]
+    fn a_signal_during_the_restart_waits_for_the_handlers() {
+        let after = || {
+            kill_process(getpid(), rustix::process::Signal::TERM).unwrap();
+            io::Write::write_all(&mut io::stderr(), b"pending").unwrap();
+            StopSignals::install().unwrap();
+            thread::sleep(Duration::from_mins(1));
+        };
+        let output = around_restart("a_signal_during_the_restart", || (), after);
+        assert_eq!(output.stderr, b"pending");
+        assert_eq!(output.status.signal(), Some(SIGTERM));
     }
 }
