@@ -77,6 +77,14 @@ def test_lost_volumes():
             assert set(writer.acknowledged) <= release.numbers(f"{pod}.kv-peers")
 
 
+def test_survivor_whose_claim_is_being_deleted():
+    with Release() as release:
+        release.follow("install")
+        release.sh("kubectl delete pvc/data-kv-2 --wait=false")
+        release.lose("kv-0", "kv-1")
+        release.refuses(release.text("survivor"), "the volume claim of kv-2 is being deleted")
+
+
 def test_backup():
     [port] = ports(1)
     (WORK / "store/bucket").mkdir(parents=True)

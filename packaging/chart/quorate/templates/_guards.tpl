@@ -62,6 +62,8 @@ Takes the chart's context as `root`, and the `checksum` of the voters' new pod t
     survivor is for a lost majority, but {{ .ready }} of {{ .count }} pods are ready
   {{- else if not (include "quorate.hasClaim" (list $root (int $recovery.ordinal))) -}}
     {{ $recovery.survivor }} has no volume claim. Set survivor to a pod that has the data
+  {{- else if dig "metadata" "deletionTimestamp" "" (lookup "v1" "PersistentVolumeClaim" $root.Release.Namespace (printf "data-%s" $recovery.survivor)) -}}
+    the volume claim of {{ $recovery.survivor }} is being deleted, so a restart of the pod loses its data. Name another survivor, or save a snapshot of this one and restore that
   {{- end }}
 {{- else if and $before (not $recovery.survivor) }}
   {{- $old := list }}
