@@ -151,7 +151,9 @@ impl Operator<'_> {
         }
         let is_replaced =
             self.call::<()>(other, Method::MemberReplace, &MemberRemoveRequest { id })?.is_some();
-        if !is_replaced {
+        // The command cannot ask a member that its full disk has stopped already.
+        let was_down = self.is_out_of_space(voter);
+        if !is_replaced || was_down {
             self.supervisor.cluster.members[voter].disk.disarm();
         }
         self.linger(60)?;
