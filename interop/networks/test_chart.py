@@ -124,7 +124,7 @@ def test_lost_volume_without_self_repair():
     release.upgrade(initialClusterState="existing")
     assert release.set["template"] == template, "the healthy members would be restarted"
     eventually("the member is replaced", lambda: healthy.etcdctl("member", "replace", "kv-2").returncode == 0, TIMEOUT)
-    release.lose_volume("kv-2").start()
+    release.pods["kv-2"].start()
     has_rejoined(release, old)
 
 
@@ -200,7 +200,7 @@ def test_lost_volumes_with_replicas_without_self_repair() -> None:
     for name in ("kv-replica-1", "kv-2"):
         refuses_to_start(release.lose_volume(name), "has run before")
         eventually("the member is replaced", lambda name=name: healthy.etcdctl("member", "replace", name).returncode == 0, TIMEOUT)
-        release.lose_volume(name).start()
+        release.pods[name].start()
         replicas_serve(release)
 
 

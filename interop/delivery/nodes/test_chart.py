@@ -57,6 +57,11 @@ def test_lost_volumes():
             release.follow("replace")
             eventually("the new member votes", lambda: "kv-2" in release.voters(), TIMEOUT, 2)
             assert set(release.voters().items()) & set(before.items()) == {("kv-1", before["kv-1"])}
+            release.lose("kv-1")
+            release.wait_for("kubectl logs kv-1 | grep 'has run before'")
+            release.follow("replace", ("kv-2", "kv-1"))
+            release.wait(*VOTERS)
+            assert release.voters()["kv-1"] != before["kv-1"]
         release.sh(f"{UPGRADE} --set autoRepair=full")
         # The read waits until the survivor has all writes.
         release.ctl("get 0", "kv-2")
