@@ -65,6 +65,22 @@ def test_fourth_empty_disk_needs_an_operator() -> None:
     rejoin()
 
 
+def test_replace_a_member_that_is_down(mode: str) -> None:
+    cluster = Operated(f"--auto-repair={mode}").form()
+    old = cluster.id(2)
+    cluster.stop(members=[2])
+    eventually("it is replaced", lambda: not cluster.ours("member", "replace", old, "--command-timeout=30s").returncode, TIMEOUT, 1)
+    cluster.resume(2)
+    if mode != "full":
+        assert cluster.processes.pop(2).wait(TIMEOUT) == 0
+        assert "permanently removed" in cluster.log(2).read_text()
+        cluster.lose(2)
+        cluster.settings[2].append("--initial-cluster-state=existing")
+        cluster.resume(2)
+    eventually("it votes", lambda: not cluster.listed()[2].get("isLearner"), TIMEOUT, 0.5)
+    cluster.check()
+
+
 def test_added_voter_restores_the_quorum(mode: str, formation: str) -> None:
     cluster = Operated(f"--auto-repair={mode}").form(formation)
     cluster.register(3, "voter")

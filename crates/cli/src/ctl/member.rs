@@ -36,8 +36,8 @@ const LIST_HELP: &str = "When --write-out is set to simple, this command prints 
      Learner.\n";
 
 const REPLACE_HELP: &str = "Removes the member, and adds a learner with its peer URLs that promotes itself when it has caught \
-     up.\nA member with --auto-repair=full moves its data aside and takes that place by itself; with authentication \
-     enabled, that needs --peer-client-cert-auth. Start any other with an empty data directory and the printed settings.\n";
+     up.\nA member that keeps running moves its data aside and takes that place by itself. With --auto-repair=full, so does \
+     one that starts later. Start any other with an empty data directory and the printed settings.\n";
 
 /// The command.
 pub(super) const MEMBER: Command = Command {
