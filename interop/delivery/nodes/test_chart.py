@@ -90,6 +90,18 @@ def test_survivor_whose_claim_is_being_deleted():
         release.refuses(release.text("survivor"), "the volume claim of kv-2 is being deleted")
 
 
+def test_claim_of_the_survivor_is_deleted_later():
+    with Release() as release:
+        release.follow("install")
+        release.lose("kv-0", "kv-1")
+        release.follow("survivor")
+        release.sh("kubectl delete pvc/data-kv-2 --wait=false")
+        before = release.processes()
+        assert release.attempt(release.text("after-survivor")).returncode != 0
+        release.sh("kubectl get pvc data-kv-0 data-kv-1")
+        assert release.processes() == before
+
+
 def test_backup():
     [port] = ports(1)
     (WORK / "store/bucket").mkdir(parents=True)
