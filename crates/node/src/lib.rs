@@ -19,19 +19,19 @@ mod clock;
 mod consensus;
 mod health;
 mod health_status;
-mod history_check;
 mod internal;
 mod leadership;
+mod message_filter;
 mod node;
 mod observer;
+mod open;
 mod promotion;
 mod request_id;
 mod requests;
 mod scrub;
 mod site;
 mod snapshot;
-mod standing;
-mod start;
+mod split_watch;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -52,6 +52,12 @@ pub use health_status::{HandOver, HandOverReason, Health, HealthConfig, HealthSt
 pub use internal::auto_compaction::AutoCompaction;
 pub use node::Node;
 pub use observer::ApplyObserver;
+pub use open::inspect::{
+    DatabaseFindings, Findings, Inspection, LogFindings, Plan, Purpose, inspect,
+};
+pub use open::log::Log;
+pub use open::restore::{Restore, RestoreError, create_member, restore};
+pub use open::{StartError, Started, check_command, shell_word};
 pub use promotion::promote;
 pub use request_id::RequestIds;
 pub use requests::proposals::Limits;
@@ -59,12 +65,6 @@ pub use site::{MemberRole, Site, ZONE_BYTES_MAX};
 pub use snapshot::incoming::{IncomingSnapshot, SnapshotFormat};
 pub use snapshot::prepare::prepare_snapshot;
 pub use snapshot::v2_store::membership_document;
-pub use standing::{LeftBehind, Split, Standing};
-pub use start::inspect::{
-    DatabaseFindings, Findings, Inspection, LogFindings, Plan, Purpose, inspect,
-};
-pub use start::log::Log;
-pub use start::restore::{Restore, RestoreError, create_member, restore};
-pub use start::{StartError, Started, check_command, shell_word};
+pub use split_watch::{LeftBehind, Split, SplitWatch};
 pub use status::SharedStatus;
 pub use view::{Lineage, Profile, Promotion, View};

@@ -32,9 +32,9 @@ use crate::consensus::{self, Committed, Consensus, FETCH_BYTES, Payload, Role};
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
 use crate::health::HealthMonitor;
-use crate::history_check::HistoryCheck;
 use crate::internal::{InternalRequests, encode};
 use crate::leadership::{LeaderChange, Leadership};
+use crate::message_filter::MessageFilter;
 use crate::requests::Requests;
 use crate::requests::leases::{LeaseContext, LeaseRequests};
 use crate::requests::proposals::{self, APPLY_LAG_MAX, Purpose, Waiter};
@@ -47,7 +47,7 @@ use crate::wal_jobs::WalJobs;
 use crate::{
     Answer, ApplyObserver, Completion, Config, DiskThread, Effects, Event, Failure, LeaseRequest,
     LogRead, Now, PreparedState, Proposal, RequestIds, SharedStatus, SnapshotConfig, StartError,
-    Started, Stop, Token, WalJob, start,
+    Started, Stop, Token, WalJob, open,
 };
 
 /// The time for which a removed member continues, so that others learn that its removal is committed.
@@ -71,7 +71,7 @@ pub struct Node {
     consensus: Consensus,
     leadership: Leadership,
     health: HealthMonitor,
-    history: HistoryCheck,
+    history: MessageFilter,
     requests: Requests,
     internal: InternalRequests,
     machine: Machine,
@@ -102,7 +102,7 @@ impl Node {
     /// Recovers the member in the data directory, or creates it, and starts it. A member that is the only voter
     /// becomes leader as soon as its first WAL job is done.
     pub fn start(disk: &Arc<dyn Disk>, config: Config, now: Now) -> Result<Started, StartError> {
-        start::start(disk, config, now, None)
+        open::start(disk, config, now, None)
     }
 
     /// Like [`Node::start`], with an observer that also sees the entries applied during the start.
@@ -112,7 +112,7 @@ impl Node {
         now: Now,
         observer: Box<dyn ApplyObserver>,
     ) -> Result<Started, StartError> {
-        start::start(disk, config, now, Some(observer))
+        open::start(disk, config, now, Some(observer))
     }
 
     pub(crate) fn new(
@@ -131,7 +131,7 @@ impl Node {
             consensus,
             leadership: Leadership::new(member, config.raft.election_timeout()),
             health: HealthMonitor::new(member, &config),
-            history: HistoryCheck::default(),
+            history: MessageFilter::default(),
             requests: Requests::new(&config),
             internal: InternalRequests::new(ids, config.auto_compaction, now, revision),
             machine,

@@ -19,9 +19,9 @@ use storage::{Disk, LogPosition, OpenMode, remedy};
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
 use crate::internal::encode;
+use crate::open::log::append_record;
 use crate::repair::{Joining, may_have_run, set_aside};
 use crate::standby::{Stage, record};
-use crate::start::log::append_record;
 use crate::{Config, Identity, Plan, Purpose, inspect};
 
 /// Carries out a promotion if one was ordered. Returns the member's place if it has yet to get its data from the founder.

@@ -10,7 +10,7 @@ use machine::membership::{Membership, is_self_promoting};
 use parking_lot::Mutex;
 
 use crate::standby::Standby;
-use crate::{HealthStatus, Identity, Lineage, MemberRole, Now, Shedding, Site, Standing};
+use crate::{HealthStatus, Identity, Lineage, MemberRole, Now, Shedding, Site, SplitWatch};
 
 /// The status that [`crate::Node::advance`] publishes. Values are written together and read one by one: a reader may
 /// see some of them older than others.
@@ -40,7 +40,7 @@ struct SharedCluster {
     id: u64,
     /// As in a raft message.
     history: AtomicU64,
-    standing: OnceLock<Standing>,
+    split_watch: OnceLock<SplitWatch>,
 }
 
 #[derive(Debug, Default)]
@@ -127,8 +127,8 @@ impl SharedStatus {
         self.cluster.history.store(history.to_wire(), Ordering::Relaxed);
     }
 
-    pub(crate) fn set_standing(&self, standing: Standing) {
-        self.cluster.standing.get_or_init(|| standing);
+    pub(crate) fn set_split_watch(&self, split_watch: SplitWatch) {
+        self.cluster.split_watch.get_or_init(|| split_watch);
     }
 
     pub(crate) fn publish_health(&self, status: HealthStatus, stalled_peers: Vec<u64>) {
@@ -217,9 +217,9 @@ impl SharedStatus {
         Lineage { cluster: self.cluster(), history: self.history() }
     }
 
-    /// Returns the member's standing, if it was started through [`crate::startup`].
-    pub fn standing(&self) -> Option<&Standing> {
-        self.cluster.standing.get()
+    /// Returns the member's split_watch, if it was started through [`crate::startup`].
+    pub fn split_watch(&self) -> Option<&SplitWatch> {
+        self.cluster.split_watch.get()
     }
 
     /// Returns whether this member is a learner in a voter's place. Until it votes, no other member may stop, so it is not
@@ -261,7 +261,7 @@ impl SharedStatus {
     /// acknowledged before the start is applied here then. A replica also has to have asked the others for a promotion.
     pub fn is_announced(&self) -> bool {
         self.is_announced.load(Ordering::Acquire)
-            && !self.standing().is_some_and(|it| it.awaits_comparison.load(Ordering::Relaxed))
+            && !self.split_watch().is_some_and(|it| it.awaits_comparison.load(Ordering::Relaxed))
     }
 
     /// Returns the commit index.

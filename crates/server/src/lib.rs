@@ -13,12 +13,12 @@ mod jwt;
 mod listeners;
 pub mod metrics;
 pub mod node_options;
-mod node_start;
 pub mod peer;
 mod repair;
 pub mod runtime;
 pub mod server;
 mod settings_check;
 mod shared;
+mod startup;
 
 pub use config::ETCD_VERSION;

@@ -42,9 +42,6 @@ use crate::cluster::restore;
 use crate::config::{self, Config, Environment, Exit, Feature, Memory, texts};
 use crate::listeners::{Bound, Listeners};
 use crate::metrics::Metrics;
-use crate::node_start::{
-    MemberClients, is_initialized, member_clients, repair_config, start_failed, start_observed,
-};
 use crate::peer::connect::Connector;
 use crate::peer::handshake::Own;
 use crate::peer::streams::Streams;
@@ -62,6 +59,9 @@ use crate::runtime::progress::Progress;
 use crate::runtime::services::MemberAccess;
 use crate::runtime::wal_thread::WalThread;
 use crate::shared::Shared;
+use crate::startup::{
+    MemberClients, is_initialized, member_clients, repair_config, start_failed, start_observed,
+};
 use crate::{availability, inspection, node_options, settings_check};
 
 /// Time between two checks whether a learner votes.

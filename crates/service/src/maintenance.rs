@@ -123,8 +123,8 @@ pub(crate) async fn expect_replacement(
     let status = Arc::clone(context.node.status());
     let urls = context.cluster().member(member).map(|it| it.peer_urls.clone()).unwrap_or_default();
     let checked = context.workers.short.run(move || {
-        let standing = status.standing().filter(|_| status.member() == member);
-        standing.map_or(Ok(()), |it| it.expect_replacement(urls, database_bytes))
+        let split_watch = status.split_watch().filter(|_| status.member() == member);
+        split_watch.map_or(Ok(()), |it| it.expect_replacement(urls, database_bytes))
     });
     checked.await?.map_err(|fault| Status::new(Code::FailedPrecondition, fault.to_string()))
 }

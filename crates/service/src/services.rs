@@ -39,7 +39,7 @@ use crate::stats::Stats;
 use crate::worker_pool::Workers;
 use crate::{
     auth, cluster, corruption, health, inspect, kv, leader_request, lease, maintenance, repair,
-    snapshot, standby, standing, v2, watch,
+    snapshot, split_watch, standby, v2, watch,
 };
 
 /// A transaction with more compares and operations is decoded by a thread for long work: others take a millisecond at most.
@@ -244,17 +244,17 @@ impl Services {
 
     /// Returns this member's view of its cluster.
     pub fn view(&self) -> View {
-        standing::view(&self.context, &self.replaced)
+        split_watch::view(&self.context, &self.replaced)
     }
 
     /// Returns the URLs to ask for a promotion that has left this member out; `None` if there can be none.
     pub fn suspects(&self) -> Option<Vec<String>> {
-        standing::suspects(&self.context)
+        split_watch::suspects(&self.context)
     }
 
     /// Stops the member if the cluster of one of `others` has left it behind. A replica serves only after the first call.
     pub async fn compare_with(&self, others: &[View]) {
-        standing::compare(&self.context, &self.replaced, others).await;
+        split_watch::compare(&self.context, &self.replaced, others).await;
     }
 
     /// Returns whether either API asks for users. True if that cannot be read.

@@ -59,7 +59,7 @@ impl Node {
     }
 
     /// Returns whether an unknown member claims to lead this lone leader. Their logs may differ at equal indexes and terms, so
-    /// this member waits for the verdict of its [`crate::Standing`]. A restored one gets none beside etcds, and follows them
+    /// this member waits for the verdict of its [`crate::SplitWatch`]. A restored one gets none beside etcds, and follows them
     /// as an etcd does.
     fn is_of_rival(&self, message: &raftpb::Message) -> bool {
         use raftpb::MessageType::{MsgApp, MsgHeartbeat, MsgSnap};
@@ -70,9 +70,9 @@ impl Node {
             && !membership.knows(message.from);
         if is_rival
             && message.history == history.to_wire()
-            && let Some(standing) = self.status.standing()
+            && let Some(split_watch) = self.status.split_watch()
         {
-            standing.shares_history.store(true, Ordering::Relaxed);
+            split_watch.shares_history.store(true, Ordering::Relaxed);
         }
         is_rival && (message.history != 0 || history.origin == History::EMPTY_ORIGIN)
     }
@@ -81,7 +81,7 @@ impl Node {
     /// not know that.
     pub(super) fn check_history(&mut self) {
         self.status.publish_history(self.machine.history());
-        if let Some(other) = self.status.standing().and_then(|it| it.left_behind.get()) {
+        if let Some(other) = self.status.split_watch().and_then(|it| it.left_behind.get()) {
             return self.stop_by(Stop::LeftBehind(other.clone()), Duration::ZERO);
         }
         self.history.report(&self.consensus);

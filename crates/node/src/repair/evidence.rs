@@ -9,9 +9,9 @@ use storage::datadir::DataDir;
 use storage::{Disk, Fault, OpenMode, bolt, remedy, snap, wal};
 
 use super::journal::Cause;
-use crate::start::inspect::newest_record;
-use crate::start::log::Log;
-use crate::start::{beginning, members};
+use crate::open::inspect::newest_record;
+use crate::open::log::Log;
+use crate::open::{beginning, members};
 use crate::{Lineage, SnapshotConfig};
 
 /// Returns what `fault` shows to be lost, and its text without the remedy. `None` if no repair helps against it.

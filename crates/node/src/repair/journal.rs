@@ -11,7 +11,7 @@ use storage::datadir::replace_file;
 use storage::{Disk, Fault, LogPosition, OpenMode, OrFault as _};
 
 use super::protocol::Replacement;
-use crate::standing::Forced;
+use crate::split_watch::Forced;
 use crate::{LeftBehind, Lineage, SharedStatus};
 
 const SIGNATURE: &str = "quorate repairs 1";

@@ -14,8 +14,8 @@ use super::protocol::{CopyOffer, CopyRequest, Refusal};
 use super::{Error, Progress, Repair, evidence, set_aside};
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
+use crate::open::log::{Log, append_record};
 use crate::snapshot::incoming::{UnfinishedFile, free_bytes, reserve};
-use crate::start::log::{Log, append_record};
 use crate::{Identity, Lineage};
 
 /// The name of the copy until it is complete. A start removes it.

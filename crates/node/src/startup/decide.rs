@@ -35,7 +35,7 @@ pub enum Force {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Files {
     /// Nothing is known against them. An attempt to resume checks them, and changes nothing if it fails.
-    Sound,
+    Unchecked,
     /// A replica's data, with the order for its promotion.
     PromotionOrdered,
     /// No data, and no sign that a member has run.
@@ -43,7 +43,7 @@ pub enum Files {
     /// No data, but a journal, files that were set aside, or an earlier answer show that the member has run.
     Emptied,
     /// No data, and the member has been given its id.
-    Placed,
+    IdAssigned,
     /// A whole log, without a usable database.
     DatabaseLost,
     /// A log that may lack promises, or that of a second cluster which no client has written to.
@@ -72,9 +72,9 @@ pub enum Peers {
     /// The same, but it has a vote, and this member has `--replica`.
     AddedAsVoter,
     /// A majority works, and lists an id that has run.
-    Counted,
+    KnownToQuorum,
     /// They list such an id, and have no quorum.
-    CountedWithoutQuorum,
+    KnownWithoutQuorum,
     /// They list no id. A majority works, or the member is to join anyway.
     Unlisted,
     /// They seem to list no id that has run, but too few answer to be sure.
@@ -91,7 +91,7 @@ pub enum Decision {
     /// The same, as the only member.
     Force,
     /// It begins the cluster of its settings, without data.
-    Found,
+    Bootstrap,
     /// The same with the data of a backup.
     Restore,
     /// It takes the id that its peers list, and sets any files aside.
@@ -125,15 +125,15 @@ pub fn decide(facts: Facts) -> Decision {
     let founds_alone = facts.is_alone && facts.first_start != FirstStart::Joins;
     match (facts.files, facts.force, facts.mode) {
         (Files::PromotionOrdered, _, _) => Decision::Promote,
-        (Files::Sound, No, _) | (Files::Placed, No | Repeated, _) => Decision::Resume,
-        (Files::Sound, Repeated, _) => forced_again(facts.peers),
-        (Files::Sound | Files::Removed | Files::Replaced | Files::LeftBehind, Ordered, _) => {
+        (Files::Unchecked, No, _) | (Files::IdAssigned, No | Repeated, _) => Decision::Resume,
+        (Files::Unchecked, Repeated, _) => forced_again(facts.peers),
+        (Files::Unchecked | Files::Removed | Files::Replaced | Files::LeftBehind, Ordered, _) => {
             Decision::Force
         }
         (Files::Empty | Files::Emptied, Ordered, _) if founds_alone => {
             without_data(Facts { mode: Off, ..facts })
         }
-        (Files::Empty | Files::Emptied | Files::Placed, Ordered, _) => {
+        (Files::Empty | Files::Emptied | Files::IdAssigned, Ordered, _) => {
             Decision::Refuse(Reason::ForcedWithoutData)
         }
         (Files::Empty | Files::Emptied, No | Repeated, _) => without_data(facts),
@@ -153,10 +153,12 @@ pub fn decide(facts: Facts) -> Decision {
 fn forced_again(peers: Peers) -> Decision {
     match peers {
         Peers::Unasked => Decision::Ask,
-        Peers::Counted | Peers::Added | Peers::AddedAsVoter | Peers::Unlisted => Decision::Resume,
+        Peers::KnownToQuorum | Peers::Added | Peers::AddedAsVoter | Peers::Unlisted => {
+            Decision::Resume
+        }
         Peers::New
         | Peers::Silent
-        | Peers::CountedWithoutQuorum
+        | Peers::KnownWithoutQuorum
         | Peers::Unsure
         | Peers::OtherCluster => Decision::Force,
     }
@@ -169,8 +171,8 @@ fn without_data(facts: Facts) -> Decision {
     match (facts.peers, facts.mode, facts.first_start) {
         (Peers::Unasked, _, _) => Decision::Ask,
         (Peers::AddedAsVoter, _, _) => Decision::Refuse(Reason::ReplicaVotes),
-        (Peers::Counted, Full, _) => Decision::Rejoin,
-        (Peers::Counted, Off | Data, _) => Decision::Refuse(Reason::HasRun),
+        (Peers::KnownToQuorum, Full, _) => Decision::Rejoin,
+        (Peers::KnownToQuorum, Off | Data, _) => Decision::Refuse(Reason::HasRun),
         // The URL may still match by its addresses.
         (_, Off | Data, Joins) | (Peers::Unlisted, Full, Joins) => Decision::LookUp,
         (Peers::Added, Full, _) => Decision::Join,
@@ -178,11 +180,11 @@ fn without_data(facts: Facts) -> Decision {
         (Peers::New, _, Forms | Restores) | (Peers::Silent, Off | Data, _) => found(facts),
         (Peers::New, Full, Joins) => Decision::Wait(Reason::NoCluster),
         (Peers::Silent, Full, _) => Decision::Wait(Reason::Silent),
-        (Peers::CountedWithoutQuorum | Peers::Unsure, Full, _) => Decision::Wait(Reason::NoQuorum),
+        (Peers::KnownWithoutQuorum | Peers::Unsure, Full, _) => Decision::Wait(Reason::NoQuorum),
         (Peers::OtherCluster, Full, _) => Decision::Wait(Reason::OtherCluster),
         // Several members restore only a point that an operator has named, and the remains of the old cluster must not stop them.
         (_, Off | Data, Restores) if !facts.is_alone => found(facts),
-        (Peers::CountedWithoutQuorum, Off | Data, _) => Decision::Refuse(Reason::HasRun),
+        (Peers::KnownWithoutQuorum, Off | Data, _) => Decision::Refuse(Reason::HasRun),
         (Peers::Unsure, Off | Data, _) => Decision::Refuse(Reason::NotNew),
         (Peers::OtherCluster, Off | Data, _) => Decision::Refuse(Reason::OtherCluster),
         (Peers::Unlisted, _, _) => Decision::Refuse(Reason::NoMember),
@@ -195,7 +197,7 @@ fn found(facts: Facts) -> Decision {
     } else if facts.first_start == FirstStart::Restores {
         Decision::Restore
     } else {
-        Decision::Found
+        Decision::Bootstrap
     }
 }
 
@@ -206,15 +208,15 @@ fn without_id(facts: Facts) -> Decision {
         Peers::Unasked => Decision::Ask,
         Peers::Added => Decision::Join,
         Peers::AddedAsVoter => Decision::Refuse(Reason::ReplicaVotes),
-        Peers::Counted if facts.mode == AutoRepair::Full => Decision::Rejoin,
-        Peers::Counted => Decision::Refuse(Reason::Superseded),
-        Peers::CountedWithoutQuorum if was_removed => Decision::Wait(Reason::Superseded),
+        Peers::KnownToQuorum if facts.mode == AutoRepair::Full => Decision::Rejoin,
+        Peers::KnownToQuorum => Decision::Refuse(Reason::Superseded),
+        Peers::KnownWithoutQuorum if was_removed => Decision::Wait(Reason::Superseded),
         Peers::Unlisted if was_removed => Decision::Exit,
         Peers::Unlisted => Decision::Refuse(Reason::NoMember),
         Peers::New | Peers::Silent | Peers::Unsure if was_removed => {
             Decision::Refuse(Reason::RemovalUnexplained)
         }
-        Peers::New | Peers::Silent | Peers::Unsure | Peers::CountedWithoutQuorum => {
+        Peers::New | Peers::Silent | Peers::Unsure | Peers::KnownWithoutQuorum => {
             Decision::Wait(Reason::NoQuorum)
         }
         Peers::OtherCluster => Decision::Refuse(Reason::OtherHistory),

@@ -5,11 +5,11 @@ use storage::datadir::DataDir;
 use storage::{Disk, Fault};
 
 use super::decide::Files;
+use crate::open::beginning;
 use crate::repair::Cause;
 use crate::repair::evidence::{self, Evidence, cause_of};
 use crate::repair::journal::{Finding, Journal};
 use crate::standby::{Stage, record};
-use crate::start::beginning;
 use crate::{LeftBehind, Split};
 
 /// What is known of a data directory.
@@ -48,7 +48,7 @@ impl Directory {
         });
         let is_ordered = record::load(disk, &data_dir.standby())?.stage() == Stage::Ordered;
         let mut directory = Self {
-            files: if is_ordered { Files::PromotionOrdered } else { Files::Sound },
+            files: if is_ordered { Files::PromotionOrdered } else { Files::Unchecked },
             problem: String::new(),
             journal,
             evidence: Evidence::default(),
@@ -97,7 +97,7 @@ impl Directory {
     }
 
     /// Notes that an inspection has found no data.
-    pub fn has_no_data(&mut self, disk: &dyn Disk) -> Result<(), Fault> {
+    pub fn record_no_data(&mut self, disk: &dyn Disk) -> Result<(), Fault> {
         self.evidence = Evidence::default();
         let has_traces = self.journal.shows_a_member() || self.data_dir.has_files_aside(disk)?;
         if self.journal.is_replacing() {
@@ -111,7 +111,7 @@ impl Directory {
     }
 
     /// Notes that an inspection has refused the files.
-    pub fn has_fault(&mut self, disk: &dyn Disk, fault: &machine::Fault) -> Result<(), Fault> {
+    pub fn record_fault(&mut self, disk: &dyn Disk, fault: &machine::Fault) -> Result<(), Fault> {
         let Some((cause, problem)) = cause_of(fault) else {
             self.set(Files::Unusable, &fault.to_string());
             return Ok(());

@@ -137,7 +137,7 @@ impl Startup {
             }
             self.decision = decide(self.facts());
             match self.decision {
-                Decision::Resume | Decision::Found => return Ok(self.launch()),
+                Decision::Resume | Decision::Bootstrap => return Ok(self.launch()),
                 Decision::Force => {
                     // The start reports a fault itself.
                     drop(self.directory.read_evidence(&*self.disk));
@@ -157,10 +157,10 @@ impl Startup {
                 }
                 Decision::Promote => {
                     promote(&self.disk, &self.config)?;
-                    self.directory.files = Files::Sound;
+                    self.directory.files = Files::Unchecked;
                 }
                 Decision::Ask => {
-                    if self.directory.files == Files::Sound {
+                    if self.directory.files == Files::Unchecked {
                         self.directory.read_evidence(&*self.disk)?;
                     }
                     if !self.contacts().is_empty() || !self.config.repair.listen_time.is_zero() {
@@ -217,7 +217,7 @@ impl Startup {
         self.repair = None;
         let mut config = self.config.clone();
         config.forces_new_cluster = self.decision == Decision::Force;
-        if self.decision != Decision::Found {
+        if self.decision != Decision::Bootstrap {
             config.bootstrap.members.clear();
         }
         config.bootstrap.joins = self.place.as_ref().map(|it| it.identity);
@@ -239,7 +239,7 @@ impl Startup {
             && wal::exists(disk, self.config.directories().wal()).is_ok_and(|it| !it);
         match error {
             StartError::NoData { owner } if is_first_attempt => {
-                self.directory.has_no_data(disk)?;
+                self.directory.record_no_data(disk)?;
                 // etcd goes on with the id in its empty log, too. With `full`, the peers say whether that still holds.
                 let repair = &self.config.repair;
                 let keeps_id =
@@ -249,11 +249,11 @@ impl Startup {
                     promote(&self.disk, &self.config)?.filter(|it| Some(it.identity) == *owner);
                 self.place = promoted.or(kept);
                 if self.place.is_some() {
-                    self.directory.files = Files::Placed;
+                    self.directory.files = Files::IdAssigned;
                 }
             }
             StartError::Refused { fault, .. } | StartError::Fault(fault) if is_first_attempt => {
-                self.directory.has_fault(disk, fault)?;
+                self.directory.record_fault(disk, fault)?;
                 // A learner that has applied nothing knows nobody, but its leader calls it.
                 let Directory { files, evidence, .. } = &self.directory;
                 let is_called =
@@ -280,7 +280,7 @@ impl Startup {
     /// Reports the end of [`Step::Restore`]. Without a backup, the member founds its cluster empty.
     pub fn restored(&mut self, has_data: bool) {
         if has_data {
-            (self.directory.files, self.has_no_log) = (Files::Sound, false);
+            (self.directory.files, self.has_no_log) = (Files::Unchecked, false);
         } else {
             self.config.repair.first_start = FirstStart::Forms;
         }
@@ -293,7 +293,8 @@ impl Startup {
 
     /// Returns what is wrong with the member, unless this is an ordinary start.
     pub fn problem(&self) -> Option<&str> {
-        (!self.is_new() && self.directory.files != Files::Sound).then_some(&self.directory.problem)
+        (!self.is_new() && self.directory.files != Files::Unchecked)
+            .then_some(&self.directory.problem)
     }
 
     /// Adds the members that have tried to reach this one, by URL.
@@ -351,7 +352,7 @@ impl Startup {
         self.hear_of(self.outcome.view.urls().cloned().collect());
         let timeout = self.config.raft.election_timeout();
         let time_min = match (self.directory.files, self.outcome.peers) {
-            (_, Peers::Added | Peers::Counted) => Duration::ZERO,
+            (_, Peers::Added | Peers::KnownToQuorum) => Duration::ZERO,
             (Files::Removed, _) => REMOVED_TIMEOUTS * timeout,
             (Files::Replaced, _) => REPLACED_TIMEOUTS * timeout,
             (Files::Empty | Files::Emptied, Peers::New | Peers::Silent)
@@ -363,7 +364,7 @@ impl Startup {
         };
         let is_known = matches!(
             self.outcome.peers,
-            Peers::Counted | Peers::CountedWithoutQuorum | Peers::OtherCluster
+            Peers::KnownToQuorum | Peers::KnownWithoutQuorum | Peers::OtherCluster
         );
         if is_known
             && self.directory.files == Files::Empty
@@ -458,12 +459,12 @@ impl Startup {
                 tracing::info!(
                     "replaced the database by a copy; the damaged one is in member.damaged"
                 );
-                (self.directory.files, self.is_refilled) = (Files::Sound, true);
+                (self.directory.files, self.is_refilled) = (Files::Unchecked, true);
                 // The peer has just shown that it is there.
-                self.outcome.peers = Peers::Counted;
+                self.outcome.peers = Peers::KnownToQuorum;
             }
             Progress::Placed(joining) => {
-                (self.directory.files, self.place) = (Files::Placed, Some(joining))
+                (self.directory.files, self.place) = (Files::IdAssigned, Some(joining))
             }
         }
         Ok(())

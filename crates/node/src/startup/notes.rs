@@ -10,12 +10,12 @@ use super::{Decision, Files, Force, Startup};
 use crate::repair::evidence::cause_of;
 use crate::repair::journal::{Finding, Journal, Owner, Pending, Verdict};
 use crate::repair::{Cause, Record};
+use crate::split_watch::Forced;
 use crate::standby::{Stage, record};
-use crate::standing::Forced;
-use crate::{AutoRepair, Config, FirstStart, Node, Promotion, SharedStatus, Standing, Stop};
+use crate::{AutoRepair, Config, FirstStart, Node, Promotion, SharedStatus, SplitWatch, Stop};
 
 impl Startup {
-    /// Reports that the node has started, and gives it its [`Standing`].
+    /// Reports that the node has started, and gives it its [`SplitWatch`].
     pub fn started(self, node: &Node) -> Result<(), Fault> {
         let (status, data_dir, force) =
             (node.status(), self.config.directories(), self.facts().force);
@@ -34,7 +34,7 @@ impl Startup {
                     if was_alone { Forced::Alone } else { Forced::FromOthers },
                 ));
                 journal.verdict = None;
-            } else if self.decision == Decision::Found {
+            } else if self.decision == Decision::Bootstrap {
                 journal.forced = None;
             }
         });
@@ -51,7 +51,7 @@ impl Startup {
         let forced = journal
             .forced
             .filter(|(owner, _)| node.machine().label().is_some_and(|it| owner.has(it)));
-        status.set_standing(Standing {
+        status.set_split_watch(SplitWatch {
             disk: self.disk,
             data_dir,
             segment_bytes: self.config.wal.segment_bytes,
@@ -108,7 +108,7 @@ pub fn after_stop(
 ) -> Result<bool, Fault> {
     let (mode, data_dir, membership) =
         (config.repair.mode, config.directories(), reader.membership());
-    let successor_urls = status.standing().and_then(|it| it.successor_urls.lock().clone());
+    let successor_urls = status.split_watch().and_then(|it| it.successor_urls.lock().clone());
     let is_alone = membership.is_last_voter(status.member());
     let removed = |finding| (Cause::Removal, "the member was removed".to_owned(), Some(finding));
     let mut begins_again = true;

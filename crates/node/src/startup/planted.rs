@@ -7,18 +7,22 @@ use crate::{AutoRepair, FirstStart};
 pub(super) fn decision(facts: Facts) -> Option<Decision> {
     let (forms, is_full) = (facts.first_start == FirstStart::Forms, facts.mode == AutoRepair::Full);
     let (fault, decision) = match (facts.files, facts.peers) {
-        (Files::Sound, _) if facts.force == Force::Repeated => {
+        (Files::Unchecked, _) if facts.force == Force::Repeated => {
             (Planted::ForceAtEveryStart, Decision::Force)
         }
-        (Files::Empty, Peers::Silent) if forms => (Planted::SilentPeerIgnored, Decision::Found),
-        (Files::Emptied, _) if forms => (Planted::FoundingAsFallback, Decision::Found),
-        (Files::Empty, Peers::Added) if forms => (Planted::RestoredPeerIgnored, Decision::Found),
-        (Files::Removed, Peers::Counted) => (Planted::LateVolumeStaysOut, Decision::Exit),
+        (Files::Empty, Peers::Silent) if forms => (Planted::SilentPeerIgnored, Decision::Bootstrap),
+        (Files::Emptied, _) if forms => (Planted::FoundingAsFallback, Decision::Bootstrap),
+        (Files::Empty, Peers::Added) if forms => {
+            (Planted::RestoredPeerIgnored, Decision::Bootstrap)
+        }
+        (Files::Removed, Peers::KnownToQuorum) => (Planted::LateVolumeStaysOut, Decision::Exit),
         (Files::LeftBehind, Peers::Unasked) if is_full => {
             (Planted::StrayWritesDropped, Decision::Ask)
         }
-        (Files::LeftBehind, Peers::Counted) => (Planted::StrayWritesDropped, Decision::Rejoin),
-        (Files::LeftBehind, Peers::CountedWithoutQuorum) => {
+        (Files::LeftBehind, Peers::KnownToQuorum) => {
+            (Planted::StrayWritesDropped, Decision::Rejoin)
+        }
+        (Files::LeftBehind, Peers::KnownWithoutQuorum) => {
             (Planted::StrayWritesDropped, Decision::Wait(Reason::NoQuorum))
         }
         _ => return None,

@@ -185,7 +185,7 @@ impl Startup {
         }
         text += "remove it from the cluster (`quorate ctl member remove`), and add it again with empty directories and the \
                  settings that `member add` prints";
-        if self.outcome.peers == Peers::CountedWithoutQuorum {
+        if self.outcome.peers == Peers::KnownWithoutQuorum {
             text += "; if the others cannot make a majority, first go on with --force-new-cluster on one of them";
         } else if self.config.repair.mode != AutoRepair::Full {
             text += "; --auto-repair=full does that by itself if another member is a Quorate";

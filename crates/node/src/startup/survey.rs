@@ -89,7 +89,7 @@ impl Survey<'_> {
         if has_no_cluster && !outcome.view.is_confirmed && !others.is_empty() {
             outcome.peers = Peers::OtherCluster;
         } else if has_no_cluster && outcome.cluster.is_empty() && has_silent_witness {
-            outcome.peers = Peers::CountedWithoutQuorum;
+            outcome.peers = Peers::KnownWithoutQuorum;
             outcome.listed_id = self.derived().map_or(0, |it| it.member);
         }
         Outcome { summary: self.summary(), ..outcome }
@@ -185,7 +185,7 @@ impl Survey<'_> {
 
     fn classify(&self, view: &View, cluster: &BTreeMap<String, View>) -> Peers {
         let Directory { files, evidence, journal, .. } = self.directory;
-        let counted = |works| if works { Peers::Counted } else { Peers::CountedWithoutQuorum };
+        let counted = |works| if works { Peers::KnownToQuorum } else { Peers::KnownWithoutQuorum };
         let looks_up = self.config.repair.first_start == FirstStart::Joins
             && matches!(files, Files::Empty | Files::Emptied);
         let own = match self.listed(view) {
@@ -212,7 +212,7 @@ impl Survey<'_> {
                 .any(|it| it.members.member(own.id).is_some_and(Member::has_started))
             || (*files == Files::LogLost && evidence.member.is_none_or(|id| id == own.id));
         match files {
-            Files::Sound => counted(view.is_confirmed || makes_majority),
+            Files::Unchecked => counted(view.is_confirmed || makes_majority),
             Files::Removed | Files::Replaced if evidence.member == Some(own.id) => Peers::Unsure,
             _ if has_run => counted(view.is_confirmed),
             _ if self.awaits_founder(view) && view.is_confirmed => Peers::New,

@@ -5,11 +5,11 @@ use crate::AutoRepair::{Data, Full, Off};
 use crate::FirstStart::{Forms, Joins, Restores};
 
 const FILES: [Files; 11] = [
-    Files::Sound,
+    Files::Unchecked,
     Files::PromotionOrdered,
     Files::Empty,
     Files::Emptied,
-    Files::Placed,
+    Files::IdAssigned,
     Files::DatabaseLost,
     Files::LogLost,
     Files::Removed,
@@ -23,8 +23,8 @@ const PEERS: [Peers; 10] = [
     Peers::Silent,
     Peers::Added,
     Peers::AddedAsVoter,
-    Peers::Counted,
-    Peers::CountedWithoutQuorum,
+    Peers::KnownToQuorum,
+    Peers::KnownWithoutQuorum,
     Peers::Unlisted,
     Peers::Unsure,
     Peers::OtherCluster,
@@ -63,22 +63,24 @@ fn founding_needs_a_reason() {
     let is_new = |it: Facts| {
         it.peers == Peers::New || (it.peers == Peers::Silent && (it.mode != Full || it.is_alone))
     };
-    only_if(Decision::Found, |it| {
+    only_if(Decision::Bootstrap, |it| {
         it.files == Files::Empty && it.first_start == Forms && is_new(it)
     });
-    only_if(Decision::Found, |it| it.force != Force::Ordered || it.is_alone);
+    only_if(Decision::Bootstrap, |it| it.force != Force::Ordered || it.is_alone);
     only_if(Decision::Restore, |it| it.files == Files::Empty && it.first_start == Restores);
-    only_if(Decision::Restore, |it| is_new(it) || (!it.is_alone && it.peers != Peers::Counted));
+    only_if(Decision::Restore, |it| {
+        is_new(it) || (!it.is_alone && it.peers != Peers::KnownToQuorum)
+    });
 }
 
 #[test]
 fn only_an_operator_overrides_a_verdict() {
-    only_if(Decision::Resume, |it| matches!(it.files, Files::Sound | Files::Placed));
+    only_if(Decision::Resume, |it| matches!(it.files, Files::Unchecked | Files::IdAssigned));
     only_if(Decision::Force, |it| {
         it.force == Force::Ordered
             || (it.force == Force::Repeated
-                && it.files == Files::Sound
-                && it.peers != Peers::Counted)
+                && it.files == Files::Unchecked
+                && it.peers != Peers::KnownToQuorum)
     });
     for facts in all().filter(|it| it.files == Files::LeftBehind && it.force != Force::Ordered) {
         assert_eq!(decide(facts), Decision::Refuse(Reason::LeftBehind));
@@ -88,7 +90,7 @@ fn only_an_operator_overrides_a_verdict() {
 #[test]
 fn a_repair_needs_its_mode_and_the_right_cluster() {
     only_if(Decision::Refill, |it| it.mode != Off && it.files == Files::DatabaseLost);
-    only_if(Decision::Rejoin, |it| it.mode == Full && it.peers == Peers::Counted);
+    only_if(Decision::Rejoin, |it| it.mode == Full && it.peers == Peers::KnownToQuorum);
     only_if(Decision::Join, |it| {
         it.peers == Peers::Added && (it.mode == Full || it.files == Files::Replaced)
     });
@@ -109,15 +111,15 @@ fn the_procedures_of_etcd_work_in_every_mode() {
     for facts in all() {
         let expected: &[Decision] = match (facts.files, facts.force, facts.first_start, facts.peers)
         {
-            (Files::Sound, Force::No, _, _) => &[Decision::Resume],
-            (Files::Sound, Force::Ordered, _, _)
-            | (Files::Sound, Force::Repeated, _, Peers::Silent) => &[Decision::Force],
+            (Files::Unchecked, Force::No, _, _) => &[Decision::Resume],
+            (Files::Unchecked, Force::Ordered, _, _)
+            | (Files::Unchecked, Force::Repeated, _, Peers::Silent) => &[Decision::Force],
             (Files::Empty | Files::Emptied, Force::No, Joins, Peers::Added) => {
                 &[Decision::Join, Decision::LookUp]
             }
-            (Files::Empty, Force::No, Forms, Peers::New) => &[Decision::Found],
+            (Files::Empty, Force::No, Forms, Peers::New) => &[Decision::Bootstrap],
             (Files::Empty, Force::No, Forms, Peers::Silent) if facts.mode != Full => {
-                &[Decision::Found]
+                &[Decision::Bootstrap]
             }
             _ => continue,
         };

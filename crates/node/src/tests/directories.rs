@@ -7,7 +7,7 @@ use machine::{Database, Rewrite, schema};
 use storage::{Disk, OpenMode, remedy};
 
 use super::world::{World, member};
-use crate::start::restore::{Restore, restore};
+use crate::open::restore::{Restore, restore};
 use crate::{Event, StartError};
 
 /// Returns a world whose only member has run and stopped.

@@ -19,9 +19,9 @@ use crate::cluster::block_on;
 use crate::config::{Config, Exit};
 use crate::listeners::Listeners;
 use crate::node_options::random;
-use crate::node_start::start_failed;
 use crate::peer::connect::Connector;
 use crate::peer::survey::Callers;
+use crate::startup::start_failed;
 
 /// How often systemd is asked for more time, and for how much.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);

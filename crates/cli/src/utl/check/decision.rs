@@ -13,8 +13,8 @@ pub(super) fn read(
 ) -> Result<Directory, Fault> {
     let mut directory = Directory::read(disk, data_dir, wal::SEGMENT_BYTES)?;
     match (directory.files, inspected) {
-        (Files::Sound, Ok(false)) => directory.has_no_data(disk)?,
-        (Files::Sound, Err(fault)) => directory.has_fault(disk, fault)?,
+        (Files::Unchecked, Ok(false)) => directory.record_no_data(disk)?,
+        (Files::Unchecked, Err(fault)) => directory.record_fault(disk, fault)?,
         _ => {}
     }
     Ok(directory)
@@ -45,7 +45,7 @@ fn name_of(decision: Decision) -> &'static str {
     match decision {
         Decision::Resume => "resume",
         Decision::Force => "force",
-        Decision::Found => "found",
+        Decision::Bootstrap => "found",
         Decision::Restore => "restore",
         Decision::Join | Decision::LookUp => "join",
         Decision::Refill => "refill",

@@ -52,7 +52,7 @@ pub(crate) enum Forced {
 
 /// What the start knows of a member's past, and what the member has learned since. Any thread may use it.
 #[derive(Debug)]
-pub struct Standing {
+pub struct SplitWatch {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) data_dir: DataDir,
     pub(crate) segment_bytes: u64,
@@ -67,7 +67,7 @@ pub struct Standing {
     pub(crate) left_behind: OnceLock<LeftBehind>,
 }
 
-impl Standing {
+impl SplitWatch {
     /// Returns the promotion that has made this member's cluster.
     pub fn promotion(&self) -> Option<Promotion> {
         self.promotion

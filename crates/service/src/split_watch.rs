@@ -3,7 +3,7 @@
 //! The caller has the network. It asks [`suspects`], and the members whose connections it has refused.
 
 use machine::membership::is_self_promoting;
-use node::{Profile, Standing, View};
+use node::{Profile, SplitWatch, View};
 
 use crate::context::Context;
 use crate::repair::{Replaced, confirmed_cluster, database_bytes};
@@ -19,7 +19,7 @@ pub(crate) fn view(context: &Context, replaced: &Replaced) -> View {
         history: status.history(),
         is_leaderless: status.leader() == 0,
         database_bytes: database_bytes(context),
-        promotion: status.standing().and_then(Standing::promotion),
+        promotion: status.split_watch().and_then(SplitWatch::promotion),
         replaced: replaced.recent(context),
         met_learners: met.map(|member| member.id).collect(),
     };
@@ -30,7 +30,7 @@ pub(crate) fn view(context: &Context, replaced: &Replaced) -> View {
 /// promotion concerns it.
 pub(crate) fn suspects(context: &Context) -> Option<Vec<String>> {
     let (status, membership) = (context.status(), context.cluster());
-    let is_founder = status.standing().and_then(Standing::promotion).is_some()
+    let is_founder = status.split_watch().and_then(SplitWatch::promotion).is_some()
         && membership.is_last_voter(status.member());
     let learners = membership.members().filter(|it| it.is_learner && it.id != status.member());
     let urls =
@@ -41,9 +41,9 @@ pub(crate) fn suspects(context: &Context) -> Option<Vec<String>> {
 /// Stops the member if one of `others` has left it behind.
 pub(crate) async fn compare(context: &Context, replaced: &Replaced, others: &[View]) {
     let status = context.status();
-    let Some(standing) = status.standing() else { return };
+    let Some(split_watch) = status.split_watch() else { return };
     let may_be_rival = others.iter().any(|it| it.is_confirmed && it.cluster == status.cluster());
     let is_confirmed =
         may_be_rival && status.is_announced() && confirmed_cluster(context).await.is_ok();
-    standing.compare(status, &View { is_confirmed, ..view(context, replaced) }, others);
+    split_watch.compare(status, &View { is_confirmed, ..view(context, replaced) }, others);
 }

@@ -16,7 +16,7 @@ use crate::{LostEntries, Now};
 
 /// What other members have shown about the history of this one.
 #[derive(Debug, Default)]
-pub(crate) struct HistoryCheck {
+pub(crate) struct MessageFilter {
     /// Members of another history, and whether each has acted as a leader while this member had none.
     foreign: BTreeMap<u64, bool>,
     /// Whether the error about them was logged since this member had a leader.
@@ -33,7 +33,7 @@ struct Missing {
     last_seen: Now,
 }
 
-impl HistoryCheck {
+impl MessageFilter {
     /// Returns whether raft may see `message`.
     pub(crate) fn admits(
         &mut self,
