@@ -7,6 +7,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use storage::LogPosition;
 
+use crate::Marks;
+
 /// The label of a member's database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Label {
@@ -22,13 +24,16 @@ pub struct Label {
     pub last_request: Option<EntrySum>,
     /// Whether a leader has shown that the log lacks entries which the member had acknowledged.
     pub has_lost_entries: bool,
+    /// The orders for a new cluster that the member has seen.
+    #[serde(default, skip_serializing_if = "Marks::is_empty")]
+    pub marks: Marks,
 }
 
 /// Distinguishes clusters with equal ids, which the same settings give to a cluster that is
 /// restored or formed again. Raft cannot: their logs have the same indexes and terms.
 ///
 /// A part that is 0 is not known, and contradicts nothing.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct History {
     /// The checksum of the data that the cluster began with; [`History::EMPTY_ORIGIN`] unless it was restored.
     pub origin: u32,
@@ -57,6 +62,7 @@ impl Label {
             awaits_first_request: false,
             last_request: None,
             has_lost_entries: false,
+            marks: Marks::default(),
         }
     }
 

@@ -108,6 +108,11 @@ impl Machine {
         self.label.map(|label| label.history).unwrap_or_default()
     }
 
+    /// Returns the orders for a new cluster that the member has seen.
+    pub fn marks(&self) -> crate::Marks {
+        self.label.map(|label| label.marks).unwrap_or_default()
+    }
+
     /// Fills the unknown parts of the history from the `leader`'s.
     pub fn learn_history(&mut self, leader: History) {
         if let Some(label) = self.label {
@@ -148,6 +153,10 @@ impl Machine {
         self.current = Arc::clone(&former.current);
         self.applier.auth = Arc::clone(&former.applier.auth);
         self.learn_history(former.history());
+        if let Some((label, former)) = self.label.zip(former.label) {
+            let marks = label.marks.merged(former.marks);
+            self.set_label(Label { marks, has_lost_entries: former.has_lost_entries, ..label });
+        }
     }
 
     /// Returns the last entry that was applied wholly.

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use identity::{AutoRepair, CatchUp, FirstStart, Identity};
+use machine::Marks;
 use storage::datadir::DataDir;
 
 use crate::{AutoCompaction, HealthConfig, Limits, Site};
@@ -72,18 +74,6 @@ impl Config {
     }
 }
 
-/// What a member repairs by itself (`--auto-repair`).
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub enum AutoRepair {
-    /// Nothing.
-    #[default]
-    Off,
-    /// Its database.
-    Data,
-    /// Also its log, by taking a new id.
-    Full,
-}
-
 /// Settings of repairs.
 #[derive(Debug, Default, Clone)]
 pub struct RepairConfig {
@@ -95,18 +85,20 @@ pub struct RepairConfig {
     pub first_start: FirstStart,
     /// For how long it listens for callers before it founds a cluster.
     pub listen_time: Duration,
+    /// What [`crate::startup`] has decided.
+    pub decided: Decided,
 }
 
-/// How a member with an empty directory may begin, if no other member knows it.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub enum FirstStart {
-    /// It forms the cluster of [`Bootstrap`].
-    #[default]
-    Forms,
-    /// The same with the data of a backup, on which the ids depend.
-    Restores,
-    /// It never forms a cluster.
-    Joins,
+/// The results of a start's decision that no setting expresses.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Decided {
+    /// The force mark from a journal of release 0.10.0.
+    pub inherited: Marks,
+    /// Whether `--force-new-cluster` may have been left in. It is then an order only if it
+    /// removes a member.
+    pub is_force_repeated: bool,
+    /// Lets the member start although its log has lost entries.
+    pub catch_up: Option<CatchUp>,
 }
 
 /// The cluster that a new member is part of.
@@ -118,15 +110,6 @@ pub struct Bootstrap {
     pub cluster_token: String,
     /// The identity of a member that joins an existing cluster, and receives its log from there.
     pub joins: Option<Identity>,
-}
-
-/// The ids of a member and its cluster, which never change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Identity {
-    /// The member's id.
-    pub member: u64,
-    /// The cluster's id.
-    pub cluster: u64,
 }
 
 /// One member of [`Bootstrap`].

@@ -237,10 +237,12 @@ pub enum Stop {
     /// The promotion of this replica was ordered. Its next start carries that out.
     Promotion,
     /// Another cluster goes on without this member.
-    LeftBehind(crate::LeftBehind),
+    LeftBehind(identity::LeftBehind),
+    /// This lone voter may be a second cluster.
+    Paused,
     /// The member's own disk or data failed: nothing more is acknowledged.
     Fault(machine::Fault),
-    /// The member's log has lost entries. The last backend jobs record that, and it does not start again.
+    /// The member's log has lost entries. The last backend jobs record that for its next start.
     LostEntries(LostEntries),
     /// A job of the disk has made no progress for this long. The process has to exit without touching the disk.
     Stalled(Duration),

@@ -102,6 +102,8 @@ pub enum Event {
     RemovedFromCluster {
         /// The id of the member that reports it.
         by: u64,
+        /// The history of that member.
+        history: machine::History,
     },
     /// The process at the address of a member says that it belongs to another cluster.
     PeerOfOtherCluster {

@@ -46,40 +46,18 @@ pub enum Planted {
     RefillDropsTail,
     /// A refill forgets the vote.
     RefillResetsVote,
-    /// A first start forms the cluster although another initial member is silent.
-    SilentPeerIgnored,
     /// A replica answers linearizable reads without a read index.
     ReplicaReadsLocally,
     /// An arbiter never campaigns.
     PassiveArbiter,
     /// A promoted standby continues with the next revision.
     NoRevisionBump,
-    /// Rule 1 of a start: a member founds a cluster although its journal shows that it has run.
-    FoundingAsFallback,
-    /// Rule 1: a member founds an empty cluster beside a peer that has a place for it.
-    RestoredPeerIgnored,
-    /// Rule 2: a founder goes on serving when its real cluster calls.
-    LateCallersIgnored,
-    /// Rule 2: a replica goes on serving after a promotion without it.
-    LeftOutReplicaServes,
-    /// Rule 2: a second cluster rejoins although it has acknowledged writes.
-    StrayWritesDropped,
-    /// Rule 2: the old members stop a restored cluster.
-    OldMembersStopRestore,
-    /// Rule 3: a survey goes by the last answer, whichever cluster that is of.
-    AnyPeerTrusted,
-    /// Rule 4: a member has its id removed without checking for space.
+    /// A member has its id removed without checking for space.
     RemovalBeforeChecks,
-    /// Rule 5: a verdict also applies to other files than it names.
+    /// A verdict also applies to other files than it names.
     VerdictOutranksFiles,
-    /// Rule 5: a member that has rejoined without its volume exits on that volume.
-    LateVolumeStaysOut,
-    /// Rule 5: a `--force-new-cluster` that was left in removes the healthy members.
-    ForceAtEveryStart,
-    /// Rule 6: a rejoining learner is ready before it votes.
+    /// A rejoining learner is ready before it votes.
     ReadyBeforeVote,
-    /// Rule 7: an added voter waits for the quorum that needs it.
-    AddedVoterNeedsQuorum,
 }
 
 thread_local! {

@@ -19,6 +19,7 @@ mod clock;
 mod consensus;
 mod health;
 mod health_status;
+mod identity_exchange;
 mod internal;
 mod leadership;
 mod message_filter;
@@ -35,12 +36,11 @@ mod split_watch;
 mod status;
 #[cfg(test)]
 mod tests;
-mod view;
 mod wal_jobs;
 
 pub use config::{
-    AutoRepair, BackendConfig, Bootstrap, Config, FirstStart, Identity, InitialMember, RaftConfig,
-    RepairConfig, SnapshotConfig,
+    BackendConfig, Bootstrap, Config, Decided, InitialMember, RaftConfig, RepairConfig,
+    SnapshotConfig,
 };
 pub use effects::{
     Answer, COMMIT_DELAY_MAX, Completion, Effects, Failure, LogRead, LostEntries, Stop, WalJob,
@@ -49,6 +49,7 @@ pub use event::{
     DiskThread, Event, LeaseRequest, LeaseRequestKind, Now, PreparedState, Proposal, Token,
 };
 pub use health_status::{HandOver, HandOverReason, Health, HealthConfig, HealthStatus, Shedding};
+pub use identity::{AutoRepair, FirstStart, Identity, Lineage, View};
 pub use internal::auto_compaction::AutoCompaction;
 pub use node::Node;
 pub use observer::ApplyObserver;
@@ -65,6 +66,5 @@ pub use site::{MemberRole, Site, ZONE_BYTES_MAX};
 pub use snapshot::incoming::{IncomingSnapshot, SnapshotFormat};
 pub use snapshot::prepare::prepare_snapshot;
 pub use snapshot::v2_store::membership_document;
-pub use split_watch::{LeftBehind, Split, SplitWatch};
+pub use split_watch::SplitWatch;
 pub use status::SharedStatus;
-pub use view::{Lineage, Profile, Promotion, View};

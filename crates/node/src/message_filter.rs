@@ -1,18 +1,25 @@
-//! Keeps this member out of a history that is not its own, which raft alone does not.
+//! Drops the raft messages that this member must not act on, although raft would accept them.
 //!
-//! * A peer with the same ids may belong to another [`History`]. Its messages are dropped.
-//! * A leader may know that this member has acknowledged entries which its log does not have: its disk was wiped, or
-//!   put back to an older copy. Its vote could then elect a leader that lacks committed entries, so it votes only
-//!   for that leader, and stops if that lasts. A single such message may be forged.
+//! * A peer with the same IDs may belong to another cluster: see [`identity::admit`].
+//! * A leader may know that this member has acknowledged entries which its log lacks: its disk was
+//!   wiped, or put back to an older copy. Its vote could then elect a leader that lacks committed
+//!   entries. So it votes only for that leader, and stops if the leader insists.
+//! * A later start may let the member catch up, within the limits of a [`CatchUp`].
+//!
+//! A single message may be forged, so only a series of heartbeats stops a member.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use machine::{History, Machine};
+use identity::{Admission, CatchUp, LogEnd, Receiver, Sender};
+use machine::{History, Label, Machine, Marks};
 use proto::raftpb::{self, MessageType};
 
 use crate::consensus::Consensus;
 use crate::{LostEntries, Now};
+
+/// No member has this ID.
+const NOBODY: u64 = 0;
 
 /// What other members have shown about the history of this one.
 #[derive(Debug, Default)]
@@ -22,6 +29,17 @@ pub(crate) struct MessageFilter {
     /// Whether the error about them was logged since this member had a leader.
     has_reported: bool,
     missing: Option<Missing>,
+    rival: Option<Rival>,
+    catch_up: Option<CatchUp>,
+}
+
+/// Messages of one unknown leader.
+#[derive(Debug, Clone, Copy)]
+struct Rival {
+    leader: u64,
+    term: u64,
+    since: Now,
+    last_seen: Now,
 }
 
 /// Heartbeats of one leader that commit entries beyond the end of the log.
@@ -34,6 +52,10 @@ struct Missing {
 }
 
 impl MessageFilter {
+    pub(crate) fn new(catch_up: Option<CatchUp>) -> Self {
+        Self { catch_up, ..Self::default() }
+    }
+
     /// Returns whether raft may see `message`.
     pub(crate) fn admits(
         &mut self,
@@ -43,15 +65,16 @@ impl MessageFilter {
         now: Now,
     ) -> bool {
         let (from, kind) = (message.from, message.r#type());
-        if machine.history().contradicts(History::from_wire(message.history)) {
-            let leads = matches!(
-                kind,
-                MessageType::MsgHeartbeat | MessageType::MsgApp | MessageType::MsgSnap
-            );
-            self.record_foreign(from, leads, machine);
+        if !self.is_of_cluster(message, machine, consensus, now) {
             return false;
         }
-        self.foreign.remove(&from);
+        if self.catch_up.is_some_and(|limits| !is_within(limits, message)) {
+            return false;
+        }
+        let asks_for_vote = matches!(kind, MessageType::MsgPreVote | MessageType::MsgVote);
+        if asks_for_vote && self.catch_up.is_some() {
+            self.limit_votes(from, consensus);
+        }
         if kind != MessageType::MsgHeartbeat {
             return true;
         }
@@ -65,9 +88,70 @@ impl MessageFilter {
             self.missing =
                 Some(Missing { leader: from, acknowledged: message.commit, since, last_seen: now });
         }
-        // That leader has the entries. If it needs this member for its majority, it steps down before this one has stopped.
-        consensus.set_only_candidate(self.missing.map(|it| it.leader));
+        self.limit_votes(NOBODY, consensus);
         self.missing.is_none()
+    }
+
+    fn is_of_cluster(
+        &mut self,
+        message: &raftpb::Message,
+        machine: &Machine,
+        consensus: &Consensus,
+        now: Now,
+    ) -> bool {
+        let is_known = machine.membership().knows(message.from);
+        let sender = Sender {
+            history: History::from_wire(message.history),
+            marks: Marks::from_wire(&message.marks),
+            is_known,
+            is_leader: is_of_leader(message),
+        };
+        let status = consensus.status();
+        let is_lone_leader = status.is_lone && status.is_leader();
+        let receiver =
+            Receiver { history: machine.history(), marks: machine.marks(), is_lone_leader };
+        let admission = identity::admit(&receiver, &sender);
+        match admission {
+            Admission::Deliver => drop(self.foreign.remove(&message.from)),
+            Admission::OtherHistory => self.record_foreign(message.from, sender.is_leader, machine),
+            Admission::Overruled => {}
+            Admission::Rival => {
+                let is_same = |it: &Rival| (it.leader, it.term) == (message.from, message.term);
+                let since = self.rival.filter(is_same).map_or(now, |it| it.since);
+                self.rival =
+                    Some(Rival { leader: message.from, term: message.term, since, last_seen: now });
+            }
+        }
+        admission == Admission::Deliver
+    }
+
+    /// `eligible` is a candidate whose log is known to be new enough.
+    fn limit_votes(&self, eligible: u64, consensus: &mut Consensus) {
+        let is_behind = self.catch_up.is_some_and(|it| consensus.log_status().end < it.log_min);
+        // The leader that misses the entries has them. If it needs this member for its majority,
+        // it steps down before this member has stopped.
+        let leader = self.missing.map(|it| it.leader);
+        consensus.set_only_candidate(leader.or(is_behind.then_some(eligible)));
+    }
+
+    /// `has_caught_up` says that the member has applied an entry which it proposed after its start.
+    pub(crate) fn tick(
+        &mut self,
+        machine: &mut Machine,
+        consensus: &mut Consensus,
+        has_caught_up: bool,
+    ) {
+        if has_caught_up && let Some((_, &label)) = self.catch_up.take().zip(machine.label()) {
+            tracing::info!("the log has all entries again");
+            machine.set_label(Label { has_lost_entries: false, ..label });
+        }
+        self.limit_votes(NOBODY, consensus);
+        self.report(consensus);
+    }
+
+    /// Returns whether an unknown leader has been sending to this lone leader for `timeout`.
+    pub(crate) fn has_rival(&self, timeout: Duration) -> bool {
+        self.rival.is_some_and(|it| it.last_seen.since(it.since) >= timeout)
     }
 
     /// Records that the member `peer` has the data of another history; `leads` if it acts as a leader.
@@ -86,7 +170,7 @@ impl MessageFilter {
 
     /// Logs an error, once, if this member has no leader because the others have another history. It keeps running:
     /// they may be about to be restored, too.
-    pub(crate) fn report(&mut self, consensus: &Consensus) {
+    fn report(&mut self, consensus: &Consensus) {
         if consensus.status().leader != 0 {
             self.has_reported = false;
             self.foreign.values_mut().for_each(|leads| *leads = false);
@@ -98,7 +182,8 @@ impl MessageFilter {
                 "this member cannot serve: its data belongs to another history than that of its peers, because only \
                  some members were restored or formed again; restore all members from the same snapshot with a new \
                  --initial-cluster-token, or remove this member from the cluster and add it again with an empty data \
-                 directory"
+                 directory. First check that the peers have your data: if they have lost their volumes, this member has \
+                 the only copy; then stop them, and start this member once with --force-new-cluster"
             );
         }
     }
@@ -123,6 +208,21 @@ impl MessageFilter {
     }
 }
 
+fn is_of_leader(message: &raftpb::Message) -> bool {
+    use MessageType::{MsgApp, MsgHeartbeat, MsgSnap};
+    matches!(message.r#type(), MsgHeartbeat | MsgApp | MsgSnap)
+}
+
+/// A pre-vote passes in any term, so that a candidate can get beyond `term_min`.
+fn is_within(limits: CatchUp, message: &raftpb::Message) -> bool {
+    let is_up_to_date = LogEnd { term: message.log_term, index: message.index } >= limits.log_min;
+    match message.r#type() {
+        MessageType::MsgPreVote => is_up_to_date,
+        MessageType::MsgVote => is_up_to_date && message.term > limits.term_min,
+        _ => !is_of_leader(message) || message.term >= limits.term_min,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -134,33 +234,67 @@ mod tests {
     use crate::tests::world::{config, member};
     use crate::{Event, Node};
 
-    #[test]
-    fn a_member_votes_only_for_the_leader_that_knows_of_entries_that_it_lacks() {
-        let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
-        let mut config = config("m1");
-        config.bootstrap.members = (1..=3).map(member).collect();
-        let mut node = Node::start(&disk, config, Now::default()).expect("an empty disk").node;
-        let to = node.status().member();
-        let peers: Vec<u64> =
-            node.machine().membership().members().map(|it| it.id).filter(|id| *id != to).collect();
-        let mut answers = |kind: MessageType, from, commit| {
-            let (term, log_term, index) = (2, 1, 3);
+    /// One of three voters, whose log ends with entry 3 of term 1.
+    struct Voter {
+        node: Node,
+        peers: Vec<u64>,
+    }
+
+    impl Voter {
+        fn new(catch_up: Option<CatchUp>) -> Self {
+            let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
+            let mut config = config("m1");
+            config.bootstrap.members = (1..=3).map(member).collect();
+            config.repair.decided.catch_up = catch_up;
+            let node = Node::start(&disk, config, Now::default()).expect("an empty disk").node;
+            let ids = node.machine().membership().members().map(|it| it.id);
+            Self { peers: ids.filter(|id| *id != node.status().member()).collect(), node }
+        }
+
+        /// `index` is the sender's last entry, or the commit index of a heartbeat.
+        fn accepts(&mut self, kind: MessageType, peer: usize, term: u64, index: u64) -> bool {
+            let (to, from) = (self.node.status().member(), self.peers[peer]);
+            let commit = if kind == MessageType::MsgHeartbeat { index } else { 0 };
             let message = raftpb::Message {
                 r#type: kind.into(),
                 to,
                 from,
                 term,
-                log_term,
+                log_term: 1,
                 index,
                 commit,
                 ..Default::default()
             };
-            node.handle(Event::Step(vec![message]));
-            node.advance().messages.iter().any(|answer| !answer.reject)
-        };
-        assert!(answers(MessageType::MsgPreVote, peers[1], 0));
-        assert!(!answers(MessageType::MsgHeartbeat, peers[0], 4));
-        assert!(!answers(MessageType::MsgPreVote, peers[1], 0));
-        assert!(answers(MessageType::MsgPreVote, peers[0], 0));
+            self.node.handle(Event::Step(vec![message]));
+            let mut effects = self.node.advance();
+            for job in std::mem::take(&mut effects.wal) {
+                effects.append(self.node.handle(Event::WalDone { job: job.job, result: Ok(None) }));
+            }
+            effects.messages.iter().any(|answer| !answer.reject)
+        }
+    }
+
+    #[test]
+    fn a_member_votes_only_for_the_leader_that_knows_of_entries_that_it_lacks() {
+        let mut voter = Voter::new(None);
+        assert!(voter.accepts(MessageType::MsgPreVote, 1, 2, 3));
+        assert!(!voter.accepts(MessageType::MsgHeartbeat, 0, 2, 4));
+        assert!(!voter.accepts(MessageType::MsgPreVote, 1, 2, 3));
+        assert!(voter.accepts(MessageType::MsgPreVote, 0, 2, 3));
+    }
+
+    #[test]
+    fn a_member_that_catches_up_keeps_every_promise_that_it_may_have_made() {
+        let mut voter =
+            Voter::new(Some(CatchUp { log_min: LogEnd { term: 1, index: 9 }, term_min: 5 }));
+        for tick in 1..50 {
+            voter.node.handle(Event::Tick { now: Now(tick * Duration::from_millis(100)) });
+            assert_eq!(voter.node.advance().messages, [], "it campaigns");
+        }
+        assert!(!voter.accepts(MessageType::MsgHeartbeat, 0, 4, 3));
+        assert!(!voter.accepts(MessageType::MsgPreVote, 0, 6, 8));
+        assert!(!voter.accepts(MessageType::MsgVote, 0, 6, 8));
+        assert!(!voter.accepts(MessageType::MsgVote, 1, 5, 9));
+        assert!(voter.accepts(MessageType::MsgVote, 1, 6, 9));
     }
 }

@@ -27,11 +27,12 @@ use storage::{Disk, LogPosition};
 use crate::apply_queue::ApplyQueue;
 use crate::backend_scheduler::BackendScheduler;
 use crate::clock::Clock;
-use crate::config::{AutoRepair, MemberConfig};
+use crate::config::MemberConfig;
 use crate::consensus::{self, Committed, Consensus, FETCH_BYTES, Payload, Role};
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
 use crate::health::HealthMonitor;
+use crate::identity_exchange::IdentityExchange;
 use crate::internal::{InternalRequests, encode};
 use crate::leadership::{LeaderChange, Leadership};
 use crate::message_filter::MessageFilter;
@@ -45,9 +46,9 @@ use crate::snapshot::trigger::SnapshotRecord;
 use crate::status::{Alarms, StatusUpdate};
 use crate::wal_jobs::WalJobs;
 use crate::{
-    Answer, ApplyObserver, Completion, Config, DiskThread, Effects, Event, Failure, LeaseRequest,
-    LogRead, Now, PreparedState, Proposal, RequestIds, SharedStatus, SnapshotConfig, StartError,
-    Started, Stop, Token, WalJob, open,
+    Answer, ApplyObserver, AutoRepair, Completion, Config, DiskThread, Effects, Event, Failure,
+    LeaseRequest, LogRead, Now, PreparedState, Proposal, RequestIds, SharedStatus, SnapshotConfig,
+    StartError, Started, Stop, Token, WalJob, open,
 };
 
 /// The time for which a removed member continues, so that others learn that its removal is committed.
@@ -71,7 +72,8 @@ pub struct Node {
     consensus: Consensus,
     leadership: Leadership,
     health: HealthMonitor,
-    history: MessageFilter,
+    filter: MessageFilter,
+    exchange: IdentityExchange,
     requests: Requests,
     internal: InternalRequests,
     machine: Machine,
@@ -131,7 +133,8 @@ impl Node {
             consensus,
             leadership: Leadership::new(member, config.raft.election_timeout()),
             health: HealthMonitor::new(member, &config),
-            history: MessageFilter::default(),
+            filter: MessageFilter::new(config.repair.decided.catch_up),
+            exchange: IdentityExchange::new(&machine),
             requests: Requests::new(&config),
             internal: InternalRequests::new(ids, config.auto_compaction, now, revision),
             machine,
@@ -152,6 +155,7 @@ impl Node {
         while effects.has_more {
             effects.append(self.advance());
         }
+        self.check_identity();
         let raft = self.config.raft;
         if self.consensus.status().is_lone {
             self.consensus.campaign();
@@ -236,9 +240,9 @@ impl Node {
             Event::PeerReport { peer, report } => self.record_report(peer, *report),
             Event::PeerDisconnected { peer } => self.peer_disconnected(peer),
             Event::PeerVersions { lowest } => self.internal.set_peer_versions(lowest),
-            Event::RemovedFromCluster { by } => self.removed_from_cluster(by),
+            Event::RemovedFromCluster { by, history } => self.removed_from_cluster(by, history),
             Event::PeerOfOtherCluster { peer } => {
-                self.history.record_foreign(peer, false, &self.machine)
+                self.filter.record_foreign(peer, false, &self.machine)
             }
             Event::DiskProgress(thread) => self.health.disk.progressed(thread),
             Event::WalDone { job, result: Ok(sync_time) } => {
@@ -256,7 +260,7 @@ impl Node {
             Event::Stop => self.stop(Stop::Requested),
         }
         self.health.disk.started(&effects);
-        self.with_history(effects)
+        self.with_identity(effects)
     }
 
     /// Works on everything that was taken in: proposes, applies, answers. What takes long to apply continues in later calls
@@ -271,7 +275,7 @@ impl Node {
             Err(fault) => self.fail(fault, &mut effects),
         }
         self.health.disk.started(&effects);
-        self.with_history(effects)
+        self.with_identity(effects)
     }
 
     fn work(&mut self, effects: &mut Effects) -> Result<(), machine::Fault> {
@@ -363,7 +367,7 @@ impl Node {
         self.consensus.stamp_heartbeats(now);
         self.leadership.tick(&mut self.consensus);
         self.leadership.warn_without_leader(self.machine.membership(), now);
-        self.check_history();
+        self.check_identity();
         self.hold_log();
         let failure_since = |since| self.leadership.timeout_failure(since, now, &self.consensus);
         let timeout = self.config.raft.request_timeout();

@@ -27,7 +27,7 @@ use crate::{Config, Identity, Plan, Purpose, inspect};
 /// Carries out a promotion if one was ordered. Returns the member's place if it has yet to get its data from the founder.
 pub fn promote(disk: &Arc<dyn Disk>, config: &Config) -> Result<Option<Joining>, Fault> {
     let data_dir = config.directories();
-    let stored = record::load(&**disk, &data_dir.standby())?;
+    let stored = record::load(&**disk, &data_dir.standby(&**disk)?)?;
     let Some(plan) = stored.plan.as_ref().filter(|_| stored.stage() >= Stage::Ordered) else {
         return Ok(None);
     };
@@ -43,7 +43,7 @@ pub fn promote(disk: &Arc<dyn Disk>, config: &Config) -> Result<Option<Joining>,
         };
         let promoted =
             StandbyRecord { member_id: own.id, stage: Stage::Promoted.into(), ..stored.clone() };
-        record::save(&**disk, &data_dir.standby(), &promoted)?;
+        record::save(&**disk, &data_dir.standby(&**disk)?, &promoted)?;
         tracing::warn!(
             cluster = format!("{:x}", plan.cluster_id),
             founder = plan.members[0].name,

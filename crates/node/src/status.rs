@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use machine::History;
+use identity::LogStatus;
 use machine::membership::{Membership, is_self_promoting};
+use machine::{History, Machine, Marks};
 use parking_lot::Mutex;
 
 use crate::standby::Standby;
@@ -40,6 +41,8 @@ struct SharedCluster {
     id: u64,
     /// As in a raft message.
     history: AtomicU64,
+    marks: Mutex<Marks>,
+    log: Mutex<LogStatus>,
     split_watch: OnceLock<SplitWatch>,
 }
 
@@ -123,12 +126,14 @@ impl SharedStatus {
         self.is_lone_leader.store(state.is_lone_leader, Ordering::SeqCst);
     }
 
-    pub(crate) fn publish_history(&self, history: History) {
-        self.cluster.history.store(history.to_wire(), Ordering::Relaxed);
+    pub(crate) fn publish_identity(&self, machine: &Machine, log: LogStatus) {
+        self.cluster.history.store(machine.history().to_wire(), Ordering::Relaxed);
+        *self.cluster.marks.lock() = machine.marks();
+        *self.cluster.log.lock() = log;
     }
 
     pub(crate) fn set_split_watch(&self, split_watch: SplitWatch) {
-        self.cluster.split_watch.get_or_init(|| split_watch);
+        assert!(self.cluster.split_watch.set(split_watch).is_ok(), "a node starts once");
     }
 
     pub(crate) fn publish_health(&self, status: HealthStatus, stalled_peers: Vec<u64>) {
@@ -212,12 +217,22 @@ impl SharedStatus {
         History::from_wire(self.cluster.history.load(Ordering::Relaxed))
     }
 
+    /// Returns the member's marks at the last tick.
+    pub fn marks(&self) -> Marks {
+        *self.cluster.marks.lock()
+    }
+
+    /// Returns the state of its log at the last tick.
+    pub fn log(&self) -> LogStatus {
+        self.cluster.log.lock().clone()
+    }
+
     /// Returns the cluster's id and history.
     pub fn lineage(&self) -> Lineage {
         Lineage { cluster: self.cluster(), history: self.history() }
     }
 
-    /// Returns the member's split_watch, if it was started through [`crate::startup`].
+    /// Returns the member's watch for splits, if it was started through [`crate::startup`].
     pub fn split_watch(&self) -> Option<&SplitWatch> {
         self.cluster.split_watch.get()
     }

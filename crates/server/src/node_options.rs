@@ -170,6 +170,7 @@ pub fn node(
             peer_urls: owned(&config.urls.advertise_peer),
             first_start: first_start(config),
             listen_time: listen_time(config),
+            decided: node::Decided::default(),
         },
         raft: RaftConfig {
             tick: config.raft.heartbeat_interval,

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use backup::ship::{Confirmation, Feed, Settings};
 use machine::BackendJob;
 use machine::membership::is_self_promoting;
+use node::startup::EarlierRun;
 use node::{Event, LogRead, Node, SharedStatus, Started, Stop, WalJob};
 use port::config::TlsInfo;
 use port::http::limits::Limits;
@@ -46,7 +47,7 @@ use crate::peer::connect::Connector;
 use crate::peer::handshake::Own;
 use crate::peer::streams::Streams;
 use crate::peer::urls::Urls;
-use crate::peer::{PeerThread, Task, snapshot_receive};
+use crate::peer::{self, PeerThread, Task, snapshot_receive};
 use crate::repair::{Process, keep_notifying};
 use crate::runtime::backend_thread::BackendThread;
 use crate::runtime::backup_thread;
@@ -82,6 +83,9 @@ const RESTART_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time for the last uploads of the backup.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The variable in which a process that restarts itself passes on its [`EarlierRun`].
+const EARLIER_RUN: &str = "QUORATE_EARLIER_RUN";
+
 /// Where `ctl` looks for a server by default.
 const DEFAULT_ENDPOINT: &str = "http://localhost:2379";
 
@@ -113,8 +117,8 @@ pub fn run(arguments: &[String], environment: &Environment) -> ExitCode {
     match ended {
         Ok(End::Signal(signal)) => shutdown::end_by(signal),
         Ok(End::Exit) => ExitCode::SUCCESS,
-        Ok(End::Restart) => {
-            let error = shutdown::restart();
+        Ok(End::Restart(run)) => {
+            let error = shutdown::restart(EARLIER_RUN, &peer::repair::json(&run));
             tracing::error!(%error, "cannot run the program again; the repair or promotion begins with the next start");
             logger.flush();
             ExitCode::FAILURE
@@ -132,7 +136,7 @@ enum End {
     Exit,
     Signal(Signal),
     /// It begins again, so that a repair or a promotion takes the same path as after a crash.
-    Restart,
+    Restart(EarlierRun),
 }
 
 fn start_and_serve(
@@ -177,6 +181,7 @@ fn start_and_serve(
         connector: &connector,
         notify,
         audit: audit.as_ref(),
+        earlier: environment.get(EARLIER_RUN).and_then(|run| serde_json::from_str(run).ok()),
     };
     let member = Member::start(config, &process, spans, backup, stores.as_ref())?;
     runtime.block_on(member.serve(config, listeners, signals.first(), notify))
@@ -424,8 +429,8 @@ impl Member {
             // The others elect at once when the port is closed. A process in a hung system call may linger with its sockets.
             peer_acceptors.shutdown().await;
         }
-        let restarts = self.note_repair(config, &outcome)?;
-        let end = self.stop(config, outcome, restarts).await?;
+        let restart = self.note_repair(config, &outcome)?;
+        let end = self.stop(config, outcome, restart).await?;
         // A signal during the stop must not be lost in the restart.
         Ok(signal.try_recv().map_or(end, End::Signal))
     }
@@ -449,10 +454,10 @@ impl Member {
         Ok(())
     }
 
-    /// Notes for the next start why the node has ended, and returns whether that start is to follow at once.
-    fn note_repair(&self, config: &Config, outcome: &Outcome) -> Result<bool, Exit> {
+    /// Notes for the next start why the node has ended. Returns the run if that start is to follow at once.
+    fn note_repair(&self, config: &Config, outcome: &Outcome) -> Result<Option<EarlierRun>, Exit> {
         let (Outcome::Ended(Some(stop)), handles) = (outcome, &self.shared.member.handles) else {
-            return Ok(false);
+            return Ok(None);
         };
         let noted = node::startup::after_stop(
             &OsDisk,
@@ -468,12 +473,17 @@ impl Member {
             }
             noted => Ok(noted
                 .inspect_err(|fault| tracing::error!(%fault, "cannot begin a repair"))
-                .unwrap_or(false)),
+                .unwrap_or(None)),
         }
     }
 
     /// Waits for clients, then stops the node, then waits for the disk threads.
-    async fn stop(self, config: &Config, outcome: Outcome, restarts: bool) -> Result<End, Exit> {
+    async fn stop(
+        self,
+        config: &Config,
+        outcome: Outcome,
+        restart: Option<EarlierRun>,
+    ) -> Result<End, Exit> {
         if let Outcome::Ended(Some(Stop::Stalled(waited))) = outcome {
             tokio::time::sleep(STALLED_TIMEOUT).await;
             #[expect(
@@ -489,7 +499,8 @@ impl Member {
         tracing::info!(target: DETAIL, name = config.name, "closing etcd server");
         // Serving threads end when their acceptors are dropped and their connections are closed.
         drop(acceptor);
-        let mut timeout = if restarts { RESTART_TIMEOUT } else { config.raft.request_timeout() };
+        let mut timeout =
+            if restart.is_some() { RESTART_TIMEOUT } else { config.raft.request_timeout() };
         let is_at_terminal = config.logging.format == Format::Terminal;
         if is_at_terminal {
             tracing::info!("stopping");
@@ -526,7 +537,10 @@ impl Member {
             tracing::info!("stopped");
         }
         match stop {
-            _ if restarts => Ok(End::Restart),
+            _ if let Some(run) = restart => Ok(End::Restart(run)),
+            Some(Stop::Paused) => {
+                Err(Exit::member_stopped("another cluster lists this member".to_owned()))
+            }
             Some(Stop::Fault(fault)) => Err(Exit::member_stopped(fault.to_string())),
             Some(Stop::LostEntries(lost)) => Err(Exit::member_stopped(lost.to_string())),
             Some(Stop::Stalled(waited)) => Err(stalled(waited)),
@@ -614,7 +628,9 @@ fn peer_thread(
     // After `member update`, the settings may still have the old URLs.
     let membership = shared.member.handles.reader.membership();
     let listed = membership.member(status.member()).map(|own| Urls::parse(&own.peer_urls));
-    let mut advertised = listed.unwrap_or_default();
+    // A member that joins knows no membership yet, but `--initial-cluster` has matched it.
+    let initial = || config.initial_members().ok()?.remove(&config.name);
+    let mut advertised = listed.or_else(initial).unwrap_or_default();
     advertised.extend(config.urls.advertise_peer.iter().cloned());
     advertised.sort();
     advertised.dedup();

@@ -4,7 +4,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use machine::History;
 use node::startup::{Launch, Startup, Step};
 use node::{Node, Now, Started};
 use port::http::partial_request::PARTIAL_REQUEST_BYTES_MAX;
@@ -66,38 +65,31 @@ struct Starter<'a> {
 impl Starter<'_> {
     fn start(&self, mut config: Config) -> Result<Begun, Exit> {
         let connector = self.process.connector;
-        let mut startup = Startup::new(self.disk, repair_config(&config)?).map_err(start_failed)?;
-        let (mut is_new, mut is_looked_up, mut pending) = (false, false, None);
+        let earlier = self.process.earlier.clone();
+        let mut startup =
+            Startup::new(self.disk, repair_config(&config)?, earlier).map_err(start_failed)?;
+        let mut pending = None;
         let mut unused_point = config.restore.as_ref().and_then(|restore| restore.point);
         loop {
             match pending.take().map_or_else(|| startup.next(random()), Ok).map_err(start_failed)? {
                 Step::Start(launch) => {
-                    let Launch { config: options, place, is_refilled } = *launch;
-                    // A peer that names no history may be an etcd.
-                    let unchecked = place
-                        .as_ref()
-                        .filter(|it| is_new && !is_looked_up && it.history == History::default());
-                    unchecked
-                        .map_or(Ok(()), |it| join::check_version(it, connector))
-                        .map_err(start_failed)?;
+                    let Launch { config: options, place, is_refilled, is_new, .. } = *launch;
+                    if let Some(place) = place.as_ref().filter(|_| launch.needs_version_check) {
+                        join::check_version(place, connector).map_err(start_failed)?;
+                    }
+                    let is_forced = options.forces_new_cluster;
                     let options = node::Config { unix_ms: unix_ms(), ..options };
                     match Node::start(self.disk, options, Now(self.origin.elapsed())) {
                         Ok(started) => {
-                            self.audit_if(config.cluster.force_new && !is_new, "ForceNewCluster");
+                            self.audit_if(is_forced, "ForceNewCluster");
                             startup.started(&started.node).map_err(start_failed)?;
-                            self.check_data(
-                                &config,
-                                &started.node,
-                                is_refilled,
-                                is_new || place.is_some(),
-                            )?;
+                            self.check_data(&config, &started.node, is_refilled, is_new)?;
                             unused_point.inspect(|(_, revision)| warn_of_unused_point(*revision));
                             return Ok((started, place.map(|it| it.others).unwrap_or_default()));
                         }
                         Err(error) => startup.failed(&error).map_err(start_failed)?,
                     }
-                    is_new = startup.needs_bootstrap();
-                    if is_new {
+                    if startup.needs_bootstrap() {
                         config = discovery::resolved(&config)
                             .map_err(|error| error.into_exit(&config))?;
                         startup.set_bootstrap(checked_bootstrap(&config)?);
@@ -106,7 +98,6 @@ impl Starter<'_> {
                 Step::LookUp => {
                     let place = join::find(&config, connector).map_err(start_failed)?;
                     startup.join(place).map_err(start_failed)?;
-                    is_looked_up = true;
                 }
                 Step::Restore(started) => {
                     let is_restored = self.restore(&config, &started)?;
@@ -119,7 +110,9 @@ impl Starter<'_> {
                     (startup, pending) = (returned, Some(step));
                 }
                 Step::Exit => {
-                    tracing::warn!("this member was removed from the cluster, and exits");
+                    // Start scripts wait for etcd's text.
+                    let error = "the member has been permanently removed from the cluster";
+                    tracing::warn!(error, "this member was removed from the cluster, and exits");
                     return Err(Exit::done());
                 }
             }

@@ -2,8 +2,9 @@
 //!
 //! The caller has the network. It asks [`suspects`], and the members whose connections it has refused.
 
+use identity::{Profile, View};
 use machine::membership::is_self_promoting;
-use node::{Profile, SplitWatch, View};
+use node::SplitWatch;
 
 use crate::context::Context;
 use crate::repair::{Replaced, confirmed_cluster, database_bytes};
@@ -17,6 +18,8 @@ pub(crate) fn view(context: &Context, replaced: &Replaced) -> View {
         .filter(|it| it.is_learner && is_self_promoting(it.id) && context.peers.has_met(it.id));
     let profile = Profile {
         history: status.history(),
+        marks: Some(status.marks()),
+        log: Some(status.log()),
         is_leaderless: status.leader() == 0,
         database_bytes: database_bytes(context),
         promotion: status.split_watch().and_then(SplitWatch::promotion),
@@ -42,8 +45,16 @@ pub(crate) fn suspects(context: &Context) -> Option<Vec<String>> {
 pub(crate) async fn compare(context: &Context, replaced: &Replaced, others: &[View]) {
     let status = context.status();
     let Some(split_watch) = status.split_watch() else { return };
-    let may_be_rival = others.iter().any(|it| it.is_confirmed && it.cluster == status.cluster());
+    let members = context.cluster();
+    let may_be_rival = others.iter().any(|it| {
+        !it.lineage().contradicts(status.lineage()) && it.has_members_unknown_to(&members)
+    });
     let is_confirmed =
         may_be_rival && status.is_announced() && confirmed_cluster(context).await.is_ok();
-    split_watch.compare(status, &View { is_confirmed, ..view(context, replaced) }, others);
+    split_watch.compare(
+        status,
+        context.reader(),
+        &View { is_confirmed, ..view(context, replaced) },
+        others,
+    );
 }

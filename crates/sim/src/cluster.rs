@@ -40,6 +40,8 @@ pub struct Member {
     pub drift: i32,
     /// Number of its processes. Events for an earlier process are dropped.
     pub life: u32,
+    /// What a process that restarts itself passes on.
+    pub earlier_run: Option<node::startup::EarlierRun>,
     /// The running process, if any.
     pub process: Option<Process>,
     /// The process is paused until then.
@@ -179,6 +181,7 @@ impl Member {
             config,
             drift,
             life: 0,
+            earlier_run: None,
             process: None,
             paused_until: Duration::ZERO,
             slow_until: Duration::ZERO,
@@ -253,16 +256,17 @@ impl Member {
     }
 
     /// Notes why its node has stopped, as the server does. Returns whether the process would begin again by itself.
-    pub fn note_stop(&self, stop: &Stop) -> Result<bool, Violation> {
+    pub fn note_stop(&mut self, stop: &Stop) -> Result<bool, Violation> {
         let Some(Process { node, started, .. }) = &self.process else { return Ok(false) };
-        node::startup::after_stop(
+        self.earlier_run = node::startup::after_stop(
             &*self.disk.mount(),
             &self.config_at(*started),
             stop,
             &node.status(),
             &node.reader(),
         )
-        .map_err(|fault| Violation(fault.to_string()))
+        .map_err(|fault| Violation(fault.to_string()))?;
+        Ok(self.earlier_run.is_some())
     }
 
     /// Ends the process at once. Work that it does on being dropped, such as closing the engine,

@@ -1,5 +1,6 @@
 //! Deliberate bugs in the code under test: the checkers have to find each of them.
 
+use identity::planted as in_identity;
 use machine::fault_hooks as in_machine;
 use node::fault_injection as in_node;
 use service::fault_injection as in_service;
@@ -18,6 +19,8 @@ pub enum Fault {
     Storage(in_storage::Planted),
     /// In `machine`.
     Machine(in_machine::Planted),
+    /// In `identity`.
+    Identity(in_identity::Planted),
     /// In `node`.
     Node(in_node::Planted),
     /// In `service`.
@@ -28,19 +31,19 @@ pub enum Fault {
 
 /// Those that break a rule of a start, which only the operator's seeds show.
 const OF_STARTS: [Fault; 14] = [
-    Fault::Node(in_node::Planted::FoundingAsFallback),
-    Fault::Node(in_node::Planted::RestoredPeerIgnored),
-    Fault::Node(in_node::Planted::LateCallersIgnored),
-    Fault::Node(in_node::Planted::LeftOutReplicaServes),
-    Fault::Node(in_node::Planted::StrayWritesDropped),
-    Fault::Node(in_node::Planted::OldMembersStopRestore),
-    Fault::Node(in_node::Planted::AnyPeerTrusted),
+    Fault::Identity(in_identity::Planted::FoundingAsFallback),
+    Fault::Identity(in_identity::Planted::RestoredPeerIgnored),
+    Fault::Identity(in_identity::Planted::LateCallersIgnored),
+    Fault::Identity(in_identity::Planted::LeftOutReplicaServes),
+    Fault::Identity(in_identity::Planted::StrayWritesDropped),
+    Fault::Identity(in_identity::Planted::OldMembersStopRestore),
+    Fault::Identity(in_identity::Planted::AnyPeerTrusted),
     Fault::Node(in_node::Planted::RemovalBeforeChecks),
     Fault::Node(in_node::Planted::VerdictOutranksFiles),
-    Fault::Node(in_node::Planted::LateVolumeStaysOut),
-    Fault::Node(in_node::Planted::ForceAtEveryStart),
+    Fault::Identity(in_identity::Planted::LateVolumeStaysOut),
+    Fault::Identity(in_identity::Planted::ForceAtEveryStart),
     Fault::Node(in_node::Planted::ReadyBeforeVote),
-    Fault::Node(in_node::Planted::AddedVoterNeedsQuorum),
+    Fault::Identity(in_identity::Planted::AddedVoterNeedsQuorum),
     Fault::Node(in_node::Planted::LearnerRaisesAlarm),
 ];
 
@@ -56,7 +59,7 @@ const OTHERS: [Fault; 47] = [
     Fault::Node(in_node::Planted::RejoinWithOldId),
     Fault::Node(in_node::Planted::RefillDropsTail),
     Fault::Node(in_node::Planted::RefillResetsVote),
-    Fault::Node(in_node::Planted::SilentPeerIgnored),
+    Fault::Identity(in_identity::Planted::SilentPeerIgnored),
     Fault::Node(in_node::Planted::NoHandOver),
     Fault::Node(in_node::Planted::NoPause),
     Fault::Node(in_node::Planted::StalledPrimary),
@@ -112,13 +115,12 @@ pub fn find(fault: Fault, seeds_max: u64) -> Option<(u64, Violation)> {
 fn can_show(seed: u64, fault: Fault) -> bool {
     use in_node::Planted::{
         NoHandOver, NoPause, NoRevisionBump, PassiveArbiter, RefillDropsTail, RefillResetsVote,
-        RejoinWithOldId, ReplicaReadsLocally, SilentPeerIgnored, StalledPrimary,
+        RejoinWithOldId, ReplicaReadsLocally, StalledPrimary,
     };
     match fault {
         _ if OF_STARTS.contains(&fault) => operator::is_in(seed),
-        Fault::Node(RejoinWithOldId | RefillDropsTail | RefillResetsVote | SilentPeerIgnored) => {
-            repair::is_in(seed)
-        }
+        Fault::Node(RejoinWithOldId | RefillDropsTail | RefillResetsVote)
+        | Fault::Identity(in_identity::Planted::SilentPeerIgnored) => repair::is_in(seed),
         Fault::Node(NoHandOver | NoPause | StalledPrimary) => Plan::of(seed).is_some(),
         Fault::Node(ReplicaReadsLocally | PassiveArbiter | NoRevisionBump) => {
             crate::sites::is_in(seed)
@@ -146,6 +148,10 @@ fn plant(fault: Option<Fault>) {
     in_machine::plant(match fault {
         Some(Fault::Machine(fault)) => Some(fault),
         Some(Fault::SnapshotIndex) => Some(in_machine::Planted::WrongSnapshotIndex),
+        _ => None,
+    });
+    in_identity::plant(match fault {
+        Some(Fault::Identity(fault)) => Some(fault),
         _ => None,
     });
     in_service::plant(match fault {

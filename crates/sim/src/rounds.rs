@@ -50,7 +50,7 @@ pub(crate) trait Clients {
     fn allows_stop(
         &mut self,
         _place: usize,
-        _member: &Member,
+        _member: &mut Member,
         stop: &Stop,
     ) -> Result<bool, Violation> {
         Ok(matches!(stop, Stop::LostEntries(_)))
@@ -295,7 +295,7 @@ impl<'a, C: Clients> Rounds<'a, C> {
         self.clients.observe(member, process, completions)?;
         match stop {
             None => read.into_iter().try_for_each(|event| self.give(member, event)),
-            Some(stop) if self.clients.allows_stop(member, &self.members[member], &stop)? => {
+            Some(stop) if self.clients.allows_stop(member, &mut self.members[member], &stop)? => {
                 self.note(|| format!("{member} stops: {stop:?}"));
                 self.messages.retain(|(from, _)| *from != member);
                 self.members[member].exit();

@@ -7,6 +7,11 @@
 //! | `<data-dir>/member/lock` | locked while a process uses the directory |
 //! | `<data-dir>/member.damaged` | the files that the last repair has replaced; those of a log with its own directory, and those on another file system, are below their directory |
 //! | `<data-dir>/repair` | the journal of repairs |
+//! | `<data-dir>/standby`, `member.before-*` | a replica's state; its files from before a promotion |
+//!
+//! etcd's procedures remove `member`, and then expect an empty directory. So the last three rows
+//! move into `member` when their repair or promotion has ended. Until then they stay outside, where
+//! they survive an exchange of `member`, and where an earlier release finds them after a rollback.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,6 +22,8 @@ use crate::fault::{Fault, OrFault};
 /// Permission bits that no directory of ours should have: those of group and others.
 const FOREIGN_BITS: u32 = 0o077;
 
+const JOURNAL: &str = "repair";
+const STANDBY: &str = "standby";
 const DAMAGED: &str = "member.damaged";
 const BEFORE_PROMOTION: &str = "member.before-";
 
@@ -38,6 +45,8 @@ pub struct Aside {
     pub beside: PathBuf,
     /// The place if the usual one is on another file system.
     pub within: PathBuf,
+    /// The place after the repair has ended.
+    pub settled: PathBuf,
 }
 
 impl DataDir {
@@ -58,8 +67,7 @@ impl DataDir {
 
     /// Lists the directories and files that a member writes to. Some may not exist yet.
     pub fn written_paths(&self, disk: &dyn Disk) -> Result<Vec<PathBuf>, Fault> {
-        let member = self.root.join("member");
-        let mut paths = vec![member, self.snap.clone(), self.database(), self.wal.clone()];
+        let mut paths = vec![self.member(), self.snap.clone(), self.database(), self.wal.clone()];
         paths.extend(crate::wal::last_segment(disk, &self.wal)?);
         Ok(paths)
     }
@@ -69,7 +77,7 @@ impl DataDir {
     pub fn prepare(&mut self, disk: &dyn Disk) -> Result<(), Fault> {
         create_dir_all(disk, &self.snap)?;
         // They may exist from an earlier start that crashed before their names were durable.
-        for dir in [&self.root, &self.root.join("member"), &self.snap] {
+        for dir in [&self.root, &self.member(), &self.snap] {
             sync_directory_name(disk, dir)?;
             warn_if_open_to_others(disk, dir)?;
         }
@@ -90,9 +98,65 @@ impl DataDir {
         self.root.join("member/lock")
     }
 
-    /// Returns the path of the journal of repairs.
-    pub fn journal(&self) -> PathBuf {
-        self.root.join("repair")
+    /// Returns the path of the journal while a repair is pending.
+    pub fn pending_journal(&self) -> PathBuf {
+        self.root.join(JOURNAL)
+    }
+
+    /// Returns the path of the journal at other times.
+    pub fn settled_journal(&self) -> PathBuf {
+        self.member().join(JOURNAL)
+    }
+
+    /// Returns the path at which the journal is now.
+    pub fn journal(&self, disk: &dyn Disk) -> Result<PathBuf, Fault> {
+        self.find(disk, JOURNAL)
+    }
+
+    /// Returns the directory that etcd's procedures take for all of a member's state.
+    pub fn member(&self) -> PathBuf {
+        self.root.join("member")
+    }
+
+    /// If a file is in both places, an earlier release may have written the outer one since.
+    fn find(&self, disk: &dyn Disk, name: &str) -> Result<PathBuf, Fault> {
+        let (outer, inner) = (self.root.join(name), self.member().join(name));
+        let exists = |path: &Path| disk.exists(path).or_fault("look for", path);
+        Ok(if exists(&inner)? && !exists(&outer)? { inner } else { outer })
+    }
+
+    /// Moves the files that a repair has set aside into `member`.
+    pub fn settle_repair(&self, disk: &dyn Disk) -> Result<(), Fault> {
+        self.settle(disk, DAMAGED)
+    }
+
+    /// Moves what a promotion has left into `member`.
+    pub fn settle_promotion(&self, disk: &dyn Disk) -> Result<(), Fault> {
+        for name in disk.list(&self.root).or_fault("list", &self.root)? {
+            if name.starts_with(BEFORE_PROMOTION) {
+                self.settle(disk, &name)?;
+            } else if name == STANDBY {
+                rename(disk, &self.root.join(STANDBY), &self.member().join(STANDBY))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves single files, because the target may exist. After a crash, the next call goes on.
+    fn settle(&self, disk: &dyn Disk, name: &str) -> Result<(), Fault> {
+        let outer = self.root.join(name);
+        if !disk.exists(&outer).or_fault("look for", &outer)? {
+            return Ok(());
+        }
+        for part in disk.list(&outer).or_fault("list", &outer)? {
+            let (from, to) = (outer.join(&part), self.member().join(name).join(&part));
+            for file in disk.list(&from).or_fault("list", &from)? {
+                create_dir_all(disk, &to)?;
+                rename(disk, &from.join(&file), &to.join(&file))?;
+            }
+            remove_dir(disk, &from)?;
+        }
+        remove_dir(disk, &outer)
     }
 
     /// Returns where a repair keeps the files of [`Self::wal`] and of [`Self::snap`].
@@ -101,8 +165,8 @@ impl DataDir {
     }
 
     /// Returns the path of a replica's state.
-    pub fn standby(&self) -> PathBuf {
-        self.root.join("standby")
+    pub fn standby(&self, disk: &dyn Disk) -> Result<PathBuf, Fault> {
+        self.find(disk, STANDBY)
     }
 
     /// Like [`Self::damaged`], for the files of a replica that has joined the promoted `cluster`.
@@ -111,10 +175,17 @@ impl DataDir {
     }
 
     fn aside(&self, name: &str) -> [Aside; 2] {
-        let is_apart = self.wal != self.root.join("member/wal");
-        let wal = if is_apart { self.wal.join(name) } else { self.root.join(name).join("wal") };
-        [(&self.wal, wal), (&self.snap, self.root.join(name).join("snap"))]
-            .map(|(from, beside)| Aside { from: from.clone(), beside, within: from.join(name) })
+        let aside = |from: &Path, part: &str| Aside {
+            from: from.to_owned(),
+            beside: self.root.join(name).join(part),
+            within: from.join(name),
+            settled: self.member().join(name).join(part),
+        };
+        let mut wal = aside(&self.wal, "wal");
+        if self.wal != self.root.join("member/wal") {
+            wal.beside.clone_from(&wal.within);
+        }
+        [wal, aside(&self.snap, "snap")]
     }
 
     /// Returns whether a repair or a promotion has set files aside.
@@ -201,7 +272,7 @@ pub(crate) fn sync_directory_name(disk: &dyn Disk, dir: &Path) -> Result<(), Fau
 }
 
 /// Makes the name of `path` durable.
-pub(crate) fn sync_parent(disk: &dyn Disk, path: &Path) -> Result<(), Fault> {
+pub fn sync_parent(disk: &dyn Disk, path: &Path) -> Result<(), Fault> {
     match path.parent() {
         Some(parent) if parent.as_os_str().is_empty() => {
             disk.sync_dir(Path::new(".")).or_fault("sync", path)
@@ -237,6 +308,11 @@ pub fn replace_file(
 pub fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Fault> {
     disk.rename(from, to).or_fault("rename", from)?;
     sync_parent(disk, to)
+}
+
+fn remove_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Fault> {
+    disk.remove_dir(dir).or_fault("remove", dir)?;
+    sync_parent(disk, dir)
 }
 
 /// Removes a file that an earlier process may have left.

@@ -46,6 +46,8 @@ pub trait Disk: Send + Sync + Debug {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes one file.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
+    /// Removes an empty directory.
+    fn remove_dir(&self, path: &Path) -> io::Result<()>;
     /// Lists the names (not paths) in `dir`, ascending.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     /// Returns whether `path` exists.

@@ -80,6 +80,10 @@ impl Disk for OsDisk {
         returned(fs::remove_file(path))
     }
 
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        returned(fs::remove_dir(path))
+    }
+
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in with_descriptor(|| fs::read_dir(dir))? {

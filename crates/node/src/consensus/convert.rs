@@ -177,6 +177,7 @@ pub(super) fn message_out(message: eraftpb::Message) -> raftpb::Message {
         vote: 0,
         responses: Vec::new(),
         history: 0,
+        marks: Bytes::new(),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use identity::{LogEnd, LogStatus};
 use proto::raftpb;
 use raft::StateRole;
 
@@ -45,6 +46,17 @@ impl Consensus {
     /// The same for one member, which may be a learner.
     pub(crate) fn matched_by(&self, id: u64) -> Option<u64> {
         self.raw.raft.prs().get(id).map(|progress| progress.matched)
+    }
+
+    /// Returns the term, the end of the log, and what a leader knows of the other logs.
+    pub(crate) fn log_status(&self) -> LogStatus {
+        let raft = &self.raw.raft;
+        let followers = raft.prs().iter().filter(|_| raft.state == StateRole::Leader);
+        LogStatus {
+            term: raft.term,
+            end: LogEnd { term: raft.raft_log.last_term(), index: self.last() },
+            acknowledged: followers.map(|(id, progress)| (*id, progress.matched)).collect(),
+        }
     }
 
     /// Returns the lowest such index among the `chosen` followers that the log can still serve.

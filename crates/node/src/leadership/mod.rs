@@ -171,7 +171,8 @@ impl Leadership {
             voters = voters().count(),
             missing = missing.join(", "),
             "no leader: a majority of the voters has to run and reach each other; start the missing members, or check \
-             the network"
+             the network. If the others serve without this member, remove it, and add it again with an empty data \
+             directory. If a majority is lost, stop all members, and use --force-new-cluster on one, or restore a backup"
         );
     }
 

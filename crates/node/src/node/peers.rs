@@ -1,20 +1,21 @@
 //! Which messages of other members reach raft.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use identity::Reaction;
 use machine::{History, Label};
 use proto::raftpb;
 
 use super::Node;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
+use crate::identity_exchange::Peer;
 use crate::standby::Stage;
-use crate::{Effects, Stop};
+use crate::{Effects, SplitWatch, Stop};
 
 impl Node {
     pub(super) fn step(&mut self, messages: Vec<raftpb::Message>) {
-        for message in messages {
+        for mut message in messages {
             let (from, history) = (message.from, History::from_wire(message.history));
             if !self.admits(&message) || self.has_no_room_for(&message) {
                 continue;
@@ -23,15 +24,15 @@ impl Node {
                 tracing::warn!(from, %reason, "dropped a proposal of a peer that cannot be applied");
                 continue;
             }
+            let marks = std::mem::take(&mut message.marks);
             match self.consensus.step(message, self.internal.ids.next()) {
                 Ok(()) => {
                     if self.machine.membership().member(from).is_some() {
                         self.leadership.record_contact(from, self.clock.now());
                         self.health.peers.record_message(from);
                     }
-                    if history != self.machine.history() && from == self.consensus.status().leader {
-                        self.machine.learn_history(history);
-                    }
+                    let sender = Peer { id: from, history, marks: &marks };
+                    self.exchange.learn(&sender, &mut self.machine, &self.consensus);
                 }
                 Err(reason) => tracing::warn!(from, %reason, "dropped a message of a peer"),
             }
@@ -54,42 +55,30 @@ impl Node {
 
     pub(super) fn admits(&mut self, message: &raftpb::Message) -> bool {
         !self.is_detached()
-            && !self.is_of_rival(message)
-            && self.history.admits(message, &self.machine, &mut self.consensus, self.clock.now())
+            && self.filter.admits(message, &self.machine, &mut self.consensus, self.clock.now())
     }
 
-    /// Returns whether an unknown member claims to lead this lone leader. Their logs may differ at equal indexes and terms, so
-    /// this member waits for the verdict of its [`crate::SplitWatch`]. A restored one gets none beside etcds, and follows them
-    /// as an etcd does.
-    fn is_of_rival(&self, message: &raftpb::Message) -> bool {
-        use raftpb::MessageType::{MsgApp, MsgHeartbeat, MsgSnap};
-        let (membership, history) = (self.machine.membership(), self.machine.history());
-        let is_rival = matches!(message.r#type(), MsgHeartbeat | MsgApp | MsgSnap)
-            && self.status.is_leader()
-            && membership.is_last_voter(self.config.id)
-            && !membership.knows(message.from);
-        if is_rival
-            && message.history == history.to_wire()
-            && let Some(split_watch) = self.status.split_watch()
-        {
-            split_watch.shares_history.store(true, Ordering::Relaxed);
-        }
-        is_rival && (message.history != 0 || history.origin == History::EMPTY_ORIGIN)
-    }
-
-    /// Stops for good if the member was left behind, or if the log has lost entries: after a restart, another leader would
-    /// not know that.
-    pub(super) fn check_history(&mut self) {
-        self.status.publish_history(self.machine.history());
-        if let Some(other) = self.status.split_watch().and_then(|it| it.left_behind.get()) {
-            return self.stop_by(Stop::LeftBehind(other.clone()), Duration::ZERO);
-        }
-        self.history.report(&self.consensus);
-        let lost = self.history.lost_entries(&self.consensus, self.config.raft.election_timeout());
-        if let Some((lost, &label)) = lost.zip(self.machine.label()) {
+    /// Acts on what the peers have shown about this member's cluster and log.
+    pub(super) fn check_identity(&mut self) {
+        let has_caught_up = self.internal.is_announced();
+        self.filter.tick(&mut self.machine, &mut self.consensus, has_caught_up);
+        self.exchange.adopt_history(&mut self.machine, &self.consensus);
+        self.status.publish_identity(&self.machine, self.consensus.log_status());
+        let timeout = self.config.raft.election_timeout();
+        let reaction = self.status.split_watch().and_then(SplitWatch::reaction);
+        let lost = self.filter.lost_entries(&self.consensus, timeout);
+        let stop = if let Some(Reaction::Stop(other)) = reaction {
+            Stop::LeftBehind(other.clone())
+        } else if reaction.is_some() || self.filter.has_rival(timeout) {
+            Stop::Paused
+        } else if let Some((lost, &label)) = lost.zip(self.machine.label()) {
+            // After a restart, another leader would not know of the loss.
             self.machine.set_label(Label { has_lost_entries: true, ..label });
-            self.stop_by(Stop::LostEntries(lost), Duration::ZERO);
-        }
+            Stop::LostEntries(lost)
+        } else {
+            return;
+        };
+        self.stop_by(stop, Duration::ZERO);
     }
 
     /// Returns whether a message has to be dropped because a bound is reached. The leader sends its entries again, as
@@ -116,14 +105,15 @@ impl Node {
         message.entries.iter().try_for_each(|entry| self.machine.check_proposed(entry))
     }
 
-    /// Lets each message say which history this member belongs to.
-    pub(super) fn with_history(&self, mut effects: Effects) -> Effects {
+    /// Lets each message name this member's history and marks.
+    pub(super) fn with_identity(&self, mut effects: Effects) -> Effects {
         #[cfg(feature = "planted-faults")]
         if is_planted(Planted::UncheckedHistory) {
             return effects;
         }
         for message in &mut effects.messages {
             message.history = self.machine.history().to_wire();
+            message.marks = self.exchange.marks();
         }
         if let Some(report) = &mut effects.report {
             report.history = self.machine.history().to_wire();

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use machine::History;
+
 use super::{Lifecycle, Node, REMOVAL_TICKS};
 use crate::{Effects, Failure, Stop};
 
@@ -23,7 +25,10 @@ impl Node {
         self.lifecycle = Lifecycle::Stopping { why, deadline, awaits_outcomes: false };
     }
 
-    pub(super) fn removed_from_cluster(&mut self, by: u64) {
+    pub(super) fn removed_from_cluster(&mut self, by: u64, history: History) {
+        if !identity::believes_removal(self.machine.history(), history) {
+            return self.filter.record_foreign(by, false, &self.machine);
+        }
         tracing::error!(
             reported_by = format!("{by:x}"),
             "the member has been permanently removed from the cluster; its data directory is no longer usable"

@@ -106,6 +106,18 @@ pub(super) fn check_pair(
     Ok(())
 }
 
+/// Checks that no leader has missed entries in the log.
+pub(super) fn check_acknowledged(
+    data_dir: &DataDir,
+    found: &DatabaseFindings,
+) -> Result<(), Fault> {
+    if found.label.is_some_and(|label| label.has_lost_entries) {
+        let what = "a leader has found that it lacks entries which this member had acknowledged";
+        return Err(Fault::unusable(data_dir.wal(), what, remedy::LOG_END));
+    }
+    Ok(())
+}
+
 /// Checks that the log has not lost entries at its end, as far as the directory shows that.
 pub(super) fn check_complete(
     disk: &dyn Disk,
@@ -115,13 +127,7 @@ pub(super) fn check_complete(
     segment_bytes: u64,
 ) -> Result<(), Fault> {
     let refuse = |what| Err(Fault::unusable(data_dir.wal(), what, remedy::LOG_END));
-    if let Some(label) = found.label {
-        if label.has_lost_entries {
-            return refuse(
-                "a leader has found that it lacks entries which this member had acknowledged"
-                    .to_owned(),
-            );
-        }
+    if found.label.is_some() {
         // The label is written after the log was resumed, so no repair of etcd has shortened it.
         log.segments.check_end(disk, segment_bytes)?;
     }

@@ -288,7 +288,11 @@ impl Inspector<'_> {
         };
         belong::check_pair(disk, data_dir, (database, found), log)?;
         let segment_bytes = self.config().map_or(wal::SEGMENT_BYTES, |it| it.wal.segment_bytes);
-        match belong::check_complete(disk, data_dir, found, log, segment_bytes) {
+        let mut checked = belong::check_complete(disk, data_dir, found, log, segment_bytes);
+        if self.config().is_none_or(|config| config.repair.decided.catch_up.is_none()) {
+            checked = belong::check_acknowledged(data_dir, found).and(checked);
+        }
+        match checked {
             Ok(()) => {}
             Err(fault) if fault.is_about_content() => {
                 if !self.config().is_some_and(|config| config.forces_new_cluster) {

@@ -74,7 +74,7 @@ impl Log {
     }
 
     /// Returns the term at `index`, if the log knows it.
-    pub(super) fn term(&self, index: u64) -> Option<u64> {
+    pub(crate) fn term(&self, index: u64) -> Option<u64> {
         if index == self.recovered.start.index {
             return Some(self.recovered.start.term);
         }

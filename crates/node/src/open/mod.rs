@@ -1,4 +1,4 @@
-//! The start of a member: from its data directory, or as part of a new cluster.
+//! Opens or creates a member's files, and builds its node. [`crate::startup`] decides which.
 //!
 //! Everything that can refuse a start comes before the first change of the directory: the inspection, and the
 //! recovery of consensus and machine in memory. The entries that the backend does not contain are applied again as
@@ -22,7 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use machine::membership::Membership;
-use machine::{Database, History, Label, Machine, schema};
+use machine::{Database, History, Label, Machine, Marks, schema};
 use proto::etcdserverpb::Metadata;
 use proto::raftpb;
 use storage::backend::{Backend, DefragmentFault, Size};
@@ -37,6 +37,7 @@ use self::new_cluster::NewCluster;
 use crate::config::Config;
 use crate::consensus::{self, RecoveredLog};
 use crate::node::Node;
+use crate::request_id::mix;
 use crate::snapshot::Snapshots;
 use crate::{ApplyObserver, Effects, Identity, Now};
 
@@ -152,6 +153,7 @@ pub(crate) fn start(
     let forms = log.as_ref().is_none_or(Log::is_unused) && config.bootstrap.joins.is_none();
     let (next, recovered) = next_log(log, &data_dir, &config)?;
     let (identity, start) = (next.identity, recovered.start);
+    let label = with_orders(label, &next, &config);
     let status = role::status(disk, &config, identity, forms, now)?;
     let options = consensus::Options {
         id: identity.member,
@@ -185,7 +187,7 @@ pub(crate) fn start(
     }
     backend.install_file()?;
     snap::remove_imports(&**disk, data_dir.snap())?;
-    machine.set_label(Label { member: identity.member, cluster: identity.cluster, ..label });
+    machine.set_label(label);
     machine.commit()?;
     if let Some(threshold) = config.backend.defragment_at_start {
         defragment(&backend, threshold)?;
@@ -198,7 +200,6 @@ pub(crate) fn start(
         node.set_observer(observer);
     }
     let effects = node.begin();
-    node.status().publish_history(node.machine().history());
     role::warn_if_voter(&node);
     Ok(Started { node, wal, data_dir, effects })
 }
@@ -217,8 +218,8 @@ fn label(
     config: &Config,
 ) -> Result<Label, machine::Fault> {
     if let Some(stored) = stored {
-        // Only a forced start gets here with lost entries.
-        return Ok(Label { has_lost_entries: false, ..stored });
+        let has_lost_entries = stored.has_lost_entries && !config.forces_new_cluster;
+        return Ok(Label { has_lost_entries, ..stored });
     }
     let origin = match (&plan.log, &plan.database) {
         (Some(log), Some((database, _))) if log.is_just_restored() => database.origin()?,
@@ -232,6 +233,18 @@ fn label(
         awaits_first_request: true,
         ..Label::new(0, 0, History { origin, first_request: 0 })
     })
+}
+
+/// Completes the label with the member's IDs, and with the marks of this start.
+fn with_orders(label: Label, log: &NextLog, config: &Config) -> Label {
+    let decided = config.repair.decided;
+    let token = Marks::of_token(&config.bootstrap.cluster_token);
+    let mut marks = label.marks.merged(token).merged(decided.inherited);
+    let removes_members = log.appended.as_ref().is_some_and(|(changes, _)| !changes.is_empty());
+    if config.forces_new_cluster && (removes_members || !decided.is_force_repeated) {
+        marks = marks.with_force(mix(config.raft.seed ^ config.unix_ms));
+    }
+    Label { member: log.identity.member, cluster: log.identity.cluster, marks, ..label }
 }
 
 /// Returns the log to start with: the one that was read, or the first one of a new member.

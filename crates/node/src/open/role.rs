@@ -23,7 +23,7 @@ pub(super) fn status(
     if forms {
         return Err(StartError::ReplicaVotes);
     }
-    let path = config.directories().standby();
+    let path = config.directories().standby(&**disk)?;
     let mut record = record::load(&**disk, &path)?;
     if record.member_id != identity.member {
         record = StandbyRecord { member_id: identity.member, ..Default::default() };

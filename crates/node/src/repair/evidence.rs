@@ -2,6 +2,8 @@
 
 use std::ops::ControlFlow;
 
+use identity::{LogEnd, LogStatus};
+use machine::Marks;
 use machine::membership::Membership;
 use machine::salvage::Remains;
 use storage::backend::{Salvage, is_missing};
@@ -13,6 +15,9 @@ use crate::open::inspect::newest_record;
 use crate::open::log::Log;
 use crate::open::{beginning, members};
 use crate::{Lineage, SnapshotConfig};
+
+pub(crate) const MISSED_BY_LEADER: &str =
+    "a leader has found that the log lacks acknowledged entries";
 
 /// Returns what `fault` shows to be lost, and its text without the remedy. `None` if no repair helps against it.
 pub(crate) fn cause_of(fault: &machine::Fault) -> Option<(Cause, String)> {
@@ -39,6 +44,10 @@ pub(crate) struct Evidence {
     pub(crate) lineage: Lineage,
     /// Why the log may lack something that the member has promised.
     pub(crate) log_loss: Option<String>,
+    /// What is left of the log, if only a leader has shown the loss.
+    pub(crate) short_log: Option<LogStatus>,
+    /// The marks in the database.
+    pub(crate) marks: Marks,
     /// The index at which the log begins.
     pub(crate) log_start: u64,
     /// Whether there is a log in which the member may have promised anything.
@@ -46,7 +55,7 @@ pub(crate) struct Evidence {
     /// Whether the database is still etcd's, so that the operator may want to go back.
     pub(crate) is_etcds: bool,
     /// The members by the database, and by the log.
-    memberships: [Membership; 2],
+    pub(crate) memberships: [Membership; 2],
 }
 
 impl Evidence {
@@ -71,6 +80,10 @@ impl Evidence {
                 (found.member, found.lineage.cluster) = (Some(own.0), own.1);
                 (found.has_run, found.log_start) = (!log.is_unused(), log.recovered.start.index);
                 found.log_loss = check_whole(&log, &remains).err();
+                if found.log_loss.is_none() && remains.label.is_some_and(|it| it.has_lost_entries) {
+                    found.log_loss = Some(MISSED_BY_LEADER.to_owned());
+                    found.short_log = Some(status_of(&log));
+                }
                 found.memberships[1] =
                     members::as_far_as_known(disk, data_dir, &log).unwrap_or_default();
             }
@@ -81,7 +94,7 @@ impl Evidence {
             }
         }
         if let Some(label) = remains.label {
-            found.member = Some(label.member);
+            (found.member, found.marks) = (Some(label.member), label.marks);
             found.lineage = Lineage { cluster: label.cluster, history: label.history };
         }
         let logged = beginning::label(disk, data_dir.wal(), 0).history;
@@ -146,13 +159,15 @@ pub(super) fn read_log(
     Ok(Some(log))
 }
 
+fn status_of(log: &Log) -> LogStatus {
+    let end = LogEnd { term: log.term(log.last()).unwrap_or_default(), index: log.last() };
+    LogStatus { term: log.recovered.hard_state.term, end, ..LogStatus::default() }
+}
+
 /// Checks that the log has not lost its end. Only the database shows that, and a refill replaces it.
 fn check_whole(log: &Log, remains: &Remains) -> Result<(), String> {
     if log.is_unused() {
         return Err("the log is empty".to_owned());
-    }
-    if remains.label.is_some_and(|label| label.has_lost_entries) {
-        return Err("a leader has found that the log lacks acknowledged entries".to_owned());
     }
     match remains.applied {
         Some(applied) if applied.index >= log.recovered.start.index && !log.contains(applied) => {

@@ -1,18 +1,18 @@
-//! The last repairs of a member, and what its processes have noted for later starts, in `<data-dir>/repair`. Layout:
+//! The last repairs of a member, and what its processes have noted for later starts. Layout:
 //! `docs/formats/repair.md`.
 //!
 //! Raft's safety never depends on this file. Without it a repair begins again, and a member learns its verdict again.
 
 use std::path::Path;
 
-use machine::{EntrySum, Label};
+use identity::LeftBehind;
+use machine::{EntrySum, Label, Marks};
 use serde::{Deserialize, Serialize};
-use storage::datadir::replace_file;
+use storage::datadir::{DataDir, replace_file, sync_parent};
 use storage::{Disk, Fault, LogPosition, OpenMode, OrFault as _};
 
 use super::protocol::Replacement;
-use crate::split_watch::Forced;
-use crate::{LeftBehind, Lineage, SharedStatus};
+use crate::{Config, Lineage};
 
 const SIGNATURE: &str = "quorate repairs 1";
 const BYTES_MAX: u64 = 1 << 20;
@@ -69,27 +69,33 @@ pub(crate) struct Pending {
     pub(crate) approved: Option<Replacement>,
     /// Whether `member.damaged` has files of this repair, and none of an earlier one.
     pub(crate) has_set_aside: bool,
+    /// The mark of the member's token at that time. Releases up to 0.10.0 have not noted it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) token: Option<Marks>,
 }
 
 impl Pending {
-    pub(crate) fn new(cause: Cause, problem: String, unix_ms: u64) -> Self {
-        let record = Record { cause, problem, began: unix_ms / 1000, source: None };
-        Self { record, is_forced: false, peers: Vec::new(), approved: None, has_set_aside: false }
+    pub(crate) fn new(cause: Cause, problem: String, config: &Config) -> Self {
+        let record = Record { cause, problem, began: config.unix_ms / 1000, source: None };
+        Self {
+            record,
+            is_forced: false,
+            peers: Vec::new(),
+            approved: None,
+            has_set_aside: false,
+            token: Some(Marks::of_token(&config.bootstrap.cluster_token)),
+        }
     }
 }
 
 /// Names the files that a note is about. An operator may have exchanged them since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Owner {
-    member: u64,
-    lineage: Lineage,
+    pub(crate) member: u64,
+    pub(crate) lineage: Lineage,
 }
 
 impl Owner {
-    pub(crate) fn of(status: &SharedStatus) -> Self {
-        Self { member: status.member(), lineage: status.lineage() }
-    }
-
     /// Returns whether the database with `label` is among the files.
     pub(crate) fn has(&self, label: &Label) -> bool {
         let lineage = Lineage { cluster: label.cluster, history: label.history };
@@ -129,17 +135,21 @@ pub(crate) struct Journal {
     pub(crate) pending: Option<Pending>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) verdict: Option<Verdict>,
-    /// The files on which an operator has forced a new cluster.
+    /// The files on which release 0.10.0 has forced a new cluster. The next start makes it a mark.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) forced: Option<(Owner, Forced)>,
+    pub(crate) forced: Option<(Owner, String)>,
     /// Whether the last node was started with `--force-new-cluster` set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) had_force_flag: bool,
+    /// The name and peer URLs of that start. A clone of the disk with others is forced on purpose.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) forced_as: Option<String>,
 }
 
 impl Journal {
     /// Reads the file. One that is missing or damaged is empty.
-    pub(crate) fn load(disk: &dyn Disk, path: &Path) -> Result<Self, Fault> {
+    pub(crate) fn load(disk: &dyn Disk, data_dir: &DataDir) -> Result<Self, Fault> {
+        let path = &data_dir.journal(disk)?;
         if !disk.exists(path).or_fault("look for", path)? {
             return Ok(Self::default());
         }
@@ -156,23 +166,43 @@ impl Journal {
         }))
     }
 
-    pub(crate) fn save(&self, disk: &dyn Disk, path: &Path) -> Result<(), Fault> {
-        replace_file(disk, path, |file| file.write_all_at(0, self.encode().as_bytes()))
+    /// Writes the file to the one place that fits its content.
+    pub(crate) fn save(&self, disk: &dyn Disk, data_dir: &DataDir) -> Result<(), Fault> {
+        let (pending, settled) = (data_dir.pending_journal(), data_dir.settled_journal());
+        let write =
+            |path| replace_file(disk, path, |it| it.write_all_at(0, self.encode().as_bytes()));
+        if self.pending.is_some() {
+            write(&pending)?;
+            return remove(disk, &settled);
+        }
+        let member = data_dir.member();
+        if *self != Self::default() && disk.exists(&member).or_fault("look for", &member)? {
+            write(&settled)?;
+        } else {
+            remove(disk, &settled)?;
+        }
+        remove(disk, &pending)
     }
 
     /// Edits the file, and returns its new content. Writes only if that differs.
     pub(crate) fn change(
         disk: &dyn Disk,
-        path: &Path,
+        data_dir: &DataDir,
         edit: impl FnOnce(&mut Self),
     ) -> Result<Self, Fault> {
-        let before = Self::load(disk, path)?;
+        let before = Self::load(disk, data_dir)?;
         let mut journal = before.clone();
         edit(&mut journal);
         if journal != before {
-            journal.save(disk, path)?;
+            journal.save(disk, data_dir)?;
         }
         Ok(journal)
+    }
+
+    /// Returns whether `token` orders a new cluster, whatever the journal says of the old one.
+    pub(crate) fn is_void_for(&self, token: &str) -> bool {
+        let noted = self.pending.as_ref().and_then(|pending| pending.token);
+        noted.is_some_and(|noted| identity::voids_note(token, noted))
     }
 
     /// Returns whether a member of some cluster has had trouble in this directory.
@@ -212,6 +242,14 @@ impl Journal {
         let (found, json) = std::str::from_utf8(bytes).ok()?.split_once('\n')?;
         serde_json::from_str(json).ok().filter(|_| found == head(json))
     }
+}
+
+fn remove(disk: &dyn Disk, path: &Path) -> Result<(), Fault> {
+    if disk.exists(path).or_fault("look for", path)? {
+        disk.remove_file(path).or_fault("remove", path)?;
+        sync_parent(disk, path)?;
+    }
+    Ok(())
 }
 
 fn head(json: &str) -> String {

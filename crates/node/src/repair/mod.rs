@@ -102,13 +102,13 @@ impl Repair {
     ) -> Result<Self, Fault> {
         let mut data_dir = config.directories();
         data_dir.lock(&**disk, OpenMode::ReadWrite)?;
-        let mut journal = Journal::load(&**disk, &data_dir.journal())?;
+        let mut journal = Journal::load(&**disk, &data_dir)?;
         // The member has run since that repair, so this is another one.
         if evidence.has_run && journal.pending.as_ref().is_some_and(|it| it.record.source.is_some())
         {
             journal.close();
         }
-        let new = || Pending::new(cause, problem.to_owned(), config.unix_ms);
+        let new = || Pending::new(cause, problem.to_owned(), config);
         let mut pending = journal.pending.take().unwrap_or_else(new);
         pending.record.source = None;
         if cause != Cause::Disk {
@@ -140,7 +140,7 @@ impl Repair {
         Err(Error::TooOften(format!(
             "it has done so {REPAIRS_MAX} times within a day, so its disk is probably bad; replace the disk, or remove {} to \
              allow further repairs",
-            self.data_dir.journal().display()
+            self.data_dir.journal(&*self.disk)?.display()
         )))
     }
 
@@ -180,7 +180,7 @@ impl Repair {
             return Ok(());
         }
         for aside in self.data_dir.damaged() {
-            for dir in [&aside.beside, &aside.within] {
+            for dir in [&aside.beside, &aside.within, &aside.settled] {
                 set_aside::remove(&*self.disk, dir, set_aside::is_of_member)?;
             }
         }
@@ -200,6 +200,6 @@ impl Repair {
     }
 
     fn save(&self) -> Result<(), Fault> {
-        self.journal().save(&*self.disk, &self.data_dir.journal())
+        self.journal().save(&*self.disk, &self.data_dir)
     }
 }

@@ -23,9 +23,9 @@ impl Repair {
         let peer_urls = self.config.own_urls();
         // The peer that is asked may not have met the learner itself.
         let was_met = self.views.values().any(|view| {
-            view.members
-                .member_at(&peer_urls)
-                .is_some_and(|own| view.profile.met_learners.contains(&own.id))
+            view.members.member_at(&peer_urls).is_some_and(|own| {
+                view.profile.met_learners.contains(&own.id) || Some(own.id) == self.evidence.member
+            })
         });
         let request = PlaceRequest {
             peer_urls,

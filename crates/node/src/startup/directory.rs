@@ -1,16 +1,17 @@
 //! Turns a data directory into the fact [`Files`]. Changes nothing.
 
-use machine::Label;
+use identity::{Files, LeftBehind, Lineage, ShortLog, Split, Stored};
+use machine::{Label, Marks};
+use storage::backend::is_missing;
 use storage::datadir::DataDir;
-use storage::{Disk, Fault};
+use storage::{Disk, Fault, wal};
 
-use super::decide::Files;
+use super::restart::{EarlierRun, Ending};
 use crate::open::beginning;
 use crate::repair::Cause;
 use crate::repair::evidence::{self, Evidence, cause_of};
-use crate::repair::journal::{Finding, Journal};
+use crate::repair::journal::{Finding, Journal, Owner};
 use crate::standby::{Stage, record};
-use crate::{LeftBehind, Split};
 
 /// What is known of a data directory.
 #[derive(Debug)]
@@ -31,7 +32,7 @@ pub struct Directory {
 impl Directory {
     /// Reads what earlier processes have noted.
     pub fn read(disk: &dyn Disk, data_dir: DataDir, segment_bytes: u64) -> Result<Self, Fault> {
-        let journal = Journal::load(disk, &data_dir.journal())?;
+        let journal = Journal::load(disk, &data_dir)?;
         let verdict = journal.verdict.clone().filter(|verdict| {
             #[cfg(feature = "planted-faults")]
             if crate::fault_injection::is_planted(
@@ -46,7 +47,7 @@ impl Directory {
             label.is_some_and(|it| verdict.owner.has(&it))
                 && remains.membership.members().all(|it| verdict.members.contains(&it.id))
         });
-        let is_ordered = record::load(disk, &data_dir.standby())?.stage() == Stage::Ordered;
+        let is_ordered = record::load(disk, &data_dir.standby(disk)?)?.stage() == Stage::Ordered;
         let mut directory = Self {
             files: if is_ordered { Files::PromotionOrdered } else { Files::Unchecked },
             problem: String::new(),
@@ -80,20 +81,54 @@ impl Directory {
             Finding::LeftBehind { other, has_writes } => {
                 let what = match (other.split, has_writes) {
                     (Split::Promotion, _) => "was left out of the promotion of",
-                    (Split::OldCopy, _) => "has served an old copy of its data, apart from",
                     (Split::SecondCluster, false) => "has founded an empty second cluster beside",
                     (Split::SecondCluster, true) => {
-                        "has founded a second cluster on an empty disk, and has acknowledged writes that are not in"
+                        "has founded a second cluster on an empty disk, or has run on an old copy. Perhaps it has acknowledged writes that are not in"
                     }
                 };
                 let (cluster, peers) = (other.by.cluster, other.peers.join(", "));
                 let needs_person = has_writes || other.split == Split::Promotion;
                 let files = if needs_person { Files::LeftBehind } else { Files::LogLost };
                 self.set(files, &format!("this member {what} the cluster {cluster:x} at {peers}"));
-                self.evidence.lineage = other.by;
                 self.left_behind = Some(other);
             }
         }
+    }
+
+    /// Adds what this process knows from before it has restarted itself.
+    pub(super) fn record_earlier_run(
+        &mut self,
+        disk: &dyn Disk,
+        earlier: &EarlierRun,
+    ) -> Result<(), Fault> {
+        let has_log = wal::exists(disk, self.data_dir.wal())?;
+        // `rm -r` may be halfway through the directory.
+        let is_whole = has_log
+            && self.journal.verdict.is_some()
+            && !is_missing(disk, &self.data_dir.database())?;
+        if earlier.ending == Ending::Removed && !is_whole {
+            self.set(Files::VanishedAfterRemoval, "the member was removed");
+        } else if !has_log {
+            let Owner { member, lineage } = earlier.owner;
+            self.evidence = Evidence { member: Some(member), lineage, ..Evidence::default() };
+            self.set(
+                Files::Vanished,
+                "the log is gone: it was removed while the member was running",
+            );
+        } else if earlier.ending == Ending::Paused {
+            self.read_evidence(disk)?;
+            self.set(
+                Files::Paused,
+                "this member is its cluster's only voter, but another cluster lists it",
+            );
+        }
+        Ok(())
+    }
+
+    /// Notes that there is no data, and that a new token makes all traces of a member obsolete.
+    pub(super) fn record_new_token(&mut self) {
+        (self.evidence, self.journal) = Default::default();
+        self.set(Files::Empty, "the data directory is empty");
     }
 
     /// Notes that an inspection has found no data.
@@ -137,12 +172,46 @@ impl Directory {
             (Cause::Database, Some(loss)) => {
                 self.set(Files::LogLost, &format!("{problem}, and {loss}"))
             }
+            (Cause::Log, _) if self.evidence.short_log.is_some() && !is_given_up => {
+                self.set(Files::EntriesLost, problem)
+            }
             _ => self.set(Files::LogLost, problem),
         }
     }
 
     fn set(&mut self, files: Files, problem: &str) {
         (self.files, self.problem) = (files, problem.to_owned());
+    }
+
+    /// A member that was left behind belongs to the other cluster, whatever its files say.
+    pub(super) fn stored(&self) -> Stored {
+        let lineage: Option<Lineage> = self.left_behind.as_ref().map(|it| it.by);
+        Stored {
+            files: self.files,
+            member: self.evidence.member,
+            lineage: lineage.unwrap_or(self.evidence.lineage),
+            has_approval: self.journal.approved().is_some(),
+        }
+    }
+
+    /// Returns what is left of the log, while the member may still keep its ID.
+    pub(super) fn short_log(&self) -> Option<ShortLog> {
+        let keeps_id = self.files == Files::EntriesLost
+            && self.journal.approved().is_none_or(|it| Some(it.old) != self.evidence.member);
+        let log = self.evidence.short_log.clone().filter(|_| keeps_id)?;
+        Some(ShortLog { lineage: self.evidence.lineage, log })
+    }
+
+    /// Returns the mark of a start that release 0.10.0 has forced. All copies of the directory get
+    /// the same mark, so that an old copy does not overrule the cluster that has grown from it.
+    pub(super) fn inherited_marks(&self, disk: &dyn Disk) -> Marks {
+        let label = || evidence::remains(disk, &self.data_dir).label;
+        match &self.journal.forced {
+            Some((owner, _)) if label().is_some_and(|it| owner.has(&it)) => {
+                Marks::default().with_force(owner.member)
+            }
+            _ => Marks::default(),
+        }
     }
 
     /// Returns the member's own peer URLs by its files.

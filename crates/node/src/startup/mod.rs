@@ -1,66 +1,56 @@
 //! The way of a process from its settings to a running node (`docs/decisions/0023-one-decision-per-start.md`).
 //!
-//! [`Startup::next`] gathers the [`Facts`], calls [`decide()`], and returns one step. Its caller has the network and the clock:
+//! [`Startup::next`] gathers the [`Facts`], calls [`decide`], and returns one step. Its caller has the network and the clock:
 //! it carries the step out, reports the result, and asks again. The server and the simulator both run that loop.
 
-mod decide;
 mod directory;
 mod notes;
-#[cfg(feature = "planted-faults")]
-mod planted;
 mod refusal;
+mod restart;
 mod survey;
-#[cfg(test)]
-mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use identity::{Decision, Facts, Files, Force, Peers, Reason, Remedy, Surveyed, decide};
+use machine::History;
 use machine::membership::is_self_promoting;
 use storage::{Disk, wal};
 
-pub use self::decide::{Decision, Facts, Files, Force, Peers, decide};
 pub use self::directory::Directory;
-pub use self::notes::{after_stop, finish};
-pub use self::refusal::{Reason, Refused, Remedy};
-pub use self::survey::Surveyed;
-use self::survey::{Outcome, Survey};
+pub use self::notes::finish;
+pub use self::refusal::Refused;
+use self::restart::Ending;
+pub use self::restart::{EarlierRun, after_stop};
+use self::survey::Heard;
 use crate::repair::journal::Finding;
 use crate::repair::{self, Cause, CopyRequest, Joining, PlaceRequest, Progress, Repair};
-use crate::{
-    AutoRepair, Bootstrap, Config, FirstStart, Identity, StartError, check_command, promote,
-};
+use crate::{AutoRepair, Bootstrap, Config, Decided, FirstStart, StartError, promote};
 
 /// Time between two rounds through all peers.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The election timeouts for which a removed member looks for a successor. That is added after the removal, and after an
-/// election if the member was the leader.
-const REMOVED_TIMEOUTS: u32 = 3;
-const REPLACED_TIMEOUTS: u32 = 30;
-/// URLs that are asked although neither settings nor files name them. A new one replaces the oldest.
-const HEARD_MAX: usize = 64;
 
 /// A process that has no node yet.
 #[derive(Debug)]
 pub struct Startup {
     disk: Arc<dyn Disk>,
     config: Config,
+    /// The name and the peer URLs in the settings.
+    started_as: String,
+    earlier: Option<EarlierRun>,
     directory: Directory,
     /// The error of the last attempt to start the node.
     failure: Option<String>,
-    /// The URLs of callers, and of members that peers have listed.
-    heard: Vec<String>,
-    outcome: Outcome,
-    /// The callers that were added to the very cluster which this member would found.
-    witnesses: BTreeSet<String>,
+    heard: Heard,
     /// What has to precede the next decision.
     pause: Option<Request>,
     repair: Option<Repair>,
     place: Option<Joining>,
-    is_refilled: bool,
-    /// Whether the attempt to start the node has found no file of a log.
+    /// Whether the directory had no file of a log at the last look.
     has_no_log: bool,
+    /// Whether the settings for a first start count.
+    is_first_start: bool,
+    is_backup_empty: bool,
     decision: Decision,
 }
 
@@ -101,59 +91,97 @@ pub struct Launch {
     pub place: Option<Joining>,
     /// Whether its database was just copied from a peer.
     pub is_refilled: bool,
+    /// Whether it has no data from an earlier run.
+    pub is_new: bool,
+    /// Whether the version of the cluster at `place` has yet to be checked.
+    pub needs_version_check: bool,
 }
 
 impl Startup {
-    /// Begins a start. `config.bootstrap.joins` is ignored.
-    pub fn new(disk: &Arc<dyn Disk>, config: Config) -> Result<Self, Refused> {
+    /// Begins a start, after an `earlier` run if the process has restarted itself.
+    /// `config.bootstrap.joins` is ignored.
+    pub fn new(
+        disk: &Arc<dyn Disk>,
+        config: Config,
+        earlier: Option<EarlierRun>,
+    ) -> Result<Self, Refused> {
+        let mut directory =
+            Directory::read(&**disk, config.directories(), config.wal.segment_bytes)?;
+        if let Some(earlier) = &earlier {
+            directory.record_earlier_run(&**disk, earlier)?;
+        }
         Ok(Self {
-            directory: Directory::read(&**disk, config.directories(), config.wal.segment_bytes)?,
             disk: Arc::clone(disk),
+            started_as: format!("{}={}", config.name, config.repair.peer_urls.join(",")),
             config,
+            earlier,
+            has_no_log: directory.files == Files::Vanished,
+            directory,
             failure: None,
-            heard: Vec::new(),
-            outcome: Outcome::of(Peers::Unasked),
-            witnesses: BTreeSet::new(),
+            heard: Heard::default(),
             pause: None,
             repair: None,
             place: None,
-            is_refilled: false,
-            has_no_log: false,
-            decision: Decision::Resume,
+            is_first_start: false,
+            is_backup_empty: false,
+            decision: Decision::Ask,
         })
+    }
+
+    /// Begins again, because the directory has changed. A pause was about the former files.
+    fn read_again(&mut self) -> Result<(), Refused> {
+        self.repair = None;
+        let mut earlier = self.earlier.take();
+        if let Some(paused) = earlier.as_mut().filter(|it| it.ending == Ending::Paused) {
+            paused.ending = Ending::Other;
+        }
+        let started_as = std::mem::take(&mut self.started_as);
+        *self = Self { started_as, ..Self::new(&self.disk, self.config.clone(), earlier)? };
+        Ok(())
+    }
+
+    /// Returns whether an operator has mounted the volume, or deleted the files of an earlier run.
+    fn has_directory_changed(&self) -> bool {
+        use Files::{IdAssigned, Unusable, Vanished, VanishedAfterRemoval};
+        if wal::exists(&*self.disk, self.config.directories().wal()).is_ok_and(|it| it) {
+            return self.has_no_log;
+        }
+        let is_expected = self.repair.is_some()
+            || matches!(
+                self.directory.files,
+                Vanished | VanishedAfterRemoval | IdAssigned | Unusable
+            );
+        self.earlier.is_some() && !is_expected
     }
 
     /// Returns the next step. A new id is made of `random`.
     pub fn next(&mut self, random: u64) -> Result<Step, Refused> {
         loop {
             if let Some(pause) = self.pause.take() {
-                self.outcome.peers = Peers::Unasked;
+                self.heard.outcome.peers = Peers::Unasked;
                 return Ok(Step::Ask(pause));
             }
-            // The operator may have mounted the volume while the member was waiting.
-            if self.has_no_log && wal::exists(&*self.disk, self.config.directories().wal())? {
-                self.repair = None;
-                *self = Self::new(&self.disk, self.config.clone())?;
+            if self.has_directory_changed() {
+                self.read_again()?;
             }
+            let previous = self.decision;
             self.decision = decide(self.facts());
             match self.decision {
-                Decision::Resume | Decision::Bootstrap => return Ok(self.launch()),
-                Decision::Force => {
-                    // The start reports a fault itself.
-                    drop(self.directory.read_evidence(&*self.disk));
-                    return Ok(self.launch());
+                Decision::Resume | Decision::CatchUp(_) | Decision::Force | Decision::Bootstrap => {
+                    return Ok(self.launch(previous));
                 }
                 Decision::LookUp => return Ok(Step::LookUp),
                 Decision::Restore => {
                     self.repair()?.remove_unused()?;
                     self.repair = None;
-                    let members = self.outcome.cluster.values().flat_map(|it| it.members.members());
+                    let members =
+                        self.heard.outcome.cluster.values().flat_map(|it| it.members.members());
                     return Ok(Step::Restore(
                         members.filter(|it| it.has_started()).map(|it| it.id).collect(),
                     ));
                 }
                 Decision::Join => {
-                    self.join(Joining::of(&self.outcome.view, self.outcome.listed_id))?
+                    self.join(Joining::of(&self.heard.outcome.view, self.heard.outcome.listed_id))?
                 }
                 Decision::Promote => {
                     promote(&self.disk, &self.config)?;
@@ -166,20 +194,14 @@ impl Startup {
                     if !self.contacts().is_empty() || !self.config.repair.listen_time.is_zero() {
                         return Ok(Step::Ask(Request::Survey(self.contacts())));
                     }
-                    self.surveyed(&BTreeMap::new(), Duration::MAX)?;
+                    self.surveyed(&identity::Answers::new(), Duration::MAX)?;
                 }
                 Decision::Refill => {
                     let peers = self.contacts();
                     let (peer, request) = self.repair()?.next_copy(peers);
                     return Ok(Step::Ask(Request::Copy(peer, request)));
                 }
-                Decision::Rejoin => {
-                    let (cluster, old) = (self.outcome.cluster.clone(), self.outcome.listed_id);
-                    let (peer, request) = self.repair()?.next_place(cluster, random);
-                    let allowed = self.repair()?.check_replacements(old);
-                    self.advance(allowed)?;
-                    return Ok(Step::Ask(Request::Place(peer, request)));
-                }
+                Decision::Rejoin => return self.rejoin(random),
                 Decision::Wait(reason) => {
                     self.pause = Some(Request::Wait(PAUSE, Some(self.explain(reason))))
                 }
@@ -197,49 +219,87 @@ impl Startup {
         }
     }
 
+    fn rejoin(&mut self, random: u64) -> Result<Step, Refused> {
+        let (cluster, old) = (self.heard.outcome.cluster.clone(), self.heard.outcome.listed_id);
+        let (peer, request) = self.repair()?.next_place(cluster, random);
+        let allowed = self.repair()?.check_replacements(old);
+        self.advance(allowed)?;
+        if self.pause.is_some() {
+            return self.next(random);
+        }
+        Ok(Step::Ask(Request::Place(peer, request)))
+    }
+
     fn facts(&self) -> Facts {
+        let journal = &self.directory.journal;
+        let is_same_member = journal.forced_as.as_ref().is_none_or(|it| *it == self.started_as);
         Facts {
             mode: self.config.repair.mode,
             first_start: self.config.repair.first_start,
             is_alone: self.config.bootstrap.members.len() <= 1,
-            force: match (self.config.forces_new_cluster, self.directory.journal.had_force_flag) {
+            force: match (self.config.forces_new_cluster, journal.had_force_flag && is_same_member)
+            {
                 (false, _) => Force::No,
                 (true, false) => Force::Ordered,
                 (true, true) => Force::Repeated,
             },
             files: self.directory.files,
-            peers: self.outcome.peers,
+            peers: self.heard.outcome.peers,
+            recheck: self.heard.recheck,
+            was_claimed: self.heard.was_claimed,
+            is_backup_empty: self.is_backup_empty,
         }
     }
 
-    fn launch(&mut self) -> Step {
+    fn launch(&mut self, previous: Decision) -> Step {
         // The node takes the lock of the directory itself.
         self.repair = None;
-        let mut config = self.config.clone();
+        let (mut config, place) = (self.config.clone(), self.place.take());
+        let is_refilled = self.directory.files == Files::Refilled;
+        assert_eq!(place.is_some(), self.directory.files == Files::IdAssigned);
         config.forces_new_cluster = self.decision == Decision::Force;
         if self.decision != Decision::Bootstrap {
             config.bootstrap.members.clear();
         }
-        config.bootstrap.joins = self.place.as_ref().map(|it| it.identity);
-        if self.directory.journal.suspects_database() && !self.is_refilled {
+        config.bootstrap.joins = place.as_ref().map(|it| it.identity);
+        config.repair.decided = Decided {
+            inherited: self.directory.inherited_marks(&*self.disk),
+            is_force_repeated: self.facts().force == Force::Repeated,
+            catch_up: if let Decision::CatchUp(limits) = self.decision {
+                Some(limits)
+            } else {
+                None
+            },
+        };
+        if self.directory.journal.suspects_database() && !is_refilled {
             config.backend.options.verified_bytes_max = u64::MAX;
         }
+        // A peer that names no history may be an etcd. A lookup has checked its version already.
+        let may_be_etcd = place.as_ref().is_some_and(|it| it.history == History::default());
         Step::Start(Box::new(Launch {
+            needs_version_check: self.is_first_start && may_be_etcd && previous != Decision::LookUp,
+            is_new: self.is_first_start || place.is_some(),
+            is_refilled,
             config,
-            place: self.place.take(),
-            is_refilled: self.is_refilled,
+            place,
         }))
     }
 
     /// Reports that the node has not started.
     pub fn failed(&mut self, error: &StartError) -> Result<(), Refused> {
-        let (disk, is_first_attempt) = (&*self.disk, self.failure.is_none() && !self.is_refilled);
-        (self.failure, self.outcome.peers) = (Some(error.to_string()), Peers::Unasked);
+        assert!(self.decision.starts_node(), "{:?} starts no node", self.decision);
+        let disk = &*self.disk;
+        let is_first_attempt = self.failure.is_none() && self.directory.files != Files::Refilled;
+        (self.failure, self.heard.outcome.peers) = (Some(error.to_string()), Peers::Unasked);
         self.has_no_log = is_first_attempt
             && wal::exists(disk, self.config.directories().wal()).is_ok_and(|it| !it);
         match error {
             StartError::NoData { owner } if is_first_attempt => {
-                self.directory.record_no_data(disk)?;
+                if self.directory.journal.is_void_for(&self.config.bootstrap.cluster_token) {
+                    self.directory.record_new_token();
+                } else {
+                    self.directory.record_no_data(disk)?;
+                }
                 // etcd goes on with the id in its empty log, too. With `full`, the peers say whether that still holds.
                 let repair = &self.config.repair;
                 let keeps_id =
@@ -262,14 +322,20 @@ impl Startup {
                     self.directory.files = Files::Unusable;
                 }
             }
+            // The files have a further fault, so they cannot catch up.
+            StartError::Refused { .. } if self.directory.files == Files::EntriesLost => {
+                self.directory.files = Files::LogLost
+            }
             _ => self.directory.files = Files::Unusable,
         }
+        self.is_first_start =
+            self.has_no_log && matches!(self.directory.files, Files::Empty | Files::Emptied);
         Ok(())
     }
 
     /// Returns whether the member has no log, so that its settings for a first start count.
     pub fn needs_bootstrap(&self) -> bool {
-        self.has_no_log && matches!(self.directory.files, Files::Empty | Files::Emptied)
+        self.is_first_start
     }
 
     /// Replaces the initial members by those that a discovery has found.
@@ -279,16 +345,26 @@ impl Startup {
 
     /// Reports the end of [`Step::Restore`]. Without a backup, the member founds its cluster empty.
     pub fn restored(&mut self, has_data: bool) {
+        assert_eq!(self.decision, Decision::Restore);
         if has_data {
             (self.directory.files, self.has_no_log) = (Files::Unchecked, false);
         } else {
-            self.config.repair.first_start = FirstStart::Forms;
+            self.is_backup_empty = true;
         }
     }
 
     /// Returns whether the member has never run, as far as it knows.
-    pub fn is_new(&self) -> bool {
-        self.directory.files == Files::Empty
+    fn is_new(&self) -> bool {
+        self.directory.files == Files::Empty && !self.heard.was_claimed
+    }
+
+    /// Returns what this process answers to the surveys of other members.
+    pub fn answer(&self) -> Option<Surveyed> {
+        if self.is_new() {
+            Some(Surveyed::Empty)
+        } else {
+            self.directory.short_log().map(Surveyed::ShortLog)
+        }
     }
 
     /// Returns what is wrong with the member, unless this is an ordinary start.
@@ -297,108 +373,10 @@ impl Startup {
             .then_some(&self.directory.problem)
     }
 
-    /// Adds the members that have tried to reach this one, by URL.
-    pub fn add_callers(&mut self, callers: BTreeMap<String, Identity>) {
-        let bootstrap = &self.config.bootstrap;
-        let initial: Vec<Identity> =
-            bootstrap.members.iter().filter_map(|it| bootstrap.identity(&it.name).ok()).collect();
-        for (url, caller) in &callers {
-            let is_added =
-                initial.iter().any(|it| it.cluster == caller.cluster) && !initial.contains(caller);
-            if is_added && self.witnesses.len() < HEARD_MAX {
-                self.witnesses.insert(url.clone());
-            }
-        }
-        self.hear_of(callers.into_keys().collect());
-    }
-
-    fn hear_of(&mut self, urls: Vec<String>) {
-        let own = self.config.own_urls();
-        for url in urls {
-            if !own.contains(&url) && !self.heard.contains(&url) {
-                self.heard.push(url);
-            }
-        }
-        self.heard.drain(..self.heard.len().saturating_sub(HEARD_MAX));
-    }
-
-    /// Returns the URLs of the other members in files and settings.
-    fn named(&self) -> Vec<String> {
-        let initial = self.config.bootstrap.members.iter().flat_map(|it| &it.peer_urls);
-        let (own, mut urls) = (self.config.own_urls(), Vec::new());
-        for url in self.directory.peers().chain(initial) {
-            if !own.contains(url) && !urls.contains(url) {
-                urls.push(url.clone());
-            }
-        }
-        urls
-    }
-
-    fn contacts(&self) -> Vec<String> {
-        let named = self.named();
-        named.iter().chain(self.heard.iter().filter(|it| !named.contains(it))).cloned().collect()
-    }
-
-    /// Takes the answers to [`Request::Survey`], `None` for silence. The member has been listening for callers for `elapsed`.
-    pub fn surveyed(
-        &mut self,
-        answers: &BTreeMap<String, Option<Surveyed>>,
-        elapsed: Duration,
-    ) -> Result<(), Refused> {
-        self.learn_own_urls(answers);
-        let (own_urls, named) = (&self.config.own_urls(), &self.named());
-        let Self { config, directory, witnesses, .. } = &*self;
-        self.outcome = Survey { config, directory, own_urls, named, witnesses, answers }.evaluate();
-        self.hear_of(self.outcome.view.urls().cloned().collect());
-        let timeout = self.config.raft.election_timeout();
-        let time_min = match (self.directory.files, self.outcome.peers) {
-            (_, Peers::Added | Peers::KnownToQuorum) => Duration::ZERO,
-            (Files::Removed, _) => REMOVED_TIMEOUTS * timeout,
-            (Files::Replaced, _) => REPLACED_TIMEOUTS * timeout,
-            (Files::Empty | Files::Emptied, Peers::New | Peers::Silent)
-                if self.outcome.cluster.is_empty() =>
-            {
-                self.config.repair.listen_time
-            }
-            _ => Duration::ZERO,
-        };
-        let is_known = matches!(
-            self.outcome.peers,
-            Peers::KnownToQuorum | Peers::KnownWithoutQuorum | Peers::OtherCluster
-        );
-        if is_known
-            && self.directory.files == Files::Empty
-            && decide(self.facts()) != Decision::Restore
-        {
-            self.note_cluster()?;
-        }
-        let has_unasked = self.contacts().iter().any(|url| !answers.contains_key(url));
-        if elapsed < time_min || (has_unasked && self.heard.len() < HEARD_MAX) {
-            self.pause = Some(Request::Wait(time_min.saturating_sub(elapsed).min(PAUSE), None));
-        }
-        Ok(())
-    }
-
-    /// `member update` changes a member's URLs, and not its settings. A peer checks that the member is there before it helps.
-    fn learn_own_urls(&mut self, answers: &BTreeMap<String, Option<Surveyed>>) {
-        let mut urls: BTreeSet<String> = self.directory.own_urls().cloned().collect();
-        let (known, derived) =
-            (self.config.own_urls(), self.config.bootstrap.identity(&self.config.name).ok());
-        for answer in answers.values().flatten() {
-            if let Surveyed::Member(view) = answer
-                && view.members.member_at(&known).is_none()
-                && let Some(own) = derived.and_then(|it| view.moved(it, &self.config.name))
-            {
-                urls.extend(own.peer_urls.iter().cloned());
-            }
-        }
-        urls.extend(known);
-        self.config.repair.peer_urls = urls.into_iter().collect();
-    }
-
     /// Takes an id that has never started, and sets any files aside.
     pub fn join(&mut self, joining: Joining) -> Result<(), Refused> {
-        let cluster = self.outcome.cluster.clone();
+        assert!(matches!(self.decision, Decision::Join | Decision::LookUp), "{:?}", self.decision);
+        let cluster = self.heard.outcome.cluster.clone();
         let progress = self.repair()?.join(cluster, joining);
         self.advance(progress)
     }
@@ -409,7 +387,7 @@ impl Startup {
         let Directory { files, problem, evidence, .. } = &self.directory;
         let cause = match files {
             Files::DatabaseLost => Cause::Database,
-            Files::LogLost => Cause::Log,
+            Files::LogLost | Files::EntriesLost => Cause::Log,
             Files::Removed | Files::Replaced => Cause::Removal,
             _ => Cause::Disk,
         };
@@ -422,19 +400,14 @@ impl Startup {
 
     /// Takes the result of a step of the repair.
     pub fn advance(&mut self, progress: Result<Progress, repair::Error>) -> Result<(), Refused> {
-        let progress = progress.map_err(|error| {
-            let (problem, Config { data_dir, wal_dir, .. }) = (&self.directory.problem, &self.config);
-            let check = check_command(data_dir, wal_dir.as_deref());
-            let remedy = match error {
-                repair::Error::Fault(_) => Remedy::MendDisk,
-                repair::Error::GivenUp(_) => Remedy::AddAgain,
-                repair::Error::TooOften(_) => Remedy::Replace,
-            };
-            let text = format!(
-                "{problem}. The member does not repair itself: {error}. For details and the commands to run: {check}"
-            );
-            Refused { text, remedy }
-        })?;
+        let progress = match progress.map_err(|error| self.explain_failed_repair(&error)) {
+            // After an exit, a supervisor would start a process that may bootstrap.
+            Err(refused) if self.directory.files == Files::Vanished => {
+                self.pause = Some(Request::Wait(PAUSE, Some(refused)));
+                return Ok(());
+            }
+            progress => progress?,
+        };
         match progress {
             Progress::Continue => {}
             Progress::Approved => self.directory.journal = self.repair()?.journal(),
@@ -459,9 +432,7 @@ impl Startup {
                 tracing::info!(
                     "replaced the database by a copy; the damaged one is in member.damaged"
                 );
-                (self.directory.files, self.is_refilled) = (Files::Unchecked, true);
-                // The peer has just shown that it is there.
-                self.outcome.peers = Peers::KnownToQuorum;
+                self.directory.files = Files::Refilled;
             }
             Progress::Placed(joining) => {
                 (self.directory.files, self.place) = (Files::IdAssigned, Some(joining))

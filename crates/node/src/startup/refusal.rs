@@ -2,62 +2,15 @@
 
 use std::path::PathBuf;
 
+use identity::{Files, Peers, Reason, Remedy, Split};
 use storage::Fault;
 
-use super::{Files, Peers, Startup};
-use crate::{AutoRepair, FirstStart, Split, StartError, check_command};
+use super::Startup;
+use super::survey::VANISHED_TIMEOUTS;
+use crate::{AutoRepair, FirstStart, StartError, check_command, repair};
 
-/// What keeps a member from starting.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reason {
-    /// Its files cannot be used, and no repair is possible or allowed.
-    Files,
-    /// It has no data, but its directory shows that it has run.
-    Emptied,
-    /// It has no data, but its peers know that it has run.
-    HasRun,
-    /// It is to found a cluster that exists.
-    NotNew,
-    /// It is to force a new cluster of nothing.
-    ForcedWithoutData,
-    /// It is a new replica, and was added as a voter.
-    ReplicaVotes,
-    /// The cluster does not list it.
-    NoMember,
-    /// It is to join, but all its peers are empty.
-    NoCluster,
-    /// An initial member does not answer.
-    Silent,
-    /// Too few peers have their data.
-    NoQuorum,
-    /// It cannot tell which cluster is its own.
-    OtherCluster,
-    /// Its peers are of another history than its files.
-    OtherHistory,
-    /// Another id has run at its URLs since these files were written.
-    Superseded,
-    /// It was removed, and cannot learn whether it has a successor.
-    RemovalUnexplained,
-    /// Another cluster goes on without it.
-    LeftBehind,
-}
-
-/// What the text of a refusal advises, for the simulator's operator.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Remedy {
-    /// Give the member its own files. If they are lost, remove it, and add it again with an empty directory.
-    AddAgain,
-    /// Set `--initial-cluster-state=existing`, and the current members in `--initial-cluster`.
-    NameMembers,
-    /// Check the disk, and run `member replace`.
-    Replace,
-    /// Remove `--force-new-cluster`.
-    RemoveForce,
-    /// Start the other members. If a majority is lost, force a new cluster or restore a backup.
-    RecoverMajority,
-    /// Free space, or correct what else the operating system has refused.
-    MendDisk,
-}
+const NEW_TOKEN: &str =
+    "set a new --initial-cluster-token (with kubeadm, under etcd.local.extraArgs)";
 
 /// Why a member exits or waits.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -81,34 +34,34 @@ impl From<Fault> for Refused {
     }
 }
 
-impl Reason {
-    fn remedy(self) -> Remedy {
-        match self {
-            Self::Files
-            | Self::Emptied
-            | Self::HasRun
-            | Self::ReplicaVotes
-            | Self::NoMember
-            | Self::OtherHistory
-            | Self::Superseded
-            | Self::LeftBehind => Remedy::AddAgain,
-            Self::NotNew | Self::OtherCluster | Self::NoCluster | Self::Silent => {
-                Remedy::NameMembers
-            }
-            Self::ForcedWithoutData => Remedy::RemoveForce,
-            Self::NoQuorum | Self::RemovalUnexplained => Remedy::RecoverMajority,
-        }
-    }
-}
-
 impl Startup {
     pub(super) fn explain(&self, reason: Reason) -> Refused {
-        Refused { text: self.text(reason), remedy: reason.remedy() }
+        let (mut text, remedy) = (self.text(reason), reason.remedy());
+        let has_quorum = self.heard.outcome.view.is_confirmed;
+        let is_about_settings = matches!(reason, Reason::ForcedWithoutData | Reason::ReplicaVotes);
+        if !has_quorum && !is_about_settings && reason != Reason::Files {
+            text = format!("{text}. {}", self.without_majority());
+        }
+        Refused { text, remedy }
+    }
+
+    pub(super) fn explain_failed_repair(&self, error: &repair::Error) -> Refused {
+        let problem = &self.directory.problem;
+        let check = check_command(&self.config.data_dir, self.config.wal_dir.as_deref());
+        let remedy = match error {
+            repair::Error::Fault(_) => Remedy::MendDisk,
+            repair::Error::GivenUp(_) => Remedy::AddAgain,
+            repair::Error::TooOften(_) => Remedy::Replace,
+        };
+        let text = format!(
+            "{problem}. The member does not repair itself: {error}. For details and the commands to run: {check}"
+        );
+        Refused { text, remedy }
     }
 
     fn text(&self, reason: Reason) -> String {
-        let (root, heard) = (self.config.data_dir.display(), &self.outcome.summary);
-        let (problem, id) = (&self.directory.problem, self.outcome.listed_id);
+        let (root, heard) = (self.config.data_dir.display(), &self.heard.summary);
+        let (problem, id) = (&self.directory.problem, self.heard.outcome.listed_id);
         let (add_again, files) = (self.add_again(), self.places());
         match reason {
             Reason::Files | Reason::LeftBehind => {
@@ -116,7 +69,7 @@ impl Startup {
             }
             Reason::Emptied => format!(
                 "{root} has no data, but this member has run before, so it founds no cluster. Put `member` back, or mount its \
-                 volume. If it is lost, {add_again}. To begin a new cluster, empty the whole directory, and start again"
+                 volume. If it is lost, {add_again}. To begin a new cluster, empty the whole directory, and {NEW_TOKEN}"
             ),
             Reason::HasRun if self.config.repair.first_start == FirstStart::Joins => format!(
                 "member {id:x} has run before, but has no log: its data was lost, or --data-dir or --wal-dir is wrong; if \
@@ -124,12 +77,12 @@ impl Startup {
             ),
             Reason::HasRun => format!(
                 "member {id:x} has already been bootstrapped; check --data-dir and its volume. If its data is lost, \
-                 {add_again}. To begin a new cluster, stop the old members, and empty {root} ({heard})"
+                 {add_again}. To begin a new cluster instead, {NEW_TOKEN}. The peers: {heard}"
             ),
             Reason::NotNew => format!(
                 "this member would found an empty cluster beside one that exists or has restored data ({heard}). To join \
                  that, set --initial-cluster-state=existing and list its members in --initial-cluster; or restore the \
-                 same snapshot here. To begin a new cluster, stop its members first"
+                 same snapshot here. To begin a new cluster, {NEW_TOKEN}"
             ),
             Reason::ForcedWithoutData => format!(
                 "--force-new-cluster is set, but {root} has no data. Remove the flag here, and set it only on the one \
@@ -144,17 +97,19 @@ impl Startup {
                 "no other member has a cluster to join (--initial-cluster-state=existing)"
                     .to_owned()
             }
-            Reason::Silent if self.directory.files == Files::Emptied => {
+            Reason::Silent if self.directory.files == Files::Emptied || self.heard.was_claimed => {
                 format!("{heard}. {}", self.text(Reason::Emptied))
             }
             Reason::Silent => format!(
                 "{problem}, and a member may have this cluster's data but did not answer ({heard}); with --auto-repair=full \
                  a cluster forms only when all its members are up. Start them, or list the current members in --initial-cluster"
             ),
-            Reason::NoQuorum => format!("{heard}. {}", self.without_majority()),
+            Reason::NoQuorum => heard.clone(),
+            Reason::Paused | Reason::Vanished | Reason::LostEntries => self.staying_up(reason),
             Reason::OtherCluster => format!(
                 "a cluster lists this member's URL, but --initial-cluster does not show that it is this member's ({heard}). \
-                 List the current members there, with --initial-cluster-state=existing; or stop the cluster that is obsolete"
+                 List the current members there, with --initial-cluster-state=existing; or stop the cluster that is obsolete. \
+                 To begin a new cluster, {NEW_TOKEN}"
             ),
             Reason::OtherHistory => format!(
                 "{problem}. The member does not repair itself: its data is of another history than that of its peers \
@@ -167,6 +122,33 @@ impl Startup {
             Reason::RemovalUnexplained => format!(
                 "this member was removed, and no majority says whether it was replaced ({heard}). If it has run on another \
                  directory or volume since, the newer data is there. Otherwise start it again when the cluster serves"
+            ),
+        }
+    }
+
+    /// Explains why a member neither serves nor exits.
+    fn staying_up(&self, reason: Reason) -> String {
+        let (problem, heard) = (&self.directory.problem, &self.heard.summary);
+        let heard = if heard.is_empty() { "no peer is known" } else { heard };
+        let (add_again, root) = (self.add_again(), self.config.data_dir.display());
+        let pause = (VANISHED_TIMEOUTS * self.config.raft.election_timeout()).as_secs();
+        let rejoins = self.config.repair.mode == AutoRepair::Full
+            && self.heard.outcome.peers == Peers::KnownToQuorum;
+        match reason {
+            Reason::Vanished if rejoins => format!(
+                "{problem}. It rejoins its cluster {pause} s after that, unless you stop it or put its files back"
+            ),
+            Reason::Vanished => format!(
+                "{problem}, so it serves nothing ({heard}). Put its files back into {root}. If they are lost, {add_again}. If \
+                 you have deleted them on purpose, restart the member"
+            ),
+            Reason::Paused => format!(
+                "{problem} ({heard}). It serves nothing, and has changed nothing. If it runs on an empty disk or an old copy, \
+                 restart it on its own volume; if that is lost, {add_again}. If the other cluster is obsolete, stop its \
+                 members, and restart this one"
+            ),
+            _ => format!(
+                "{problem}. It can catch up only when all other voters answer ({heard}). Start them; or {add_again}"
             ),
         }
     }
@@ -185,9 +167,9 @@ impl Startup {
         }
         text += "remove it from the cluster (`quorate ctl member remove`), and add it again with empty directories and the \
                  settings that `member add` prints";
-        if self.outcome.peers == Peers::KnownWithoutQuorum {
-            text += "; if the others cannot make a majority, first go on with --force-new-cluster on one of them";
-        } else if self.config.repair.mode != AutoRepair::Full {
+        if self.heard.outcome.peers != Peers::KnownWithoutQuorum
+            && self.config.repair.mode != AutoRepair::Full
+        {
             text += "; --auto-repair=full does that by itself if another member is a Quorate";
         }
         text
@@ -195,14 +177,14 @@ impl Startup {
 
     pub(super) fn without_majority(&self) -> String {
         format!(
-            "If the others cannot return, go on with --force-new-cluster on one intact member, a restored backup, or \
-             `quorate utl salvage`; see {}",
+            "If no majority can return, stop all members, and go on with --force-new-cluster on one intact member, a restored \
+             backup, or `quorate utl salvage`; see {}",
             check_command(&self.config.data_dir, self.config.wal_dir.as_deref())
         )
     }
 
     fn left_behind(&self) -> String {
-        let (files, journal) = (self.places(), self.config.directories().journal());
+        let (files, journal) = (self.places(), self.config.directories().pending_journal());
         let (problem, journal) = (&self.directory.problem, journal.display());
         let add_again = self.add_again();
         match self.directory.left_behind.as_ref().map(|it| it.split) {
@@ -211,7 +193,7 @@ impl Startup {
                  there, and start it with the settings that this prints. To give up that cluster instead, stop its \
                  members, and remove {journal}"
             ),
-            Some(Split::SecondCluster | Split::OldCopy) => format!(
+            Some(Split::SecondCluster) => format!(
                 "{problem}. Nothing was deleted. To go on with that cluster, correct --data-dir or mount the volume; if the \
                  files are lost, move {files} away, then {add_again}. To go on with this member's data instead, stop those \
                  members, remove {journal}, and start once with --force-new-cluster"

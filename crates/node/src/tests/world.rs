@@ -229,6 +229,7 @@ impl World {
         if let Some(stop) = stop {
             let text = match stop {
                 Stop::Requested => "asked".to_owned(),
+                Stop::Paused => "paused".to_owned(),
                 Stop::LeftBehind(_) => "left behind".to_owned(),
                 Stop::Promotion => "promotion".to_owned(),
                 Stop::Removed => "removed".to_owned(),

@@ -122,7 +122,9 @@ pub fn notify_busy(socket: Option<&str>, status: &str, time: Duration) {
 /// Runs the program again in this process, so that its supervisor notices nothing. Returns only if that fails.
 ///
 /// After a stop signal, the process exits with 0 instead.
-pub fn restart() -> io::Error {
+///
+/// The new program finds `value` in the environment variable `name`.
+pub fn restart(name: &str, value: &str) -> io::Error {
     IS_RESTARTING.store(true, Ordering::SeqCst);
     if HAS_STOP_SIGNAL.load(Ordering::SeqCst) {
         exit();
@@ -134,9 +136,11 @@ pub fn restart() -> io::Error {
     let mut arguments = std::env::args_os();
     // Another release may have been installed at the program's path, and a restart must not be an upgrade.
     match sys::process::program() {
-        Ok(program) => {
-            Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec()
-        }
+        Ok(program) => Command::new(program)
+            .arg0(arguments.next().unwrap_or_default())
+            .args(arguments)
+            .env(name, value)
+            .exec(),
         Err(error) => error,
     }
 }
@@ -213,7 +217,7 @@ mod tests {
         if called.exists() {
             before();
             std::fs::remove_file(&called).unwrap();
-            let error = restart();
+            let error = restart("NAME", "value");
             panic!("cannot restart: {error}");
         }
         after();

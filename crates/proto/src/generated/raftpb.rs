@@ -61,6 +61,9 @@ pub struct Message {
     /// Only of Quorate, and ignored by etcd: the history that the sender's data belongs to.
     #[prost(uint64, tag = "1000")]
     pub history: u64,
+    /// Likewise: the cluster tokens and forced starts that the sender has seen (docs/formats/repair.md).
+    #[prost(bytes = "bytes", tag = "1002")]
+    pub marks: ::prost::bytes::Bytes,
 }
 /// Only of Quorate: a further field in the Message that keeps a stream alive, which etcd ignores.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

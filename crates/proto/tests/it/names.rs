@@ -33,8 +33,9 @@ const LEGACY: [&str; 19] = [
 ];
 
 /// What only members of ours exchange.
-const OURS: [&str; 22] = [
+const OURS: [&str; 23] = [
     "raftpb.Message.history = 1000 uint64",
+    "raftpb.Message.marks = 1002 bytes",
     "message raftpb.HandOverPauses",
     "message raftpb.HealthReport",
     "message raftpb.LinkHeartbeat",

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use proto::url::{Url, UrlError, texts};
 
-use super::Config;
+use super::{ClusterState, Config};
 
 /// Time for which a first start waits for names, as in etcd. Those of new pods appear after their processes have started.
 pub const NAMES_TIMEOUT: Duration = Duration::from_secs(30);
@@ -71,7 +71,10 @@ impl Config {
         let own = members
             .get(&self.name)
             .ok_or_else(|| BootstrapError::LocalNameMissing(self.name.clone()))?;
-        self.check_advertised(own)?;
+        // As in etcd, a member that joins has its URLs from `member add`.
+        if self.cluster.state == ClusterState::New {
+            self.check_advertised(own)?;
+        }
         let printed = print_members(&members);
         let all: Vec<_> = members.values().flatten().collect();
         if all.iter().collect::<BTreeSet<_>>().len() < all.len() {

@@ -48,6 +48,7 @@ pub(super) fn config(
     let name = values.text("name");
     let mut urls = urls(values);
     let initial = initial_cluster(values, from_command_line);
+    advertise_listed_urls(values, &initial, &mut urls);
     let initial = substitute_defaults(&name, &mut urls, initial, default_host, notices);
     let data_dir = values.path("data-dir").unwrap_or_else(|| {
         let data_dir = format!("{name}.etcd");
@@ -173,6 +174,19 @@ fn substitute_defaults(
     let name = if name.is_empty() { DEFAULT_NAME } else { name };
     let members: Vec<_> = urls.advertise_peer.iter().map(|url| format!("{name}={url}")).collect();
     members.join(",")
+}
+
+/// Lets a member that joins without `--initial-advertise-peer-urls` advertise its URLs in `initial`.
+/// The default URL may be that of another member on this machine.
+fn advertise_listed_urls(values: &Values, initial: &str, urls: &mut Urls) {
+    let is_default = matches!(&urls.advertise_peer[..], [one] if one.as_str() == DEFAULT_PEER_URL);
+    if is_default
+        && values.text("initial-cluster-state") == "existing"
+        && let Ok(mut members) = super::bootstrap::members_in(initial)
+        && let Some(listed) = members.remove(&values.text("name"))
+    {
+        urls.advertise_peer = listed;
+    }
 }
 
 fn cluster(values: &Values, initial: String) -> Cluster {

@@ -20,6 +20,7 @@ use tokio::task::AbortHandle;
 use super::connect::{self, Connection, Connector};
 use super::handshake::Recipient;
 use super::inbox::NodeInbox;
+use super::survey::report_removal;
 use super::urls::Urls;
 use crate::metrics::PeerStats;
 
@@ -160,10 +161,8 @@ impl Shared {
                 Ok(())
             }
             StatusCode::FORBIDDEN if self.recipient.reports_removal(&text) => {
-                let text = String::from_utf8_lossy(&text);
-                tracing::error!(peer = format!("{:x}", self.peer), answer = %text.trim_end(), "a peer reports that this member was removed");
-                self.node_inbox.send(node::Event::RemovedFromCluster { by: self.peer }).await;
-                Ok(())
+                report_removal(&self.settings.connector, &url, self.peer, &self.node_inbox).await;
+                Err(io::Error::other("it says that this member was removed"))
             }
             _ => {
                 let text = String::from_utf8_lossy(&text);

@@ -26,6 +26,7 @@ use super::handshake::Recipient;
 use super::inbox::NodeInbox;
 use super::pipeline::Settings;
 use super::snapshot_receive::{COPY_HEADER, COPY_PATH};
+use super::survey::report_removal;
 use super::urls::Urls;
 use super::{connect, probe};
 use crate::config::Url;
@@ -154,7 +155,7 @@ impl SnapshotSender {
         match status {
             StatusCode::NO_CONTENT => Ok(index),
             StatusCode::FORBIDDEN if Recipient::Member.reports_removal(&text) => {
-                self.node_inbox.send(Event::RemovedFromCluster { by: peer }).await;
+                report_removal(&self.settings.connector, &url, peer, &self.node_inbox).await;
                 Err(io::Error::other("it says that this member was removed"))
             }
             _ => {

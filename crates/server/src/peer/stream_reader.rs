@@ -22,6 +22,7 @@ use super::connect;
 use super::handshake::{self, TO};
 use super::inbox::NodeInbox;
 use super::pipeline::Settings;
+use super::survey::report_removal;
 use super::urls::Urls;
 use crate::config::Url;
 use crate::metrics::PeerStats;
@@ -35,6 +36,10 @@ const LIVED_MIN: Duration = Duration::from_secs(1);
 
 /// Time before the next attempt after a peer has sent invalid data.
 const MALFORMED_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time before the next attempt after a peer has refused this member as removed. The member goes on
+/// if that peer is of another history.
+const REMOVED_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Attempts directly after a stream ended, and the time between them. While a process ends, its streams may be closed
 /// before its listener is.
@@ -136,8 +141,7 @@ impl Probes {
 }
 
 impl StreamReader {
-    /// Requests the stream repeatedly. Runs as a task of the peer thread; ends when the peer reports that this member
-    /// was removed.
+    /// Requests the stream repeatedly. Runs as a task of the peer thread.
     pub async fn run(self) {
         // Each kind of error is logged once per outage.
         let mut logged = BTreeSet::new();
@@ -175,11 +179,12 @@ impl StreamReader {
                     self.node_inbox.send(Event::PeerOfOtherCluster { peer: self.peer }).await;
                 }
             }
-            if matches!(ended, Ended::Refused { status: StatusCode::GONE, .. }) {
-                self.node_inbox.send(Event::RemovedFromCluster { by: self.peer }).await;
-                return;
-            }
             if let Some(url) = url {
+                if matches!(ended, Ended::Refused { status: StatusCode::GONE, .. }) {
+                    report_removal(&self.settings.connector, &url, self.peer, &self.node_inbox)
+                        .await;
+                    tokio::time::sleep(REMOVED_INTERVAL).await;
+                }
                 self.urls.advance(&url);
             }
             probes = Probes::after(probes, lived, &ended);

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use http::header::HeaderName;
 use http::{HeaderMap, Method};
+use identity::{Answers, Identity, Profile, Surveyed, View};
 use machine::membership::{Member, Membership};
-use node::startup::Surveyed;
-use node::{Identity, View};
+use node::Event;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use service::Services;
@@ -21,11 +21,14 @@ use tokio::time::{sleep, timeout};
 use super::connect::{self, Connector};
 use super::handshake::{self, CLUSTER_ID};
 use super::http::DOWNGRADE_PATH;
+use super::inbox::NodeInbox;
 use super::repair::FIRST_START;
 use crate::config::Url;
 
-/// The header of the response to `/members` with the [`node::Profile`].
+/// The header of the response to `/members` with the [`Profile`].
 pub const PROFILE: HeaderName = HeaderName::from_static("x-quorate-profile");
+/// The header with the [`identity::ShortLog`] of a member that waits for the other voters.
+pub const SHORT_LOG: HeaderName = HeaderName::from_static("x-quorate-short-log");
 
 /// The least time for a response. etcd waits as long for each member before it founds a cluster.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -66,7 +69,7 @@ pub async fn ask_all(
     connector: &Connector,
     urls: Vec<String>,
     election_timeout: Duration,
-) -> BTreeMap<String, Option<Surveyed>> {
+) -> Answers {
     let time = election_timeout.max(TIMEOUT_MIN);
     let answers = join_all(urls.iter().map(|url| ask(connector, url, time))).await;
     urls.into_iter().zip(answers.into_iter().map(Result::ok)).collect()
@@ -89,6 +92,9 @@ async fn ask(connector: &Connector, url: &str, time: Duration) -> io::Result<Sur
     if head.headers.contains_key(FIRST_START) {
         return Ok(Surveyed::Empty);
     }
+    if let Some(log) = head.headers.get(SHORT_LOG) {
+        return Ok(Surveyed::ShortLog(serde_json::from_slice(log.as_bytes())?));
+    }
     let mut view = parse_view(&head.headers, &body)?;
     // etcd answers this path after a linearizable read, too.
     if !view.profile.is_leaderless
@@ -100,19 +106,40 @@ async fn ask(connector: &Connector, url: &str, time: Duration) -> io::Result<Sur
     Ok(Surveyed::Member(Box::new(view)))
 }
 
+/// Tells the node that the peer `by` at `url` has refused it as removed.
+///
+/// The refusal is etcd's, and names no history, so this reads the peer's profile first. If that
+/// fails, the next refusal has another try.
+pub(super) async fn report_removal(connector: &Connector, url: &Url, by: u64, node: &NodeInbox) {
+    let request = connect::request(Method::GET, url, "/members", HeaderMap::new(), Bytes::new());
+    let asked =
+        async { connect::send(&mut connector.open(url).await?, request, LOOKUP_TIMEOUT).await };
+    match Box::pin(asked).await {
+        Ok(response) if !response.status().is_server_error() => {
+            let history = parse_profile(response.headers()).history;
+            node.send(Event::RemovedFromCluster { by, history }).await;
+        }
+        _ => tracing::debug!(%url, "a peer reports this member's removal, but not its history"),
+    }
+}
+
 /// Parses the response to `/members`.
 pub fn parse_view(headers: &HeaderMap, body: &[u8]) -> io::Result<View> {
     let cluster = handshake::text(headers, &CLUSTER_ID).and_then(handshake::id);
-    let profile = headers.get(PROFILE).and_then(|it| serde_json::from_slice(it.as_bytes()).ok());
     Ok(View {
         cluster: cluster.ok_or_else(|| io::Error::other("it has no cluster ID"))?,
         members: Membership::of(parse_members(body)?),
         is_confirmed: false,
-        profile: profile.unwrap_or_default(),
+        profile: parse_profile(headers),
     })
 }
 
-/// Parses its body.
+fn parse_profile(headers: &HeaderMap) -> Profile {
+    let profile = headers.get(PROFILE).and_then(|it| serde_json::from_slice(it.as_bytes()).ok());
+    profile.unwrap_or_default()
+}
+
+/// Parses the body of that response.
 pub fn parse_members(body: &[u8]) -> io::Result<Vec<Member>> {
     #[derive(Deserialize)]
     struct Listed {
@@ -144,7 +171,7 @@ pub(super) async fn watch(connector: Connector, services: Services, callers: Rc<
         let answers = ask_all(&connector, urls, election_timeout).await;
         let is_idle = answers.is_empty() && suspects.is_none();
         let views: Vec<View> =
-            answers.into_values().flatten().filter_map(Surveyed::into_view).collect();
+            answers.values().flatten().filter_map(Surveyed::view).cloned().collect();
         services.compare_with(&views).await;
         if is_idle {
             callers.added.notified().await;

@@ -8,7 +8,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::startup::{Request, Startup, Step};
+use identity::Surveyed;
+use node::startup::{EarlierRun, Request, Startup, Step};
 use parking_lot::Mutex;
 use port::system::gate::{Access, Gate};
 use port::system::{local_tasks, shutdown};
@@ -37,6 +38,8 @@ pub(crate) struct Process<'a> {
     /// The value of `NOTIFY_SOCKET`.
     pub(crate) notify: Option<&'a str>,
     pub(crate) audit: Option<&'a crate::audit::Audit>,
+    /// Set if the process has restarted itself.
+    pub(crate) earlier: Option<EarlierRun>,
 }
 
 /// What the asking thread and the ports share.
@@ -51,8 +54,8 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Whether the member has never run, as far as it knows.
-    is_new: bool,
+    /// What the member answers to surveys.
+    answer: Option<Surveyed>,
     /// What is wrong with it. Without a problem, clients wait for the member, as they do during any start.
     problem: Option<String>,
     /// What it is doing, for people.
@@ -62,7 +65,7 @@ struct State {
 impl Shared {
     fn follow(&self, startup: &Startup) {
         let mut state = self.state.lock();
-        (state.is_new, state.problem) = (startup.is_new(), startup.problem().map(str::to_owned));
+        (state.answer, state.problem) = (startup.answer(), startup.problem().map(str::to_owned));
         self.gate.set(if state.problem.is_some() { Access::Down } else { Access::Starting });
     }
 
@@ -70,6 +73,7 @@ impl Shared {
         let State { problem, activity, .. } = &*self.state.lock();
         problem
             .as_ref()
+            .filter(|problem| !activity.contains(*problem))
             .map_or_else(|| activity.clone(), |problem| format!("{problem}; {activity}"))
     }
 }

@@ -14,10 +14,11 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use identity::Surveyed;
 use port::http::body::{RequestBody, ResponseBody};
 use port::http::handler::Handler;
 use port::http::limits::Limits;
-use port::http::{HttpOptions, JSON, answer, text};
+use port::http::{HttpOptions, JSON, answer, header_value, text};
 use port::listen::accept::{AcceptedSocket, Acceptor};
 use port::listen::negotiate::Socket;
 use port::listen::serving_thread;
@@ -41,8 +42,9 @@ use crate::http::health;
 use crate::listeners::{Bound, Listeners};
 use crate::metrics::repair_families;
 use crate::node_options;
-use crate::peer::repair::{CONFIRM_PATH, FIRST_START, SECRET};
+use crate::peer::repair::{CONFIRM_PATH, FIRST_START, SECRET, json};
 use crate::peer::shared_socket::Io;
+use crate::peer::survey::SHORT_LOG;
 
 /// Connections of each kind. The repair itself needs descriptors, too.
 const CONNECTIONS_MAX: usize = 256;
@@ -151,9 +153,12 @@ fn answer_peer(request: &Request<Incoming>, shared: &Shared) -> Response<Respons
     }
     shared.callers.add(request.headers());
     let mut response = text(StatusCode::SERVICE_UNAVAILABLE, "this member has no data yet\n");
-    if shared.state.lock().is_new {
-        response.headers_mut().insert(FIRST_START, HeaderValue::from_static("true"));
-    }
+    let headers = response.headers_mut();
+    match &shared.state.lock().answer {
+        Some(Surveyed::Empty) => headers.insert(FIRST_START, HeaderValue::from_static("true")),
+        Some(Surveyed::ShortLog(log)) => headers.insert(SHORT_LOG, header_value(&json(log))),
+        Some(Surveyed::Member(_)) | None => None,
+    };
     response
 }
 

@@ -9,7 +9,7 @@ pub fn message_bytes(message: &raftpb::Message) -> usize {
     let entries: usize =
         message.entries.iter().map(|entry| size_of::<raftpb::Entry>() + entry.data.len()).sum();
     let snapshot = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.data.len());
-    size_of::<raftpb::Message>() + entries + message.context.len() + snapshot
+    size_of::<raftpb::Message>() + entries + message.context.len() + message.marks.len() + snapshot
 }
 
 /// Bytes of received messages that the node has not handled yet. Shared by the peer thread and the node thread.

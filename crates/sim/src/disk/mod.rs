@@ -152,6 +152,10 @@ impl Disk for Mount {
         self.with(|state| state.remove_file(&normal(path)))
     }
 
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.with(|state| state.remove_dir(&normal(path)))
+    }
+
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         self.with(|state| state.list(&normal(dir)))
     }

@@ -280,6 +280,15 @@ impl State {
         Ok(())
     }
 
+    pub(super) fn remove_dir(&mut self, path: &Path) -> io::Result<()> {
+        if !self.list(path)?.is_empty() {
+            return Err(io::ErrorKind::DirectoryNotEmpty.into());
+        }
+        let removed = Some(path.to_owned());
+        self.change_name(NameChange { dir: parent(path), removed, added: None });
+        Ok(())
+    }
+
     pub(super) fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         if !self.is_directory(dir) {
             return Err(io::ErrorKind::NotFound.into());

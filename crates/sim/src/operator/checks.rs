@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use identity::Remedy;
 use node::FirstStart;
-use node::startup::Remedy;
 
 use super::writes::{Write, has};
 use super::{Excuse, MACHINES, Operator};
@@ -64,9 +64,9 @@ impl Operator<'_> {
             if strays.is_empty() {
                 break;
             }
-            for (_, bytes) in
-                self.files(machine)?.iter().filter(|(path, _)| path.starts_with("member"))
-            {
+            for (_, bytes) in self.files(machine)?.iter().filter(|(path, _)| {
+                path.starts_with("member/snap") || path.starts_with("member/wal")
+            }) {
                 let text = String::from_utf8_lossy(bytes);
                 strays.retain(|key| !text.contains(&*String::from_utf8_lossy(key)));
             }

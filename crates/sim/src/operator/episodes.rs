@@ -36,6 +36,12 @@ enum Episode {
 
 impl Operator<'_> {
     pub(super) fn run_episode(&mut self) -> Result<(), Violation> {
+        if self.rewrites_settings {
+            // Each voter would now derive another cluster ID on an empty disk.
+            for voter in self.voters.clone() {
+                self.name_members(voter, &BTreeSet::new(), FirstStart::Forms);
+            }
+        }
         let episode = self.draw();
         self.note(&episode);
         // The first member is the one with the most dangerous settings.
@@ -277,17 +283,19 @@ impl Operator<'_> {
 
     /// Moves `member` away below all running members, and back later.
     fn move_files_away(&mut self) -> Result<(), Violation> {
+        // Only the process knows that the member has run.
+        self.calm();
         let mut volumes = BTreeMap::new();
         for machine in self.members() {
             let node = &self.supervisor.cluster.process(machine)?.node;
             let (status, reader) = (node.status(), node.reader());
             volumes.insert(machine, self.mount(machine, &[("other".into(), Vec::new())].into())?);
             // A simulated file does not notice that it has lost its name.
-            let member = &self.supervisor.cluster.members[machine];
+            let member = &mut self.supervisor.cluster.members[machine];
             let stop = Stop::Fault(
                 Fault::unusable(&member.database(), "it is gone", remedy::DATABASE).into(),
             );
-            node::startup::after_stop(
+            member.earlier_run = node::startup::after_stop(
                 &*member.disk.mount(),
                 &member.config,
                 &stop,
@@ -298,6 +306,10 @@ impl Operator<'_> {
             self.start(machine);
         }
         self.wait(60)?;
+        for machine in self.members() {
+            let is_untouched = self.files(machine)?.len() == 1;
+            check(is_untouched, || format!("no harm: {machine} writes where its files were"))?;
+        }
         self.put_back(&volumes)
     }
 
@@ -338,6 +350,17 @@ impl Operator<'_> {
         self.start(machine);
         self.wait(80)?;
         self.serves()?;
+        let trouble = self.supervisor.troubles.get(&machine);
+        let has_lost_entries =
+            matches!(trouble, Some(Trouble::Refused(it)) if it.text.contains("had acknowledged"));
+        if let Some(leader) = self.endpoint().filter(|_| has_lost_entries && self.rng.chance(70)) {
+            // No later leader misses the entries, so the member has to catch up under its ID.
+            self.note(&format_args!("CatchUp"));
+            self.supervisor.end(leader);
+            self.kill_permille = 50;
+            self.wait(100)?;
+            return self.heals();
+        }
         self.mend()
     }
 

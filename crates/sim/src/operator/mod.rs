@@ -75,6 +75,8 @@ enum Excuse {
 struct Operator<'a> {
     supervisor: Supervisor<'a, Writes>,
     rng: Rng,
+    /// Whether a tool rewrites the settings, as `kubeadm upgrade` does.
+    rewrites_settings: bool,
     /// The settings of each machine as it is delivered.
     blank: Vec<Config>,
     /// The machines that the cluster is meant to have.
@@ -124,6 +126,7 @@ impl<'a> Operator<'a> {
         Self {
             supervisor,
             rng,
+            rewrites_settings: Rng::new(seed).fork(33).chance(30),
             blank,
             voters,
             replicas,
@@ -137,7 +140,7 @@ impl<'a> Operator<'a> {
         }
     }
 
-    /// Forms the cluster at once, or grows it. Each member keeps the settings of its first day.
+    /// Forms the cluster at once, or grows it.
     fn form(&mut self) -> Result<(), Violation> {
         let size = self.rng.pick(&[1, 2, 3, 3, 3, 3, 4, 5]);
         let at_once = self.rng.pick(&[1, 1, size, size.min(3)]);

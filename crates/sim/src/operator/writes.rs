@@ -109,7 +109,7 @@ impl Clients for Writes {
     fn allows_stop(
         &mut self,
         place: usize,
-        member: &Member,
+        member: &mut Member,
         stop: &Stop,
     ) -> Result<bool, Violation> {
         if !member.note_stop(stop)? && matches!(stop, Stop::Removed) {

@@ -191,7 +191,7 @@ impl Clients for Ledger {
     fn allows_stop(
         &mut self,
         place: usize,
-        member: &Member,
+        member: &mut Member,
         stop: &Stop,
     ) -> Result<bool, Violation> {
         if self.is_harmed(place) {

@@ -124,8 +124,16 @@ fn cut(file: Option<&mut Vec<u8>>, rng: &mut Rng) {
     }
 }
 
-const DIRECTORIES: [&str; 5] =
-    ["", "member/snap", "member/wal", "member.damaged/snap", "member.damaged/wal"];
+const DIRECTORIES: [&str; 8] = [
+    "",
+    "member",
+    "member/member.damaged/snap",
+    "member/member.damaged/wal",
+    "member/snap",
+    "member/wal",
+    "member.damaged/snap",
+    "member.damaged/wal",
+];
 
 /// Reads all files of a member.
 pub(crate) fn read(member: &Member) -> io::Result<Files> {
@@ -136,7 +144,7 @@ pub(crate) fn read(member: &Member) -> io::Result<Files> {
             .list(&root.join(dir))
             .unwrap_or_default()
             .into_iter()
-            .filter(|name| !name.starts_with("member"))
+            .filter(|name| !name.starts_with("member") && name != "snap" && name != "wal")
         {
             let file = disk.open(&root.join(dir).join(&name), OpenMode::Read)?;
             let mut bytes = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];

@@ -5,8 +5,9 @@ mod peers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use identity::Remedy;
 use node::repair::Joining;
-use node::startup::{self, Launch, Refused, Remedy, Startup, Step};
+use node::startup::{self, Launch, Refused, Startup, Step};
 
 use self::peers::{Asked, Survey};
 use crate::check::Violation;
@@ -84,6 +85,7 @@ impl<'a, C: Clients> Supervisor<'a, C> {
             self.lose_power(member);
         }
         self.cluster.end(member);
+        self.cluster.members[member].earlier_run = None;
     }
 
     fn lose_power(&mut self, member: usize) {
@@ -173,9 +175,13 @@ impl<'a, C: Clients> Supervisor<'a, C> {
             starting.startup.add_callers(callers);
             starting
         } else {
-            let (own, began) = (&self.cluster.members[member], self.cluster.now);
+            let (own, began) = (&mut self.cluster.members[member], self.cluster.now);
             Starting {
-                startup: Startup::new(&own.disk.mount(), own.config_at(began))?,
+                startup: Startup::new(
+                    &own.disk.mount(),
+                    own.config_at(began),
+                    own.earlier_run.take(),
+                )?,
                 began,
                 asked: None,
             }

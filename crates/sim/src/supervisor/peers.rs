@@ -1,12 +1,12 @@
 //! What the peer port does besides raft: it refuses connections, and carries surveys and the requests of repairs.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use identity::{Answers, Surveyed};
 use node::repair::{self, CopyOffer, Place, Progress, Refusal, Repair};
-use node::startup::{Refused, Request, Surveyed};
+use node::startup::{Refused, Request};
 use node::{Event, Identity, Now, View};
 
 use super::{Starting, Supervisor, Trouble};
@@ -31,8 +31,6 @@ pub(super) enum Reply {
     Copy(CopyOffer),
     Place(Place),
 }
-
-type Answers = BTreeMap<String, Option<Surveyed>>;
 
 /// The answers so far. Each peer that is still confirming its view has a reference to them.
 #[derive(Debug)]
@@ -65,7 +63,7 @@ impl<C: Clients> Supervisor<'_, C> {
         let own = &self.cluster.members[member];
         let Some(process) = &own.process else { return Ok(()) };
         let (clock, cluster) = (Now(own.clock(self.cluster.now)), process.node.status().cluster());
-        let mut removed_by = None;
+        let mut removals = Vec::new();
         for peer in process.node.machine().membership().members().filter(|peer| peer.id != own.id) {
             let place = peer.peer_urls.first().and_then(|url| self.route(member, url));
             let other = place.and_then(|place| self.cluster.members[place].process.as_ref());
@@ -86,11 +84,12 @@ impl<C: Clients> Supervisor<'_, C> {
                     );
                 }
             }
-            if other.is_some_and(|other| other.machine().membership().is_removed(own.id)) {
-                removed_by = Some(peer.id);
+            if let Some(other) = other.filter(|it| it.machine().membership().is_removed(own.id)) {
+                let history = other.status().history();
+                removals.push(Event::RemovedFromCluster { by: peer.id, history });
             }
         }
-        removed_by.map_or(Ok(()), |by| self.cluster.give(member, Event::RemovedFromCluster { by }))
+        removals.into_iter().try_for_each(|event| self.cluster.give(member, event))
     }
 
     /// Lets a running member ask those who may know that it was left behind.
@@ -109,7 +108,7 @@ impl<C: Clients> Supervisor<'_, C> {
         };
         let Some(answers) = survey.finished(self.cluster.now) else { return };
         let views: Vec<View> =
-            answers.into_values().flatten().filter_map(Surveyed::into_view).collect();
+            answers.values().flatten().filter_map(Surveyed::view).cloned().collect();
         process.serving.start(0, |services| async move { services.compare_with(&views).await });
         self.watching.remove(&member);
         self.next_turn.insert(member, self.cluster.now + WATCH_PAUSE);
@@ -120,10 +119,7 @@ impl<C: Clients> Supervisor<'_, C> {
         for url in urls {
             let Some(process) = self.reach(member, &url) else {
                 let starting = self.route(member, &url).and_then(|peer| self.starting.get(&peer));
-                answers.borrow_mut().insert(
-                    url,
-                    starting.filter(|it| it.startup.is_new()).map(|_| Surveyed::Empty),
-                );
+                answers.borrow_mut().insert(url, starting.and_then(|it| it.startup.answer()));
                 continue;
             };
             let (view, answers) = (process.serving.services().view(), Rc::clone(&answers));

@@ -199,7 +199,8 @@ impl World {
             return true;
         }
         if self.links.is_open(to, from, self.queue.now()) {
-            self.report(from, Event::RemovedFromCluster { by });
+            let history = process.node.status().history();
+            self.report(from, Event::RemovedFromCluster { by, history });
         }
         false
     }

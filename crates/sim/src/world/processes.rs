@@ -377,7 +377,9 @@ impl World {
             Stop::LostEntries(lost) => {
                 return Err(Violation(format!("no disk was put back: {lost}")));
             }
-            Stop::LeftBehind(_) => return Err(Violation::new("there is only one cluster")),
+            Stop::LeftBehind(_) | Stop::Paused => {
+                return Err(Violation::new("there is only one cluster"));
+            }
             Stop::Promotion => return Err(Violation::new("no promotion was ordered")),
             Stop::Removed => {
                 let id = self.members[member].id;

@@ -8,21 +8,23 @@ use serde_json::Value;
 use crate::workspace;
 
 /// Our crates, without `quorate-`, and which of them each may use.
-const EDGES: [(&str, &[&str]); 19] = [
+const EDGES: [(&str, &[&str]); 20] = [
     ("proto", &[]),
     ("gofail", &[]),
     ("sys", &[]),
     ("storage", &["sys", "gofail", "proto"]),
     ("machine", &["gofail", "proto", "storage"]),
-    ("node", &["gofail", "proto", "storage", "machine"]),
+    // Without `storage`, its rules cannot depend on a disk.
+    ("identity", &["machine"]),
+    ("node", &["gofail", "proto", "storage", "machine", "identity"]),
     ("rpc", &[]),
-    ("service", &["gofail", "proto", "storage", "machine", "node", "rpc"]),
+    ("service", &["gofail", "proto", "storage", "machine", "identity", "node", "rpc"]),
     (
         "server",
         // The client for discovery: a new member asks another cluster for the addresses of its own.
         &[
-            "gofail", "proto", "storage", "machine", "node", "rpc", "service", "client", "port",
-            "backup",
+            "gofail", "proto", "storage", "machine", "identity", "node", "rpc", "service",
+            "client", "port", "backup",
         ],
     ),
     ("client", &["proto"]),
@@ -36,11 +38,11 @@ const EDGES: [(&str, &[&str]); 19] = [
     (
         "cli",
         &[
-            "proto", "client", "storage", "machine", "node", "rpc", "service", "port", "server",
-            "proxy", "backup", "sys",
+            "proto", "client", "storage", "machine", "identity", "node", "rpc", "service", "port",
+            "server", "proxy", "backup", "sys",
         ],
     ),
-    ("sim", &["proto", "storage", "machine", "node", "rpc", "service"]),
+    ("sim", &["proto", "storage", "machine", "identity", "node", "rpc", "service"]),
     (
         "fuzzing",
         &[
@@ -70,7 +72,7 @@ const SHELL: &[&str] =
     &["backup", "port", "server", "proxy", "client", "cli", "quorate", "fuzzing", "lab"];
 
 /// Crates without a runtime for asynchronous code, including all their dependencies.
-const SYNCHRONOUS: [&str; 6] = ["storage", "machine", "node", "rpc", "service", "sim"];
+const SYNCHRONOUS: [&str; 7] = ["storage", "machine", "identity", "node", "rpc", "service", "sim"];
 /// Crates that such a crate may not use, not even indirectly.
 const ASYNCHRONOUS: [&str; 8] =
     ["tokio", "async-std", "smol", "futures-executor", "tonic", "h2", "hyper", "rustls"];

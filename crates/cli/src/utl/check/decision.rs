@@ -1,7 +1,7 @@
 //! The decision of a start, as far as it goes without settings and peers.
 
-use node::startup::{Decision, Directory, Facts, Files, Force, Peers, decide};
-use node::{AutoRepair, FirstStart};
+use identity::{AutoRepair, Decision, Facts, Files, decide};
+use node::startup::Directory;
 use storage::datadir::DataDir;
 use storage::{Disk, Fault, wal};
 
@@ -22,15 +22,8 @@ pub(super) fn read(
 
 /// Returns the names of the modes of `--auto-repair`, each with that of its decision.
 pub(super) fn by_mode(files: Files) -> [(&'static str, &'static str); 3] {
-    [("off", AutoRepair::Off), ("data", AutoRepair::Data), ("full", AutoRepair::Full)].map(
-        |(name, mode)| {
-            let (first_start, force, peers) = (FirstStart::Forms, Force::No, Peers::Unasked);
-            (
-                name,
-                name_of(decide(Facts { mode, first_start, is_alone: false, force, files, peers })),
-            )
-        },
-    )
+    [("off", AutoRepair::Off), ("data", AutoRepair::Data), ("full", AutoRepair::Full)]
+        .map(|(name, mode)| (name, name_of(decide(Facts { mode, files, ..Facts::default() }))))
 }
 
 pub(super) fn text(files: Files) -> String {
@@ -43,7 +36,7 @@ pub(super) fn text(files: Files) -> String {
 
 fn name_of(decision: Decision) -> &'static str {
     match decision {
-        Decision::Resume => "resume",
+        Decision::Resume | Decision::CatchUp(_) => "resume",
         Decision::Force => "force",
         Decision::Bootstrap => "found",
         Decision::Restore => "restore",

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use identity::Files;
 use machine::membership::Member;
-use node::startup::Files;
 use node::{DatabaseFindings, Findings, Identity, Inspection, LogFindings, Purpose};
 use serde_json::{Value, json};
 use storage::datadir::DataDir;

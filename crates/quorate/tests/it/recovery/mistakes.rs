@@ -92,13 +92,17 @@ async fn members_whose_files_are_moved_away_found_nothing_and_resume_when_they_a
         fs::rename(member, moved).expect("ours");
     }
     (0..3).for_each(|number| server(&cluster, number).signal(Signal::CONT));
-    (0..3).for_each(|number| assert_refuses(&mut cluster, number, "member/"));
-    for (number, (member, moved)) in paths.iter().enumerate() {
-        launch(&mut cluster, number);
-        assert_refuses(&mut cluster, number, "so it founds no cluster");
+    for number in 0..3 {
+        server(&cluster, number).wait_for_line("so it serves nothing");
+        assert!(page(server(&cluster, number), "/readyz").await.starts_with("503"));
+        assert_eq!(fs::read_dir(cluster.data(number)).expect("ours").count(), 0);
+    }
+    for (member, moved) in &paths {
         fs::rename(moved, member).expect("ours");
     }
-    cluster.run_all();
+    lab::testing::server::eventually("the second start", || {
+        server(&cluster, 0).log().matches("ready to serve").count() == 2
+    });
     assert_eq!(cluster.client(0).await.list("key").await.expect("it serves").kvs.len(), 50);
 }
 
@@ -118,7 +122,7 @@ async fn a_replaced_member_returns_without_repairs_and_with_authentication() {
         ],
     );
     server(&cluster, 2).wait_for_line("votes now");
-    assert!(cluster.data(2).join("member.damaged/snap/db").exists());
+    assert!(cluster.data(2).join("member/member.damaged/snap/db").exists());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -133,7 +133,7 @@ async fn damage_that_the_scrub_finds_at_the_leader_stays_local_and_is_repaired()
     assert_eq!(client.get("cold").await.expect("it serves").expect("there"), COLD);
     client.put("after", "1").await.expect("there is no alarm");
     cluster.check_equal().await;
-    assert!(cluster.data(leader).join("member.damaged/snap/db").exists());
+    assert!(cluster.data(leader).join("member/member.damaged/snap/db").exists());
     let metrics = page(server(&cluster, leader), "/metrics").await;
     assert!(
         metrics.contains(r#"quorate_repair_timestamp_seconds{age="0",cause="database""#),
@@ -189,7 +189,7 @@ async fn a_lost_log_never_keeps_its_id() {
     assert!(
         cluster.members(0).await.iter().all(|member| member.id != former && !member.is_learner)
     );
-    assert!(cluster.data(2).join("member.damaged/snap/db").exists());
+    assert!(cluster.data(2).join("member/member.damaged/snap/db").exists());
     cluster.check_equal().await;
 }
 

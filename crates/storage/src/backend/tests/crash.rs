@@ -139,6 +139,10 @@ impl Disk for CrashDisk {
         self.0.lock().names.remove(path).map(drop).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.remove_file(path)
+    }
+
     fn list(&self, _dir: &Path) -> io::Result<Vec<String>> {
         Ok(Vec::new())
     }

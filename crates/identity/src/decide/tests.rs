@@ -4,7 +4,12 @@ use super::*;
 use crate::AutoRepair::{Data, Full, Off};
 use crate::FirstStart::{Forms, Joins, Restores};
 
-const FILES: [Files; 11] = [
+const FILES: [Files; 16] = [
+    Files::Refilled,
+    Files::Vanished,
+    Files::VanishedAfterRemoval,
+    Files::Paused,
+    Files::EntriesLost,
     Files::Unchecked,
     Files::PromotionOrdered,
     Files::Empty,
@@ -36,6 +41,9 @@ const FIRST_START: Facts = Facts {
     force: Force::No,
     files: Files::Empty,
     peers: Peers::New,
+    recheck: Recheck::Stands,
+    was_claimed: false,
+    is_backup_empty: false,
 };
 
 fn all() -> impl Iterator<Item = Facts> {
@@ -74,8 +82,24 @@ fn founding_needs_a_reason() {
 }
 
 #[test]
+fn a_claim_is_remembered_when_the_peers_fall_silent() {
+    for facts in all().map(|it| Facts { was_claimed: true, ..it }) {
+        assert!(!matches!(decide(facts), Decision::Bootstrap | Decision::Restore), "{facts:?}");
+    }
+}
+
+#[test]
+fn a_process_without_its_files_gives_its_supervisor_no_reason_for_a_restart() {
+    for facts in all().filter(|it| matches!(it.files, Files::Vanished | Files::Paused)) {
+        assert!(!matches!(decide(facts), Decision::Refuse(_) | Decision::LookUp), "{facts:?}");
+    }
+}
+
+#[test]
 fn only_an_operator_overrides_a_verdict() {
-    only_if(Decision::Resume, |it| matches!(it.files, Files::Unchecked | Files::IdAssigned));
+    only_if(Decision::Resume, |it| {
+        matches!(it.files, Files::Unchecked | Files::IdAssigned | Files::Refilled)
+    });
     only_if(Decision::Force, |it| {
         it.force == Force::Ordered
             || (it.force == Force::Repeated
@@ -102,8 +126,15 @@ fn a_repair_needs_its_mode_and_the_right_cluster() {
 
 #[test]
 fn only_a_removal_by_an_operator_is_no_error() {
-    only_if(Decision::Exit, |it| matches!(it.files, Files::Removed | Files::Replaced));
-    only_if(Decision::Exit, |it| it.peers == Peers::Unlisted || it.mode != Full);
+    only_if(Decision::Exit, |it| {
+        matches!(
+            it.files,
+            Files::Removed | Files::Replaced | Files::Vanished | Files::VanishedAfterRemoval
+        )
+    });
+    only_if(Decision::Exit, |it| {
+        it.peers == Peers::Unlisted || it.mode != Full || it.files == Files::VanishedAfterRemoval
+    });
 }
 
 #[test]

@@ -1,10 +1,15 @@
-//! The one decision of a start. `docs/decisions/0023-one-decision-per-start.md` has its rules, and shows it as tables.
+//! The one decision of a start. `docs/decisions/0023-one-decision-per-start.md` shows it as tables.
 
-use super::refusal::Reason;
-use crate::{AutoRepair, FirstStart};
+#[cfg(test)]
+mod tests;
+
+use machine::Marks;
+
+use crate::planted::{self, Planted, is_planted};
+use crate::{AutoRepair, CatchUp, FirstStart, Reason, Recheck};
 
 /// All that the decision depends on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Facts {
     /// `--auto-repair`.
     pub mode: AutoRepair,
@@ -18,12 +23,25 @@ pub struct Facts {
     pub files: Files,
     /// What other members say.
     pub peers: Peers,
+    /// What they say about [`Files::EntriesLost`].
+    pub recheck: Recheck,
+    /// Whether an earlier survey of this process has shown that a cluster claims the member.
+    pub was_claimed: bool,
+    /// Whether `--restore-from-backup` has found nothing to restore.
+    pub is_backup_empty: bool,
+}
+
+impl Facts {
+    fn bootstraps_alone(self) -> bool {
+        self.is_alone && self.first_start != FirstStart::Joins
+    }
 }
 
 /// Whether `--force-new-cluster` is set.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub enum Force {
     /// It is not.
+    #[default]
     No,
     /// It is, and was not at the previous start.
     Ordered,
@@ -32,16 +50,27 @@ pub enum Force {
 }
 
 /// What the data directory holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Files {
-    /// Nothing is known against them. An attempt to resume checks them, and changes nothing if it fails.
+    /// No note speaks against them. An attempt to resume checks them before it changes anything.
+    #[default]
     Unchecked,
+    /// A whole log, and a database that was just copied from a peer.
+    Refilled,
     /// A replica's data, with the order for its promotion.
     PromotionOrdered,
     /// No data, and no sign that a member has run.
     Empty,
-    /// No data, but a journal, files that were set aside, or an earlier answer show that the member has run.
+    /// No data, but a journal or files that were set aside show that the member has run.
     Emptied,
+    /// This process has run, and its log was deleted or moved since.
+    Vanished,
+    /// The member was removed, and its log was deleted since, while this process ran.
+    VanishedAfterRemoval,
+    /// The data of a lone voter that has paused.
+    Paused,
+    /// Intact files, but a leader has missed acknowledged entries in the log.
+    EntriesLost,
     /// No data, and the member has been given its id.
     IdAssigned,
     /// A whole log, without a usable database.
@@ -59,9 +88,10 @@ pub enum Files {
 }
 
 /// What other members say about this member's URLs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub enum Peers {
     /// They have not been asked, or not for long enough.
+    #[default]
     Unasked,
     /// All are empty, or wait for this member in the cluster that it would found.
     New,
@@ -88,7 +118,9 @@ pub enum Peers {
 pub enum Decision {
     /// It runs under the id that it has.
     Resume,
-    /// The same, as the only member.
+    /// It resumes, although its log has lost entries.
+    CatchUp(CatchUp),
+    /// It resumes as the only member.
     Force,
     /// It begins the cluster of its settings, without data.
     Bootstrap,
@@ -114,38 +146,98 @@ pub enum Decision {
     Exit,
 }
 
+impl Decision {
+    /// Returns whether the next step is an attempt to start the node.
+    pub fn starts_node(self) -> bool {
+        matches!(self, Self::Resume | Self::CatchUp(_) | Self::Force | Self::Bootstrap)
+    }
+}
+
 /// Decides which cluster a starting member belongs to, and how it gets there.
 pub fn decide(facts: Facts) -> Decision {
     use AutoRepair::{Data, Full, Off};
     use Force::{No, Ordered, Repeated};
-    #[cfg(feature = "planted-faults")]
-    if let Some(decision) = super::planted::decision(facts) {
+    if let Some(decision) = planted::decision(facts) {
         return decision;
     }
-    let founds_alone = facts.is_alone && facts.first_start != FirstStart::Joins;
     match (facts.files, facts.force, facts.mode) {
         (Files::PromotionOrdered, _, _) => Decision::Promote,
-        (Files::Unchecked, No, _) | (Files::IdAssigned, No | Repeated, _) => Decision::Resume,
+        (Files::Unchecked, No, _)
+        | (Files::IdAssigned, No | Repeated, _)
+        | (Files::Refilled, _, _) => Decision::Resume,
         (Files::Unchecked, Repeated, _) => forced_again(facts.peers),
         (Files::Unchecked | Files::Removed | Files::Replaced | Files::LeftBehind, Ordered, _) => {
             Decision::Force
         }
-        (Files::Empty | Files::Emptied, Ordered, _) if founds_alone => {
-            without_data(Facts { mode: Off, ..facts })
+        (Files::Empty | Files::Emptied, Ordered, _) if facts.bootstraps_alone() => {
+            without_data(facts, Off)
         }
         (Files::Empty | Files::Emptied | Files::IdAssigned, Ordered, _) => {
             Decision::Refuse(Reason::ForcedWithoutData)
         }
-        (Files::Empty | Files::Emptied, No | Repeated, _) => without_data(facts),
+        (Files::Empty | Files::Emptied, No | Repeated, _) => without_data(facts, facts.mode),
+        (Files::Vanished, _, _) => after_vanishing(facts),
+        (Files::Paused, _, _) if facts.peers == Peers::Unasked => Decision::Ask,
+        (Files::Paused, _, _) => Decision::Wait(Reason::Paused),
+        (Files::EntriesLost, No | Repeated, _) => with_lost_entries(facts),
         (Files::DatabaseLost, No | Repeated, Data | Full) => Decision::Refill,
         (Files::LogLost | Files::Removed, No | Repeated, Full)
         | (Files::Replaced, No | Repeated, _) => without_id(facts),
-        (Files::Removed, No | Repeated, Off | Data) => Decision::Exit,
+        (Files::Removed, No | Repeated, Off | Data) | (Files::VanishedAfterRemoval, _, _) => {
+            Decision::Exit
+        }
         (Files::LeftBehind, No | Repeated, _) => Decision::Refuse(Reason::LeftBehind),
-        (Files::DatabaseLost | Files::LogLost, Ordered, _)
+        (Files::DatabaseLost | Files::LogLost | Files::EntriesLost, Ordered, _)
         | (Files::DatabaseLost, _, Off)
         | (Files::LogLost, _, Off | Data)
         | (Files::Unusable, _, _) => Decision::Refuse(Reason::Files),
+    }
+}
+
+/// Rule 5: returns whether an empty member stores that a cluster claims it.
+///
+/// Only a member that would bootstrap alone needs the note, because it has nobody to ask. For
+/// example, the first member of a grown cluster loses its disk, and refuses to start because the
+/// others call it. The operator removes it, so the calls end, and its supervisor starts it again.
+pub fn notes_claim(facts: Facts) -> bool {
+    facts.files == Files::Empty
+        && facts.peers.is_claim()
+        && facts.bootstraps_alone()
+        && !is_planted(Planted::ClaimForgotten)
+}
+
+/// Returns whether `token` orders a new cluster on an empty directory with a note. `noted` has the
+/// token with which the member has written the note.
+pub fn voids_note(token: &str, noted: Marks) -> bool {
+    noted.tokens.lacks_any_of(&Marks::of_token(token).tokens)
+}
+
+impl Peers {
+    /// Returns whether a cluster says that a member has run at these URLs.
+    pub fn is_claim(self) -> bool {
+        matches!(self, Self::KnownToQuorum | Self::KnownWithoutQuorum | Self::OtherCluster)
+    }
+}
+
+/// Never refuses, because a supervisor would then start a process that may bootstrap (rule 7).
+fn after_vanishing(facts: Facts) -> Decision {
+    match (facts.peers, facts.mode) {
+        (Peers::Unasked, _) => Decision::Ask,
+        (Peers::Unlisted, _) => Decision::Exit,
+        (Peers::KnownToQuorum, AutoRepair::Full) => Decision::Rejoin,
+        (Peers::Added, AutoRepair::Full) => Decision::Join,
+        _ => Decision::Wait(Reason::Vanished),
+    }
+}
+
+fn with_lost_entries(facts: Facts) -> Decision {
+    match facts.recheck {
+        _ if facts.peers == Peers::Unasked => Decision::Ask,
+        Recheck::Lapsed(limits) => Decision::CatchUp(limits),
+        _ if facts.mode == AutoRepair::Full => without_id(facts),
+        Recheck::Stands => Decision::Refuse(Reason::Files),
+        // The silent voter may have lost entries too, and then needs this member's answer.
+        Recheck::Open => Decision::Wait(Reason::LostEntries),
     }
 }
 
@@ -164,11 +256,11 @@ fn forced_again(peers: Peers) -> Decision {
     }
 }
 
-/// Decides for a member that is new, or has lost all its data.
-fn without_data(facts: Facts) -> Decision {
+/// Decides for a member that is new, or has lost all its data. A forced start allows no `repairs`.
+fn without_data(facts: Facts, repairs: AutoRepair) -> Decision {
     use AutoRepair::{Data, Full, Off};
     use FirstStart::{Forms, Joins, Restores};
-    match (facts.peers, facts.mode, facts.first_start) {
+    match (facts.peers, repairs, facts.first_start) {
         (Peers::Unasked, _, _) => Decision::Ask,
         (Peers::AddedAsVoter, _, _) => Decision::Refuse(Reason::ReplicaVotes),
         (Peers::KnownToQuorum, Full, _) => Decision::Rejoin,
@@ -177,13 +269,13 @@ fn without_data(facts: Facts) -> Decision {
         (_, Off | Data, Joins) | (Peers::Unlisted, Full, Joins) => Decision::LookUp,
         (Peers::Added, Full, _) => Decision::Join,
         (Peers::Added, Off | Data, _) => Decision::Refuse(Reason::NotNew),
-        (Peers::New, _, Forms | Restores) | (Peers::Silent, Off | Data, _) => found(facts),
+        (Peers::New, _, Forms | Restores) | (Peers::Silent, Off | Data, _) => bootstrap(facts),
         (Peers::New, Full, Joins) => Decision::Wait(Reason::NoCluster),
         (Peers::Silent, Full, _) => Decision::Wait(Reason::Silent),
         (Peers::KnownWithoutQuorum | Peers::Unsure, Full, _) => Decision::Wait(Reason::NoQuorum),
         (Peers::OtherCluster, Full, _) => Decision::Wait(Reason::OtherCluster),
         // Several members restore only a point that an operator has named, and the remains of the old cluster must not stop them.
-        (_, Off | Data, Restores) if !facts.is_alone => found(facts),
+        (_, Off | Data, Restores) if !facts.is_alone => bootstrap(facts),
         (Peers::KnownWithoutQuorum, Off | Data, _) => Decision::Refuse(Reason::HasRun),
         (Peers::Unsure, Off | Data, _) => Decision::Refuse(Reason::NotNew),
         (Peers::OtherCluster, Off | Data, _) => Decision::Refuse(Reason::OtherCluster),
@@ -191,10 +283,10 @@ fn without_data(facts: Facts) -> Decision {
     }
 }
 
-fn found(facts: Facts) -> Decision {
-    if facts.files == Files::Emptied {
+fn bootstrap(facts: Facts) -> Decision {
+    if facts.files == Files::Emptied || facts.was_claimed {
         Decision::Refuse(Reason::Emptied)
-    } else if facts.first_start == FirstStart::Restores {
+    } else if facts.first_start == FirstStart::Restores && !facts.is_backup_empty {
         Decision::Restore
     } else {
         Decision::Bootstrap
@@ -203,7 +295,7 @@ fn found(facts: Facts) -> Decision {
 
 /// Decides for a member that has data, and must not use its id again.
 fn without_id(facts: Facts) -> Decision {
-    let was_removed = facts.files != Files::LogLost;
+    let was_removed = matches!(facts.files, Files::Removed | Files::Replaced);
     match facts.peers {
         Peers::Unasked => Decision::Ask,
         Peers::Added => Decision::Join,

@@ -1,7 +1,9 @@
 //! What a member says of its cluster, in the response to `/members` (`docs/formats/repair.md`).
 
-use machine::History;
+use std::collections::BTreeMap;
+
 use machine::membership::{Member, Membership};
+use machine::{History, Marks};
 use serde::{Deserialize, Serialize};
 
 use crate::Identity;
@@ -23,6 +25,58 @@ impl Lineage {
     }
 }
 
+/// The answers to a survey by peer URL; `None` for silence.
+pub type Answers = BTreeMap<String, Option<Surveyed>>;
+
+/// What the process at a URL says.
+#[derive(Debug, Clone)]
+pub enum Surveyed {
+    /// It has never run, and knows no cluster.
+    Empty,
+    /// It waits for the other voters, because its log has lost entries.
+    ShortLog(ShortLog),
+    /// It is a running member.
+    Member(Box<View>),
+}
+
+impl Surveyed {
+    /// Returns the view of a running member.
+    pub fn view(&self) -> Option<&View> {
+        if let Self::Member(view) = self { Some(view) } else { None }
+    }
+}
+
+/// What is left of a log that has lost entries.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShortLog {
+    /// Its cluster.
+    pub lineage: Lineage,
+    /// Its end.
+    pub log: LogStatus,
+}
+
+/// How far a member has come in raft.
+#[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogStatus {
+    /// Its current term.
+    pub term: u64,
+    /// Its last entry.
+    pub end: LogEnd,
+    /// At a leader, the last index that each member has acknowledged.
+    pub acknowledged: BTreeMap<u64, u64>,
+}
+
+/// The last entry of a log. The greater of two is more up to date, as raft defines that.
+#[derive(
+    Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct LogEnd {
+    /// Its term.
+    pub term: u64,
+    /// Its index.
+    pub index: u64,
+}
+
 /// One member's view of its cluster.
 #[derive(Debug, Default, Clone)]
 pub struct View {
@@ -42,6 +96,10 @@ pub struct View {
 pub struct Profile {
     /// The history of the member's data.
     pub history: History,
+    /// The orders that it has seen; `None` for releases up to 0.10.0.
+    pub marks: Option<Marks>,
+    /// Its log at the last tick; `None` for releases up to 0.10.0.
+    pub log: Option<LogStatus>,
     /// Whether it has no leader, so that a linearizable read would only wait.
     pub is_leaderless: bool,
     /// About the length of a copy of its database.
@@ -83,6 +141,15 @@ impl View {
     pub fn moved(&self, own: Identity, name: &str) -> Option<&Member> {
         let is_own = |it: &&Member| it.has_started() && (it.id == own.member || it.name == name);
         self.members.members().find(is_own).filter(|_| self.cluster == own.cluster)
+    }
+
+    /// Returns whether this view lists an ID that `members` has never had.
+    pub fn has_members_unknown_to(&self, members: &Membership) -> bool {
+        self.members.members().any(|it| !members.knows(it.id))
+    }
+
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.members().filter(|it| !it.is_learner)
     }
 
     /// Returns the peer URLs of all members.

@@ -1,0 +1,287 @@
+//! Turns the answers of other members into the fact [`Peers`].
+//!
+//! Any answer may be out of date, or come from another cluster. So the survey first chooses the one
+//! view to go by.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use machine::membership::Member;
+use machine::{History, Marks};
+
+use crate::planted::{Planted, is_planted};
+use crate::{
+    Answers, AutoRepair, Files, FirstStart, Identity, Lineage, Local, Peers, Settings, Surveyed,
+    View,
+};
+
+/// One round of answers, and what the member knows without them.
+#[derive(Debug)]
+pub struct Survey<'a> {
+    /// Its settings.
+    pub settings: &'a Settings,
+    /// Its files.
+    pub stored: Stored,
+    /// The URLs of other members in settings and files.
+    pub named: &'a [String],
+    /// Callers whose IDs show that this member's cluster exists, even if they cannot be asked.
+    pub witnesses: &'a BTreeSet<String>,
+    /// The answers.
+    pub answers: &'a Answers,
+}
+
+/// What a data directory says of its member.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Stored {
+    /// The state of the files.
+    pub files: Files,
+    /// The member's ID, if that is known.
+    pub member: Option<u64>,
+    /// Its cluster, as far as that is known.
+    pub lineage: Lineage,
+    /// Whether a peer has approved its rejoin.
+    pub has_approval: bool,
+}
+
+/// The result of a survey.
+#[derive(Debug, Default, Clone)]
+pub struct Outcome {
+    /// The fact.
+    pub peers: Peers,
+    /// The view that the member goes by.
+    pub view: View,
+    /// The ID that this view lists at the member's URLs, or 0.
+    pub listed_id: u64,
+    /// All answers of that cluster, by URL.
+    pub cluster: BTreeMap<String, View>,
+}
+
+/// Orders the views that a member could go by. An earlier field outweighs all later ones.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent sort keys")]
+struct Rank {
+    lists_member: bool,
+    is_confirmed: bool,
+    /// A cluster that only waits for this member to bootstrap has nothing to lose.
+    is_established: bool,
+    /// A list with a successor of this member is newer than one with the member itself.
+    has_other_id: bool,
+    has_unstarted_id: bool,
+}
+
+type Views<'a> = Vec<(&'a String, &'a View)>;
+
+impl Survey<'_> {
+    /// Reduces the answers to one fact.
+    pub fn evaluate(&self) -> Outcome {
+        if let Some(last) = self.views().last().filter(|_| is_planted(Planted::AnyPeerTrusted)) {
+            return self.go_by(last.1, &vec![last]);
+        }
+        let (mut trusted, mut others) = (Views::new(), Views::new());
+        let local = self.local();
+        for (url, view) in self.views() {
+            if self.is_superseded(view) || local.overrules(view) {
+                continue;
+            }
+            if self.is_trusted(url, view) {
+                trusted.push((url, view));
+            } else if self.expects_member(view) {
+                others.push((url, view));
+            }
+        }
+        let mut outcome = match self.choose(&trusted) {
+            Some(view) => self.go_by(view, &trusted),
+            None => Outcome { peers: self.formation(), ..Outcome::default() },
+        };
+        let has_silent_witness = self.stored.member.is_none()
+            && self.witnesses.iter().any(|url| matches!(self.answers.get(url), Some(None)));
+        let has_no_cluster = matches!(outcome.peers, Peers::New | Peers::Silent);
+        if has_no_cluster && !outcome.view.is_confirmed && !others.is_empty() {
+            outcome.peers = Peers::OtherCluster;
+        } else if has_no_cluster && outcome.cluster.is_empty() && has_silent_witness {
+            outcome.peers = Peers::KnownWithoutQuorum;
+            outcome.listed_id = self.settings.derived.member;
+        }
+        outcome
+    }
+
+    /// Leaves out members that wait for their first snapshot, and know nobody.
+    fn views(&self) -> impl Iterator<Item = (&String, &View)> {
+        self.answers.iter().filter_map(|(url, answer)| match answer {
+            Some(Surveyed::Member(view)) if view.members.members().len() > 0 => {
+                Some((url, &**view))
+            }
+            _ => None,
+        })
+    }
+
+    fn listed<'v>(&self, view: &'v View) -> Option<&'v Member> {
+        view.members.member_at(&self.settings.urls)
+    }
+
+    fn is_empty(&self) -> bool {
+        matches!(self.stored.files, Files::Empty | Files::Emptied)
+    }
+
+    /// A token is an order only for a member that is about to bootstrap.
+    fn local(&self) -> Local<'_> {
+        let Settings { name, urls, token, derived, first_start, .. } = self.settings;
+        let bootstraps = self.is_empty() && *first_start != FirstStart::Joins;
+        Local {
+            name,
+            urls,
+            ids: *derived,
+            history: History::default(),
+            marks: if bootstraps { Marks::of_token(token) } else { Marks::default() },
+            token,
+            has_known_others: self.stored.member.is_some(),
+        }
+    }
+
+    /// The old voters list their replicas for ever, also after a promotion. A learner that has not
+    /// started was added later, as after a drill.
+    fn is_superseded(&self, view: &View) -> bool {
+        self.listed(view).is_some_and(|own| own.is_learner && own.has_started())
+            && self.views().any(|(_, other)| other.supersedes(view.cluster))
+    }
+
+    /// Returns whether files or settings show that `view` is of this member's cluster.
+    fn is_trusted(&self, url: &String, view: &View) -> bool {
+        let lineage = self.stored.lineage;
+        if lineage.contradicts(view.lineage()) {
+            return false;
+        }
+        if lineage.cluster != 0 {
+            return true;
+        }
+        // The first member of a cluster that has grown can only go by its callers.
+        if self.named.is_empty() {
+            return self.expects_member(view);
+        }
+        let is_vouched_for = self.views().any(|(other_url, other)| {
+            let is_related =
+                !other.lineage().contradicts(view.lineage()) || view.supersedes(other.cluster);
+            self.named.contains(other_url) && is_related && other.urls().any(|it| it == url)
+        });
+        // A peer with a mistake in its settings must not keep the others from forming their cluster.
+        let matters = self.settings.first_start == FirstStart::Joins
+            || self.settings.derived.cluster == view.cluster
+            || view.began_with_data()
+            || (has_run(view) && self.listed(view).is_some());
+        matters && (self.named.contains(url) || is_vouched_for)
+    }
+
+    /// Returns whether a cluster claims this member, or has added it.
+    fn expects_member(&self, view: &View) -> bool {
+        let local = self.local();
+        local.is_claimed_by(view) || (has_run(view) && local.entry_in(view).is_some())
+    }
+
+    fn choose<'v>(&self, views: &Views<'v>) -> Option<&'v View> {
+        let views = || views.iter().map(|(_, view)| *view);
+        let is_outranked = |view: &View| {
+            !view.is_confirmed
+                && views().any(|it| it.is_confirmed && !it.lineage().contradicts(view.lineage()))
+        };
+        views().filter(|view| !is_outranked(view)).max_by_key(|view| {
+            let own = self.listed(view);
+            Rank {
+                lists_member: own.is_some(),
+                is_confirmed: view.is_confirmed,
+                is_established: !self.awaits_founder(view),
+                has_other_id: own.map(|it| it.id) != self.stored.member,
+                has_unstarted_id: own.is_some_and(|it| !it.has_started()),
+            }
+        })
+    }
+
+    fn go_by(&self, view: &View, trusted: &Views<'_>) -> Outcome {
+        let (mut cluster, mut has_rival) = (BTreeMap::new(), false);
+        for (url, other) in trusted {
+            if other.lineage().contradicts(view.lineage()) {
+                has_rival |= other.is_confirmed && self.listed(other).is_some();
+            } else {
+                cluster.insert((*url).clone(), (*other).clone());
+            }
+        }
+        let peers = if has_rival { Peers::OtherCluster } else { self.classify(view, &cluster) };
+        let listed_id = self.listed(view).map_or(0, |it| it.id);
+        Outcome { view: view.clone(), listed_id, cluster, peers }
+    }
+
+    fn classify(&self, view: &View, cluster: &BTreeMap<String, View>) -> Peers {
+        let Stored { files, member, has_approval, .. } = self.stored;
+        let known = |works| if works { Peers::KnownToQuorum } else { Peers::KnownWithoutQuorum };
+        let looks_up = self.settings.first_start == FirstStart::Joins && self.is_empty();
+        let own = match self.listed(view) {
+            Some(own) => own,
+            // The removal may be the first half of this member's own rejoin.
+            None if has_approval => return known(view.is_confirmed),
+            None if view.is_confirmed || looks_up => return Peers::Unlisted,
+            None => return Peers::Unsure,
+        };
+        let is_here = |it: &&Member| {
+            it.id == own.id || it.peer_urls.iter().any(|url| cluster.contains_key(url))
+        };
+        let makes_majority =
+            !own.is_learner && view.voters().filter(is_here).count() > view.voters().count() / 2;
+        let makes_majority = makes_majority
+            && !(is_planted(Planted::AddedVoterNeedsQuorum) && view.voters().count() > 2);
+        let was_met = self.settings.mode == AutoRepair::Full
+            && cluster.values().any(|it| it.profile.met_learners.contains(&own.id));
+        let has_run = was_met
+            || cluster
+                .values()
+                .any(|it| it.members.member(own.id).is_some_and(Member::has_started))
+            || (matches!(files, Files::LogLost | Files::EntriesLost | Files::Vanished)
+                && member.is_none_or(|id| id == own.id));
+        match files {
+            Files::Unchecked => known(view.is_confirmed || makes_majority),
+            Files::Removed | Files::Replaced if member == Some(own.id) => Peers::Unsure,
+            _ if has_run => known(view.is_confirmed),
+            _ if self.awaits_founder(view) && view.is_confirmed => Peers::New,
+            _ if self.awaits_founder(view) => self.formation(),
+            _ if !own.is_learner && self.settings.is_replica => Peers::AddedAsVoter,
+            _ if view.is_confirmed || makes_majority => Peers::Added,
+            _ => Peers::Unsure,
+        }
+    }
+
+    /// Returns whether `view` is of the cluster that this member would found, and still waits for it.
+    fn awaits_founder(&self, view: &View) -> bool {
+        let Some(own) = self.listed(view).filter(|it| !it.has_started()) else { return false };
+        match self.settings.first_start {
+            FirstStart::Forms => {
+                let identity = Identity { member: own.id, cluster: view.cluster };
+                self.settings.derived == identity && !view.began_with_data()
+            }
+            // The ids depend on the backup. Only initial members have a name before they have started.
+            FirstStart::Restores => {
+                !own.name.is_empty() && view.members.members().len() == self.settings.initial.len()
+            }
+            FirstStart::Joins => false,
+        }
+    }
+
+    /// A silent member may be the last one that has the data.
+    fn formation(&self) -> Peers {
+        let is_new = |url: &String| match self.answers.get(url) {
+            Some(Some(Surveyed::Empty)) => true,
+            Some(Some(Surveyed::Member(view))) => self.awaits_founder(view),
+            Some(Some(Surveyed::ShortLog(_)) | None) | None => self.settings.urls.contains(url),
+        };
+        let members = &self.settings.initial;
+        let is_initial = |url: &String| members.iter().any(|urls| urls.contains(url));
+        if members.iter().all(|urls| urls.iter().any(is_new)) && self.named.iter().all(is_initial) {
+            Peers::New
+        } else {
+            Peers::Silent
+        }
+    }
+}
+
+fn has_run(view: &View) -> bool {
+    view.members.members().any(Member::has_started)
+}
