@@ -24,6 +24,8 @@ mod decide;
 mod lost_entries;
 mod messages;
 mod reason;
+#[cfg(test)]
+mod search;
 mod settings;
 mod split;
 mod stop;
