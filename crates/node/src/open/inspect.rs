@@ -15,6 +15,7 @@ use storage::backend::{self, is_missing};
 use storage::datadir::DataDir;
 use storage::{Disk, LogPosition, OpenMode, OrFault as _, remedy, snap, wal};
 
+use super::killed_etcd::{self, Mismatch};
 use super::log::Log;
 use super::{belong, members, take_over};
 use crate::consensus::{self, Consensus};
@@ -288,14 +289,19 @@ impl Inspector<'_> {
         };
         belong::check_pair(disk, data_dir, (database, found), log)?;
         let segment_bytes = self.config().map_or(wal::SEGMENT_BYTES, |it| it.wal.segment_bytes);
-        let mut checked = belong::check_complete(disk, data_dir, found, log, segment_bytes);
+        let is_forced = self.config().is_some_and(|config| config.forces_new_cluster);
+        let mut checked = match killed_etcd::explain(found, &self.findings.membership, log) {
+            Some(Mismatch::AdjacentTerm) => Ok(()),
+            Some(Mismatch::DatabaseAhead) if !is_forced => Ok(()),
+            _ => belong::check_complete(disk, data_dir, found, log, segment_bytes),
+        };
         if self.config().is_none_or(|config| config.repair.decided.catch_up.is_none()) {
             checked = belong::check_acknowledged(data_dir, found).and(checked);
         }
         match checked {
             Ok(()) => {}
             Err(fault) if fault.is_about_content() => {
-                if !self.config().is_some_and(|config| config.forces_new_cluster) {
+                if !is_forced {
                     self.findings.can_be_forced = true;
                     return Err(fault.into());
                 }
@@ -334,9 +340,15 @@ impl Inspector<'_> {
         let (disk, data_dir) = (&**self.disk, &plan.data_dir);
         let found = self.findings.database.as_ref();
         plan.membership = self.findings.membership.clone();
-        if let Some(log) = &plan.log {
+        if let Some(log) = &mut plan.log {
+            let mismatch = found.and_then(|it| killed_etcd::explain(it, &plan.membership, log));
             plan.membership = match found {
                 None => Membership::default(),
+                Some(found) if mismatch == Some(Mismatch::DatabaseAhead) => {
+                    let note = "continuing from etcd's database, which is ahead of its log";
+                    self.findings.notes.push(note.to_owned());
+                    killed_etcd::skip_missing_entries(disk, data_dir, found, &plan.membership, log)?
+                }
                 // A member of ours has derived the membership from this very log.
                 Some(found) if found.label.is_some() || log.needs_record => plan.membership.clone(),
                 Some(found) => members::checked(disk, data_dir, (found, &plan.membership), log)?,

@@ -114,7 +114,10 @@ impl Log {
         let log = &mut self.recovered;
         let term = if applied.term == 0 { log.hard_state.term } else { applied.term };
         log.start = LogPosition { index: applied.index, term: term.max(BOOTSTRAP_TERM) };
-        log.hard_state = raftpb::HardState { term: log.start.term, vote: 0, commit: applied.index };
+        if log.hard_state.term < log.start.term {
+            (log.hard_state.term, log.hard_state.vote) = (log.start.term, 0);
+        }
+        log.hard_state.commit = applied.index;
         log.entries.clear();
         log.emptied = 0;
         self.needs_record = true;

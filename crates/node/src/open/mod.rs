@@ -12,6 +12,7 @@ pub(crate) mod restore;
 
 mod belong;
 mod force_new_cluster;
+mod killed_etcd;
 mod new_cluster;
 mod role;
 mod take_over;
@@ -293,7 +294,9 @@ fn continue_log(log: Log, config: &Config) -> (NextLog, RecoveredLog) {
     let Log { segments, identity, mut recovered, needs_record, .. } = log;
     let changes =
         config.forces_new_cluster.then(|| force_new_cluster(&mut recovered, identity.member));
-    let appended = changes.map(|changes| (changes, recovered.hard_state));
+    let appended = changes
+        .or_else(|| needs_record.then(Vec::new))
+        .map(|changes| (changes, recovered.hard_state));
     tracing::info!(
         member = format!("{:x}", identity.member),
         cluster = format!("{:x}", identity.cluster),

@@ -108,9 +108,7 @@ impl Place {
             let stored = |it: &Member| (schema::member_key(it.id), schema::member_value(it));
             rewrite.replace(schema::MEMBERS, members.iter().map(stored));
         }
-        let (disk, path) = (MemDisk::new(), Path::new("./image"));
-        rewrite.write(&disk, path, &mut |_, _| {}).expect("room");
-        disk.contents(path).expect("written")
+        written(rewrite)
     }
 
     fn put_database(&self, name: &str, content: Vec<u8>) {
@@ -135,6 +133,12 @@ impl Place {
             .and_then(|()| wal.sync())
             .expect("room");
     }
+}
+
+fn written(rewrite: Rewrite) -> Vec<u8> {
+    let (disk, path) = (MemDisk::new(), Path::new("./image"));
+    rewrite.write(&disk, path, &mut |_, _| {}).expect("room");
+    disk.contents(path).expect("written")
 }
 
 fn put(node: &Node) -> Event {
@@ -250,6 +254,42 @@ fn what_a_leader_has_sent_to_etcd_is_installed_first() {
         .insert(&snap::database_path(place.dirs.snap(), place.newest_record().index), received);
     assert_eq!(place.run(0, true), Ok(2 * PUTS));
     assert_eq!(place.databases(), ["db", "db.etcd"]);
+}
+
+#[test]
+fn a_database_that_etcd_has_left_ahead_of_its_log_is_taken_over() {
+    let place = stopped(1000);
+    let log = place.segments();
+    assert_eq!(place.run(PUTS, true), Ok(2 * PUTS));
+    let (of_3_5, of_3_7) = (place.image(None, None), place.image(Some("3.7.0"), None));
+    for (path, _) in place.segments() {
+        place.disk.remove_file(&path).expect("there");
+    }
+    for (path, content) in log {
+        place.memory.insert(&path, content);
+    }
+    place.assert_refused("remove this member");
+    // A lone voter of this release cannot get there by a kill.
+    place.put_database("db", of_3_7);
+    place.assert_refused("but the database holds entries up to");
+    place.put_database("db", of_3_5);
+    assert_eq!(place.run(1, false), Ok(2 * PUTS + 1));
+    assert_eq!(place.run(0, true), Ok(2 * PUTS + 1));
+}
+
+#[test]
+fn an_index_that_etcd_has_stored_with_the_next_term_is_taken_over() {
+    let place = stopped(1000);
+    let next_term = place.database().applied().expect("whole").term + 1;
+    let mut rewrite = Rewrite::new(place.database());
+    let mut meta = rewrite.pairs(schema::META).expect("whole");
+    meta.retain(|(key, _)| key != schema::TERM);
+    meta.push((schema::TERM.into(), schema::number_value(next_term)));
+    rewrite.replace(schema::META, meta);
+    let image = written(rewrite);
+    assert_eq!(place.run(1, true), Ok(PUTS + 1));
+    place.put_database("db", image);
+    assert_eq!(place.run(0, true), Ok(PUTS + 1));
 }
 
 #[test]

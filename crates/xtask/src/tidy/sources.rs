@@ -155,7 +155,7 @@ fn is_ours(path: &str) -> bool {
 
 /// Returns whether the file belongs to a deterministic crate.
 fn is_core(path: &str) -> bool {
-    ["storage", "machine", "identity", "node"]
+    ["storage", "machine", "node"]
         .iter()
         .any(|name| path.starts_with(&format!("crates/{name}/src/")))
 }
