@@ -153,6 +153,10 @@ impl MemberClient {
             let sent = self.send(&url, encode(self.own, request), deadline).await;
             let response = sent.map_err(MemberError::from).and_then(|(head, body)| match request {
                 MemberRequest::Roles => decode_roles(&head, &body).map(MemberResponse::Roles),
+                MemberRequest::ExpectReplacement { .. } if is_unknown_to_etcd(&head) => {
+                    let why = "it is an etcd, which exits when it is removed; stop it first";
+                    Err(MemberError::Refused(Status::new(Code::FailedPrecondition, why)))
+                }
                 _ => decode(request, head.status, &body),
             });
             match (response, request) {
@@ -243,11 +247,15 @@ fn decode_hash(body: &[u8]) -> io::Result<MemberResponse> {
     Ok(MemberResponse::HashKv(HashReported { current: header.revision, hash }))
 }
 
+/// Release 0.9.0 names its cluster for all paths below `/members`, and etcd only for those that it has.
+fn is_unknown_to_etcd(head: &Parts) -> bool {
+    head.status == StatusCode::NOT_FOUND && !head.headers.contains_key(CLUSTER_ID)
+}
+
 fn decode_roles(head: &Parts, body: &[u8]) -> Result<RolesReported, MemberError> {
     Ok(match head.status {
-        // Release 0.9.0 names its cluster for all paths below `/members`, and etcd only for those that it has.
-        StatusCode::NOT_FOUND if head.headers.contains_key(CLUSTER_ID) => RolesReported::Former,
-        StatusCode::NOT_FOUND => RolesReported::Etcd,
+        _ if is_unknown_to_etcd(head) => RolesReported::Etcd,
+        StatusCode::NOT_FOUND => RolesReported::Former,
         StatusCode::OK => {
             RolesReported::Hash(serde_json::from_slice(body).map_err(io::Error::from)?)
         }
@@ -319,7 +327,7 @@ pub fn decode(
             Err(MemberError::ClusterMismatch)
         }
         (MemberRequest::CatchUp, StatusCode::OK) => Ok(MemberResponse::CatchUp),
-        // etcd and release 0.9.0 do not have the path.
+        // Release 0.9.0 does not have the path.
         (
             MemberRequest::ExpectReplacement { .. },
             StatusCode::NO_CONTENT | StatusCode::NOT_FOUND,
