@@ -56,6 +56,17 @@ def settle(nodes, writer, tag):
     nodes[0].sh(f"{ETCDCTL} compare")
 
 
+def restart_all(nodes, emptied):
+    """Kills all members, and lets the kubelets start them at the same time, as after a power cut."""
+    for node in nodes:
+        node.sh("pkill -STOP -x etcd; mv /etc/kubernetes/manifests/{etcd,kube-apiserver}.yaml /etc/kubernetes; pkill -KILL -x kube-apiserver")
+    for node in nodes:
+        node.wait_for("pkill -KILL -x etcd || true; sleep 3; ! pgrep -x etcd")
+    emptied.sh("rm -rf /var/lib/etcd/*")
+    for node in nodes:
+        node.sh("mv /etc/kubernetes/{etcd,kube-apiserver}.yaml /etc/kubernetes/manifests")
+
+
 def workload(node):
     pods = json.loads(node.sh("kubectl get pods -o json"))["items"]
     return [(pod["metadata"]["uid"], each["restartCount"], each["state"]["running"]) for pod in pods for each in pod["status"]["containerStatuses"]]
@@ -91,6 +102,15 @@ def test_from_etcd_and_back():
         first.sh("pkill -STOP -x etcd; rm -rf /var/lib/etcd/*; pkill -KILL -x etcd")
         first.wait_for("grep -r 'already been bootstrapped' /var/log/pods/*etcd*")
         follow(first, "lost-disk")
+        settle(nodes, writer, later)
+
+        # The upgrade has left the second node with such settings too, and they give another cluster ID.
+        second = nodes[1]
+        second.sh(f"grep -e '--initial-cluster={second.name}=[^,]*$' /etc/kubernetes/manifests/etcd.yaml")
+        restart_all(nodes, emptied=second)
+        second.wait_for("grep -rE 'already been bootstrapped|Nothing was deleted' /var/log/pods/*etcd*")
+        assert second.attempt("curl -fs -m 5 127.0.0.1:2381/readyz").returncode
+        follow(second, "lost-disk")
         settle(nodes, writer, later)
 
         for node in nodes:

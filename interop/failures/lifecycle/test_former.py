@@ -1,16 +1,17 @@
-"""This build finishes what the former release has begun, and repairs work between the two."""
+"""This build finishes what the former release has begun and the reverse, and repairs work between the two."""
 
 import json
 import os
 from typing import Any
 
-from clusters import OURS, REFERENCE, eventually
+from clusters import OURS, eventually
 from operated import STANDBY, TIMEOUT, Operated
 
-FORMER, FULL = REFERENCE / "quorate-739f2178", "--auto-repair=full"
+FORMER, FULL = os.environ.get("FORMER"), "--auto-repair=full"
 PROGRAMS = {"former": FORMER, "ours": OURS}
 VALUES = {
     "helpers": list(PROGRAMS),
+    "direction": ["upgrade", "rollback"],
     "formation": ["at-once", "grown"],
     "loss": ["disk", "log"],
     "moment": ["approved", "learner"],
@@ -35,15 +36,15 @@ def damage(cluster: Operated, member: int, loss: str) -> None:
             log.write(b"damage")
 
 
-def with_former_member(helpers: str) -> Operated:
+def before_switch(helpers: str, direction: str = "upgrade") -> Operated:
     cluster = Operated(FULL, program=PROGRAMS[helpers])
-    cluster.programs[2] = [FORMER, FULL]
+    cluster.programs[2] = [FORMER if direction == "upgrade" else OURS, FULL]
     return cluster.form()
 
 
-def upgrade(cluster: Operated, member: int, *flags: str) -> None:
+def switch(cluster: Operated, member: int, *flags: str, direction: str = "upgrade") -> None:
     cluster.stop("kill", [member])
-    cluster.programs[member] = [OURS, FULL, *flags]
+    cluster.programs[member] = [OURS if direction == "upgrade" else FORMER, FULL, *flags]
     cluster.resume(member)
 
 
@@ -73,7 +74,7 @@ def test_promotion(stages: str) -> None:
     cluster.lose_region(0)
     cluster.promote_until(FORMER, *stages.split("-"))
     for member in (1, 2):
-        upgrade(cluster, member, *STANDBY)
+        switch(cluster, member, *STANDBY)
     cluster.promote()
     cluster.restart_all()
 
@@ -90,22 +91,22 @@ def test_mixed_promotion(helpers: str) -> None:
     assert "the data of m1" in cluster.promote()
 
 
-def test_refill(helpers: str) -> None:
-    cluster = with_former_member(helpers)
+def test_refill(direction: str, helpers: str) -> None:
+    cluster = before_switch(helpers, direction)
     old = cluster.id(2)
     damage(cluster, 2, "database")
     cluster.delay_renames(2)
     cluster.resume(2)
     eventually("the old database is set aside", (cluster.dirs[2] / "member.damaged/snap/db").exists, TIMEOUT)
     assert pending(cluster, 2)
-    upgrade(cluster, 2)
+    switch(cluster, 2, direction=direction)
     cluster.check()
     assert cluster.id(2) == old
     cluster.restart_all()
 
 
-def test_rejoin(moment: str, loss: str, helpers: str) -> None:
-    cluster = with_former_member(helpers)
+def test_rejoin(direction: str, moment: str, loss: str, helpers: str) -> None:
+    cluster = before_switch(helpers, direction)
     damage(cluster, 2, loss)
     cluster.delay_renames(2)
     cluster.resume(2)
@@ -114,24 +115,22 @@ def test_rejoin(moment: str, loss: str, helpers: str) -> None:
         eventually("the learner has started", lambda: {"isLearner", "name"} <= cluster.listed().get(2, {}).keys(), TIMEOUT, 1)
     cluster.stop("kill", [2])
     assert cluster.listed()[2].get("isLearner", False) == (moment == "learner")
-    upgrade(cluster, 2)
+    switch(cluster, 2, direction=direction)
     cluster.check()
     assert cluster.listed()[2]["ID"] == approved["new"]
     cluster.restart_all()
 
 
-def test_skipped_learner() -> None:
-    """A replica of the former release leaves out the learners beyond its own limit."""
-    cluster = Operated(*STANDBY).form(voters=1)
-    cluster.programs[1] = [FORMER, *STANDBY, "--max-learners=1"]
-    for member in (1, 2):
-        cluster.add(member, "replica")
-    assert "member lists" in cluster.findings(1)["split"]["text"]
-    for done in (cluster.ours("compare", members=[1]), cluster.ours("standby", "status", members=[1, 2])):
-        assert done.returncode == 1 and "different member lists" in done.stderr, done
-    cluster.stop(members=[2])
-    cluster.ask("put", "founder", "m1", member=1)
-    cluster.lose_region(0)
-    for member in (1, 2):
-        upgrade(cluster, member, *STANDBY)
-    assert "the data of m1" in cluster.promote()
+def test_files_move_into_member() -> None:
+    """The former release leaves its journal and the damaged files beside `member`."""
+    cluster = before_switch("former")
+    for _ in range(2):
+        damage(cluster, 2, "database")
+        cluster.programs[2] = [FORMER, FULL]
+        cluster.resume(2)
+        cluster.check()
+        assert sorted(os.listdir(cluster.dirs[2])) == ["member", "member.damaged", "repair"]
+        switch(cluster, 2)
+        cluster.check()
+        assert os.listdir(cluster.dirs[2]) == ["member"]
+        assert (cluster.dirs[2] / "member/member.damaged/snap/db").exists()

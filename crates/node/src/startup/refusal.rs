@@ -196,7 +196,8 @@ impl Startup {
             Some(Split::SecondCluster) => format!(
                 "{problem}. Nothing was deleted. To go on with that cluster, correct --data-dir or mount the volume; if the \
                  files are lost, move {files} away, then {add_again}. To go on with this member's data instead, stop those \
-                 members, remove {journal}, and start once with --force-new-cluster"
+                 members, remove {journal}, and start once with --force-new-cluster. To begin a new cluster, move \
+                 the files away, and {NEW_TOKEN}"
             ),
             None => format!("{problem}; {add_again}"),
         }

@@ -84,7 +84,7 @@ async fn a_member_is_not_ready_before_it_votes_and_returns_when_its_volume_comes
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_whose_files_are_moved_away_found_nothing_and_resume_when_they_are_back() {
-    let mut cluster = filled(Cluster::planned(3), &[]).await;
+    let cluster = filled(Cluster::planned(3), &[]).await;
     let paths = [0, 1, 2]
         .map(|it| (cluster.data(it).join("member"), cluster.data(it).with_extension("moved")));
     for (number, (member, moved)) in paths.iter().enumerate() {

@@ -172,12 +172,14 @@ fn a_member_whose_files_are_removed_stops() {
     for part in ["member", "member/wal", "member/snap"] {
         let mut server = Setup::new().start();
         fs::remove_dir_all(server.data_dir().join(part)).expect("there");
-        assert_eq!(server.wait_code(), 1);
-        assert!(
-            server.log().contains("it was removed while the member was running"),
-            "{}",
-            server.log()
-        );
+        if part == "member/snap" {
+            assert_eq!(server.wait_code(), 1);
+        } else {
+            // Without a log, a supervisor's restart could begin an empty store.
+            server.wait_for_line("so it serves nothing");
+        }
+        let log = server.log();
+        assert!(log.contains("it was removed while the member was running"), "{log}");
     }
 }
 
