@@ -125,12 +125,6 @@ impl Operator<'_> {
         self.check_kept()
     }
 
-    /// Returns whether a member cannot start because its disk is full.
-    pub(super) fn is_out_of_space(&self, machine: usize) -> bool {
-        let trouble = self.supervisor.troubles.get(&machine);
-        matches!(trouble, Some(Trouble::Refused(it)) if it.text.contains("no space left"))
-    }
-
     /// Returns what a member advises, and after how many ticks the operator believes it.
     fn advice(&self, machine: usize) -> Option<(Remedy, u64)> {
         match self.supervisor.troubles.get(&machine) {

@@ -158,12 +158,18 @@ impl Operator<'_> {
         let is_replaced =
             self.call::<()>(other, Method::MemberReplace, &MemberRemoveRequest { id })?.is_some();
         // The command cannot ask a member that its full disk has stopped already.
-        let was_down = self.is_out_of_space(voter);
+        let was_down =
+            is_short_of_space && self.supervisor.cluster.members[voter].disk.faults_struck() > 0;
         if !is_replaced || was_down {
             self.supervisor.cluster.members[voter].disk.disarm();
         }
         self.linger(60)?;
-        self.heals()
+        // As the manual says, only `full` brings back a member that was replaced while it was down.
+        if is_replaced && was_down && self.mode() != AutoRepair::Full {
+            self.mend()
+        } else {
+            self.heals()
+        }
     }
 
     /// Restarts the voters in turn, each as soon as the one before is ready; perhaps on new machines.

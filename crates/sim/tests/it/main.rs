@@ -85,7 +85,7 @@ fn an_operator_who_makes_mistakes_keeps_one_cluster() {
 /// member before its replacement.
 #[test]
 fn the_operator_finds_a_way_out_of_rare_states() {
-    for seed in [8527, 8489, 18129, 65586, 1_164_324] {
+    for seed in [8527, 8489, 18129, 65586, 6087, 1_164_324] {
         if let Err(violation) = runner::run_seed(seed, false).result {
             panic!("{violation}; {}", runner::replay(seed));
         }
