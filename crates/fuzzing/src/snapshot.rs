@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
 use http_body::Frame;
-use node::{Event, Identity, IncomingSnapshot, SnapshotFormat, Token};
+use node::{Event, IncomingSnapshot, SnapshotFormat, Token};
 use prost::Message as _;
 use proto::raftpb;
 use rpc::budget::Budget;
@@ -42,7 +42,7 @@ pub fn run(data: &[u8]) {
     let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
     let Settings { disk, database: path, backend, machine } = member.snapshot_settings();
     let status = member.node.status();
-    let own = Identity { member: status.member(), cluster: status.cluster() };
+    let own = status.label();
     let format = if mode < 0x80 { SnapshotFormat::Etcd } else { SnapshotFormat::Copy };
     let mut incoming =
         IncomingSnapshot::create(disk, &path, (format, index), backend).expect("a disk in memory");

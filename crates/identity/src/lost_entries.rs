@@ -50,14 +50,12 @@ pub fn recheck(member: u64, own: &ShortLog, members: &Membership, answers: &Answ
     if views.iter().any(objects) || is_planted(Planted::LostEntriesNeverLapse) {
         return Recheck::Stands;
     }
-    let lists: Vec<&Membership> = match views.iter().find(|it| it.is_confirmed) {
-        Some(current) => vec![&current.members],
-        None => {
-            let is_ahead =
-                |it: &&View| it.profile.log.as_ref().is_some_and(|it| it.end > own.log.end);
-            let own_list = (!views.iter().any(is_ahead)).then_some(members);
-            views.iter().map(|it| &it.members).chain(own_list).collect()
-        }
+    let lists: Vec<&Membership> = if let Some(current) = views.iter().find(|it| it.is_confirmed) {
+        vec![&current.members]
+    } else {
+        let is_ahead = |it: &&View| it.profile.log.as_ref().is_some_and(|it| it.end > own.log.end);
+        let own_list = (!views.iter().any(is_ahead)).then_some(members);
+        views.iter().map(|it| &it.members).chain(own_list).collect()
     };
     let is_other_voter = |it: &&Member| !it.is_learner && it.id != member;
     let voters = lists.iter().flat_map(|list| list.members()).filter(is_other_voter);

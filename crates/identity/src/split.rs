@@ -110,10 +110,14 @@ impl Running<'_> {
         })
     }
 
-    /// In one cluster, a confirmed list knows every ID of an older list.
+    /// In one cluster, a confirmed list knows every ID of an older list. A list with an ID that
+    /// this member has removed is of the side that a forced start has left, perhaps under etcd.
     fn is_apart_from(&self, other: &View) -> bool {
+        let is_stale = other.members.members().any(|it| self.view.members.is_removed(it.id));
         self.view.lineage().contradicts(other.lineage())
-            || (self.view.is_confirmed && other.has_members_unknown_to(&self.view.members))
+            || (self.view.is_confirmed
+                && !is_stale
+                && other.has_members_unknown_to(&self.view.members))
     }
 
     /// This member counts even as a learner there: it may have lost its disk during a rejoin.

@@ -53,6 +53,12 @@ struct Missing {
 
 impl MessageFilter {
     pub(crate) fn new(catch_up: Option<CatchUp>) -> Self {
+        if catch_up.is_some() {
+            tracing::warn!(
+                "the log has lost entries, and catches up under its ID; restart this member if the \
+                 others are put back to older copies before it serves"
+            );
+        }
         Self { catch_up, ..Self::default() }
     }
 
@@ -131,7 +137,7 @@ impl MessageFilter {
         // The leader that misses the entries has them. If it needs this member for its majority,
         // it steps down before this member has stopped.
         let leader = self.missing.map(|it| it.leader);
-        consensus.set_only_candidate(leader.or(is_behind.then_some(eligible)));
+        consensus.set_only_candidate(leader.or_else(|| is_behind.then_some(eligible)));
     }
 
     /// `has_caught_up` says that the member has applied an entry which it proposed after its start.
@@ -150,7 +156,8 @@ impl MessageFilter {
     }
 
     /// Returns whether an unknown leader has been sending to this lone leader for `timeout`.
-    pub(crate) fn has_rival(&self, timeout: Duration) -> bool {
+    pub(crate) fn has_rival(&mut self, now: Now, timeout: Duration) -> bool {
+        self.rival.take_if(|it| now.since(it.last_seen) > timeout);
         self.rival.is_some_and(|it| it.last_seen.since(it.since) >= timeout)
     }
 
@@ -219,6 +226,7 @@ fn is_within(limits: CatchUp, message: &raftpb::Message) -> bool {
     match message.r#type() {
         MessageType::MsgPreVote => is_up_to_date,
         MessageType::MsgVote => is_up_to_date && message.term > limits.term_min,
+        MessageType::MsgVoteResp => message.term > limits.term_min,
         _ => !is_of_leader(message) || message.term >= limits.term_min,
     }
 }

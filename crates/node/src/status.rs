@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use identity::LogStatus;
 use machine::membership::{Membership, is_self_promoting};
-use machine::{History, Machine, Marks};
+use machine::{History, Label, Machine};
 use parking_lot::Mutex;
 
 use crate::standby::Standby;
@@ -41,7 +41,7 @@ struct SharedCluster {
     id: u64,
     /// As in a raft message.
     history: AtomicU64,
-    marks: Mutex<Marks>,
+    label: Mutex<Option<Label>>,
     log: Mutex<LogStatus>,
     split_watch: OnceLock<SplitWatch>,
 }
@@ -128,7 +128,7 @@ impl SharedStatus {
 
     pub(crate) fn publish_identity(&self, machine: &Machine, log: LogStatus) {
         self.cluster.history.store(machine.history().to_wire(), Ordering::Relaxed);
-        *self.cluster.marks.lock() = machine.marks();
+        *self.cluster.label.lock() = machine.label().copied();
         *self.cluster.log.lock() = log;
     }
 
@@ -217,9 +217,10 @@ impl SharedStatus {
         History::from_wire(self.cluster.history.load(Ordering::Relaxed))
     }
 
-    /// Returns the member's marks at the last tick.
-    pub fn marks(&self) -> Marks {
-        *self.cluster.marks.lock()
+    /// Returns the label of the member's database at the last tick.
+    pub fn label(&self) -> Label {
+        let published = *self.cluster.label.lock();
+        published.unwrap_or_else(|| Label::new(self.member, self.cluster(), self.history()))
     }
 
     /// Returns the state of its log at the last tick.

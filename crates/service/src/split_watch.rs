@@ -18,7 +18,7 @@ pub(crate) fn view(context: &Context, replaced: &Replaced) -> View {
         .filter(|it| it.is_learner && is_self_promoting(it.id) && context.peers.has_met(it.id));
     let profile = Profile {
         history: status.history(),
-        marks: Some(status.marks()),
+        marks: Some(status.label().marks),
         log: Some(status.log()),
         is_leaderless: status.leader() == 0,
         database_bytes: database_bytes(context),

@@ -222,6 +222,32 @@ def test_forced_clone(plain: str) -> None:
     assert len(cluster.listed(at=3)) == 1 and len(cluster.listed(at=0)) == 2
 
 
+def test_leftover_force_at_a_new_address() -> None:
+    cluster = operated("data").form(voters=1)
+    force(cluster, 0)
+    for member in (1, 2):
+        cluster.add(member, "voter")
+    cluster.ask("member", "update", cluster.id(0), "--peer-urls=http://127.0.0.1:2390")
+    cluster.peers[0] = "http://127.0.0.1:2390"
+    cluster.stop(members=[0])
+    cluster.settings[0].append(FORCE)
+    cluster.resume(0)
+    cluster.check()
+
+
+def test_files_that_are_copied_back_slowly() -> None:
+    cluster = operated("data").form(voters=1)
+    (cluster.dirs[0] / "member").rename(WORK / "moved")
+    await_log(cluster, 0, "so it serves nothing")
+    shutil.copytree(WORK / "moved/snap", cluster.dirs[0] / "member/snap")
+    [log] = WORK.glob("moved/wal/*.wal")
+    (cluster.dirs[0] / "member/wal").mkdir()
+    with open(log, "rb") as source, open(cluster.dirs[0] / "member/wal" / log.name, "wb") as target:
+        while target.write(source.read(1 << 20)):
+            time.sleep(0.05)
+    cluster.check()
+
+
 def test_all_machines_put_back(plain: str) -> None:
     cluster = operated(plain).form()
     before = cluster.listed()

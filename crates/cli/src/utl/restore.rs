@@ -150,7 +150,7 @@ fn check_has_state(file: &Path, database: &Database) -> Result<(), Failure> {
         return Ok(());
     }
     let text = format!(
-        "{} is empty: its member has applied nothing to it. After a promotion, the earlier data is in member.before-*/snap/db",
+        "{} is empty: its member has applied nothing to it. After a promotion, the earlier data is in member.before-*/snap/db, beside `member` or in it",
         file.display()
     );
     Err(Failure::new(ERROR, text))

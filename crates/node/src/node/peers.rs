@@ -69,7 +69,7 @@ impl Node {
         let lost = self.filter.lost_entries(&self.consensus, timeout);
         let stop = if let Some(Reaction::Stop(other)) = reaction {
             Stop::LeftBehind(other.clone())
-        } else if reaction.is_some() || self.filter.has_rival(timeout) {
+        } else if reaction.is_some() || self.filter.has_rival(self.clock.now(), timeout) {
             Stop::Paused
         } else if let Some((lost, &label)) = lost.zip(self.machine.label()) {
             // After a restart, another leader would not know of the loss.

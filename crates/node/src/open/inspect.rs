@@ -292,7 +292,9 @@ impl Inspector<'_> {
         let is_forced = self.config().is_some_and(|config| config.forces_new_cluster);
         let mut checked = match killed_etcd::explain(found, &self.findings.membership, log) {
             Some(Mismatch::AdjacentTerm) => Ok(()),
-            Some(Mismatch::DatabaseAhead) if !is_forced => Ok(()),
+            Some(Mismatch::DatabaseAhead) if !is_forced => {
+                log.segments.check_end(disk, segment_bytes)
+            }
             _ => belong::check_complete(disk, data_dir, found, log, segment_bytes),
         };
         if self.config().is_none_or(|config| config.repair.decided.catch_up.is_none()) {

@@ -46,7 +46,10 @@ pub(super) fn explain(
     // From 3.6 on, a lone voter commits only what it has logged.
     let own = log.identity.member;
     let logs_first = found.storage_version.is_some() && members.is_last_voter(own);
-    (members.knows(own) && !is_committed && !logs_first).then_some(Mismatch::DatabaseAhead)
+    // The entries of a later term may be acknowledged, and must not be dropped.
+    let is_log_older = term == 0 || log.term(log.last()) <= Some(term);
+    (members.knows(own) && is_log_older && !is_committed && !logs_first)
+        .then_some(Mismatch::DatabaseAhead)
 }
 
 /// Lets the log begin where the database ends, and returns the membership there.

@@ -108,7 +108,7 @@ impl Place {
             let stored = |it: &Member| (schema::member_key(it.id), schema::member_value(it));
             rewrite.replace(schema::MEMBERS, members.iter().map(stored));
         }
-        written(rewrite)
+        written(&rewrite)
     }
 
     fn put_database(&self, name: &str, content: Vec<u8>) {
@@ -135,7 +135,7 @@ impl Place {
     }
 }
 
-fn written(rewrite: Rewrite) -> Vec<u8> {
+fn written(rewrite: &Rewrite) -> Vec<u8> {
     let (disk, path) = (MemDisk::new(), Path::new("./image"));
     rewrite.write(&disk, path, &mut |_, _| {}).expect("room");
     disk.contents(path).expect("written")
@@ -286,7 +286,7 @@ fn an_index_that_etcd_has_stored_with_the_next_term_is_taken_over() {
     meta.retain(|(key, _)| key != schema::TERM);
     meta.push((schema::TERM.into(), schema::number_value(next_term)));
     rewrite.replace(schema::META, meta);
-    let image = written(rewrite);
+    let image = written(&rewrite);
     assert_eq!(place.run(1, true), Ok(PUTS + 1));
     place.put_database("db", image);
     assert_eq!(place.run(0, true), Ok(PUTS + 1));
@@ -361,12 +361,14 @@ fn before_3_6_the_message_of_a_snapshot_says_who_is_a_member_and_later_it_has_to
     let metadata = raftpb::SnapshotMetadata { conf_state, index, term };
     let snapshot = Some(raftpb::Snapshot { data: membership_document(&membership), metadata });
     let message = raftpb::Message { snapshot, ..Default::default() };
+    let marks = Marks::of_token("token");
+    let own = Label { has_lost_entries: true, marks, ..Label::new(1, 2, History::default()) };
     let prepare = |version| {
         place.memory.insert(
             &snap::database_path(place.dirs.snap(), index),
             place.image(version, Some(&stale)),
         );
-        let (own, options) = (Identity { member: 1, cluster: 2 }, place.config.backend.options);
+        let options = place.config.backend.options;
         prepare_snapshot(
             &place.disk,
             &place.dirs.database(),
@@ -376,7 +378,9 @@ fn before_3_6_the_message_of_a_snapshot_says_who_is_a_member_and_later_it_has_to
     };
     let refusal = prepare(Some("3.6.0")).expect_err("they differ").to_string();
     assert!(refusal.contains("but the leader's log has voters"), "{refusal}");
-    assert!(prepare(None).expect("whole").machine.membership().members().eq(membership.members()));
+    let prepared = prepare(None).expect("whole");
+    assert!(prepared.machine.membership().members().eq(membership.members()));
+    assert_eq!(Database::Ours(prepared.backend).label().expect("whole"), Some(own));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use storage::backend::{self, Backend, CheckedRecords};
 use storage::{Disk, Fault, File, OpenMode, OrFault as _, snap};
 
 use super::prepare::{prepare_copy, prepare_snapshot};
-use crate::{Identity, PreparedState};
+use crate::PreparedState;
 
 /// Free disk space that is left to the log, without which the member would stop.
 const FREE_BYTES_MIN: u64 = 1 << 30;
@@ -119,7 +119,7 @@ impl IncomingSnapshot {
     /// Recovers the machine of the member `own` from all that came with `message`. Its backend is durable on return.
     pub fn prepare(
         self,
-        (own, message): (Identity, &raftpb::Message),
+        (own, message): (machine::Label, &raftpb::Message),
         options: machine::Options,
     ) -> Result<PreparedState, machine::Fault> {
         let Self { sink, mut file, database, .. } = self;

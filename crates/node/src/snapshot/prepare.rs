@@ -11,23 +11,23 @@ use storage::bolt::Bolt;
 use storage::{Disk, Fault, LogPosition, OrFault as _, backend, snap};
 
 use super::v2_store::decode_membership;
-use crate::{Identity, PreparedState};
+use crate::PreparedState;
 
 const REMEDY: &str = "update the leader to the newest patch release and remove the members that do not exist, or \
                       move the leadership to another member";
 
 /// Imports the file that was received with `message` into a backend beside `database`, and recovers the machine of
-/// the member `own` from it. Removes the received file.
+/// the member with the label `own` from it. Removes the received file.
 pub fn prepare_snapshot(
     disk: &Arc<dyn Disk>,
     database: &Path,
-    (own, message): (Identity, &raftpb::Message),
+    (own, message): (Label, &raftpb::Message),
     options: (backend::Options, machine::Options),
 ) -> Result<PreparedState, machine::Fault> {
     let snapshot = message.snapshot.clone().unwrap_or_default();
     let (dir, index) = (database.parent().unwrap_or(database), snapshot.metadata.index);
     let (received, beside) = (snap::database_path(dir, index), snap::import_path(dir, index));
-    let label = Label::new(own.member, own.cluster, History::from_wire(message.history));
+    let label = label(own, message);
     let prepared = import(disk, [&received, &beside, database], (&snapshot, label), options);
     let removed = disk.remove_file(&received).or_fault("remove", &received);
     // The next start removes what was imported so far, if this fails.
@@ -39,16 +39,18 @@ pub fn prepare_snapshot(
 /// Like [`prepare_snapshot`], for a backend at `path` that was received as a copy.
 pub(super) fn prepare_copy(
     (imported, path): (Imported, &Path),
-    (own, message): (Identity, &raftpb::Message),
+    (own, message): (Label, &raftpb::Message),
     options: machine::Options,
 ) -> Result<PreparedState, machine::Fault> {
     let snapshot = message.snapshot.clone().unwrap_or_default();
     check_members(&Database::Ours(imported.backend.clone()).membership()?, &snapshot, path)?;
-    recover(
-        imported,
-        Label::new(own.member, own.cluster, History::from_wire(message.history)),
-        options,
-    )
+    recover(imported, label(own, message), options)
+}
+
+/// After a crash, a start may install the file with this label. So it keeps what is not replicated.
+fn label(own: Label, message: &raftpb::Message) -> Label {
+    let history = History::from_wire(message.history).or(own.history);
+    Label { history, awaits_first_request: false, last_request: None, ..own }
 }
 
 fn import(

@@ -1,12 +1,13 @@
 //! Turns a data directory into the fact [`Files`]. Changes nothing.
 
-use identity::{Files, LeftBehind, Lineage, ShortLog, Split, Stored};
+use identity::{Files, Force, LeftBehind, Lineage, ShortLog, Split, Stored};
 use machine::{Label, Marks};
 use storage::backend::is_missing;
 use storage::datadir::DataDir;
-use storage::{Disk, Fault, wal};
+use storage::{Disk, Fault, OpenMode, wal};
 
 use super::restart::{EarlierRun, Ending};
+use crate::Config;
 use crate::open::beginning;
 use crate::repair::Cause;
 use crate::repair::evidence::{self, Evidence, cause_of};
@@ -27,6 +28,8 @@ pub struct Directory {
     successor_urls: Vec<String>,
     data_dir: DataDir,
     segment_bytes: u64,
+    /// The lengths of the files at the last call of [`Self::is_being_filled`].
+    lengths: Vec<Option<u64>>,
 }
 
 impl Directory {
@@ -57,6 +60,7 @@ impl Directory {
             successor_urls: Vec::new(),
             data_dir,
             segment_bytes,
+            lengths: Vec::new(),
         };
         if let Some(verdict) = verdict.filter(|_| !is_ordered) {
             directory.read_evidence(disk)?;
@@ -200,6 +204,39 @@ impl Directory {
             && self.journal.approved().is_none_or(|it| Some(it.old) != self.evidence.member);
         let log = self.evidence.short_log.clone().filter(|_| keeps_id)?;
         Some(ShortLog { lineage: self.evidence.lineage, log })
+    }
+
+    /// Returns whether files have appeared or grown since the last call.
+    pub(super) fn is_being_filled(&mut self, disk: &dyn Disk) -> bool {
+        let before = std::mem::take(&mut self.lengths);
+        for dir in [self.data_dir.wal(), self.data_dir.snap()] {
+            for name in disk.list(dir).unwrap_or_default() {
+                let file = disk.open(&dir.join(name), OpenMode::Read);
+                self.lengths.push(file.and_then(|it| it.len()).ok());
+            }
+        }
+        self.lengths != before
+    }
+
+    /// Tells a leftover `--force-new-cluster` from an order, which a clone of the disk may have.
+    pub(super) fn force(&self, disk: &dyn Disk, config: &Config, started_as: &str) -> Force {
+        if !config.forces_new_cluster {
+            return Force::No;
+        }
+        // The member's own settings change too, for example after `member update`.
+        let is_listed = || {
+            let remains = evidence::remains(disk, &self.data_dir);
+            remains.label.and_then(|it| remains.membership.member(it.member)).is_none_or(|own| {
+                own.peer_urls.iter().any(|url| config.repair.peer_urls.contains(url))
+                    || (self.journal.forced_as.is_none() && own.name == config.name)
+            })
+        };
+        let is_unchanged = self.journal.forced_as.as_deref() == Some(started_as);
+        if self.journal.had_force_flag && (is_unchanged || is_listed()) {
+            Force::Repeated
+        } else {
+            Force::Ordered
+        }
     }
 
     /// Returns the mark of a start that release 0.10.0 has forced. All copies of the directory get

@@ -30,6 +30,9 @@ use crate::{AutoRepair, Bootstrap, Config, Decided, FirstStart, StartError, prom
 /// Time between two rounds through all peers.
 const PAUSE: Duration = Duration::from_millis(500);
 
+/// Time for which files that appear must stay unchanged. An operator may still be copying them.
+const COPY_PAUSE: Duration = Duration::from_secs(2);
+
 /// A process that has no node yet.
 #[derive(Debug)]
 pub struct Startup {
@@ -37,6 +40,7 @@ pub struct Startup {
     config: Config,
     /// The name and the peer URLs in the settings.
     started_as: String,
+    force: Force,
     earlier: Option<EarlierRun>,
     directory: Directory,
     /// The error of the last attempt to start the node.
@@ -105,6 +109,16 @@ impl Startup {
         config: Config,
         earlier: Option<EarlierRun>,
     ) -> Result<Self, Refused> {
+        let started_as = format!("{}={}", config.name, config.repair.peer_urls.join(","));
+        Self::read(disk, config, earlier, started_as)
+    }
+
+    fn read(
+        disk: &Arc<dyn Disk>,
+        config: Config,
+        earlier: Option<EarlierRun>,
+        started_as: String,
+    ) -> Result<Self, Refused> {
         let mut directory =
             Directory::read(&**disk, config.directories(), config.wal.segment_bytes)?;
         if let Some(earlier) = &earlier {
@@ -112,7 +126,8 @@ impl Startup {
         }
         Ok(Self {
             disk: Arc::clone(disk),
-            started_as: format!("{}={}", config.name, config.repair.peer_urls.join(",")),
+            force: directory.force(&**disk, &config, &started_as),
+            started_as,
             config,
             earlier,
             has_no_log: directory.files == Files::Vanished,
@@ -136,7 +151,7 @@ impl Startup {
             paused.ending = Ending::Other;
         }
         let started_as = std::mem::take(&mut self.started_as);
-        *self = Self { started_as, ..Self::new(&self.disk, self.config.clone(), earlier)? };
+        *self = Self::read(&self.disk, self.config.clone(), earlier, started_as)?;
         Ok(())
     }
 
@@ -162,6 +177,9 @@ impl Startup {
                 return Ok(Step::Ask(pause));
             }
             if self.has_directory_changed() {
+                if self.has_no_log && self.directory.is_being_filled(&*self.disk) {
+                    return Ok(Step::Ask(Request::Wait(COPY_PAUSE, None)));
+                }
                 self.read_again()?;
             }
             let previous = self.decision;
@@ -231,18 +249,11 @@ impl Startup {
     }
 
     fn facts(&self) -> Facts {
-        let journal = &self.directory.journal;
-        let is_same_member = journal.forced_as.as_ref().is_none_or(|it| *it == self.started_as);
         Facts {
             mode: self.config.repair.mode,
             first_start: self.config.repair.first_start,
             is_alone: self.config.bootstrap.members.len() <= 1,
-            force: match (self.config.forces_new_cluster, journal.had_force_flag && is_same_member)
-            {
-                (false, _) => Force::No,
-                (true, false) => Force::Ordered,
-                (true, true) => Force::Repeated,
-            },
+            force: self.force,
             files: self.directory.files,
             peers: self.heard.outcome.peers,
             recheck: self.heard.recheck,
@@ -264,7 +275,7 @@ impl Startup {
         config.bootstrap.joins = place.as_ref().map(|it| it.identity);
         config.repair.decided = Decided {
             inherited: self.directory.inherited_marks(&*self.disk),
-            is_force_repeated: self.facts().force == Force::Repeated,
+            is_force_repeated: self.force == Force::Repeated,
             catch_up: if let Decision::CatchUp(limits) = self.decision {
                 Some(limits)
             } else {

@@ -16,8 +16,7 @@ impl Startup {
     /// Reports that the node has started, and gives it its [`SplitWatch`].
     pub fn started(self, node: &Node) -> Result<(), Fault> {
         assert!(self.decision.starts_node(), "{:?} starts no node", self.decision);
-        let (status, data_dir, force) =
-            (node.status(), self.config.directories(), self.facts().force);
+        let (status, data_dir, force) = (node.status(), self.config.directories(), self.force);
         if force == Force::Repeated && self.decision == Decision::Resume {
             tracing::warn!(
                 "ignoring --force-new-cluster, which the previous start had too, because the cluster has a majority; remove \
@@ -91,7 +90,7 @@ pub fn finish(disk: &dyn Disk, config: &Config) -> Result<Vec<Record>, Fault> {
     let mut settled = data_dir.settle_repair(disk);
     // Removing the flag is the last step of a promotion.
     if config.site.role != MemberRole::Replica {
-        settled = settled.and(data_dir.settle_promotion(disk));
+        settled = settled.and_then(|()| data_dir.settle_promotion(disk));
     }
     if let Err(fault) = settled {
         tracing::warn!(%fault, "cannot move old files into `member`; move them away before a restore");

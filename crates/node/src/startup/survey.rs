@@ -32,6 +32,8 @@ pub(super) struct Heard {
     pub(super) outcome: Outcome,
     pub(super) recheck: Recheck,
     pub(super) was_claimed: bool,
+    /// For how long the process had been asking when it noticed that its files had vanished.
+    vanished_at: Option<Duration>,
     /// The last answers, for people.
     pub(super) summary: String,
 }
@@ -98,7 +100,11 @@ impl Startup {
                 self.note_claim()?;
             }
         }
-        let left = self.survey_time_min().saturating_sub(elapsed);
+        if facts.files == Files::Vanished {
+            self.heard.vanished_at.get_or_insert(elapsed);
+        }
+        let until = self.heard.vanished_at.unwrap_or_default() + self.survey_time_min();
+        let left = until.saturating_sub(elapsed);
         let has_unasked = self.contacts().iter().any(|url| !answers.contains_key(url));
         if !left.is_zero() || (has_unasked && self.heard.urls.len() < HEARD_MAX) {
             let reason = (facts.files == Files::Vanished).then(|| self.explain(Reason::Vanished));

@@ -86,10 +86,7 @@ impl World {
         let disk: Arc<dyn Disk> = receiver.disk.clone();
         let dir = data_dir(to).join("member/snap");
         write_file(&*disk, &snap::database_path(&dir, index), &file)?;
-        let own = Identity {
-            member: message.to,
-            cluster: receiver.process.as_ref().ok_or("no process")?.node.status().cluster(),
-        };
+        let own = receiver.process.as_ref().ok_or("no process")?.node.status().label();
         let options = (receiver.config.backend.options, receiver.config.machine_options());
         let prepared =
             Box::new(prepare_snapshot(&disk, &dir.join("db"), (own, &message), options)?);

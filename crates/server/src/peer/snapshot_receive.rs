@@ -15,7 +15,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use http_body::Body;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use node::{Identity, IncomingSnapshot, SnapshotFormat};
+use node::{IncomingSnapshot, SnapshotFormat};
 use proto::raftpb::{self, MessageType};
 use rpc::budget::{Budget, Reservation};
 use service::IntoStatus as _;
@@ -159,9 +159,7 @@ impl Receiver {
         let (target, bytes) = self.store(target, (body, &replaced), stats).await?;
         let received = started.elapsed();
         self.network.database_save.observe(received);
-        let status = self.services.status();
-        let (own, copy) =
-            (Identity { member: status.member(), cluster: status.cluster() }, message.clone());
+        let (own, copy) = (self.services.status().label(), message.clone());
         let prepared = self.blocking(move || target.prepare((own, &copy), machine)).await?;
         // The time from the last byte until the database is durable, with the conversion of one in etcd's format.
         self.network.database_fsync.observe(started.elapsed().saturating_sub(received));

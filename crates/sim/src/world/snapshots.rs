@@ -6,9 +6,7 @@
 
 use std::time::Duration;
 
-use node::{
-    Answer, Completion, Event, Identity, IncomingSnapshot, PreparedState, SnapshotFormat, Token,
-};
+use node::{Answer, Completion, Event, IncomingSnapshot, PreparedState, SnapshotFormat, Token};
 use proto::raftpb;
 
 use super::{Due, Step, World};
@@ -246,6 +244,6 @@ pub(crate) fn prepare(
     incoming: IncomingSnapshot,
 ) -> Result<PreparedState, machine::Fault> {
     let status = member.process.as_ref().expect("it takes a step").node.status();
-    let own = Identity { member: status.member(), cluster: status.cluster() };
+    let own = status.label();
     incoming.prepare((own, &transfer.message), member.config.machine_options())
 }

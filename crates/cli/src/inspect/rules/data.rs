@@ -144,7 +144,7 @@ pub(super) fn repaired(Case { moment, reading, .. }: &Case<'_>) -> Option<Findin
             ));
         }
     }
-    let remedy = "It has all data again. Check its disk or volume. Its log names the cause, and any replaced files are in member.damaged in its data directory.";
+    let remedy = "It has all data again. Check its disk or volume. Its log names the cause, and any replaced files are in member/member.damaged in its data directory.";
     (!repairs.is_empty()).then(|| {
         warning("repaired", "The member has repaired itself", remedy).detail(repairs.join(", "))
     })
