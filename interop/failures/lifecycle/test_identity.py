@@ -9,7 +9,7 @@ import time
 from clusters import OURS, REFERENCE, WORK, eventually, run
 from operated import TIMEOUT, Operated
 
-PROGRAMS = {"etcd": [REFERENCE / "etcd"], "data": [OURS], "full": [OURS, "--auto-repair=full"]}
+PROGRAMS: dict[str, list[object]] = {"etcd": [REFERENCE / "etcd"], "data": [OURS], "full": [OURS, "--auto-repair=full"]}
 VALUES = {"program": list(PROGRAMS), "mode": ["data", "full"], "plain": ["etcd", "data"], "past": ["aged", "replaced"]}
 FORCE = "--force-new-cluster"
 
