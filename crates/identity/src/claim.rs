@@ -23,6 +23,8 @@ pub struct Local<'a> {
     pub token: &'a str,
     /// Whether its files know another member, present or removed.
     pub has_known_others: bool,
+    /// Whether it is the only voter, or would be.
+    pub is_alone: bool,
 }
 
 impl Local<'_> {
@@ -69,11 +71,13 @@ impl Local<'_> {
             return false;
         }
         // etcd and earlier releases record no token. Only the IDs of their first members show it,
-        // and a restore or an automatic rejoin replaces those IDs. If this guess were wrong in the
-        // other direction, a lost disk would split the cluster.
+        // and a restore or a replacement removes those IDs. A lone voter does not guess, because it
+        // would serve an empty store at once. One of several founders cannot serve by itself.
         let mut members = peer.members.members();
         let is_unknown = peer.profile.marks.is_none()
-            && (peer.began_with_data() || members.any(|it| is_self_promoting(it.id)));
+            && (self.is_alone
+                || peer.began_with_data()
+                || members.any(|it| is_self_promoting(it.id)));
         let derives = |it: &Member| it.id == initial_member_id(&it.peer_urls, self.token);
         if is_unknown || peer.members.members().any(derives) {
             return seen

@@ -107,6 +107,7 @@ impl Running<'_> {
             marks: profile.marks.unwrap_or_default(),
             token: self.token,
             has_known_others: members.members().len() + members.removed().len() > 1,
+            is_alone: members.is_last_voter(own.id),
         })
     }
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use identity::{AutoRepair, CatchUp, FirstStart, Identity};
-use machine::Marks;
+use machine::MarkSet;
 use storage::datadir::DataDir;
 
 use crate::{AutoCompaction, HealthConfig, Limits, Site};
@@ -92,8 +92,8 @@ pub struct RepairConfig {
 /// The results of a start's decision that no setting expresses.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Decided {
-    /// The force mark from a journal of release 0.10.0.
-    pub inherited: Marks,
+    /// The force marks in the journal, and the member that they belong to.
+    pub inherited: Option<(Identity, MarkSet)>,
     /// Whether `--force-new-cluster` may have been left in. It is then an order only if it
     /// removes a member.
     pub is_force_repeated: bool,

@@ -1,6 +1,8 @@
 //! Listening sockets. They are bound before anything else starts, so that a port in use is reported immediately.
 
+use std::fs;
 use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use port::config::TlsInfo;
@@ -203,6 +205,36 @@ impl Bound {
                 address,
                 "serving client traffic insecurely; this is strongly discouraged!"
             );
+        }
+    }
+}
+
+/// Removes the certificates that `--auto-tls` generates while this value lives. A process whose
+/// files have vanished needs them for its listeners, but has to leave the directory as it was.
+#[derive(Debug)]
+pub(crate) struct GeneratedFiles {
+    /// `None` if the path was there before.
+    fixtures: Option<PathBuf>,
+    data_dir: Option<PathBuf>,
+}
+
+impl GeneratedFiles {
+    pub(crate) fn expect_in(data_dir: &Path) -> Self {
+        let if_missing = |path: PathBuf| (!path.exists()).then_some(path);
+        Self {
+            fixtures: if_missing(data_dir.join("fixtures")),
+            data_dir: if_missing(data_dir.to_owned()),
+        }
+    }
+}
+
+impl Drop for GeneratedFiles {
+    fn drop(&mut self) {
+        let Some(fixtures) = self.fixtures.take().filter(|it| it.exists()) else { return };
+        let removed = fs::remove_dir_all(fixtures)
+            .and_then(|()| self.data_dir.take().map_or(Ok(()), fs::remove_dir));
+        if let Err(error) = removed {
+            tracing::warn!(%error, "cannot remove generated certificates from the data directory");
         }
     }
 }

@@ -41,7 +41,7 @@ use tokio::sync::oneshot;
 use crate::audit::Audit;
 use crate::cluster::restore;
 use crate::config::{self, Config, Environment, Exit, Feature, Memory, texts};
-use crate::listeners::{Bound, Listeners};
+use crate::listeners::{Bound, GeneratedFiles, Listeners};
 use crate::metrics::Metrics;
 use crate::peer::connect::Connector;
 use crate::peer::handshake::Own;
@@ -153,6 +153,9 @@ fn start_and_serve(
     let backup = config.backup.as_ref().map(|given| node_options::backup(given, environment));
     let backup = backup.transpose().map_err(start_failed)?;
     let stores = restore::Stores::open(config, environment).map_err(start_failed)?;
+    let earlier = environment.get(EARLIER_RUN).and_then(|run| serde_json::from_str(run).ok());
+    let has_vanished = earlier.is_some() && !is_initialized(config, &OsDisk)?;
+    let generated = has_vanished.then(|| GeneratedFiles::expect_in(&config.data_dir));
     let peer_tls = peer_certificates(config)?;
     let connector = connector(config, &peer_tls)?;
     let (listeners, spans) = {
@@ -163,6 +166,7 @@ fn start_and_serve(
         });
         (Listeners::bind(config, &peer_tls)?, spans)
     };
+    drop(generated);
     if config.store.memory_mlock
         && let Err(error) = memory::lock()
     {
@@ -181,7 +185,7 @@ fn start_and_serve(
         connector: &connector,
         notify,
         audit: audit.as_ref(),
-        earlier: environment.get(EARLIER_RUN).and_then(|run| serde_json::from_str(run).ok()),
+        earlier,
     };
     let member = Member::start(config, &process, spans, backup, stores.as_ref())?;
     runtime.block_on(member.serve(config, listeners, signals.first(), notify))

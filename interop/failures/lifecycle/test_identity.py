@@ -118,13 +118,34 @@ def test_kubeadm_reset(program: str) -> None:
         cluster.check()
 
 
+def test_deletion_with_generated_certificates() -> None:
+    cluster = operated("full", "--peer-auto-tls", "--election-timeout=500")
+    cluster.peers = [url.replace("http:", "https:") for url in cluster.peers]
+    cluster.form()
+    shutil.rmtree(cluster.dirs[2])
+    await_log(cluster, 2, "unless you stop it")
+    assert not cluster.dirs[2].exists()
+    cluster.check()
+    cluster.restart_all()
+
+
+def test_lost_disk_beside_etcds_whose_ids_do_not_show_the_token() -> None:
+    cluster = operated("etcd", "--initial-cluster-token=unchanged").form("grown")
+    cluster.retire(0)
+    cluster.add(0, "voter")
+    cluster.lose(1)
+    cluster.programs[1][0], cluster.settings[1] = OURS, [cluster.initial_cluster(1)]
+    cluster.resume(1)
+    assert await_exit(cluster, 1) == 1
+
+
 def test_kubeadm_init_beside_old_members() -> None:
     cluster = operated("data").form("grown")
     cluster.lose(0)
     cluster.resume(0)
     assert await_exit(cluster, 0) == 1
     await_log(cluster, 0, "set a new --initial-cluster-token")
-    shutil.rmtree(cluster.dirs[0] / "member", ignore_errors=True)
+    assert os.listdir(cluster.dirs[0]) == ["member"]
     cluster.settings[0].append("--initial-cluster-token=new")
     cluster.resume(0)
     await_write(cluster, 0)
@@ -206,6 +227,12 @@ def test_old_copy_of_a_member_that_was_forced() -> None:
     save_images(cluster, 0)
     for member in (1, 2):
         cluster.add(member, "voter")
+    # A rollback and a new upgrade pass through etcd's format.
+    cluster.stop()
+    for member in range(3):
+        run(OURS, "utl", "convert", "--to=etcd", "--data-dir", cluster.dirs[member])
+    cluster.resume(0, 1, 2)
+    cluster.check()
     put_back(cluster, 0)
     assert await_exit(cluster, 0) == 1
     await_log(cluster, 0, "Nothing was deleted")
@@ -239,12 +266,13 @@ def test_files_that_are_copied_back_slowly() -> None:
     cluster = operated("data").form(voters=1)
     (cluster.dirs[0] / "member").rename(WORK / "moved")
     await_log(cluster, 0, "so it serves nothing")
-    shutil.copytree(WORK / "moved/snap", cluster.dirs[0] / "member/snap")
     [log] = WORK.glob("moved/wal/*.wal")
-    (cluster.dirs[0] / "member/wal").mkdir()
+    (cluster.dirs[0] / "member/wal").mkdir(parents=True)
     with open(log, "rb") as source, open(cluster.dirs[0] / "member/wal" / log.name, "wb") as target:
         while target.write(source.read(1 << 20)):
             time.sleep(0.05)
+    time.sleep(5)
+    shutil.copytree(WORK / "moved/snap", cluster.dirs[0] / "member/snap")
     cluster.check()
 
 

@@ -274,7 +274,8 @@ fn without_data(facts: Facts, repairs: AutoRepair) -> Decision {
         (Peers::Silent, Full, _) => Decision::Wait(Reason::Silent),
         (Peers::KnownWithoutQuorum | Peers::Unsure, Full, _) => Decision::Wait(Reason::NoQuorum),
         (Peers::OtherCluster, Full, _) => Decision::Wait(Reason::OtherCluster),
-        // Several members restore only a point that an operator has named, and the remains of the old cluster must not stop them.
+        // Several members restore only a point that an operator has named, and the remains
+        // of the old cluster must not stop them.
         (_, Off | Data, Restores) if !facts.is_alone => bootstrap(facts),
         (Peers::KnownWithoutQuorum, Off | Data, _) => Decision::Refuse(Reason::HasRun),
         (Peers::Unsure, Off | Data, _) => Decision::Refuse(Reason::NotNew),

@@ -37,7 +37,7 @@ const OTHERS: [Case; 11] = [
     ("static/Data: PutBack 2, Wipe 1", "", Planted::LapseWithSilentVoter),
     ("grown/Data: Cut 1, Vanish 1, Remove 1", "23", Planted::BootstrapAfterRun),
     ("grown/Full: Cut 1, Vanish 1", "123", Planted::BootstrapAfterRun),
-    ("beside-0.10/Data: ResetInit 1, NewTokenAlone 1", "1 23", Planted::TokenIgnored),
+    ("beside-etcd/Data: NewToken 1, NewToken 2", "12", Planted::TokenIgnored),
     ("standby/Data: Stop 1, PromoteStandby 23", "1 23", Planted::LeftOutReplicaServes),
 ];
 

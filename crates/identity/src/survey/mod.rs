@@ -137,6 +137,7 @@ impl Survey<'_> {
             marks: if bootstraps { Marks::of_token(token) } else { Marks::default() },
             token,
             has_known_others: self.stored.member.is_some(),
+            is_alone: self.settings.initial.len() <= 1,
         }
     }
 
@@ -165,7 +166,7 @@ impl Survey<'_> {
                 !other.lineage().contradicts(view.lineage()) || view.supersedes(other.cluster);
             self.named.contains(other_url) && is_related && other.urls().any(|it| it == url)
         });
-        // A peer with a mistake in its settings must not keep the others from forming their cluster.
+        // A peer with a mistake in its settings must not keep the others from bootstrapping.
         let matters = self.settings.first_start == FirstStart::Joins
             || self.settings.derived.cluster == view.cluster
             || view.began_with_data()
@@ -249,7 +250,7 @@ impl Survey<'_> {
         }
     }
 
-    /// Returns whether `view` is of the cluster that this member would found, and still waits for it.
+    /// Returns whether `view` waits for this member under the IDs that it would derive.
     fn awaits_founder(&self, view: &View) -> bool {
         let Some(own) = self.listed(view).filter(|it| !it.has_started()) else { return false };
         match self.settings.first_start {
@@ -257,7 +258,7 @@ impl Survey<'_> {
                 let identity = Identity { member: own.id, cluster: view.cluster };
                 self.settings.derived == identity && !view.began_with_data()
             }
-            // The ids depend on the backup. Only initial members have a name before they have started.
+            // The ids depend on the backup. Only initial members have a name before their start.
             FirstStart::Restores => {
                 !own.name.is_empty() && view.members.members().len() == self.settings.initial.len()
             }

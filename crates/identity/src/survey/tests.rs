@@ -68,16 +68,18 @@ fn a_token_is_not_new_to_an_earlier_release_that_may_have_lost_its_traces() {
     let with_token = |change: fn(&mut View, &mut Member)| {
         peers(|case, entry| {
             case.settings.token = "token".into();
+            case.settings.initial = (1..=3).map(urls).collect();
             change(&mut case.views[0], entry);
         })
     };
-    assert_eq!(with_token(|_, _| {}), Peers::New);
+    assert_eq!(peers(|case, _| case.settings.token = "alone".into()), Peers::KnownToQuorum);
+    assert_eq!(with_token(|_, _| {}), Peers::Silent);
     assert_eq!(with_token(|view, _| view.profile.history.origin = 7), Peers::KnownToQuorum);
     assert_eq!(with_token(|_, entry| entry.id = self_promoting_id(7)), Peers::KnownToQuorum);
     let recorded = with_token(|view, entry| {
         (view.profile.marks, entry.id) = (Some(Marks::default()), self_promoting_id(7));
     });
-    assert_eq!(recorded, Peers::New);
+    assert_eq!(recorded, Peers::Silent);
 }
 
 #[test]

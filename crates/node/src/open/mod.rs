@@ -240,7 +240,13 @@ fn label(
 fn with_orders(label: Label, log: &NextLog, config: &Config) -> Label {
     let decided = config.repair.decided;
     let token = Marks::of_token(&config.bootstrap.cluster_token);
-    let mut marks = label.marks.merged(token).merged(decided.inherited);
+    let mut marks = label.marks.merged(token);
+    // A bootstrap may derive the IDs of the former files again.
+    if let Some((_, forces)) =
+        decided.inherited.filter(|it| it.0 == log.identity && !label.awaits_first_request)
+    {
+        marks = marks.merged(Marks { forces, ..Marks::default() });
+    }
     let removes_members = log.appended.as_ref().is_some_and(|(changes, _)| !changes.is_empty());
     if config.forces_new_cluster && (removes_members || !decided.is_force_repeated) {
         marks = marks.with_force(mix(config.raft.seed ^ config.unix_ms));

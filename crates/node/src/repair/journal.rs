@@ -6,13 +6,13 @@
 use std::path::Path;
 
 use identity::LeftBehind;
-use machine::{EntrySum, Label, Marks};
+use machine::{EntrySum, Label, MarkSet, Marks};
 use serde::{Deserialize, Serialize};
 use storage::datadir::{DataDir, replace_file, sync_parent};
 use storage::{Disk, Fault, LogPosition, OpenMode, OrFault as _};
 
 use super::protocol::Replacement;
-use crate::{Config, Lineage};
+use crate::{Config, Identity, Lineage};
 
 const SIGNATURE: &str = "quorate repairs 1";
 const BYTES_MAX: u64 = 1 << 20;
@@ -138,6 +138,9 @@ pub(crate) struct Journal {
     /// The files on which release 0.10.0 has forced a new cluster. The next start makes it a mark.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) forced: Option<(Owner, String)>,
+    /// A copy of the force marks in the label, which a conversion to etcd's format drops.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) forces: Option<(Identity, MarkSet)>,
     /// Whether the last node was started with `--force-new-cluster` set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) had_force_flag: bool,
@@ -171,7 +174,7 @@ impl Journal {
         let (pending, settled) = (data_dir.pending_journal(), data_dir.settled_journal());
         let write =
             |path| replace_file(disk, path, |it| it.write_all_at(0, self.encode().as_bytes()));
-        if self.pending.is_some() {
+        if self.is_repairing() {
             write(&pending)?;
             return remove(disk, &settled);
         }
@@ -197,6 +200,24 @@ impl Journal {
             journal.save(disk, data_dir)?;
         }
         Ok(journal)
+    }
+
+    /// Returns the force marks that the label may lack, and whose they are.
+    pub(crate) fn forces(&self) -> Option<(Identity, MarkSet)> {
+        let Some((Owner { member, lineage }, _)) = self.forced else { return self.forces };
+        // All copies of a directory of release 0.10.0 get the same mark, so that an old copy does
+        // not overrule the cluster that has grown from it.
+        let forces = Marks::default().with_force(member).forces;
+        Some((Identity { member, cluster: lineage.cluster }, forces))
+    }
+
+    /// Returns whether a repair has begun or is due. The mere note of a claim is neither: it stands
+    /// where etcd would have bootstrapped, and goes away with `member`.
+    fn is_repairing(&self) -> bool {
+        self.pending.as_ref().is_some_and(|it| {
+            let has_begun = it.approved.is_some() || it.has_set_aside;
+            has_begun || it.record.cause != Cause::Disk || self.verdict.is_some()
+        })
     }
 
     /// Returns whether `token` orders a new cluster, whatever the journal says of the old one.

@@ -1,7 +1,7 @@
 //! Turns a data directory into the fact [`Files`]. Changes nothing.
 
 use identity::{Files, Force, LeftBehind, Lineage, ShortLog, Split, Stored};
-use machine::{Label, Marks};
+use machine::Label;
 use storage::backend::is_missing;
 use storage::datadir::DataDir;
 use storage::{Disk, Fault, OpenMode, wal};
@@ -206,7 +206,7 @@ impl Directory {
         Some(ShortLog { lineage: self.evidence.lineage, log })
     }
 
-    /// Returns whether files have appeared or grown since the last call.
+    /// Returns whether files have appeared or grown since the last call, or have yet to return.
     pub(super) fn is_being_filled(&mut self, disk: &dyn Disk) -> bool {
         let before = std::mem::take(&mut self.lengths);
         for dir in [self.data_dir.wal(), self.data_dir.snap()] {
@@ -215,7 +215,8 @@ impl Directory {
                 self.lengths.push(file.and_then(|it| it.len()).ok());
             }
         }
-        self.lengths != before
+        let lacks_database = is_missing(disk, &self.data_dir.database()).unwrap_or(true);
+        self.lengths != before || (self.files == Files::Vanished && lacks_database)
     }
 
     /// Tells a leftover `--force-new-cluster` from an order, which a clone of the disk may have.
@@ -228,6 +229,7 @@ impl Directory {
             let remains = evidence::remains(disk, &self.data_dir);
             remains.label.and_then(|it| remains.membership.member(it.member)).is_none_or(|own| {
                 own.peer_urls.iter().any(|url| config.repair.peer_urls.contains(url))
+                    || own.client_urls == config.client_urls
                     || (self.journal.forced_as.is_none() && own.name == config.name)
             })
         };
@@ -236,18 +238,6 @@ impl Directory {
             Force::Repeated
         } else {
             Force::Ordered
-        }
-    }
-
-    /// Returns the mark of a start that release 0.10.0 has forced. All copies of the directory get
-    /// the same mark, so that an old copy does not overrule the cluster that has grown from it.
-    pub(super) fn inherited_marks(&self, disk: &dyn Disk) -> Marks {
-        let label = || evidence::remains(disk, &self.data_dir).label;
-        match &self.journal.forced {
-            Some((owner, _)) if label().is_some_and(|it| owner.has(&it)) => {
-                Marks::default().with_force(owner.member)
-            }
-            _ => Marks::default(),
         }
     }
 

@@ -209,7 +209,7 @@ impl Startup {
                     if self.directory.files == Files::Unchecked {
                         self.directory.read_evidence(&*self.disk)?;
                     }
-                    if !self.contacts().is_empty() || !self.config.repair.listen_time.is_zero() {
+                    if self.knows_peers() || !self.config.repair.listen_time.is_zero() {
                         return Ok(Step::Ask(Request::Survey(self.contacts())));
                     }
                     self.surveyed(&identity::Answers::new(), Duration::MAX)?;
@@ -274,7 +274,7 @@ impl Startup {
         }
         config.bootstrap.joins = place.as_ref().map(|it| it.identity);
         config.repair.decided = Decided {
-            inherited: self.directory.inherited_marks(&*self.disk),
+            inherited: self.directory.journal.forces(),
             is_force_repeated: self.force == Force::Repeated,
             catch_up: if let Decision::CatchUp(limits) = self.decision {
                 Some(limits)
@@ -329,7 +329,7 @@ impl Startup {
                 let Directory { files, evidence, .. } = &self.directory;
                 let is_called =
                     *files == Files::LogLost && evidence.member.is_some_and(is_self_promoting);
-                if self.contacts().is_empty() && !is_called {
+                if !self.knows_peers() && !is_called {
                     self.directory.files = Files::Unusable;
                 }
             }

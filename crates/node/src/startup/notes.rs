@@ -2,7 +2,8 @@
 
 use std::sync::OnceLock;
 
-use identity::{Decision, Force, Promotion};
+use identity::{Decision, Force, Identity, Promotion};
+use machine::MarkSet;
 use storage::datadir::create_dir_all;
 use storage::{Disk, Fault, OrFault as _};
 
@@ -23,10 +24,13 @@ impl Startup {
                  the flag. To force a new cluster again, stop the other members first"
             );
         }
+        let identity = Identity { member: status.member(), cluster: status.cluster() };
+        let forces = node.machine().marks().forces;
         let noted = Journal::change(&*self.disk, &data_dir, |journal| {
             journal.had_force_flag = force != Force::No;
             journal.forced_as = journal.had_force_flag.then_some(self.started_as);
             journal.forced = None;
+            journal.forces = (forces != MarkSet::default()).then_some((identity, forces));
             if force == Force::Ordered && self.decision == Decision::Force {
                 journal.verdict = None;
             }
@@ -59,8 +63,8 @@ impl Startup {
     pub(super) fn note_claim(&mut self) -> Result<(), Fault> {
         let new = Pending::new(Cause::Disk, self.directory.problem.clone(), &self.config);
         let pending = Pending { peers: self.heard.outcome.view.urls().cloned().collect(), ..new };
-        create_dir_all(&*self.disk, &self.config.data_dir)?;
         let data_dir = self.config.directories();
+        create_dir_all(&*self.disk, &data_dir.member())?;
         self.directory.journal =
             Journal::change(&*self.disk, &data_dir, |it| it.pending = Some(pending))?;
         Ok(())
@@ -83,7 +87,7 @@ impl Startup {
 pub fn finish(disk: &dyn Disk, config: &Config) -> Result<Vec<Record>, Fault> {
     let data_dir = config.directories();
     let (mut journal, outer) = (Journal::load(disk, &data_dir)?, data_dir.pending_journal());
-    if disk.exists(&outer).or_fault("look for", &outer)? {
+    if journal.pending.is_some() || disk.exists(&outer).or_fault("look for", &outer)? {
         journal.close();
         journal.save(disk, &data_dir)?;
     }

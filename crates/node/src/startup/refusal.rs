@@ -9,8 +9,8 @@ use super::Startup;
 use super::survey::VANISHED_TIMEOUTS;
 use crate::{AutoRepair, FirstStart, StartError, check_command, repair};
 
-const NEW_TOKEN: &str =
-    "set a new --initial-cluster-token (with kubeadm, under etcd.local.extraArgs)";
+const NEW_TOKEN: &str = "set a new --initial-cluster-token that no member has run with (with \
+    kubeadm, under etcd.local.extraArgs), after stopping any old members of etcd or Quorate 0.10";
 
 /// Why a member exits or waits.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +39,7 @@ impl Startup {
         let (mut text, remedy) = (self.text(reason), reason.remedy());
         let has_quorum = self.heard.outcome.view.is_confirmed;
         let is_about_settings = matches!(reason, Reason::ForcedWithoutData | Reason::ReplicaVotes);
-        if !has_quorum && !is_about_settings && reason != Reason::Files {
+        if !has_quorum && !is_about_settings && reason != Reason::Files && self.knows_peers() {
             text = format!("{text}. {}", self.without_majority());
         }
         Refused { text, remedy }
@@ -136,10 +136,14 @@ impl Startup {
             && self.heard.outcome.peers == Peers::KnownToQuorum;
         match reason {
             Reason::Vanished if rejoins => format!(
-                "{problem}. It rejoins its cluster {pause} s after that, unless you stop it or put its files back"
+                "{problem}. It rejoins its cluster {pause} s after that, unless you stop it or move its files back"
+            ),
+            Reason::Vanished if !self.knows_peers() => format!(
+                "{problem}, so it serves nothing. Move its files back into {root}, or stop it and restore a backup. A restart \
+                 without them begins an empty store"
             ),
             Reason::Vanished => format!(
-                "{problem}, so it serves nothing ({heard}). Put its files back into {root}. If they are lost, {add_again}. If \
+                "{problem}, so it serves nothing ({heard}). Move its files back into {root}. If they are lost, {add_again}. If \
                  you have deleted them on purpose, restart the member"
             ),
             Reason::Paused => format!(

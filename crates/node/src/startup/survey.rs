@@ -77,6 +77,11 @@ impl Startup {
         urls
     }
 
+    /// Returns whether there is anybody to ask.
+    pub fn knows_peers(&self) -> bool {
+        !self.contacts().is_empty()
+    }
+
     pub(super) fn contacts(&self) -> Vec<String> {
         let named = self.named();
         named

@@ -73,8 +73,9 @@ impl Asker {
                     startup.advance(progress)?;
                 }
                 Request::Wait(time, reason) => {
+                    let whom = if startup.knows_peers() { " for the other members" } else { "" };
                     if let Some(reason) = reason {
-                        self.show(&format!("waiting for the other members: {reason}"));
+                        self.show(&format!("waiting{whom}: {reason}"));
                     }
                     sleep(time).await;
                     startup.add_callers(self.shared.callers.take());
