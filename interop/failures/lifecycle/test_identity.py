@@ -132,6 +132,8 @@ def test_deletion_with_generated_certificates() -> None:
 def test_lost_disk_beside_etcds_whose_ids_do_not_show_the_token() -> None:
     cluster = operated("etcd", "--initial-cluster-token=unchanged").form("grown")
     cluster.retire(0)
+    # etcd drops a change of the members that it has forwarded to the removed leader.
+    await_write(cluster, 1)
     cluster.add(0, "voter")
     cluster.lose(1)
     cluster.programs[1][0], cluster.settings[1] = OURS, [cluster.initial_cluster(1)]
@@ -140,7 +142,11 @@ def test_lost_disk_beside_etcds_whose_ids_do_not_show_the_token() -> None:
 
 
 def test_kubeadm_init_beside_old_members() -> None:
-    cluster = operated("data").form("grown")
+    cluster = operated("data")
+    # At a loopback address, a founder would not listen for callers first.
+    run("ip", "address", "add", "192.0.2.1/32", "dev", "lo")
+    cluster.peers[0] = "http://192.0.2.1:2380"
+    cluster.form("grown")
     cluster.lose(0)
     cluster.resume(0)
     assert await_exit(cluster, 0) == 1

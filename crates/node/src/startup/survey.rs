@@ -106,10 +106,11 @@ impl Startup {
             }
         }
         if facts.files == Files::Vanished {
-            self.heard.vanished_at.get_or_insert(elapsed);
+            // A survey without anybody to ask counts as endless.
+            self.heard.vanished_at = Some(self.heard.vanished_at.unwrap_or(elapsed).min(elapsed));
         }
-        let until = self.heard.vanished_at.unwrap_or_default() + self.survey_time_min();
-        let left = until.saturating_sub(elapsed);
+        let waited = elapsed.saturating_sub(self.heard.vanished_at.unwrap_or_default());
+        let left = self.survey_time_min().saturating_sub(waited);
         let has_unasked = self.contacts().iter().any(|url| !answers.contains_key(url));
         if !left.is_zero() || (has_unasked && self.heard.urls.len() < HEARD_MAX) {
             let reason = (facts.files == Files::Vanished).then(|| self.explain(Reason::Vanished));
