@@ -287,6 +287,7 @@ fn an_index_that_etcd_has_stored_with_the_next_term_is_taken_over() {
     meta.push((schema::TERM.into(), schema::number_value(next_term)));
     rewrite.replace(schema::META, meta);
     let image = written(&rewrite);
+    drop(rewrite);
     assert_eq!(place.run(1, true), Ok(PUTS + 1));
     place.put_database("db", image);
     assert_eq!(place.run(0, true), Ok(PUTS + 1));
