@@ -114,7 +114,7 @@ impl Run {
         // All members lose their journal, or they would refuse a fourth repair within a day.
         for number in 0..MEMBERS {
             self.cluster.kill(number).await?;
-            drop(fs::remove_file(self.cluster.members[number].data.join("repair")));
+            drop(fs::remove_file(self.cluster.members[number].data.join("member/repair")));
         }
         copy_directory(if damage == Damage::DatabaseForeign { &foreign } else { &data }, &old)?;
         (0..MEMBERS).try_for_each(|number| self.cluster.rerun(number))?;

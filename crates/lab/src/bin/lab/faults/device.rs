@@ -128,7 +128,7 @@ impl Run {
         self.cluster.signal(VICTIM, Signal::TERM)?;
         self.cluster.wait_for_end(VICTIM).await?;
         // With its journal, the member would refuse a fourth repair within a day.
-        drop(std::fs::remove_file(data.join("repair")));
+        drop(std::fs::remove_file(data.join("member/repair")));
         self.devices[VICTIM].spoil(&data.join("member/snap/db"), &key)?;
         let bad_reads = self.devices[VICTIM].bad_reads();
         self.reboot(VICTIM)?;
