@@ -85,6 +85,10 @@ impl World {
                 }
                 String::new()
             }
+            "begin_turn_with_tick" => {
+                self.begin_turn_with_tick()?;
+                String::new()
+            }
             "pause" => {
                 let pause = std::time::Duration::from_millis(position(&mut args)?.parse()?);
                 self.process()?.now += pause;

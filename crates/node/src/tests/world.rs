@@ -195,6 +195,14 @@ impl World {
         self.settle()
     }
 
+    /// Gives only the chosen member a tick. Its next event is part of the same turn.
+    pub(super) fn begin_turn_with_tick(&mut self) -> Result<(), Box<dyn Error>> {
+        let process = self.process()?;
+        process.now += TICK;
+        let effects = process.node.handle(Event::Tick { now: Now(process.now) });
+        self.carry_out(&self.chosen.clone(), effects)
+    }
+
     pub(super) fn give_to(&mut self, name: &str, event: Event) -> Result<(), Box<dyn Error>> {
         let Some(member) = self.members.get_mut(name) else { return Ok(()) };
         let Some(process) = &mut member.process else { return Ok(()) };

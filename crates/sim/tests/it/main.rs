@@ -102,13 +102,6 @@ fn a_leader_that_meets_damage_in_a_snapshot_gives_way() {
 }
 
 #[test]
-fn a_leader_renews_no_lease_in_the_turn_in_which_it_steps_down() {
-    if let Err(violation) = runner::run_seed(110, false).result {
-        panic!("{violation}; {}", runner::replay(110));
-    }
-}
-
-#[test]
 fn a_member_that_loses_its_disk_again_while_it_is_replaced_returns_or_stays_out() {
     for seed in 0..seed_count(10) as u64 {
         sim::repair::lose_approval(seed, &mut Trace::new(false))
