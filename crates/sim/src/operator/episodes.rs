@@ -157,6 +157,16 @@ impl Operator<'_> {
         }
         let is_replaced =
             self.call::<()>(other, Method::MemberReplace, &MemberRemoveRequest { id })?.is_some();
+        self.finish_replacement(voter, is_replaced, is_short_of_space)
+    }
+
+    /// Makes the cluster full again after `member replace` has succeeded or refused.
+    pub(super) fn finish_replacement(
+        &mut self,
+        voter: usize,
+        is_replaced: bool,
+        is_short_of_space: bool,
+    ) -> Result<(), Violation> {
         // The command cannot ask a member that its full disk has stopped already.
         let was_down =
             is_short_of_space && self.supervisor.cluster.members[voter].disk.faults_struck() > 0;

@@ -14,6 +14,8 @@ mod checks;
 mod commands;
 mod disasters;
 mod episodes;
+#[cfg(test)]
+mod tests;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -80,18 +80,6 @@ fn an_operator_who_makes_mistakes_keeps_one_cluster() {
     }
 }
 
-/// A learner loses its files before it has applied anything; a region is lost right after its replica became ready; an
-/// empty replica is listed as a voter; a volume returns with a database that has no commit yet; a full disk stops a
-/// member before its replacement.
-#[test]
-fn the_operator_finds_a_way_out_of_rare_states() {
-    for seed in [8527, 8489, 18129, 65586, 6087, 1_164_324] {
-        if let Err(violation) = runner::run_seed(seed, false).result {
-            panic!("{violation}; {}", runner::replay(seed));
-        }
-    }
-}
-
 #[test]
 fn a_leader_that_meets_damage_in_a_snapshot_gives_way() {
     const SEED: u64 = 1_164_114;
