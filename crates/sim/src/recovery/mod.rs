@@ -5,7 +5,7 @@
 //! It knows which history each disk really belongs to, which the members have to find out.
 
 mod cluster;
-mod rot;
+pub(crate) mod rot;
 
 use std::path::Path;
 use std::sync::Arc;

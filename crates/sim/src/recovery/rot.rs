@@ -52,7 +52,7 @@ pub(super) fn run(cluster: &mut Cluster<'_>, all: &[usize]) -> Result<(), Violat
 }
 
 /// Flips a bit in every copy of `value` in the database.
-fn damage(member: &Member, value: &[u8]) -> io::Result<()> {
+pub(crate) fn damage(member: &Member, value: &[u8]) -> io::Result<()> {
     let file = member.disk.mount().open(&member.database(), OpenMode::ReadWrite)?;
     let mut content = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
     file.read_exact_at(0, &mut content)?;

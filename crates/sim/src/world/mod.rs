@@ -16,6 +16,8 @@ mod serving;
 mod sessions;
 mod sites;
 pub(crate) mod snapshots;
+#[cfg(test)]
+mod tests;
 mod v2;
 mod watchers;
 
@@ -285,6 +287,13 @@ impl World {
             None if crate::sites::is_in(seed) => crate::sites::scenario(seed),
             None => Scenario::new(seed),
         };
+        Self {
+            liveness: plan.map(Liveness::new),
+            ..Self::with_scenario(seed, scenario, keeps_trace)
+        }
+    }
+
+    fn with_scenario(seed: u64, scenario: Scenario, keeps_trace: bool) -> Self {
         let rng = Rng::new(seed).fork(2);
         let members: Vec<Member> = scenario
             .configs
@@ -312,7 +321,7 @@ impl World {
             installs: Installs::default(),
             changes: MembershipChanges { left: scenario.changes, ..Default::default() },
             disks: FaultyDisks::default(),
-            liveness: plan.map(Liveness::new),
+            liveness: None,
             schedule: Schedule {
                 phase: Phase::Work,
                 requests_made: 0,

@@ -81,15 +81,6 @@ fn an_operator_who_makes_mistakes_keeps_one_cluster() {
 }
 
 #[test]
-fn a_leader_that_meets_damage_in_a_snapshot_gives_way() {
-    const SEED: u64 = 1_164_114;
-    let summary = runner::run_seed(SEED, false).result;
-    let summary =
-        summary.unwrap_or_else(|violation| panic!("{violation}; {}", runner::replay(SEED)));
-    assert_eq!(summary.damage_found, Some(true));
-}
-
-#[test]
 fn a_member_that_loses_its_disk_again_while_it_is_replaced_returns_or_stays_out() {
     for seed in 0..seed_count(10) as u64 {
         sim::repair::lose_approval(seed, &mut Trace::new(false))
