@@ -142,3 +142,41 @@ impl Running<'_> {
         is_left_out && !is_planted(Planted::LeftOutReplicaServes)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use machine::membership::Membership;
+
+    use super::*;
+
+    /// Returns a confirmed view without force marks, as after a forced start under etcd.
+    fn view(ids: &[u64], removed: &[u64]) -> View {
+        let members = ids.iter().map(|&id| {
+            let (name, urls) = (format!("m{id}"), vec![format!("http://m{id}:2380")]);
+            Member { id, name, peer_urls: urls.clone(), client_urls: urls, is_learner: false }
+        });
+        let members = Membership::of(members).with_removed(removed.iter().copied());
+        View { cluster: 10, members, is_confirmed: true, ..View::default() }
+    }
+
+    #[test]
+    fn a_list_with_a_removed_id_stops_no_member() {
+        let check = |view: View, other: &View| {
+            let running = Running {
+                member: 1,
+                view: &view,
+                token: "etcd-cluster",
+                has_served: true,
+                has_writes: true,
+                is_following: false,
+            };
+            running.check(other)
+        };
+        // m2 and m3 have added m4 without m1.
+        let other = view(&[1, 2, 3, 4], &[]);
+        let on_old_copy = check(view(&[1], &[]), &other);
+        assert!(matches!(on_old_copy, Some(Reaction::Stop(_))), "{on_old_copy:?}");
+        let after_force = check(view(&[1], &[2, 3]), &other);
+        assert_eq!(after_force, None);
+    }
+}
