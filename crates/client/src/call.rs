@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::uri::PathAndQuery;
 use prost::Message;
 use tokio_stream::Stream;
@@ -11,6 +13,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 use crate::client::{Client, Leader};
+use crate::codec::{Encoded, decode, encode};
 use crate::error::{is_never_sent, is_shed, is_transport, wants_new_token};
 use crate::link::{HEAD_START, Link, Need};
 use crate::{Credentials, Error};
@@ -57,17 +60,34 @@ pub(crate) use calls;
 
 impl Client {
     /// Makes one call to a healthy member and repeats it if `retry` allows that, until the deadline.
-    pub(crate) async fn call<Q, R>(
+    pub(crate) async fn call<R: Message + Default>(
         &self,
         retry: Retry,
         path: &'static str,
-        message: Q,
-    ) -> Result<R, Error>
-    where
-        Q: Message + Clone + 'static,
-        R: Message + Default + 'static,
-    {
+        message: impl Message,
+    ) -> Result<R, Error> {
         self.check_size(&message)?;
+        let response = self.call_boxed(retry, path, encode(&message)).await?;
+        Ok(decode(response)?)
+    }
+
+    /// Without the box, each crate that makes a call would compile the retries and tonic's call.
+    #[inline(never)]
+    fn call_boxed(
+        &self,
+        retry: Retry,
+        path: &'static str,
+        message: Bytes,
+    ) -> BoxFuture<'_, Result<Bytes, Error>> {
+        Box::pin(self.call_encoded(retry, path, message))
+    }
+
+    async fn call_encoded(
+        &self,
+        retry: Retry,
+        path: &'static str,
+        message: Bytes,
+    ) -> Result<Bytes, Error> {
         let send = |link| {
             let request = self.request(message.clone(), Leader::Optional);
             async move { self.unary(&link, path, request).await }
@@ -143,18 +163,14 @@ impl Client {
     }
 
     /// Sends one request over `link`.
-    pub(crate) async fn unary<Q, R>(
+    pub(crate) async fn unary(
         &self,
         link: &Link,
         path: &'static str,
-        request: Request<Q>,
-    ) -> Result<R, Status>
-    where
-        Q: Message + 'static,
-        R: Message + Default + 'static,
-    {
+        request: Request<Bytes>,
+    ) -> Result<Bytes, Status> {
         let path = PathAndQuery::from_static(path);
-        let answer = self.stub(link).await?.unary(request, path, ProstCodec::default()).await;
+        let answer = self.stub(link).await?.unary(request, path, Encoded).await;
         answer.map(Response::into_inner)
     }
 

@@ -128,7 +128,7 @@ impl<'a> Claim<'a> {
         let delete = DeleteRangeRequest { key: self.key.clone(), ..DeleteRangeRequest::default() };
         let request = self.guarded(created, op(Request::RequestDeleteRange(delete)));
         // The comparison holds only once, however often and late this arrives.
-        client.call::<_, TxnResponse>(Retry::Repeatable, "/etcdserverpb.KV/Txn", request).await?;
+        client.call::<TxnResponse>(Retry::Repeatable, "/etcdserverpb.KV/Txn", request).await?;
         self.state = State::Absent;
         Ok(true)
     }

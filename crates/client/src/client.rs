@@ -9,6 +9,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Code, Request};
 
 use crate::call::Retry;
+use crate::codec::{decode, encode};
 use crate::error::DEADLINE_BECAUSE;
 use crate::link::Links;
 use crate::{Config, Credentials, Error};
@@ -137,8 +138,8 @@ impl Client {
     async fn authenticate(&self, request: AuthenticateRequest) -> Result<String, Error> {
         let path = "/etcdserverpb.Auth/Authenticate";
         let send = |link| {
-            let request = self.unsigned(request.clone(), Leader::Optional);
-            async move { self.unary(&link, path, request).await }
+            let request = self.unsigned(encode(&request), Leader::Optional);
+            async move { decode(self.unary(&link, path, request).await?) }
         };
         let response: AuthenticateResponse = self.attempt(Retry::Repeatable, path, send).await?;
         Ok(response.token)

@@ -5,11 +5,14 @@
 //! not sent. [`WatchStream`] and [`KeepAlive`] survive lost connections; [`Session`], [`Mutex`] and [`Election`] are
 //! the client-side recipes on leases.
 
+#![warn(missing_docs)]
+
 mod auth;
 mod call;
 mod claim;
 mod client;
 mod cluster;
+mod codec;
 mod config;
 mod connector;
 mod dialer;

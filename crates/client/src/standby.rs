@@ -3,6 +3,7 @@
 use proto::quoratepb::{StandbyRequest, StandbyStatus};
 
 use crate::client::Leader;
+use crate::codec::{decode, encode};
 use crate::link::Need;
 use crate::{Client, Error};
 
@@ -34,7 +35,7 @@ impl Client {
             StandbyCall::Cancel => "/quoratepb.Standby/Cancel",
         };
         let link = self.pick(Need::Answer).await?;
-        let sent = self.unary(&link, path, self.request(request, Leader::Optional));
-        self.bound(sent).await?.map_err(|status| self.failed(&link, &status))
+        let sent = self.unary(&link, path, self.request(encode(&request), Leader::Optional));
+        self.bound(sent).await?.and_then(decode).map_err(|status| self.failed(&link, &status))
     }
 }

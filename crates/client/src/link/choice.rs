@@ -15,6 +15,7 @@ use tonic::{Code, Status};
 
 use super::Link;
 use crate::client::Leader;
+use crate::codec::{decode, encode};
 use crate::error::is_transport;
 use crate::{Client, Error};
 
@@ -181,12 +182,14 @@ impl Client {
                     RangeRequest { key: "health".into(), count_only: true, ..Default::default() };
                 let request = self.request(range, Leader::Required);
                 let path = "/etcdserverpb.KV/Range";
-                self.unary::<_, RangeResponse>(link, path, request).await.map(drop)
+                let response = self.unary(link, path, request.map(|it| encode(&it))).await?;
+                decode::<RangeResponse>(response).map(drop)
             }
             Need::Answer => {
                 let request = self.request(MemberListRequest::default(), Leader::Optional);
                 let path = "/etcdserverpb.Cluster/MemberList";
-                self.unary::<_, MemberListResponse>(link, path, request).await.map(drop)
+                let response = self.unary(link, path, request.map(|it| encode(&it))).await?;
+                decode::<MemberListResponse>(response).map(drop)
             }
         }
     }
