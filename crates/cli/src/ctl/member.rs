@@ -104,7 +104,7 @@ async fn replace(invocation: Invocation) -> Result<(), Failure> {
     let context = Context::new(&invocation)?;
     let MemberListResponse { header, members } =
         context.hurried_client().await?.member_list(true).await?;
-    let old = named(&members, &text)?.ok_or_else(|| unknown(&text))?;
+    let old = named(&members, &text)?.ok_or_else(|| Failure::new(ERROR, unknown(&text)))?;
     // A member cannot add its own successor. The given endpoints come first, because advertised ones may not be reachable.
     let others = members
         .iter()
@@ -195,7 +195,9 @@ pub(super) async fn find_id(client: &Client, text: &str) -> Result<u64, Failure>
         return Ok(id);
     }
     let members = client.member_list(true).await?.members;
-    named(&members, text)?.map(|member| member.id).or(id).ok_or_else(|| unknown(text))
+    let id = named(&members, text)?.map(|member| member.id).or(id);
+    // The status of etcdctl for an argument that is no ID.
+    id.ok_or_else(|| Failure::bad_arguments(unknown(text)))
 }
 
 fn named<'a>(members: &'a [Member], text: &str) -> Result<Option<&'a Member>, Failure> {
@@ -211,8 +213,8 @@ fn named<'a>(members: &'a [Member], text: &str) -> Result<Option<&'a Member>, Fa
     }
 }
 
-fn unknown(text: &str) -> Failure {
-    Failure::new(ERROR, format!("no member has the name or ID {text:?}; see `member list`"))
+fn unknown(text: &str) -> String {
+    format!("no member has the name or ID {text:?}; see `member list`")
 }
 
 /// Returns the given URLs. The option `flag` is required.
