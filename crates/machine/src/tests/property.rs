@@ -395,7 +395,10 @@ fn assert_tree(request: &pb::TxnRequest, ours: &Yield, theirs: &Yield) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: super::case_count(256),
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn the_machine_does_what_the_model_does(steps in vec(step(), 1..60), is_full: bool) {

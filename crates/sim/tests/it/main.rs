@@ -25,7 +25,7 @@ fn smoke_seeds_are_good_and_equal_twice() {
 
 #[test]
 fn the_cluster_gets_over_each_lasting_fault_of_its_leader() {
-    for fault in Lasting::ALL {
+    for fault in Lasting::ALL.into_iter().step_by(if is_full_size() { 1 } else { 6 }) {
         let is_it = |plan: Plan| plan.fault == fault && plan.strikes_leader;
         let seed = (0..10_000).find(|seed| Plan::of(*seed).is_some_and(is_it)).unwrap();
         if let Err(violation) = runner::run_seed(seed, false).result {

@@ -291,7 +291,11 @@ fn take(pair: &mut Pair, step: &Step) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: crate::tests::case_count(256),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn the_index_agrees_with_the_model(steps in prop::collection::vec(any_step(), 1..300)) {

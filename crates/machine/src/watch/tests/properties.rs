@@ -378,7 +378,10 @@ fn name(key: u8) -> String {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: crate::tests::case_count(400),
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn watchers_get_all_their_events_in_order_once_and_whole(

@@ -259,7 +259,9 @@ fn a_power_cut_loses_nothing_acknowledged_and_leaves_nothing_half_done() {
     work(&whole, &mut Random(1));
     let operations = u64::MAX - whole.0.lock().operations_left;
     assert!(operations > 200, "only {operations}");
-    for seed in 0..400 {
+    #[expect(clippy::disallowed_methods, reason = "the number of seeds changes no seed")]
+    let is_full = std::env::var("QUORATE_TEST_SIZE").is_ok_and(|size| size == "full");
+    for seed in 0..if is_full { 400 } else { 60 } {
         let mut random = Random(seed);
         let disk = CrashDisk::new(random.below(operations));
         let expected = work(&disk, &mut random);
