@@ -3,11 +3,7 @@
 //! The commands of the binary `lab` run it in one thread, on a `LocalSet`: state that tasks share is in cells, and no borrow
 //! lives across an await. `#[test]` functions start from [`testing`].
 
-#![expect(
-    missing_docs,
-    missing_debug_implementations,
-    reason = "only our own tests use this crate"
-)]
+#![expect(missing_debug_implementations, reason = "only our own tests use this crate")]
 
 pub mod api;
 pub mod buckets;

@@ -11,6 +11,8 @@
 //!
 //! Feature `grpc` adds tonic client stubs (`etcdserverpb::kv_client` and so on).
 
+#![warn(missing_docs)]
+
 mod generated;
 pub mod url;
 

@@ -106,7 +106,10 @@ fn refuse(text: &str) -> ExitCode {
 }
 
 fn serve(arguments: &[OsString]) -> ExitCode {
-    if let Err(error) = gofail::start() {
+    // The libraries of `cargo dev` and of the tests contain failpoints, which only this call arms.
+    if cfg!(feature = "failpoints")
+        && let Err(error) = gofail::start()
+    {
         return refuse(&format!("{error}."));
     }
     let text = |value: &OsString| value.to_string_lossy().into_owned();

@@ -172,6 +172,9 @@ fn start_and_serve(
     {
         tracing::warn!(%error, "--memory-mlock has no effect: it needs CAP_IPC_LOCK, or no limit on locked memory (LimitMEMLOCK=infinity)");
     }
+    if let Some(warning) = config::BUILD_WARNING {
+        tracing::warn!("{warning}");
+    }
     logger.notice(&config.starting_notice(is_initialized(config, &OsDisk)?).detail());
     if config.logging.format == Format::Terminal {
         let data_dir = config.data_dir.display();

@@ -19,16 +19,23 @@ enum Outcome {
 type Step = (&'static str, fn() -> Result<Outcome>);
 
 /// In order: what answers fast comes first.
-const STEPS: [Step; 14] = [
+const STEPS: [Step; 16] = [
     ("fmt", || cargo(&["fmt", "--all", "--check"])),
     ("tidy", || tidy::run().map(|()| Outcome::Passed)),
-    ("codegen", || codegen::check().map(|()| Outcome::Passed)),
+    ("codegen", || codegen(true).map(|()| Outcome::Passed)),
     ("vendor", || succeed(Command::new(workspace::root().join("vendor/sync-h2")).arg("check"))),
     ("typos", || tool("typos", &[])),
     ("deny", || subcommand("deny", &["check", "licenses", "bans", "sources"])),
     ("advisories", advisories),
     ("clippy", || {
         cargo(&["clippy", "--workspace", "--all-targets", "--locked", "--", "--deny=warnings"])
+    }),
+    // `--all-targets` leaves out a test with `test = false`.
+    ("clippy, load tests", || {
+        cargo(&["clippy", "--workspace", "--test=load", "--locked", "--", "--deny=warnings"])
+    }),
+    ("clippy, code generator", || {
+        cargo(&["clippy", "--package=xtask", "--all-features", "--locked", "--", "--deny=warnings"])
     }),
     ("clippy, client stubs", || {
         let package = ["clippy", "--package=quorate-proto", "--features=grpc", "--all-targets"];
@@ -152,10 +159,7 @@ fn tool(name: &str, arguments: &[&str]) -> Result<Outcome> {
 }
 
 fn succeed(command: &mut Command) -> Result<Outcome> {
-    let status = command.status().with_context(|| format!("starting {command:?}"))?;
-    if !status.success() {
-        bail!("{command:?}: {status}");
-    }
+    workspace::run(command)?;
     Ok(Outcome::Passed)
 }
 

@@ -2,7 +2,6 @@
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
@@ -36,7 +35,5 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<()> {
 pub(crate) fn command() -> Result<Command> {
     let built = workspace::cargo().arg("build-lab").status();
     ensure!(built.context("starting cargo")?.success(), "the build of the lab failed");
-    let metadata = workspace::metadata()?;
-    let target = metadata["target_directory"].as_str().context("no target directory")?;
-    Ok(Command::new(Path::new(target).join("debug/lab")))
+    Ok(Command::new(workspace::target_directory()?.join("debug/lab")))
 }

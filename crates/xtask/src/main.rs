@@ -2,8 +2,10 @@
 
 mod ci;
 mod cluster;
+#[cfg(feature = "codegen")]
 mod codegen;
 mod lab;
+mod load;
 mod package;
 mod tidy;
 mod workspace;
@@ -29,6 +31,13 @@ enum Task {
         #[arg(long)]
         check: bool,
     },
+    /// Run the load tests on an optimized server.
+    #[command(after_help = "QUORATE_BINARY names a server to use instead of the profile `quick`.")]
+    Load {
+        /// Parts of the names of tests, and options of the test harness.
+        #[arg(allow_hyphen_values = true)]
+        arguments: Vec<OsString>,
+    },
     /// Build everything that users install.
     Package(package::Options),
     /// Build and sign the packages of this commit, and record the data that later releases must open.
@@ -49,8 +58,8 @@ fn main() -> ExitCode {
     let result = match Task::parse_from(arguments) {
         Task::Ci { skip_tests } => ci::run(skip_tests),
         Task::Cluster(plan) => cluster::run(&plan),
-        Task::Codegen { check: false } => codegen::write(),
-        Task::Codegen { check: true } => codegen::check(),
+        Task::Codegen { check } => codegen(check),
+        Task::Load { arguments } => load::run(&arguments),
         Task::Package(options) => package::run(&options).map(drop),
         Task::Release(options) => package::release::run(&options),
         Task::Tidy => tidy::run(),
@@ -63,4 +72,17 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+#[cfg(feature = "codegen")]
+fn codegen(only_compares: bool) -> anyhow::Result<()> {
+    if only_compares { codegen::check() } else { codegen::write() }
+}
+
+/// Builds this tool again with the generator, and runs that.
+#[cfg(not(feature = "codegen"))]
+fn codegen(only_compares: bool) -> anyhow::Result<()> {
+    let mut command = workspace::cargo();
+    command.args(["run", "--locked", "--package=xtask", "--features=codegen", "--", "codegen"]);
+    workspace::run(command.args(only_compares.then_some("--check")))
 }

@@ -22,6 +22,15 @@ pub(crate) fn cargo() -> Command {
     command
 }
 
+/// Runs `command`, which has to succeed.
+pub(crate) fn run(command: &mut Command) -> Result<()> {
+    let status = command.status().with_context(|| format!("starting {command:?}"))?;
+    if !status.success() {
+        bail!("{command:?}: {status}");
+    }
+    Ok(())
+}
+
 /// Runs `command` and returns what it prints.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("starting {command:?}"))?;
@@ -35,6 +44,10 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
 pub(crate) fn metadata() -> Result<Value> {
     let text = output(cargo().args(["metadata", "--format-version=1", "--no-deps"]))?;
     serde_json::from_str(&text).context("cargo metadata")
+}
+
+pub(crate) fn target_directory() -> Result<PathBuf> {
+    Ok(metadata()?["target_directory"].as_str().context("no target directory")?.into())
 }
 
 /// Returns what `cargo metadata` says of the workspace's own packages.

@@ -92,6 +92,9 @@ async fn run(options: Options) -> Result<(), Failure> {
         return job.wait(&mut interruption).await;
     }
 
+    if let Some(warning) = server::config::BUILD_WARNING {
+        print(&format!("Note: {warning}.\n"))?;
+    }
     let console = serve_console(config).await?;
     let program = shell_word(&std::env::args_os().next().unwrap_or_default().to_string_lossy());
     let kept = if options.dir.is_some() { "" } else { ", until the demo ends" };

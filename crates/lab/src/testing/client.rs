@@ -1,6 +1,7 @@
 //! A gRPC client for the tests: plain calls that are answered within a time, or fail the test.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,16 +12,18 @@ use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::watch_client::WatchClient;
-use proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
+use proto::etcdserverpb::{
+    PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse, request_op,
+};
 use proto::v3electionpb::election_client::ElectionClient;
 use proto::v3lockpb::lock_client::LockClient;
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use super::server::Server;
-use super::turns;
+use super::server::{Server, TIMEOUT};
 
 /// Answers may be as large as the server makes them.
 const ANSWER_BYTES_MAX: usize = 1 << 30;
@@ -42,8 +45,7 @@ impl Client {
 
     /// Connects to a process that may have ended.
     pub async fn try_connect(url: &str) -> Result<Self, tonic::transport::Error> {
-        let endpoint =
-            Endpoint::from_shared(url.to_owned()).expect("a URL").timeout(turns::timeout());
+        let endpoint = Endpoint::from_shared(url.to_owned()).expect("a URL").timeout(TIMEOUT);
         endpoint.connect().await.map(Self::over)
     }
 
@@ -107,6 +109,10 @@ impl Client {
         Ok(response.header.expect("always there").revision)
     }
 
+    pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
+        Ok(self.kv().txn(request).await?.into_inner())
+    }
+
     /// Reads one key.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Status> {
         let request = RangeRequest { key: key.into(), ..Default::default() };
@@ -134,10 +140,46 @@ pub fn is_lost(status: &Status) -> bool {
 
 /// Waits for `future` no longer than anything may take.
 pub async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
-    within(turns::timeout(), what, future).await
+    within(TIMEOUT, what, future).await
 }
 
 /// Waits for `future` for at most `timeout`.
 pub async fn within<T>(timeout: Duration, what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(timeout, future).await.unwrap_or_else(|_| panic!("took too long: {what}"))
+}
+
+/// Puts `count` keys of `bytes` each below `prefix`, many at a time.
+pub async fn fill(client: &Client, prefix: &str, count: usize, bytes: usize) {
+    let per_txn = (1_000_000 / bytes).clamp(1, 120);
+    let numbers: Vec<usize> = (0..count).collect();
+    for chunk in numbers.chunks(per_txn) {
+        let put = |number: &usize| RequestOp {
+            request: Some(request_op::Request::RequestPut(PutRequest {
+                key: format!("{prefix}{number:08}").into(),
+                value: vec![b'v'; bytes].into(),
+                ..Default::default()
+            })),
+        };
+        let txn = TxnRequest { success: chunk.iter().map(put).collect(), ..Default::default() };
+        client.kv().txn(txn).await.expect("acknowledged");
+    }
+}
+
+/// Opens `count` connections that send `bytes` and then nothing.
+pub async fn silent(address: SocketAddr, count: usize, bytes: &[u8]) -> Vec<TcpStream> {
+    let mut streams = Vec::new();
+    for _ in 0..count {
+        let mut stream = TcpStream::connect(address).await.expect("it listens");
+        stream.write_all(bytes).await.expect("open");
+        streams.push(stream);
+    }
+    streams
+}
+
+pub fn op(request: request_op::Request) -> RequestOp {
+    RequestOp { request: Some(request) }
+}
+
+pub fn txn(success: impl IntoIterator<Item = RequestOp>) -> TxnRequest {
+    TxnRequest { success: success.into_iter().collect(), ..TxnRequest::default() }
 }

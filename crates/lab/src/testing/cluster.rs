@@ -13,6 +13,31 @@ use super::server::{Server, Setup, TIMEOUT, free_port};
 /// Time between two looks.
 pub const PAUSE: Duration = Duration::from_millis(20);
 
+/// Whether the members react to a pause of a second or two.
+///
+/// On a busy machine, any process or sync may pause for that long. With the default timers the
+/// leader then changes, and calls fail with `leader changed` in a test that is about tokens. A
+/// leader that exits is replaced at once with either setting.
+#[derive(Debug, Clone, Copy)]
+pub enum Timers {
+    /// The leader stays, also if its disk is slow.
+    Steady,
+    /// For tests that wait for an election timeout, or that test the defaults.
+    Default,
+}
+
+impl Timers {
+    fn setup(self) -> Setup {
+        match self {
+            // A variable, because etcd would refuse the flag.
+            Self::Steady => Setup::new()
+                .flag("--election-timeout=5000")
+                .variable("ETCD_DISK_STALL_TIMEOUT", "0"),
+            Self::Default => Setup::new(),
+        }
+    }
+}
+
 /// One member, whether it runs or not.
 pub struct Place {
     pub name: String,
@@ -25,13 +50,18 @@ pub struct Place {
 /// Members of one cluster; their data outlives them.
 pub struct Cluster {
     directory: TempDir,
+    timers: Timers,
     pub places: Vec<Place>,
 }
 
 impl Cluster {
     /// Starts a cluster of `count`.
     pub async fn start(count: usize) -> Self {
-        let mut cluster = Self::planned(count);
+        Self::start_with(count, Timers::Steady).await
+    }
+
+    pub async fn start_with(count: usize, timers: Timers) -> Self {
+        let mut cluster = Self::planned_with(count, timers);
         cluster.run_all();
         cluster.wait_for_leader().await;
         cluster
@@ -50,10 +80,14 @@ impl Cluster {
     }
 
     pub fn planned(count: usize) -> Self {
+        Self::planned_with(count, Timers::Steady)
+    }
+
+    pub fn planned_with(count: usize, timers: Timers) -> Self {
         super::turns::wait();
         let directory = TempDir::new().expect("a temporary directory");
         let places = (0..count).map(Place::new).collect();
-        Self { directory, places }
+        Self { directory, timers, places }
     }
 
     pub fn run_all(&mut self) {
@@ -96,7 +130,7 @@ impl Cluster {
     pub fn run(&mut self, number: usize, members: &str, state: &str) {
         let data = self.data(number);
         let place = &mut self.places[number];
-        place.server = Some(place.setup(&data, members, state).spawn());
+        place.server = Some(place.setup(self.timers, &data, members, state).spawn());
     }
 
     /// Starts a member that was there before.
@@ -173,9 +207,10 @@ impl Place {
         Self { name, client: url(), peer: url(), flags: Vec::new(), server: None }
     }
 
-    fn setup(&self, data: &Path, members: &str, state: &str) -> Setup {
+    fn setup(&self, timers: Timers, data: &Path, members: &str, state: &str) -> Setup {
         // Flags that come later count.
-        let setup = Setup::new()
+        let setup = timers
+            .setup()
             .data_dir(data)
             .client_url(&self.client)
             .flag(format!("--name={}", self.name))

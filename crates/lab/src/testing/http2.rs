@@ -11,7 +11,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::task::JoinHandle;
 
 use super::client::in_time;
-use crate::frames::{GOAWAY, WINDOW_UPDATE, opening};
+use crate::frames::{GOAWAY, PING, WINDOW_UPDATE, frame, opening};
 
 /// What a server said on a connection.
 #[derive(Debug, Default)]
@@ -123,4 +123,10 @@ async fn hear(
         }
     }
     heard
+}
+
+/// Checks that the server reads all that was sent, and still answers.
+pub async fn assert_open(mut connection: Connection) {
+    connection.send(&frame(PING, 0, 0, &[0; 8])).await;
+    connection.heard(PING, 1).await;
 }

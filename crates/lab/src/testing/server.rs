@@ -17,6 +17,7 @@ use crate::process;
 
 /// How long anything may take that is expected to happen: generous, the machine may be busy with other tests.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
+pub const MIB: u64 = 1 << 20;
 /// The line after which clients are served.
 const READY: &str = "ready to serve client requests";
 
@@ -268,6 +269,12 @@ impl Server {
         Memory { resident: self.kilobytes("VmRSS") << 10, highest: self.kilobytes("VmHWM") << 10 }
     }
 
+    /// Returns by how many bytes the peak of resident memory exceeds `before`. The kernel counts
+    /// pages in batches, so even the peak can be lower than an earlier reading.
+    pub fn growth_over(&self, before: u64) -> u64 {
+        self.memory().highest.saturating_sub(before)
+    }
+
     /// Changes how many file descriptors the running process may have open; `None` for as many as this one.
     pub fn limit_descriptors(&self, max: Option<u64>) {
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
@@ -323,7 +330,7 @@ fn pause() {
 
 /// Looks until `is_so` holds.
 pub fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + turns::timeout();
+    let deadline = Instant::now() + TIMEOUT;
     while !is_so() {
         assert!(Instant::now() < deadline, "never came about: {what}");
         pause();

@@ -12,7 +12,6 @@ pub const REVISION_BUMP: i64 = 1_000_000_000;
 
 /// Why replicas are not promoted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the texts say it")]
 pub enum Refusal {
     #[error("{0} is no replica: name only members that run with --replica")]
     NoReplica(String),

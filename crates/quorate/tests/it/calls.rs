@@ -9,14 +9,13 @@ use flate2::write::GzEncoder;
 use http::{HeaderMap, Request};
 use lab::frames::{DATA, END_HEADERS, END_STREAM, HEADERS, RST_STREAM, call, frame, message};
 use lab::testing::client::{Client, in_time};
+use lab::testing::healthy_clients::with_healthy_clients;
 use lab::testing::http1;
 use lab::testing::http2::Connection;
 use lab::testing::server::Setup;
-use prost::Message;
+use prost::Message as _;
 use proto::etcdserverpb::{AuthenticateRequest, PutRequest, RequestOp, TxnRequest, request_op};
 use tokio::net::TcpStream;
-
-use crate::healthy_clients::with_healthy_clients;
 
 /// How a call ended.
 #[derive(Debug, PartialEq, Eq)]

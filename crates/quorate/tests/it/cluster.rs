@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use lab::testing::client::{Client, in_time};
-use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::cluster::{Cluster, PAUSE, Timers};
 use lab::testing::http1::exchange;
 use lab::testing::server::TIMEOUT;
 use proto::etcdserverpb::{
@@ -113,35 +113,66 @@ async fn nothing_acknowledged_is_lost_when_all_crash() {
     }
 }
 
+/// Returns the new lease of `key`, unless that has expired before the put.
+async fn put_with_lease(
+    client: &Client,
+    key: &'static str,
+    grant: LeaseGrantRequest,
+) -> Option<i64> {
+    let granted = client.lease().lease_grant(grant).await.expect("it serves").into_inner();
+    assert_eq!(granted.ttl, grant.ttl);
+    let put = PutRequest { key: key.into(), lease: granted.id, ..PutRequest::default() };
+    let refused = client.kv().put(put).await.err();
+    assert!(refused.iter().all(|status| status.code() == Code::NotFound), "{refused:?}");
+    refused.is_none().then_some(granted.id)
+}
+
+/// Renews a new lease of the key `k` for longer than its TTL. Returns false if this client was too
+/// slow for that. The lease must not expire sooner than a TTL after a renewal was sent.
+async fn keeps_key_beyond_ttl(client: &Client) -> bool {
+    const TTL: Duration = Duration::from_secs(8);
+    let ttl = TTL.as_secs() as i64;
+    let mut renewed = Instant::now();
+    let lease = put_with_lease(client, "k", LeaseGrantRequest { ttl, id: 0 }).await;
+    let end = Instant::now() + TTL + Duration::from_secs(2);
+    while let Some(id) = lease {
+        let sent = Instant::now();
+        let renewals = tokio_stream::iter([id, 8].map(|id| LeaseKeepAliveRequest { id }));
+        let answers = client.lease().lease_keep_alive(renewals).await.expect("it serves");
+        let mut answers = answers.into_inner();
+        let kept = answers.message().await.expect("it serves").expect("one for each");
+        let unknown = answers.message().await.expect("it serves").expect("one for each");
+        assert_eq!((kept.id, unknown.id, unknown.ttl), (id, 8, 0));
+        if kept.ttl != ttl || client.get("k").await.expect("it serves").is_none() {
+            break;
+        }
+        if sent > end {
+            return true;
+        }
+        renewed = sent;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    assert!(renewed.elapsed() >= TTL, "the lease has expired after {:?}", renewed.elapsed());
+    false
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_survive_the_loss_of_any_member_and_expire() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await;
     let follower = cluster.running().find(|number| *number != leader).expect("two");
     let client = cluster.client(follower).await;
-    let granted = client.lease().lease_grant(LeaseGrantRequest { ttl: 4, id: 7 }).await;
-    assert_eq!(granted.expect("it serves").into_inner().ttl, 4);
-    let put = PutRequest { key: "k".into(), lease: 7, ..PutRequest::default() };
-    client.kv().put(put).await.expect("the lease is there");
+    let began = Instant::now();
+    assert!(put_with_lease(&client, "long", LeaseGrantRequest { ttl: 600, id: 7 }).await.is_some());
     let asked = LeaseTimeToLiveRequest { id: 7, keys: true };
     let times = client.lease().lease_time_to_live(asked).await.expect("it serves").into_inner();
-    assert_eq!((times.granted_ttl, &times.keys[..]), (4, &["k".into()][..]));
-    assert!((2..=4).contains(&times.ttl), "{}", times.ttl);
+    assert_eq!((times.granted_ttl, &times.keys[..]), (600, &["long".into()][..]));
+    let ttl_min = 599 - began.elapsed().as_secs() as i64;
+    assert!((ttl_min..=600).contains(&times.ttl), "{}", times.ttl);
     let unknown = LeaseTimeToLiveRequest { id: 8, keys: false };
     let times = client.lease().lease_time_to_live(unknown).await.expect("it serves").into_inner();
     assert_eq!((times.ttl, times.granted_ttl), (-1, 0));
-    let until = Instant::now() + Duration::from_secs(6);
-    while Instant::now() < until {
-        let renewals = tokio_stream::iter([7, 8].map(|id| LeaseKeepAliveRequest { id }));
-        let answers = client.lease().lease_keep_alive(renewals).await.expect("it serves");
-        let mut answers = answers.into_inner();
-        for expected in [(7, 4), (8, 0)] {
-            let kept = answers.message().await.expect("it serves").expect("one for each");
-            assert_eq!((kept.id, kept.ttl), expected);
-        }
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
-    assert!(client.get("k").await.expect("it serves").is_some(), "it was kept alive");
+    in_time("timely renewals", async { while !keeps_key_beyond_ttl(&client).await {} }).await;
     cluster.kill(leader);
     let client = cluster.client(follower).await;
     let deadline = Instant::now() + TIMEOUT;
@@ -153,12 +184,13 @@ async fn leases_survive_the_loss_of_any_member_and_expire() {
         assert!(Instant::now() < deadline, "the new leader forgets the lease");
         tokio::time::sleep(PAUSE).await;
     }
+    assert!(client.get("long").await.expect("it serves").is_some());
     cluster.check_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_join_and_leave_while_the_others_serve() {
-    let mut cluster = Cluster::planned(3);
+    let mut cluster = Cluster::planned_with(3, Timers::Default);
     let members = cluster.list(1);
     cluster.run(0, &members, "new");
     assert!(cluster.places[0].server.as_ref().expect("it runs").serves());

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use lab::testing::client::{Client, in_time};
+use lab::testing::client::Client;
 use lab::testing::server::{Server, Setup};
 use tempfile::TempDir;
 use tokio::sync::Mutex;
@@ -89,7 +89,8 @@ async fn put_until_refused(server: &Server, first: usize) -> BTreeMap<String, us
             panic!("the disk was never full")
         });
     }
-    in_time("a full disk", tasks.join_all()).await;
+    // Each put has a timeout. One for all would be a bound on the speed.
+    tasks.join_all().await;
     Arc::into_inner(acknowledged).expect("all tasks have ended").into_inner()
 }
 
@@ -136,7 +137,6 @@ async fn a_full_disk_ends_the_member_and_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_that_may_not_grow_ends_the_member_and_loses_nothing() {
-    lab::testing::heavy();
     let directory = TempDir::new().expect("a directory");
     let data_dir = directory.path().join("data");
     // The log's segments have their size from the start; the backend's file grows beyond this.

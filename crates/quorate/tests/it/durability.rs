@@ -15,8 +15,6 @@ use crate::crash_writer::Writer;
 
 const WRITERS: u64 = 24;
 const CONNECTIONS: usize = 4;
-/// Rounds in the suite; `QUORATE_KILL_ROUNDS` asks for more.
-const ROUNDS: u64 = 6;
 /// Acknowledgements after which a round is killed, at most.
 const ACKNOWLEDGEMENTS_MAX: u64 = 1500;
 /// History that compactions leave.
@@ -42,9 +40,9 @@ struct Stats {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeated_crashes_lose_no_acknowledged_write() {
-    lab::testing::heavy();
+    let usual: u64 = if lab::testing::is_full_size() { 6 } else { 3 };
     let rounds = std::env::var("QUORATE_KILL_ROUNDS")
-        .map_or(ROUNDS, |text| text.parse().expect("QUORATE_KILL_ROUNDS is a number"));
+        .map_or(usual, |text| text.parse().expect("QUORATE_KILL_ROUNDS is a number"));
     let seed = std::env::var("QUORATE_KILL_SEED")
         .map_or_else(|_| Random::fresh_seed(), |text| text.parse().expect("a number"));
     eprintln!("kill storm: {rounds} rounds, seed {seed} (QUORATE_KILL_SEED)");

@@ -4,7 +4,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::time::{Duration, Instant};
 
 use lab::testing::client::{Client, in_time};
-use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::cluster::{Cluster, PAUSE, Timers};
 use lab::testing::http1;
 use lab::testing::server::TIMEOUT;
 use proto::etcdserverpb::{
@@ -49,7 +49,7 @@ fn is_refused<T>(answer: Result<T, Status>) {
 
 /// Starts a voter and a learner; returns the learner's id, too.
 pub(crate) async fn with_learner() -> (Cluster, u64) {
-    let mut cluster = Cluster::planned(2);
+    let mut cluster = Cluster::planned_with(2, Timers::Default);
     let members = cluster.list(1);
     cluster.run(0, &members, "new");
     assert!(cluster.places[0].server.as_ref().expect("it runs").serves());
@@ -118,7 +118,7 @@ async fn a_learner_serves_only_what_needs_no_vote() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_watch_waits_for_the_next_leader() {
     const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
-    let mut cluster = Cluster::planned(3);
+    let mut cluster = Cluster::planned_with(3, Timers::Default);
     for place in &mut cluster.places {
         let flags = ["--heartbeat-interval=100", "--election-timeout=5000"];
         place.flags = flags.map(str::to_owned).into();
@@ -152,7 +152,7 @@ async fn a_new_watch_waits_for_the_next_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_that_require_a_leader_fail_without_one() {
-    let mut cluster = Cluster::planned(3);
+    let mut cluster = Cluster::planned_with(3, Timers::Default);
     for place in &mut cluster.places {
         let flags = ["--heartbeat-interval=50", "--election-timeout=500"];
         place.flags = flags.map(str::to_owned).into();
@@ -209,7 +209,7 @@ async fn requests_that_require_a_leader_fail_without_one() {
 /// The call outlives its connection, so the serving thread drops it at its own end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_stops_cleanly_while_an_abandoned_renewal_waits_for_the_leader() {
-    let mut cluster = Cluster::start(2).await;
+    let mut cluster = Cluster::start_with(2, Timers::Default).await;
     let leader = cluster.wait_for_leader().await;
     let follower = 1 - leader;
     let client = cluster.client(follower).await;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use lab::testing::client::{Client, in_time, is_lost};
 use lab::testing::server::{Server, Setup, eventually, run_to_end};
+use lab::testing::watch::open_watch;
 use proto::etcdserverpb::{
     CompactionRequest, StatusRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
     watch_request,
@@ -15,8 +16,6 @@ use proto::etcdserverpb::{
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
-use crate::watch::open_watch;
 
 /// Flags with which a member waits a minute for its clients at the end.
 const LONG_REQUESTS: [&str; 2] = ["--heartbeat-interval=500", "--election-timeout=30000"];

@@ -5,15 +5,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use lab::testing::client::{Client, in_time};
-use lab::testing::server::{Setup, TIMEOUT, free_port, run_to_end};
-use proto::etcdserverpb::LeaseGrantRequest;
-use proto::etcdserverpb::{LeaseTimeToLiveRequest, MoveLeaderRequest, StatusRequest};
+use lab::testing::healthy_clients::with_healthy_clients;
+use lab::testing::peer::Place;
+use lab::testing::server::{MIB, Setup, TIMEOUT, free_port, run_to_end};
+use proto::etcdserverpb::{
+    LeaseGrantRequest, LeaseTimeToLiveRequest, MoveLeaderRequest, StatusRequest,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
-
-use crate::healthy_clients::with_healthy_clients;
-use crate::peer_port::Place;
-use crate::slow::MIB;
 
 /// How a fake behaves.
 #[derive(Debug, Clone, Copy)]

@@ -1,97 +1,22 @@
 //! The peer port in the hands of those who are no members, or bad ones: each is refused as etcd refuses it, with a line in the
 //! log; memory is bounded; and the member serves on.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use lab::testing::client::{Client, in_time, within};
+use lab::testing::client::{Client, in_time};
 use lab::testing::cluster::Cluster;
-use lab::testing::http1::{self, Response};
-use lab::testing::server::{Server, Setup, TIMEOUT, eventually, free_port};
+use lab::testing::healthy_clients::with_healthy_clients;
+use lab::testing::http1::{self};
+use lab::testing::peer::{Place, nowhere};
+use lab::testing::server::{MIB, Setup, TIMEOUT};
 use prost::Message as _;
-use proto::etcdserverpb::{MemberAddRequest, PutRequest};
+use proto::etcdserverpb::PutRequest;
 use proto::raftpb::{self, MessageType};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::disk_full::Tmpfs;
-use crate::healthy_clients::with_healthy_clients;
-use crate::slow::MIB;
-
-/// More than connections may be at the peer port.
-const CONNECTIONS: usize = 700;
-/// In this time the peer port answers who asks properly, whatever else goes on.
-const PROMPT: Duration = Duration::from_secs(3);
-
-/// A member with a second one that is known and does not run.
-pub(crate) struct Place {
-    pub(crate) server: Server,
-    peer: SocketAddr,
-    cluster: String,
-    own: u64,
-    /// The member that does not run.
-    other: u64,
-}
-
-impl Place {
-    /// Starts the member; the other one, which has no vote, is said to be at `other`.
-    pub(crate) async fn start(other: &str) -> Self {
-        Self::start_as(Setup::new(), other).await
-    }
-
-    async fn start_as(setup: Setup, other: &str) -> Self {
-        let url = format!("http://127.0.0.1:{}", free_port());
-        let server = setup
-            .flag(format!("--listen-peer-urls={url}"))
-            .flag(format!("--initial-advertise-peer-urls={url}"))
-            .flag(format!("--initial-cluster=default={url}"))
-            .start();
-        let peer: SocketAddr = url.trim_start_matches("http://").parse().expect("an address");
-        let add = MemberAddRequest { peer_urls: vec![other.to_owned()], is_learner: true };
-        let added = Client::connect(&server).await.cluster().member_add(add).await;
-        let added = added.expect("it may").into_inner();
-        let other = added.member.expect("the new one").id;
-        let own = added.header.expect("always there").member_id;
-        let listed = http1::get(peer, "/members").await;
-        let cluster = listed.header("x-etcd-cluster-id").expect("always there").to_owned();
-        Self { server, peer, cluster, own, other }
-    }
-
-    /// A request with everything by which a member introduces itself.
-    fn head(&self, request: &str) -> String {
-        format!(
-            "{request} HTTP/1.1\r\nHost: a\r\nX-Server-From: {:x}\r\nX-Server-Version: 3.7.5\r\n\
-             X-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: {}\r\nX-Raft-To: {:x}",
-            self.other, self.cluster, self.own
-        )
-    }
-
-    pub(crate) async fn ask(&self, request: &str, body: &[u8]) -> Response {
-        self.send(&self.head(request), body).await
-    }
-
-    async fn send(&self, head: &str, body: &[u8]) -> Response {
-        let length = body.len();
-        let mut bytes =
-            format!("{head}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n").into_bytes();
-        bytes.extend_from_slice(body);
-        let stream = TcpStream::connect(self.peer).await.expect("it listens");
-        let answer = http1::raw(stream, &bytes).await;
-        answer.unwrap_or_else(|| panic!("no answer to {head:?}"))
-    }
-
-    /// Sends what is no HTTP, or not whole, and reads until the connection is closed.
-    async fn raw(&self, bytes: &[u8]) -> Option<Response> {
-        let stream = TcpStream::connect(self.peer).await.expect("it listens");
-        http1::raw(stream, bytes).await
-    }
-
-    pub(crate) fn message(&self, kind: MessageType) -> raftpb::Message {
-        let (from, to) = (self.other, self.own);
-        raftpb::Message { r#type: kind.into(), from, to, term: 2, ..raftpb::Message::default() }
-    }
-}
 
 fn framed(message: &raftpb::Message, database: &[u8]) -> Bytes {
     let mut body = BytesMut::new();
@@ -99,11 +24,6 @@ fn framed(message: &raftpb::Message, database: &[u8]) -> Bytes {
     message.encode_raw(&mut body);
     body.put_slice(database);
     body.freeze()
-}
-
-/// A URL at which no process listens.
-pub(crate) fn nowhere() -> String {
-    format!("http://127.0.0.1:{}", free_port())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -352,94 +272,6 @@ async fn a_forged_term_does_not_stop_a_cluster() {
     cluster.run_all();
     let client = cluster.client(0).await;
     eventually_async(async || client.put("k", "after a restart").await.is_ok()).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_or_silent_connections_do_not_block_members() {
-    let place = Place::start(&nowhere()).await;
-    let before = place.server.descriptors();
-    with_healthy_clients(&place.server, 64 * MIB, async {
-        let mut connections = Vec::new();
-        for number in 0..CONNECTIONS {
-            let mut stream = TcpStream::connect(place.peer).await.expect("it listens");
-            let begun = match number % 3 {
-                0 => String::new(),
-                1 => "GET /version HTTP/1.1\r\nX-A".to_owned(),
-                _ => format!("{}\r\nContent-Length: 1000\r\n\r\nbegun", place.head("POST /raft")),
-            };
-            // It may have been cut for others already.
-            drop(stream.write_all(begun.as_bytes()).await);
-            connections.push(stream);
-        }
-        let probe = within(PROMPT, "a probe", http1::get(place.peer, "/raft/probing")).await;
-        assert_eq!(probe.status, 200);
-        assert!(place.server.descriptors() < before + CONNECTIONS, "they are bounded");
-        // Those that drip are no better off.
-        let drip = connections.pop().expect("many");
-        let drip = tokio::spawn(dripping(drip));
-        for mut stream in connections {
-            let mut rest = Vec::new();
-            // Closed with or without an answer.
-            drop(in_time("an end", stream.read_to_end(&mut rest)).await);
-        }
-        in_time("an end of what drips", drip).await.expect("no panic");
-    })
-    .await;
-    place.server.wait_for_line("cut a connection of the peer port");
-    // Among the lines about so many connections, this one may have been dropped.
-    let dropped = "dropped log lines about the peer port";
-    place.server.wait_for_any_line(&["error reading raft message", dropped]);
-    eventually("all are gone", || place.server.descriptors() <= before + 10);
-}
-
-/// Sends something every second until it is cut.
-async fn dripping(mut stream: TcpStream) {
-    // Each piece comes in time, so only others who want the place, or the time for all of it, end this.
-    let deadline = Instant::now() + Duration::from_secs(8);
-    while Instant::now() < deadline {
-        if stream.write_all(b"x").await.is_err() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-}
-
-/// Writes most of a message of 100 MiB; returns whether it was refused as unreadable.
-async fn begin_and_stop(mut stream: TcpStream) -> bool {
-    let piece = vec![0; 1 << 20];
-    let mut pieces = 0;
-    while pieces < 99 && stream.write_all(&piece).await.is_ok() {
-        pieces += 1;
-    }
-    let mut answer = Vec::new();
-    drop(stream.read_to_end(&mut answer).await);
-    String::from_utf8_lossy(&answer).contains("error reading raft message")
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn incomplete_messages_share_a_memory_limit() {
-    lab::testing::heavy();
-    let place = Place::start(&nowhere()).await;
-    // Together four times of what may be held.
-    with_healthy_clients(&place.server, 600 * MIB, async {
-        let mut streams = Vec::new();
-        for _ in 0..8 {
-            let mut stream = TcpStream::connect(place.peer).await.expect("it listens");
-            let head =
-                format!("{}\r\nContent-Length: {}\r\n\r\n", place.head("POST /raft"), 100 << 20);
-            drop(stream.write_all(head.as_bytes()).await);
-            streams.push(tokio::spawn(begin_and_stop(stream)));
-        }
-        let mut refused = 0;
-        for stream in streams {
-            refused += usize::from(in_time("an end", stream).await.expect("no panic"));
-        }
-        assert!(refused > 0, "some were refused");
-    })
-    .await;
-    // It is given back.
-    let small = place.message(MessageType::MsgHeartbeat).encode_to_vec();
-    assert_eq!(place.ask("POST /raft", &small).await.status, 204);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

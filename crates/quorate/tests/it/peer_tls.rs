@@ -53,6 +53,9 @@ fn write(cluster: &Cluster, ended: &Arc<AtomicBool>) -> JoinSet<Duration> {
                 let began = Instant::now();
                 client.put(url.clone(), "x").await.expect("no write fails");
                 longest = longest.max(began.elapsed());
+                if !lab::testing::is_full_size() {
+                    tokio::time::sleep(5 * PAUSE).await;
+                }
             }
             longest
         });
@@ -238,7 +241,7 @@ async fn silent_handshakes_and_a_broken_ca_file_do_not_keep_a_member_from_return
     authority.write("ca.pem", &ca);
     let address = cluster.places[0].peer["https://".len()..].parse().expect("an address");
     // More than the port accepts at a time.
-    let _held = crate::slow::silent(address, 600, &[0x16, 3, 1]).await;
+    let _held = lab::testing::client::silent(address, 600, &[0x16, 3, 1]).await;
     cluster.kill(1);
     cluster.rerun(1);
     cluster.check_equal().await;

@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use lab::testing::client::{Client, in_time};
-use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::cluster::{Cluster, PAUSE, Timers};
 use lab::testing::http1;
 use lab::testing::server::{Server, Setup};
+use lab::testing::watch::{Watch, open_watch};
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, StatusRequest, WatchCreateRequest,
 };
@@ -17,8 +18,6 @@ use proto::v3lockpb::{LockRequest, UnlockRequest};
 use rustix::process::Signal;
 use tokio::task::JoinHandle;
 use tonic::Status;
-
-use crate::watch::{Watch, open_watch};
 
 /// The sessions: ids of leases.
 const A: i64 = 0xa;
@@ -252,7 +251,7 @@ async fn wait_for_metric(server: &Server, prefix: &str, at_least: f64) {
 
 /// Starts two members; returns the leader and the other one, which it needs for each write.
 async fn pair() -> (Cluster, usize, usize) {
-    let cluster = Cluster::start(2).await;
+    let cluster = Cluster::start_with(2, Timers::Default).await;
     let leader = cluster.wait_for_leader().await;
     (cluster, leader, 1 - leader)
 }

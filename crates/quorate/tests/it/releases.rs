@@ -26,7 +26,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 /// Names the release whose data is to be recorded, with the binary of `QUORATE_BINARY`.
-const RECORD: &str = "QUORATE_RELEASE";
+pub(crate) const RECORD: &str = "QUORATE_RELEASE";
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/releases");
 /// A value that is written when the backend commits nothing any more.
 const LAST_VALUE: &str = "only in the write-ahead log";

@@ -3,11 +3,10 @@
 use lab::frames::{DATA, END_HEADERS, END_STREAM, HEADERS, RST_STREAM, block, frame, message};
 use lab::testing::client::Client;
 use lab::testing::http2::Connection;
+use lab::testing::proxy::proxy;
 use lab::testing::server::{Server, Setup};
 use prost::Message as _;
 use proto::etcdserverpb::PutRequest;
-
-use crate::proxy::proxy;
 
 /// A literal header that is added to the table, with the name `:authority` by its index.
 const AUTHORITY: u8 = 0x41;

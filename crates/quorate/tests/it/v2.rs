@@ -1,6 +1,5 @@
 //! The v2 API on a cluster: what one member acknowledges, the others have, and v3 clients cannot harm it.
 
-mod memory;
 mod proxy;
 mod space;
 mod users;
@@ -12,25 +11,14 @@ use lab::testing::client::{Client, in_time};
 use lab::testing::cluster::{Cluster, PAUSE};
 use lab::testing::http1;
 use lab::testing::server::{Server, Setup, free_port};
+use lab::testing::v2::{V2, get, send};
 use proto::etcdserverpb::{
     DeleteRangeRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, MoveLeaderRequest,
 };
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-
-const V2: &str = "--enable-v2";
-
-/// Sends a request with a form, and returns the status and the document of the response.
-async fn send(address: SocketAddr, method: &str, path: &str, form: &str) -> (u16, Value) {
-    let head = format!(
-        "{method} /v2/keys{path} HTTP/1.1\r\nHost: {address}\r\nContent-Type: application/x-www-form-urlencoded"
-    );
-    let response = http1::request(address, &head, form).await;
-    let text = response.unchunked().unwrap_or_else(|| response.body.clone());
-    (response.status, serde_json::from_str(&text).unwrap_or(Value::Null))
-}
 
 async fn start() -> (Cluster, Vec<SocketAddr>) {
     let mut cluster = Cluster::planned(3);
@@ -68,11 +56,6 @@ async fn lead(cluster: &Cluster, member: usize) {
     let to = MoveLeaderRequest { target_id: cluster.id(member).await };
     let leader = cluster.client(cluster.wait_for_leader().await).await;
     leader.maintenance().move_leader(to).await.expect("it is there");
-}
-
-async fn get(address: SocketAddr, path: &str) -> (u16, Value) {
-    let response = http1::get(address, path).await;
-    (response.status, serde_json::from_str(&response.body).unwrap_or(Value::Null))
 }
 
 async fn raft_index(address: SocketAddr) -> u64 {
@@ -178,35 +161,13 @@ async fn clients_that_post_at_the_same_time_do_not_repeat_each_other() {
     assert!(entries < 3 * 300, "{entries} entries for 300 nodes");
 }
 
-/// More than a watcher reads at once.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_gets_a_long_history() {
-    lab::testing::heavy();
-    let server = Setup::new().flag(V2).start();
-    let address = server.address();
-    let form = format!("value={}", "x".repeat(200_000));
-    for number in 0..20 {
-        assert_eq!(send(address, "PUT", &format!("/a/{number}"), &form).await.0, 201);
-    }
-    let mut stream = TcpStream::connect(address).await.expect("it listens");
-    let wait = "GET /v2/keys/a?wait=true&stream=true&recursive=true&waitIndex=2 HTTP/1.1";
-    stream.write_all(format!("{wait}\r\nHost: x\r\n\r\n").as_bytes()).await.expect("room to send");
-    let mut lines = BufReader::new(stream).lines();
-    in_time("the last event", async {
-        while !lines.next_line().await.expect("an open stream").expect("an event").contains("/a/19")
-        {
-        }
-    })
-    .await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_expires_with_all_in_it_though_its_writer_is_gone() {
     let (mut cluster, members) = start().await;
     let leader = cluster.wait_for_leader().await;
     let (writer, other) = (leader, (leader + 1) % 3);
-    assert_eq!(send(members[writer], "PUT", "/d", "dir=true&ttl=2").await.0, 201);
     assert_eq!(send(members[writer], "PUT", "/d/x", "value=1").await.0, 201);
+    assert_eq!(send(members[writer], "PUT", "/d", "dir=true&ttl=2&prevExist=true").await.0, 200);
     cluster.kill(writer);
     cluster.wait_for_leader().await;
     in_time("the end of the directory", async {
@@ -252,30 +213,6 @@ async fn clients_of_v3_cannot_change_nodes() {
     let deleted = client.kv().delete_range(all).await.expect("allowed").into_inner();
     assert_eq!((deleted.deleted, deleted.prev_kvs.len()), (1, 1));
     assert_eq!(send(server.address(), "GET", "/a", "").await.0, 200);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn long_lists_are_whole_and_deep_paths_are_refused() {
-    lab::testing::heavy();
-    let server = Setup::new().flag(V2).start();
-    let address = server.address();
-    let value = "x".repeat(20_000);
-    let mut puts = JoinSet::new();
-    for number in 0..400 {
-        let form = format!("value={value}");
-        puts.spawn(async move { send(address, "PUT", &format!("/l/{number}/v"), &form).await.0 });
-    }
-    assert!(puts.join_all().await.iter().all(|status| *status == 201));
-    let (_, all) = send(address, "GET", "/l?recursive=true", "").await;
-    let nodes = all["node"]["nodes"].as_array().expect("a list");
-    assert_eq!(nodes.len(), 400);
-    assert!(nodes.iter().all(|node| node["nodes"][0]["value"].as_str() == Some(&value)));
-    let (_, flat) = send(address, "GET", "/l", "").await;
-    assert!(flat["node"]["nodes"][399].get("nodes").is_none());
-    let deep = "/a".repeat(10_000);
-    let (status, error) = send(address, "PUT", &deep, "value=1").await;
-    assert_eq!((status, &error["errorCode"]), (400, &210.into()));
-    assert!(server.serves());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,72 +5,19 @@ use std::time::Duration;
 use lab::random::Random;
 use lab::testing::client::{Client, in_time};
 use lab::testing::server::Setup;
-use proto::etcdserverpb::{
-    CompactionRequest, WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
-};
+use lab::testing::watch::open_watch;
+use proto::etcdserverpb::{CompactionRequest, WatchCreateRequest, WatchResponse};
 use tempfile::TempDir;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
-
-/// A watch stream.
-#[derive(Debug)]
-pub(crate) struct Watch {
-    requests: mpsc::Sender<WatchRequest>,
-    responses: Streaming<WatchResponse>,
-}
-
-impl Watch {
-    pub(crate) async fn send(&self, request: WatchRequest) {
-        in_time("room for a request", self.requests.send(request))
-            .await
-            .expect("the stream is open");
-    }
-
-    pub(crate) async fn create(&self, request: WatchCreateRequest) {
-        let request_union = Some(watch_request::RequestUnion::CreateRequest(request));
-        self.send(WatchRequest { request_union }).await;
-    }
-
-    pub(crate) async fn message(&mut self) -> Result<Option<WatchResponse>, Status> {
-        self.responses.message().await
-    }
-}
-
-/// Opens a stream with one watcher and waits until that is created.
-pub(crate) async fn open_watch(client: &Client, request: WatchCreateRequest) -> Watch {
-    open_watch_with(client, request, &[]).await
-}
-
-/// The same with metadata.
-pub(crate) async fn open_watch_with(
-    client: &Client,
-    request: WatchCreateRequest,
-    metadata: &[(&'static str, &str)],
-) -> Watch {
-    let (requests, receiver) = mpsc::channel(64);
-    let request_union = Some(watch_request::RequestUnion::CreateRequest(request));
-    requests.send(WatchRequest { request_union }).await.expect("room");
-    let mut service = client.watch();
-    let mut call = tonic::Request::new(ReceiverStream::new(receiver));
-    for (name, value) in metadata {
-        call.metadata_mut().insert(*name, value.parse().expect("ASCII"));
-    }
-    let opened = service.watch(call);
-    let responses = in_time("a watch stream", opened).await.expect("it opens").into_inner();
-    let mut watch = Watch { requests, responses };
-    let first = in_time("created", watch.message()).await.expect("open").expect("open");
-    assert!(first.created, "{first:?}");
-    watch
-}
 
 /// Keys that are written again and again.
 const KEYS: usize = 50;
-/// Writes in all.
-const WRITES: usize = 6000;
 /// Writes between two compactions, each of which leaves some history.
 const COMPACT_EVERY: usize = 300;
 const REVISIONS_KEPT: i64 = 20;
+
+fn write_count() -> usize {
+    if lab::testing::is_full_size() { 6000 } else { 900 }
+}
 
 /// What a watcher has seen, checked against the writer's order.
 #[derive(Debug, Default)]
@@ -97,7 +44,7 @@ impl Seen {
 /// Writes numbered values, compacting on the way; the revision of number `n` is that of number 0 plus `n`.
 async fn write(client: Client) -> i64 {
     let mut first = 0;
-    for number in 0..WRITES {
+    for number in 0..write_count() {
         let mut value = format!("{number:08}").into_bytes();
         value.resize(500, b' ');
         let revision =
@@ -140,7 +87,7 @@ async fn follow(server: String, number: usize) -> Seen {
                 break;
             }
             seen.take(&response);
-            if seen.numbers.last() == Some(&(WRITES - 1)) {
+            if seen.numbers.last() == Some(&(write_count() - 1)) {
                 return seen;
             }
             left -= 1;
@@ -157,17 +104,16 @@ async fn follow(server: String, number: usize) -> Seen {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watchers_see_all_in_order_once_over_reconnects_and_compactions() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     let mut watchers = tokio::task::JoinSet::new();
     for number in 0..24 {
         watchers.spawn(follow(server.url().to_owned(), number));
     }
     let first = write(Client::connect(&server).await).await;
-    let all = in_time("watchers", watchers.join_all()).await;
+    let all = watchers.join_all().await;
     let mut gaps = 0;
     for seen in all {
-        assert_eq!(seen.revision, first + WRITES as i64 - 1);
+        assert_eq!(seen.revision, first + write_count() as i64 - 1);
         let jumps = seen.numbers.windows(2).filter(|pair| pair[1] != pair[0] + 1).count();
         let late = usize::from(seen.numbers[0] != 0);
         assert!(seen.numbers.is_sorted_by(|left, right| left < right), "out of order");

@@ -70,6 +70,13 @@ pub const SERVING_THREADS_MAX: usize = 255;
 /// The `Git SHA` in versions and log lines.
 pub const BUILD: &str = concat!("quorate-", env!("CARGO_PKG_VERSION"));
 
+/// What the user of `cargo dev` has to know before measuring or deploying that binary.
+pub const BUILD_WARNING: Option<&str> = if cfg!(debug_assertions) {
+    Some("this build is unoptimized; for real load, use `cargo build --release`")
+} else {
+    None
+};
+
 /// The complete, validated configuration of a member.
 #[derive(Debug, Clone)]
 pub struct Config {

@@ -19,7 +19,7 @@ pub(crate) struct Options {
 }
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const RECORDED: &str = "crates/quorate/testdata/releases";
+const RECORDED: &str = "crates/quorate/testdata";
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     let commit = check_sources()?;
@@ -72,12 +72,13 @@ fn sign(file: &Path, key: &Path) -> Result<()> {
         .with_context(|| format!("signing with {}", key.display()))
 }
 
-/// Records the data of this version unless it exists, and checks that `binary` opens that of all releases.
+/// Records the data and the interfaces of this version, and checks that `binary` keeps those of
+/// all releases.
 fn record(binary: &Path) -> Result<()> {
     let mut test = workspace::cargo();
-    test.args(["test", "--locked", "--workspace", "--test=it", "--", "releases::"]);
+    test.args(["test", "--locked", "--workspace", "--test=it", "--", "releases::", "interfaces::"]);
     test.env("QUORATE_BINARY", binary).env("QUORATE_RELEASE", VERSION);
-    ensure!(test.status()?.success(), "the binary does not open the data of each release");
-    workspace::say(&format!("The data of {VERSION} is in {RECORDED}. Commit it if it is new."));
+    ensure!(test.status()?.success(), "the binary breaks the data or an interface of a release");
+    workspace::say(&format!("Commit what is new in {RECORDED}."));
     Ok(())
 }

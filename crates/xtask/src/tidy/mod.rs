@@ -8,8 +8,10 @@ mod lexer;
 mod links;
 mod lints;
 mod references;
+mod shared_build;
 mod sources;
 mod structs;
+mod width;
 mod words;
 
 use std::fs;
@@ -45,6 +47,8 @@ fn findings() -> Result<Vec<String>> {
     findings.extend(words::check(&files));
     findings.extend(structs::check(&files));
     findings.extend(lints::check(&files));
+    findings.extend(width::check(&files, width::EXEMPT));
+    findings.extend(shared_build::check()?);
     findings.extend(graph::check()?);
     Ok(findings)
 }

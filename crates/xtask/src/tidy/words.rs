@@ -3,6 +3,8 @@
 //! Strings are exempt, since they contain texts of etcd, and so are code spans in prose: the code that
 //! they quote is checked where it is.
 
+use std::collections::HashMap;
+
 use super::{Text, lexer};
 
 const GLOSSARY: &str = "docs/internals/glossary.md";
@@ -35,11 +37,14 @@ fn check_file(file: &Text, rows: &[Row<'_>]) -> Vec<String> {
     } else {
         return Vec::new();
     };
+    let mut by_word = HashMap::new();
+    for row in rows {
+        by_word.extend(row.avoid.iter().map(|word| (*word, row)));
+    }
     let mut findings = Vec::new();
     for (index, line) in lines.iter().enumerate() {
         for word in words(line) {
-            let row = rows.iter().find(|row| row.avoid.contains(&word.as_str()));
-            if let Some(row) = row {
+            if let Some(row) = by_word.get(word.as_str()) {
                 let place = format!("{}:{}", file.path, index + 1);
                 findings.push(format!("{place}: `{word}`: say {}", row.say));
             }

@@ -1,5 +1,6 @@
 //! etcd's advisories about permissions, each as a test (`docs/reference/auth.md`).
 
+use lab::testing::auth::{Place, Token, assert_refused, signed};
 use lab::testing::client::in_time;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::request_op::Request as Op;
@@ -8,8 +9,6 @@ use proto::etcdserverpb::{
     RequestOp, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, watch_request,
 };
 use tonic::Status;
-
-use super::{Place, Token, assert_refused, signed};
 
 const DENIED: &str = "permission denied";
 

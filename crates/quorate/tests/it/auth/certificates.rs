@@ -1,13 +1,12 @@
 //! The common name of a client's certificate as its user.
 
+use lab::testing::auth::{Place, assert_refused, role, signed, user};
 use lab::testing::authority::Authority;
 use lab::testing::client::Client;
 use lab::testing::http1;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{AuthUserAddRequest, PutRequest};
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
-
-use super::{Place, assert_refused, role, signed, user};
 
 fn put(key: &'static str) -> PutRequest {
     PutRequest { key: key.into(), ..PutRequest::default() }
@@ -29,7 +28,7 @@ async fn a_certificate_names_its_user_unless_there_is_a_token() {
     auth.user_add(user("root")).await.expect("it is new");
     auth.user_grant_role(role("root", "root")).await.expect("no role is needed");
     auth.auth_enable(proto::etcdserverpb::AuthEnableRequest {}).await.expect("it has a root");
-    let token = super::token(&client, "root").await;
+    let token = lab::testing::auth::token(&client, "root").await;
     let place = Place { server, client, root: token.clone() };
     // Without a token the certificate counts, for administration, too.
     let options = Some(proto::authpb::UserAddOptions { no_password: true });

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use lab::testing::auth::{
+    Place, Token, assert_refused, authenticate, cheap_hashes, role, signed, token, user,
+};
 use lab::testing::authority::Authority;
 use lab::testing::client::{Client, in_time};
 use lab::testing::cluster::{Cluster, PAUSE};
@@ -19,8 +22,6 @@ use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-
-use super::{Place, Token, assert_refused, authenticate, cheap_hashes, role, signed, token, user};
 
 /// Starts a member that signs its tokens.
 async fn with_signed_tokens() -> (Place, TempDir) {

@@ -1,7 +1,10 @@
 //! Tokens, passwords and rights over time, restarts and members.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use lab::testing::auth::{
+    PASSWORD, Place, Token, assert_refused, authenticate, cheap_hashes, role, signed, token, user,
+};
 use lab::testing::client::{Client, in_time};
 use lab::testing::cluster::Cluster;
 use lab::testing::http1;
@@ -15,10 +18,6 @@ use proto::etcdserverpb::{
 };
 use proto::v3electionpb::{CampaignRequest, LeaderRequest};
 use proto::v3lockpb::{LockRequest, UnlockRequest};
-
-use super::{
-    PASSWORD, Place, Token, assert_refused, authenticate, cheap_hashes, signed, token, user,
-};
 
 fn get(key: &'static str) -> RangeRequest {
     RangeRequest { key: key.into(), ..RangeRequest::default() }
@@ -70,12 +69,14 @@ async fn a_password_has_72_bytes_at_most() {
 async fn a_forged_token_of_the_future_is_refused_at_once() {
     let place = Place::start().await;
     let forged = Token::from_static("abcdefghijklmnop.18446744073709551615");
-    let started = Instant::now();
-    for _ in 0..100 {
-        let answer = place.client.kv().range(signed(&forged, get("a"))).await;
-        assert_refused(answer, "invalid auth token");
-    }
-    assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
+    // A hundred waits for the index would outlast the timeout of a test.
+    in_time("the refusals", async {
+        for _ in 0..100 {
+            let answer = place.client.kv().range(signed(&forged, get("a"))).await;
+            assert_refused(answer, "invalid auth token");
+        }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -104,10 +105,18 @@ async fn a_restarted_member_still_authenticates() {
 async fn an_expired_lease_ends_whatever_the_rights_to_its_keys() {
     let place = Place::start().await;
     let user = place.add_user("ann", &[(Type::Readwrite, "a", "")]).await;
-    let grant = LeaseGrantRequest { id: 7, ttl: 2 };
-    place.client.lease().lease_grant(signed(&user, grant)).await.expect("any user may");
-    let held = PutRequest { lease: 7, ..put("a") };
-    place.client.kv().put(signed(&user, held)).await.expect("a user with the right");
+    in_time("a put before its lease expires", async {
+        loop {
+            let grant = signed(&user, LeaseGrantRequest { id: 0, ttl: 2 });
+            let granted = place.client.lease().lease_grant(grant).await.expect("any user may");
+            let held = PutRequest { lease: granted.into_inner().id, ..put("a") };
+            match place.client.kv().put(signed(&user, held)).await {
+                Ok(_) => break,
+                late => assert_refused(late, "lease not found"),
+            }
+        }
+    })
+    .await;
     let revoke = AuthUserRevokeRoleRequest { name: "ann".into(), role: "ann".into() };
     place.client.auth().user_revoke_role(signed(&place.root, revoke)).await.expect("root may");
     in_time("the end of the lease", async {
@@ -132,7 +141,7 @@ async fn a_token_is_valid_at_all_members() {
     let clients = [cluster.client(0).await, cluster.client(1).await, cluster.client(2).await];
     let mut auth = clients[0].auth();
     auth.user_add(user("root")).await.expect("it is new");
-    auth.user_grant_role(super::role("root", "root")).await.expect("no role is needed");
+    auth.user_grant_role(role("root", "root")).await.expect("no role is needed");
     auth.auth_enable(proto::etcdserverpb::AuthEnableRequest {}).await.expect("an administrator");
     for round in 0..20 {
         let token = token(&clients[round % 3], "root").await;

@@ -1,12 +1,11 @@
 //! Behind a proxy, only the member decides about permissions.
 
+use lab::testing::auth::{Place, assert_refused, cheap_hashes, signed, token, user};
 use lab::testing::authority::Authority;
+use lab::testing::proxy::{SHARED, from, next, proxy, shared_streams};
+use lab::testing::watch::{open_watch, open_watch_with};
 use proto::etcdserverpb::{MemberListRequest, RangeRequest};
 use tonic::Code;
-
-use super::*;
-use crate::proxy::{SHARED, from, next, proxy, shared_streams};
-use crate::watch::{open_watch, open_watch_with};
 
 #[tokio::test]
 async fn users_share_neither_watches_nor_gets() {

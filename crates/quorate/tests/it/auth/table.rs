@@ -3,6 +3,8 @@
 use std::fmt;
 use std::net::SocketAddr;
 
+use Outcome::{Denied, InvalidToken, NoUser, Passed};
+use lab::testing::auth::{Place, Token, signed};
 use lab::testing::authority::{Authority, Pair};
 use lab::testing::client::{Client, in_time};
 use lab::testing::server::{binary, free_port};
@@ -17,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tonic::Request;
 
-use super::{Place, Token, raw, signed};
+use super::raw;
 
 /// A lease whose keys begin with `k`.
 const LEASE: i64 = 7;
@@ -30,8 +32,6 @@ enum Outcome {
     InvalidToken,
     Denied,
 }
-
-use Outcome::{Denied, InvalidToken, NoUser, Passed};
 
 /// The outcomes without a token, with a forged one, for a user without rights, for one who may do everything with keys
 /// that begin with `k`, for `root`, and for the last but one with a certificate instead of a token.

@@ -1,11 +1,10 @@
 //! JSON Web Tokens, which members sign or only verify.
 
+use lab::testing::auth::{PASSWORD, Place, assert_refused, authenticate, signed, token};
 use lab::testing::cluster::Cluster;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{AuthUserChangePasswordRequest, PutRequest};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
-
-use super::{PASSWORD, Place, assert_refused, authenticate, signed, token};
 
 fn put(key: &'static str) -> PutRequest {
     PutRequest { key: key.into(), ..PutRequest::default() }

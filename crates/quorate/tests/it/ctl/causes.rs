@@ -1,10 +1,11 @@
 //! Errors name their cause, not only the deadline.
 
 use lab::testing::authority::Authority;
+use lab::testing::ctl::Ctl;
 use lab::testing::server::Setup;
 use rustix::process::Signal;
 
-use super::{Ctl, endpoints, member, without_quorum};
+use super::{endpoints, member, without_quorum};
 
 #[tokio::test]
 async fn a_missed_deadline_names_what_is_wrong_with_each_endpoint() {

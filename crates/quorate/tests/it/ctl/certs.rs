@@ -6,9 +6,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 
+use lab::testing::ctl::Ctl;
 use lab::testing::server::binary;
-
-use super::Ctl;
 
 fn files(directory: &Path) -> BTreeMap<String, String> {
     let entries = fs::read_dir(directory).expect("it exists").map(|entry| entry.expect("readable"));

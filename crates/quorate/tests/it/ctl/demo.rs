@@ -4,10 +4,9 @@ use std::io::Write as _;
 use std::net::TcpStream;
 use std::path::Path;
 
+use lab::testing::ctl::{Ctl, Running};
 use lab::testing::server::{binary, eventually};
 use rustix::process::Signal;
-
-use super::{Ctl, Running};
 
 fn printed(demo: &mut Running, before: &str) -> String {
     demo.wait_for("Type a word", 1);

@@ -5,11 +5,12 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use lab::testing::cluster::Cluster;
+use lab::testing::cluster::{Cluster, Timers};
+use lab::testing::ctl::Ctl;
 use lab::testing::server::{Setup, eventually};
 use rustix::process::Signal;
 
-use super::{Ctl, endpoints, member, while_frozen, without_quorum};
+use super::{endpoints, member, while_frozen, without_quorum};
 use crate::leaderless::with_learner;
 
 /// Runs a command of each kind, and checks that each write is applied once.
@@ -37,7 +38,7 @@ fn all_kinds_succeed(ctl: &Ctl) {
 /// Its followers still name it as their leader when the first command comes.
 #[tokio::test]
 async fn commands_avoid_a_frozen_leader() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_with(3, Timers::Default).await;
     let root = Ctl::at(&endpoints(&cluster, 0)).enable_auth().with("--command-timeout=20s");
     // Three logins at once can take longer than the default on a busy machine.
     let leaders = root.ok("endpoint status --dial-timeout=20s");
@@ -66,7 +67,7 @@ async fn commands_avoid_a_learner() {
 
 #[tokio::test]
 async fn streams_leave_a_member_that_freezes() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_with(3, Timers::Default).await;
     let ctl = Ctl::at(&endpoints(&cluster, 0)).with("--command-timeout=20s");
     let granted = ctl.ok("lease grant 9");
     let lease = granted.split(' ').nth(1).expect("its id");

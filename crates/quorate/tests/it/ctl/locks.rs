@@ -2,10 +2,9 @@
 
 use std::path::Path;
 
+use lab::testing::ctl::Ctl;
 use lab::testing::server::{Setup, eventually};
 use rustix::process::{Pid, Signal, kill_process};
-
-use super::Ctl;
 
 fn runs(pid: &str) -> bool {
     let status = std::fs::read_to_string(Path::new("/proc").join(pid).join("status"));

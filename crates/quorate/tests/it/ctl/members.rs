@@ -2,6 +2,7 @@
 
 use lab::testing::client::Client;
 use lab::testing::cluster::Cluster;
+use lab::testing::ctl::Ctl;
 use lab::testing::server::Setup;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
@@ -9,7 +10,7 @@ use proto::health::HealthCheckRequest;
 use proto::health::health_client::HealthClient;
 use rustix::process::Signal;
 
-use super::{Ctl, endpoints, member, without_quorum};
+use super::{endpoints, member, without_quorum};
 use crate::leaderless::with_learner;
 
 #[tokio::test]

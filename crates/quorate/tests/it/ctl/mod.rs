@@ -1,6 +1,5 @@
 //! `quorate ctl` against real members, also sick ones.
 
-mod bench;
 mod causes;
 mod certs;
 mod command_line;
@@ -14,158 +13,10 @@ mod typed;
 mod unavailable;
 mod v2;
 
-use std::fs::File;
-use std::io::Write as _;
-use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command, Stdio};
-
-use lab::testing::cluster::Cluster;
-use lab::testing::server::{Server, binary, eventually};
-use rustix::process::{Pid, Signal, kill_process};
-use tempfile::TempDir;
-
-/// How the client is called.
-#[derive(Debug, Clone)]
-struct Ctl {
-    name: &'static str,
-    /// The words before each command.
-    first: Vec<String>,
-    api: &'static str,
-}
-
-/// A command that runs; dropping it kills it.
-struct Running {
-    child: Child,
-    outputs: TempDir,
-}
-
-/// A command that has ended.
-#[derive(Debug)]
-struct Ended {
-    code: Option<i32>,
-    out: String,
-    err: String,
-}
-
-impl Ctl {
-    /// `quorate ctl` with these endpoints.
-    fn at(endpoints: &str) -> Self {
-        let first = vec!["ctl".to_owned(), format!("--endpoints={endpoints}")];
-        Self { name: "quorate", first, api: "3" }
-    }
-
-    /// `quorate` with another first word.
-    fn tool(word: &str) -> Self {
-        Self { name: "quorate", first: vec![word.to_owned()], api: "3" }
-    }
-
-    /// The same by the name `etcdctl`.
-    fn etcdctl(self) -> Self {
-        Self { name: "etcdctl", first: self.first[1..].to_vec(), ..self }
-    }
-
-    /// The same with the commands of the v2 API.
-    fn v2(self) -> Self {
-        Self { api: "2", ..self }
-    }
-
-    /// The same with one more option.
-    fn with(&self, option: &str) -> Self {
-        Self { first: [&self.first[..], &[option.to_owned()]].concat(), ..self.clone() }
-    }
-
-    fn spawn(&self, words: &[&str], input: &[u8]) -> Running {
-        let mut running = self.open(words);
-        // A command that does not read leaves the pipe broken.
-        drop(running.child.stdin.take().expect("piped").write_all(input));
-        running
-    }
-
-    /// Leaves the standard input open.
-    fn open(&self, words: &[&str]) -> Running {
-        let outputs = TempDir::new().expect("a temporary directory");
-        let file = |name| File::create(outputs.path().join(name)).expect("a file");
-        let child = Command::new(binary())
-            .arg0(self.name)
-            .args(&self.first)
-            .args(words)
-            .env_clear()
-            .envs(lab::testing::server::portable())
-            .env("PATH", "/usr/bin:/bin")
-            .env("ETCDCTL_API", self.api)
-            .stdin(Stdio::piped())
-            .stdout(file("out"))
-            .stderr(file("err"))
-            .spawn()
-            .expect("the binary runs");
-        Running { child, outputs }
-    }
-
-    fn start(&self, line: &str) -> Running {
-        self.spawn(&line.split(' ').collect::<Vec<_>>(), b"")
-    }
-
-    /// Runs a command that has to succeed, and returns its output.
-    #[track_caller]
-    fn ok(&self, line: &str) -> String {
-        let ended = self.start(line).wait();
-        assert_eq!(ended.code, Some(0), "{line}: {ended:?}");
-        ended.out
-    }
-
-    /// Runs a command that has to fail with `error`, and returns its output.
-    #[track_caller]
-    fn fails(&self, line: &str, error: &str) -> String {
-        let ended = self.start(line).wait();
-        let mut said = ended.err.lines().filter(|line| !line.starts_with('{'));
-        let is_said = said.any(|line| line.contains(error));
-        assert!(ended.code.is_some_and(|code| code != 0) && is_said, "{line}: {ended:?}");
-        ended.out
-    }
-
-    /// Enables authentication, and returns the client of `root`.
-    fn enable_auth(&self) -> Self {
-        for line in ["user add root:secret", "user grant-role root root", "auth enable"] {
-            self.ok(line);
-        }
-        self.with("--user=root:secret")
-    }
-}
-
-impl Running {
-    fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("it runs");
-    }
-
-    fn read(&self, name: &str) -> String {
-        let bytes = std::fs::read(self.outputs.path().join(name)).expect("it is there");
-        String::from_utf8_lossy(&bytes).into_owned()
-    }
-
-    /// Waits until the output has `text` at least `count` times.
-    fn wait_for(&mut self, text: &str, count: usize) {
-        eventually(text, || {
-            let has_ended = self.child.try_wait().expect("it is our child").is_some();
-            let is_there = self.read("out").matches(text).count() >= count;
-            assert!(is_there || !has_ended, "{text}: {:?}", self.wait());
-            is_there
-        });
-    }
-
-    fn wait(&mut self) -> Ended {
-        eventually("the command ends", || self.child.try_wait().expect("our child").is_some());
-        let code = self.child.wait().expect("it has ended").code();
-        Ended { code, out: self.read("out"), err: self.read("err") }
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // Whether it still runs does not matter.
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
-}
+use lab::testing::cluster::{Cluster, Timers};
+use lab::testing::ctl::Ctl;
+use lab::testing::server::{Server, eventually};
+use rustix::process::Signal;
 
 fn member(cluster: &Cluster, number: usize) -> &Server {
     cluster.places[number].server.as_ref().expect("it runs")
@@ -180,7 +31,7 @@ fn endpoints(cluster: &Cluster, first: usize) -> String {
 
 /// Returns a cluster of two, of which only the first member runs.
 async fn without_quorum() -> Cluster {
-    let mut cluster = Cluster::start(2).await;
+    let mut cluster = Cluster::start_with(2, Timers::Default).await;
     cluster.kill(1);
     let ctl = Ctl::at(member(&cluster, 0).url());
     eventually("no leader", || ctl.ok("endpoint status").contains("no leader"));

@@ -1,10 +1,9 @@
 //! Command lines of scripts that were written for etcdctl 3.4 and 3.5.
 
 use lab::testing::client::Client;
+use lab::testing::ctl::Ctl;
 use lab::testing::server::Setup;
 use tempfile::TempDir;
-
-use super::Ctl;
 
 #[test]
 fn snapshots_are_checked_and_restored() {
@@ -73,15 +72,4 @@ fn transactions_take_lease_ids_as_they_are_printed() {
             ctl.spawn(&["txn"], format!("lease(\"k\") = \"{id}\"\n\n\n\n").as_bytes()).wait();
         assert_eq!(ended.out, "SUCCESS\n", "{id}: {ended:?}");
     }
-}
-
-#[test]
-fn the_check_of_memory_reports_it_and_leaves_no_keys() {
-    lab::testing::heavy();
-    let server = Setup::new().start();
-    let ctl = Ctl::at(server.url());
-    let out = ctl.ok("check datascale --auto-compact --auto-defrag");
-    assert!(out.contains("Compacted with revision 10002\n"), "{out}");
-    assert!(out.contains("PASS: Approximate system memory used : "), "{out}");
-    assert_eq!(ctl.ok("get / --prefix"), "");
 }

@@ -3,9 +3,8 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
+use lab::testing::ctl::{Ctl, Ended};
 use lab::testing::server::Setup;
-
-use super::{Ctl, Ended};
 
 fn piped(ctl: &Ctl, line: &str, input: &str) -> Ended {
     ctl.spawn(&line.split(' ').collect::<Vec<_>>(), input.as_bytes()).wait()

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use lab::testing::client::in_time;
-use lab::testing::cluster::Cluster;
+use lab::testing::cluster::{Cluster, Timers};
+use lab::testing::ctl::Ctl;
 use lab::testing::http1;
 use lab::testing::server::{Server, eventually};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{Ctl, member};
+use super::member;
 
 /// The preface of HTTP/2 and empty settings, after which gRPC's libraries wait for the server.
 const HANDSHAKE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -32,7 +33,7 @@ fn doctor_reports(ctl: &Ctl, text: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_starts_without_a_quorum_reports_its_state_and_lets_clients_wait() {
-    let mut cluster = Cluster::start(2).await;
+    let mut cluster = Cluster::start_with(2, Timers::Default).await;
     (0..2).for_each(|number| cluster.stop(number));
     cluster.run(0, &cluster.list(2), "new");
     let server = member(&cluster, 0);
@@ -58,7 +59,7 @@ async fn a_member_that_starts_without_a_quorum_reports_its_state_and_lets_client
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_repairs_itself_closes_connections_and_says_why() {
-    let mut cluster = Cluster::start(2).await;
+    let mut cluster = Cluster::start_with(2, Timers::Default).await;
     (0..2).for_each(|number| cluster.stop(number));
     std::fs::write(cluster.data(0).join("member/snap/db"), vec![7; 1 << 16]).expect("ours");
     cluster.run(0, &cluster.list(2), "new");

@@ -1,13 +1,14 @@
 //! The commands of the v2 API.
 
-use lab::testing::cluster::Cluster;
+use lab::testing::cluster::{Cluster, Timers};
+use lab::testing::ctl::Ctl;
 use lab::testing::server::Setup;
 
-use super::{Ctl, endpoints, member, while_frozen};
+use super::{endpoints, member, while_frozen};
 
 #[tokio::test]
 async fn commands_avoid_a_frozen_member() {
-    let mut cluster = Cluster::planned(3);
+    let mut cluster = Cluster::planned_with(3, Timers::Default);
     for place in &mut cluster.places {
         place.flags.push("--enable-v2".to_owned());
     }

@@ -3,20 +3,19 @@
 use std::time::Duration;
 
 use lab::testing::client::{Client, in_time};
-use lab::testing::cluster::Cluster;
+use lab::testing::cluster::{Cluster, Timers};
 use lab::testing::http1;
+use lab::testing::proxy::{
+    SHARED, expect_revisions, from, grant, keep_alive, next, proxy, proxy_without_member,
+    shared_streams, start, until, waiting_calls,
+};
 use lab::testing::server::{Server, Setup, free_port};
+use lab::testing::watch::{open_watch, open_watch_with};
 use proto::etcdserverpb::{CompactionRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest};
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tonic::Code;
-
-use super::{
-    SHARED, expect_revisions, from, grant, keep_alive, next, proxy, shared_streams, start, until,
-    waiting_calls,
-};
-use crate::watch::{open_watch, open_watch_with};
 
 fn endpoints(cluster: &Cluster) -> String {
     cluster.places.iter().map(|place| &*place.client).collect::<Vec<_>>().join(",")
@@ -37,7 +36,7 @@ async fn until_healthy(proxy: &Server) {
 #[tokio::test]
 async fn without_a_member_http_is_served_and_calls_are_unavailable() {
     let url = format!("http://127.0.0.1:{}", free_port());
-    let (proxy, client) = proxy(&url, &[]).await;
+    let (proxy, client) = proxy_without_member(&url, &[]).await;
     for (path, status) in [
         ("/health", 503),
         ("/proxy/health", 503),
@@ -49,6 +48,7 @@ async fn without_a_member_http_is_served_and_calls_are_unavailable() {
     }
     assert_eq!(client.put("k", "v").await.unwrap_err().code(), Code::Unavailable);
     let _member = Setup::new().client_url(url).start();
+    proxy.wait_for_line("using a member");
     assert_eq!(client.put("k", "v").await.unwrap(), 2);
 }
 
@@ -109,7 +109,7 @@ async fn a_write_outlasts_the_graceful_stop_of_its_member() {
 
 #[tokio::test]
 async fn without_a_quorum_only_streams_that_require_a_leader_end() {
-    let mut cluster = Cluster::start(2).await;
+    let mut cluster = Cluster::start_with(2, Timers::Default).await;
     let url = cluster.places[0].client.clone();
     let (first, client) = proxy(&url, &[SHARED]).await;
     let mut waiting = open_watch(&client, from(0)).await;
@@ -123,7 +123,8 @@ async fn without_a_quorum_only_streams_that_require_a_leader_end() {
     );
 
     let get = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
-    let (_ordered, ordered) = proxy(&url, &["--experimental-serializable-ordering"]).await;
+    let (_ordered, ordered) =
+        proxy_without_member(&url, &["--experimental-serializable-ordering"]).await;
     let (second, any) = proxy(&url, &[SHARED]).await;
     assert_eq!(ordered.kv().range(get.clone()).await.unwrap_err().code(), Code::Unavailable);
     let gets =

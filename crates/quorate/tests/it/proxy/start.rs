@@ -2,12 +2,11 @@
 
 use lab::testing::client::Client;
 use lab::testing::http1;
+use lab::testing::proxy::{from, proxy, start, until};
 use lab::testing::server::{Setup, binary, free_port, run_to_end};
+use lab::testing::watch::open_watch;
 use proto::etcdserverpb::MemberListRequest;
 use rustix::process::Signal;
-
-use super::{from, proxy, start, until};
-use crate::watch::open_watch;
 
 #[test]
 fn settings_that_cannot_work_stop_the_start() {

@@ -1,15 +1,16 @@
 //! Shared watches behave like those of a member.
 
 use lab::testing::client::Client;
+use lab::testing::proxy::{
+    RELAYED, SHARED, expect_revisions, from, metric, next, proxy, shared_streams,
+};
 use lab::testing::server::Setup;
+use lab::testing::watch::open_watch;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
+    DeleteRangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
 };
 use tonic::Code;
-
-use super::{RELAYED, SHARED, expect_revisions, from, metric, next, proxy, shared_streams};
-use crate::watch::open_watch;
 
 async fn delete_all(client: &Client) {
     let request = DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
@@ -73,35 +74,6 @@ async fn progress_ids_and_fragments_are_those_of_a_member() {
 }
 
 #[tokio::test]
-async fn history_is_fetched_for_old_revisions_and_slow_clients() {
-    lab::testing::heavy();
-    let member = Setup::new().start();
-    // It keeps 8 MiB of history.
-    let (proxy, client) = proxy(member.url(), &[SHARED, "--memory-limit-bytes=268435456"]).await;
-    let mut slow = open_watch(&Client::connect(&proxy).await, from(1)).await;
-    for _ in 0..200 {
-        client.put("k", vec![7; 100 << 10]).await.unwrap();
-    }
-    expect_revisions(&mut open_watch(&client, from(1)).await, 2, 201).await;
-    expect_revisions(&mut slow, 2, 201).await;
-    for (client_that_compacts, revision) in [(&Client::connect(&member).await, 10), (&client, 201)]
-    {
-        client_that_compacts
-            .kv()
-            .compact(CompactionRequest { revision, physical: false })
-            .await
-            .unwrap();
-        assert_eq!(
-            next(&mut open_watch(&client, from(revision - 1)).await)
-                .await
-                .unwrap()
-                .compact_revision,
-            revision
-        );
-    }
-}
-
-#[tokio::test]
 async fn a_revision_that_is_too_large_to_share_is_relayed() {
     let member = Setup::new().start();
     let (proxy, client) = proxy(member.url(), &[SHARED, "--memory-limit-bytes=134217728"]).await;
@@ -119,7 +91,7 @@ async fn a_revision_that_is_too_large_to_share_is_relayed() {
 
     // In history, it concerns only those who need it.
     let (_later, client) =
-        super::proxy(member.url(), &[SHARED, "--memory-limit-bytes=134217728"]).await;
+        lab::testing::proxy::proxy(member.url(), &[SHARED, "--memory-limit-bytes=134217728"]).await;
     let mut other = open_watch(&client, from(0)).await;
     assert_eq!(
         next(&mut open_watch(&client, from(26)).await).await.unwrap_err().code(),
@@ -127,31 +99,4 @@ async fn a_revision_that_is_too_large_to_share_is_relayed() {
     );
     assert_eq!(next(&mut open_watch(&client, from(26)).await).await.unwrap().events.len(), 24);
     expect_revisions(&mut other, 27, client.put("k", "v").await.unwrap()).await;
-}
-
-#[tokio::test]
-async fn relayed_streams_that_send_and_never_read_harm_no_others() {
-    lab::testing::heavy();
-    let member = Setup::new().start();
-    let (proxy, client) = proxy(member.url(), &[RELAYED, "--serving-threads=1"]).await;
-    let mut other =
-        open_watch(&client, WatchCreateRequest { key: "other".into(), ..Default::default() }).await;
-    let mut stalled = Vec::new();
-    for _ in 0..6 {
-        stalled.push(open_watch(&Client::connect(&proxy).await, from(0)).await);
-    }
-    for _ in 0..8 {
-        client.put("k", vec![7; 1 << 20]).await.unwrap();
-    }
-    for watch in &stalled {
-        for _ in 0..900 {
-            watch
-                .create(WatchCreateRequest { key: vec![b'x'; 1000].into(), ..Default::default() })
-                .await;
-        }
-    }
-    for _ in 0..50 {
-        other.create(from(0)).await;
-        assert!(next(&mut other).await.unwrap().created);
-    }
 }

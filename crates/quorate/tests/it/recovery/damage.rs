@@ -299,8 +299,7 @@ impl Trial {
 
 fn seeds() -> Range<u64> {
     let Ok(range) = std::env::var("QUORATE_DAMAGE_SEEDS") else {
-        let is_full = std::env::var("QUORATE_TEST_SIZE").is_ok_and(|size| size == "full");
-        return if is_full { 0..100 } else { 0..12 };
+        return if lab::testing::is_full_size() { 0..100 } else { 0..12 };
     };
     let (start, end) = range.split_once("..").expect("a range like 0..2000");
     start.parse().expect("a number")..end.parse().expect("a number")
@@ -308,7 +307,6 @@ fn seeds() -> Range<u64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_damaged_directory_is_refused_unchanged_or_gives_the_right_data() {
-    lab::testing::heavy();
     let lives = Arc::new(lives().await);
     // Starting and waiting block, so each half has a thread.
     let halves = [0, 1].map(|half| {

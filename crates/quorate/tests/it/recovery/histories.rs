@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use lab::testing::client::Client;
-use lab::testing::cluster::Cluster;
+use lab::testing::cluster::{Cluster, Timers};
 use lab::testing::server::{Server, run_to_end};
 
 use super::directory::{Directory, check, text, utl};
@@ -24,7 +24,7 @@ fn errors(server: &Server) -> usize {
 
 /// Starts a cluster, saves a backup in which `key` is "saved", and changes the key.
 async fn with_backup(backup: &Path) -> Cluster {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_with(3, Timers::Default).await;
     let client = cluster.client(0).await;
     client.put("key", "saved").await.expect("acknowledged");
     let (code, log) = run_to_end(&[
@@ -109,7 +109,7 @@ async fn a_member_that_is_restored_alone_stays_out() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_of_an_earlier_cluster_with_the_same_ids_stays_out() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(3, Timers::Default).await;
     cluster.client(2).await.put("key", "old").await.expect("acknowledged");
     (0..3).for_each(|member| cluster.kill(member));
     for member in [0, 1] {
@@ -168,7 +168,7 @@ async fn members_of_a_restored_cluster_are_taken_over_whatever_their_logs_begin_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_is_put_back_or_wiped_stops_and_says_why() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(3, Timers::Default).await;
     let leader = cluster.wait_for_leader().await;
     let (follower, all) = ((leader + 1) % 3, cluster.list(3));
     cluster.stop(follower);
@@ -208,7 +208,7 @@ async fn a_member_that_is_put_back_or_wiped_stops_and_says_why() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_without_a_quorum_names_the_missing_ones() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(3, Timers::Default).await;
     (0..3).for_each(|member| cluster.kill(member));
     cluster.run(0, &cluster.list(3), "new");
     let missing = [1, 2].map(|member| format!("(m{member}={})", cluster.places[member].peer));
@@ -219,7 +219,7 @@ async fn a_member_without_a_quorum_names_the_missing_ones() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forced_cluster_goes_on_from_a_database_that_is_ahead_of_its_log() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(3, Timers::Default).await;
     let early = Directory::read(&cluster.data(0));
     for number in 0..9 {
         cluster.client(0).await.put(format!("key {number}"), "value").await.expect("acknowledged");

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use lab::testing::cluster::Cluster;
+use lab::testing::cluster::{Cluster, Timers};
 use rustix::process::Signal;
 
 use super::directory::check;
@@ -12,7 +12,7 @@ use super::repair::{
 
 /// Grows a cluster from its first member, as kubeadm does.
 async fn grown() -> Cluster {
-    let mut cluster = Cluster::planned(3);
+    let mut cluster = Cluster::planned_with(3, Timers::Default);
     cluster.rerun(0);
     for number in 1..3 {
         let place = &cluster.places[number];
@@ -62,7 +62,7 @@ async fn an_empty_first_member_stops_when_its_cluster_calls_and_returns_with_its
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_is_not_ready_before_it_votes_and_returns_when_its_volume_comes_late() {
-    let mut cluster = filled(Cluster::planned(3), &[FULL]).await;
+    let mut cluster = filled(Cluster::planned_with(3, Timers::Default), &[FULL]).await;
     let (first, volume) = (cluster.id(2).await, cluster.data(2).with_extension("volume"));
     cluster.stop(2);
     fs::rename(cluster.data(2), &volume).expect("ours");
@@ -84,7 +84,7 @@ async fn a_member_is_not_ready_before_it_votes_and_returns_when_its_volume_comes
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_whose_files_are_moved_away_found_nothing_and_resume_when_they_are_back() {
-    let cluster = filled(Cluster::planned(3), &[]).await;
+    let cluster = filled(Cluster::planned_with(3, Timers::Default), &[]).await;
     let paths = [0, 1, 2]
         .map(|it| (cluster.data(it).join("member"), cluster.data(it).with_extension("moved")));
     for (number, (member, moved)) in paths.iter().enumerate() {
@@ -108,7 +108,11 @@ async fn members_whose_files_are_moved_away_found_nothing_and_resume_when_they_a
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replaced_member_returns_without_repairs_and_with_authentication() {
-    let cluster = filled(Cluster::planned(3), &["--auto-repair=off", "--bcrypt-cost=4"]).await;
+    let cluster = filled(
+        Cluster::planned_with(3, Timers::Default),
+        &["--auto-repair=off", "--bcrypt-cost=4"],
+    )
+    .await;
     enable_authentication(&cluster.client(0).await).await;
     change(
         &cluster,
@@ -156,7 +160,7 @@ async fn a_member_returns_at_a_url_that_its_settings_do_not_advertise() {
 
 #[test]
 fn a_new_cluster_is_not_forced_on_an_empty_directory() {
-    let mut cluster = Cluster::planned(3);
+    let mut cluster = Cluster::planned_with(3, Timers::Default);
     cluster.places[0].flags.push("--force-new-cluster".to_owned());
     launch(&mut cluster, 0);
     assert_refuses(&mut cluster, 0, "has no data. Remove the flag");

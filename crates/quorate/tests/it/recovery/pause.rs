@@ -1,7 +1,7 @@
 //! A process that was paused handles nothing with the time from before.
 
 use lab::testing::client::in_time;
-use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::cluster::{Cluster, PAUSE, Timers};
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest};
 use rustix::process::Signal;
 use tokio_stream::wrappers::ReceiverStream;
@@ -11,7 +11,7 @@ const ROUNDS: i64 = 4;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deposed_leader_does_not_renew_a_revoked_lease() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(3, Timers::Default).await;
     for id in 1..=ROUNDS {
         let leader = cluster.wait_for_leader().await;
         let mut lease = cluster.client(leader).await.lease();

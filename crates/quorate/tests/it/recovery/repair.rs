@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use lab::testing::authority::Authority;
 use lab::testing::client::Client;
-use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::cluster::{Cluster, PAUSE, Timers};
 use lab::testing::http1;
 use lab::testing::server::{Server, binary};
 use proto::etcdserverpb::{
@@ -123,7 +123,7 @@ pub(super) async fn enable_authentication(client: &Client) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damage_that_the_scrub_finds_at_the_leader_stays_local_and_is_repaired() {
-    let cluster = filled(Cluster::planned(3), &["--scrub-interval=1s"]).await;
+    let cluster = filled(Cluster::planned_with(3, Timers::Default), &["--scrub-interval=1s"]).await;
     let leader = cluster.wait_for_leader().await;
     let id = cluster.id(leader).await;
     damage_database(&cluster, leader);
@@ -146,7 +146,7 @@ async fn damage_that_the_scrub_finds_at_the_leader_stays_local_and_is_repaired()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_two_voters_waits_for_the_other_without_changing_a_file_and_refills_without_a_quorum()
  {
-    let mut cluster = filled(Cluster::planned(2), &[]).await;
+    let mut cluster = filled(Cluster::planned_with(2, Timers::Default), &[]).await;
     (0..2).for_each(|number| cluster.stop(number));
     damage_database(&cluster, 0);
     let before = stamp(&cluster.data(0));
@@ -166,7 +166,7 @@ async fn one_of_two_voters_waits_for_the_other_without_changing_a_file_and_refil
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_fourth_repair_within_a_day_is_refused() {
-    let mut cluster = filled(Cluster::planned(3), &[]).await;
+    let mut cluster = filled(Cluster::planned_with(3, Timers::Default), &[]).await;
     for repair in 1..=4 {
         cluster.stop(2);
         fs::remove_file(cluster.data(2).join("member/snap/db")).expect("ours");
@@ -177,7 +177,7 @@ async fn the_fourth_repair_within_a_day_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_log_never_keeps_its_id() {
-    let mut cluster = filled(Cluster::planned(3), &[]).await;
+    let mut cluster = filled(Cluster::planned_with(3, Timers::Default), &[]).await;
     let former = cluster.id(2).await;
     cluster.kill(2);
     fs::remove_dir_all(cluster.data(2).join("member/wal")).expect("ours");
@@ -195,7 +195,7 @@ async fn a_lost_log_never_keeps_its_id() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_empty_disks_form_no_cluster_beside_a_silent_member() {
-    let mut cluster = filled(Cluster::planned(3), &[FULL]).await;
+    let mut cluster = filled(Cluster::planned_with(3, Timers::Default), &[FULL]).await;
     server(&cluster, 2).signal(Signal::STOP);
     (0..2).for_each(|number| wipe(&mut cluster, number));
     launch(&mut cluster, 0);
@@ -207,7 +207,7 @@ async fn two_empty_disks_form_no_cluster_beside_a_silent_member() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_grows_by_learners_that_promote_themselves_and_its_first_member_finds_it_again() {
-    let mut cluster = Cluster::planned(3);
+    let mut cluster = Cluster::planned_with(3, Timers::Default);
     cluster.places.iter_mut().for_each(|place| place.flags.push(FULL.to_owned()));
     cluster.rerun(0);
     cluster.client(0).await.put("key", "value").await.expect("acknowledged");
@@ -234,7 +234,7 @@ async fn a_cluster_grows_by_learners_that_promote_themselves_and_its_first_membe
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_replaces_the_running_leader_and_a_removed_member_stays_out() {
-    let mut cluster = filled(Cluster::planned(3), &[FULL]).await;
+    let mut cluster = filled(Cluster::planned_with(3, Timers::Default), &[FULL]).await;
     let leader = cluster.wait_for_leader().await;
     let (former, name) = (cluster.id(leader).await, cluster.places[leader].name.clone());
     assert!(ctl(&cluster, leader, &["member", "replace", "nobody"]).is_err());
@@ -249,7 +249,7 @@ async fn an_operator_replaces_the_running_leader_and_a_removed_member_stays_out(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replacement_goes_on_when_its_caller_stops_waiting() {
-    let cluster = filled(Cluster::planned(3), &[FULL]).await;
+    let cluster = filled(Cluster::planned_with(3, Timers::Default), &[FULL]).await;
     let leader = cluster.wait_for_leader().await;
     let (former, other) = (cluster.id(leader).await, (leader + 1) % 3);
     let (id, began) = (format!("{former:x}"), Instant::now());
@@ -269,7 +269,7 @@ async fn a_replacement_goes_on_when_its_caller_stops_waiting() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_of_a_running_member_does_not_take_its_place() {
-    let cluster = filled(Cluster::planned(3), &[FULL]).await;
+    let cluster = filled(Cluster::planned_with(3, Timers::Default), &[FULL]).await;
     let (before, original) = (cluster.members(0).await, &cluster.places[2]);
     let copy = lab::testing::server::Setup::new()
         .flag(FULL)
@@ -284,9 +284,10 @@ async fn a_copy_of_a_running_member_does_not_take_its_place() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_authentication_only_a_peer_with_a_certificate_gets_the_data() {
     let authority = Authority::new();
-    for (cluster, is_repaired) in
-        [(Cluster::planned(3), false), (crate::peer_tls::planned(&authority), true)]
-    {
+    for (cluster, is_repaired) in [
+        (Cluster::planned_with(3, Timers::Default), false),
+        (crate::peer_tls::planned(&authority), true),
+    ] {
         let mut cluster = filled(cluster, &[]).await;
         enable_authentication(&cluster.client(0).await).await;
         cluster.stop(2);

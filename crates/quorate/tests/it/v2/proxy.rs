@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use lab::testing::client::Client;
+use lab::testing::proxy::{SHARED, from, next, proxy, shared_streams};
 use lab::testing::server::Setup;
+use lab::testing::v2::{V2, send_as};
+use lab::testing::watch::open_watch;
 use proto::etcdserverpb::WatchCreateRequest;
 
-use super::V2;
-use super::users::{ROOT, send_as};
-use crate::proxy::{SHARED, from, next, proxy, shared_streams};
-use crate::watch::open_watch;
+use super::users::ROOT;
 
 /// Returns the keys of all events up to the last put of `k`, or `None` if the stream ends.
 async fn history(client: &Client, last: i64) -> Option<Vec<Bytes>> {

@@ -6,6 +6,7 @@ use lab::testing::client::{Client, in_time};
 use lab::testing::cluster::PAUSE;
 use lab::testing::http1;
 use lab::testing::server::Setup;
+use lab::testing::v2::{V2, get, send, send_as};
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, PutRequest,
@@ -13,10 +14,8 @@ use proto::etcdserverpb::{
 use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
-use tokio::task::JoinSet;
 
-use super::users::{ROOT, USER, send_as, with_users};
-use super::{V2, get, send};
+use super::users::{ROOT, USER, with_users};
 
 /// Waits until a member has `count` leases.
 async fn leases_become(address: SocketAddr, count: u64) {
@@ -102,44 +101,6 @@ async fn clients_of_v3_cannot_use_the_leases_of_nodes() {
     let renewed = renewals.expect("a stream").into_inner().message().await.expect("a response");
     assert_eq!(renewed.map(|renewed| renewed.ttl), Some(0));
     assert_eq!(send(server.address(), "GET", "/a", "").await.0, 200);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rewriting_nodes_never_fills_the_store() {
-    lab::testing::heavy();
-    // The second store is full to nine tenths before.
-    for filled in [0, 36] {
-        let server = Setup::new().flag(V2).flag("--quota-backend-bytes=4000000").start();
-        let address = server.address();
-        let put = async move |path: String, len| {
-            let form = format!("noValueOnSuccess=true&value={}", "x".repeat(len));
-            let (status, answer) = send(address, "PUT", &path, &form).await;
-            assert!(status < 300, "{filled}: {answer}");
-        };
-        for number in 0..filled {
-            put(format!("/filled/{number}"), 100_000).await;
-        }
-        let len = if filled == 0 { 100_000 } else { 10_000 };
-        let writers = (0..8).map(|writer| async move {
-            for _ in 0..15 {
-                put(format!("/{writer}"), len).await;
-            }
-        });
-        writers.collect::<JoinSet<_>>().join_all().await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_thousand_revisions_stay_while_there_is_room() {
-    lab::testing::heavy();
-    let server = Setup::new().flag(V2).flag("--quota-backend-bytes=2000000").start();
-    let (address, form) = (server.address(), format!("value={}", "x".repeat(1000)));
-    for _ in 0..1700 {
-        assert!(send(address, "PUT", "/a", &form).await.0 < 300);
-    }
-    server.wait_for_line("compacted the history");
-    assert_eq!(send(address, "GET", "/a?wait=true&waitIndex=2", "").await.1["errorCode"], 401);
-    assert_eq!(send(address, "GET", "/a?wait=true&waitIndex=702", "").await.1["action"], "set");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

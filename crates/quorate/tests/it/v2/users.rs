@@ -1,10 +1,9 @@
 //! The users of the v2 API, and clients of v3 that try to get around them.
 
-use std::net::SocketAddr;
-
 use lab::testing::client::{Client, in_time};
 use lab::testing::http1;
 use lab::testing::server::{Server, Setup};
+use lab::testing::v2::{V2, get, send, send_as};
 use proto::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest, Compare,
     HashKvRequest, MemberAddRequest, PutRequest, RangeRequest, RequestOp, SnapshotRequest,
@@ -13,8 +12,6 @@ use proto::etcdserverpb::{
 };
 use serde_json::{Value, json};
 use tonic::Request;
-
-use super::{V2, get, send};
 
 /// `root:p` and `u:q`.
 pub(super) const ROOT: &str = "cm9vdDpw";
@@ -91,20 +88,6 @@ async fn no_caller_is_served_while_only_v3_has_authentication() {
         assert_eq!(http1::get(address, path).await.status, 401, "{path}");
     }
     assert_eq!(send(address, "PUT", "/a", "value=1").await.0, 401);
-}
-
-/// Sends a request with the name and the password of a user, in base64.
-pub(super) async fn send_as(
-    address: SocketAddr,
-    user: &str,
-    method: &str,
-    path: &str,
-    body: &str,
-) -> (u16, Value) {
-    let head =
-        format!("{method} /v2{path} HTTP/1.1\r\nHost: {address}\r\nAuthorization: Basic {user}");
-    let response = http1::request(address, &head, body).await;
-    (response.status, serde_json::from_str(&response.body).unwrap_or(Value::Null))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,25 +2,25 @@
 
 use std::time::Duration;
 
-use lab::testing::client::Client;
-use lab::testing::cluster::Cluster;
+use lab::testing::auth::{Place, authenticate, cheap_hashes, signed};
+use lab::testing::client::{Client, op};
+use lab::testing::cluster::{Cluster, Timers};
 use lab::testing::http1;
+use lab::testing::proxy::{proxy, until};
+use lab::testing::watch::open_watch;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::compare::CompareResult;
 use proto::etcdserverpb::request_op::Request::{RequestPut, RequestRange, RequestTxn};
 use proto::etcdserverpb::{
     Compare, LeaseGrantRequest, MemberUpdateRequest, PutRequest, RangeRequest, SnapshotRequest,
-    TxnRequest, WatchCreateRequest,
+    StatusRequest, TxnRequest, WatchCreateRequest,
 };
 use proto::v3lockpb::LockRequest;
 use rustix::process::Signal;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-use super::{expect, flag, history, is_harmless, op, put, read};
-use crate::auth::{Place, authenticate, cheap_hashes, signed};
-use crate::proxy::proxy;
-use crate::watch::open_watch;
+use super::{VALUE, expect, flag, history, is_harmless, put, read};
 
 async fn start() -> (NamedTempFile, Place) {
     let file = NamedTempFile::new().expect("a file");
@@ -189,7 +189,8 @@ async fn an_address_from_a_proxy_is_only_claimed_and_an_expiry_is_automatic() {
 
 #[tokio::test]
 async fn a_rejoin_is_automatic_and_a_write_without_a_quorum_has_no_known_outcome() {
-    let (file, mut cluster) = (NamedTempFile::new().unwrap(), Cluster::planned(3));
+    let (file, mut cluster) =
+        (NamedTempFile::new().unwrap(), Cluster::planned_with(3, Timers::Default));
     for place in &mut cluster.places {
         place.flags = vec![flag(file.path()), "--auto-repair=full".to_owned()];
     }
@@ -217,13 +218,25 @@ async fn a_rejoin_is_automatic_and_a_write_without_a_quorum_has_no_known_outcome
 
 #[tokio::test]
 async fn a_write_keeps_its_line_when_its_client_gives_up() {
-    let file = NamedTempFile::new().unwrap();
-    let slow = cheap_hashes().variable("GOFAIL_FAILPOINTS", "walBeforeSync=sleep(900)");
-    let server = slow.flag(flag(file.path())).start();
-    let mut request = tonic::Request::new(put("a"));
-    request.set_timeout(Duration::from_millis(500));
-    let client = Client::connect(&server).await;
-    // On a busy machine, the response may win against the timer.
-    let _given_up = client.kv().put(request).await;
-    expect(file.path(), &json!({"method": "Put", "revision": 2, "changed": true}));
+    let folder = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::planned(2);
+    for place in &mut cluster.places {
+        place.flags = vec![flag(&folder.path().join(&place.name))];
+    }
+    cluster.run_all();
+    let leader = cluster.wait_for_leader().await;
+    let [server, follower] =
+        [leader, 1 - leader].map(|number| cluster.places[number].server.as_ref().unwrap());
+    let client = Client::connect(server).await;
+    let has = async |series| http1::get(server.address(), "/metrics").await.body.contains(series);
+    follower.signal(Signal::STOP);
+    tokio::select! {
+        done = client.put("a", VALUE) => panic!("without a quorum: {done:?}"),
+        () = until("a proposal", async || has("\netcd_server_proposals_pending 1").await) => {}
+    }
+    // The member reads this call after the cancellation.
+    client.maintenance().status(StatusRequest {}).await.unwrap();
+    follower.signal(Signal::CONT);
+    let file = folder.path().join(&cluster.places[leader].name);
+    expect(&file, &json!({"method": "Put", "revision": 2, "changed": true}));
 }

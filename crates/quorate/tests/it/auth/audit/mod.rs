@@ -8,8 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use lab::testing::server::{binary, eventually};
-use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::{PutRequest, RequestOp};
+use proto::etcdserverpb::PutRequest;
 use serde_json::Value;
 
 /// Every value. Like the password, it has the word that no log may have.
@@ -21,10 +20,6 @@ fn flag(path: &Path) -> String {
 
 fn put(key: impl AsRef<[u8]>) -> PutRequest {
     PutRequest { key: key.as_ref().to_vec().into(), value: VALUE.into(), ..Default::default() }
-}
-
-fn op(request: Request) -> RequestOp {
-    RequestOp { request: Some(request) }
 }
 
 /// Reads the complete lines, and checks that they have no secret and nothing that a terminal obeys.

@@ -3,13 +3,13 @@
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
 
+use lab::testing::auth::{Place, cheap_hashes, signed};
 use lab::testing::http1;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
 use super::{flag, put};
-use crate::auth::{Place, cheap_hashes, signed};
 
 const CALLERS: u64 = 8;
 const CALLS: u64 = 500;

@@ -7,8 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use lab::random::Random;
-use lab::testing::client::{Client, in_time};
-use lab::testing::cluster::{Cluster, PAUSE};
+use lab::testing::auth::{PASSWORD, Token, role, signed, token, user};
+use lab::testing::client::{Client, in_time, op};
+use lab::testing::cluster::{Cluster, PAUSE, Timers};
 use lab::testing::http1;
 use proto::etcdserverpb::request_op::Request::RequestPut;
 use proto::etcdserverpb::{
@@ -20,8 +21,7 @@ use proto::v3lockpb::{LockRequest, UnlockRequest};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::{VALUE, flag, has, history, op, put, read};
-use crate::auth::{PASSWORD, Token, role, signed, token, user};
+use super::{VALUE, flag, has, history, put, read};
 
 const USERS: [&str; 3] = ["root", "a", "b"];
 const STEPS: usize = 60;
@@ -141,7 +141,8 @@ async fn enable_users(Member { client, address, .. }: &Member) {
 
 #[tokio::test]
 async fn each_acknowledged_write_has_one_line_with_its_user_and_revision() {
-    let (directory, mut cluster) = (tempfile::tempdir().unwrap(), Cluster::planned(3));
+    let (directory, mut cluster) =
+        (tempfile::tempdir().unwrap(), Cluster::planned_with(3, Timers::Default));
     for place in &mut cluster.places {
         place.flags = vec![
             flag(&directory.path().join(&place.name)),

@@ -1,4 +1,5 @@
-//! Floods of HTTP/2 frames: each ends the connection that sends it, is slowed down, or costs next to nothing.
+//! Floods of HTTP/2 frames: each ends the connection that sends it, is slowed down, or costs next
+//! to nothing.
 
 use std::time::Duration;
 
@@ -7,15 +8,13 @@ use lab::frames::{
     RST_STREAM, SETTINGS, WINDOW_UPDATE, block, call, frame, message,
 };
 use lab::testing::client::{Client, in_time};
-use lab::testing::http2::Connection;
+use lab::testing::healthy_clients::with_healthy_clients;
+use lab::testing::http2::{Connection, assert_open};
 use lab::testing::server::Setup;
+use lab::testing::watch::open_watch;
 use proto::etcdserverpb::WatchCreateRequest;
 use rustix::process::Signal;
 use tokio::task::JoinSet;
-
-use crate::healthy_clients::with_healthy_clients;
-use crate::lawful_clients::assert_open;
-use crate::watch::open_watch;
 
 /// What a flood may cost the process at most, in resident memory.
 const MEMORY_MAX: u64 = 64 << 20;
@@ -24,7 +23,6 @@ const FLOOD: usize = 200_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ping_flood_ends_its_connection() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     with_healthy_clients(&server, MEMORY_MAX, async {
         let mut connection = Connection::open(server.address()).await;
@@ -46,7 +44,6 @@ async fn a_client_that_pings_too_often_gets_a_goaway() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_settings_flood_ends_its_connection() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     with_healthy_clients(&server, MEMORY_MAX, async {
         let mut connection = Connection::open(server.address()).await;
@@ -59,7 +56,6 @@ async fn a_settings_flood_ends_its_connection() {
 /// GHSA-hrxh-6v49-42gf.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rapid_resets_are_bounded() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     with_healthy_clients(&server, MEMORY_MAX / 4, async {
         for path in ["/etcdserverpb.KV/Put", "/etcdserverpb.Watch/Watch", "/no.Such/Method"] {
@@ -150,7 +146,6 @@ async fn huge_header_lists_are_refused() {
 /// RUSTSEC-2026-0258.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn empty_and_tiny_data_frames_take_no_more_memory_than_their_content() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     // Kept one by one, either kind would take 25 MB.
     with_healthy_clients(&server, MEMORY_MAX / 4, async {
@@ -160,7 +155,8 @@ async fn empty_and_tiny_data_frames_take_no_more_memory_than_their_content() {
         let headers = call("/etcdserverpb.Maintenance/Snapshot");
         for (stream, content) in [(1, &[][..]), (3, &[0])] {
             connection.send(&frame(HEADERS, END_HEADERS, stream, &headers)).await;
-            // A large message opens the window of the stream. It has one unknown field of 9,000 bytes.
+            // A large message opens the window of the stream. It has one unknown field of 9,000
+            // bytes.
             let request = [&[0x0a, 0xa8, 0x46][..], &[0; 9000]].concat();
             connection.send(&frame(DATA, 0, stream, &message(&request))).await;
             connection.heard(HEADERS, u64::from(stream).div_ceil(2)).await;
@@ -173,7 +169,6 @@ async fn empty_and_tiny_data_frames_take_no_more_memory_than_their_content() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frames_without_effect_are_cheap() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     let floods = [
         frame(DATA, 0, 1, &[]),
@@ -224,7 +219,6 @@ async fn broken_frames_end_their_connection() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_open_streams_are_bounded() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     with_healthy_clients(&server, 4 * MEMORY_MAX, async {
         let mut connection = Connection::open(server.address()).await;
@@ -251,7 +245,6 @@ async fn thousands_of_open_streams_are_bounded() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_that_never_end_are_bounded() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     // The server's bound on incomplete messages, and room for what the flood itself costs.
     with_healthy_clients(&server, (256 << 20) + 3 * MEMORY_MAX, async {

@@ -1,23 +1,20 @@
-//! One connection may try to use up what all connections share: memory for requests and responses, and threads. Ordinary
-//! clients are served all the same.
+//! One connection may try to use up what all connections share: memory for requests and responses,
+//! and threads. Ordinary clients are served all the same.
 
 use std::io::Write as _;
 use std::time::Duration;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use lab::frames::{DATA, END_HEADERS, END_STREAM, HEADERS, SETTINGS};
-use lab::frames::{block, call, frame, message};
-use lab::testing::client::{Client, within};
-use lab::testing::cluster::Cluster;
+use lab::frames::{DATA, END_HEADERS, END_STREAM, HEADERS, SETTINGS, block, call, frame, message};
+use lab::testing::client::{Client, fill, within};
+use lab::testing::cluster::{Cluster, Timers};
+use lab::testing::healthy_clients::with_healthy_clients;
 use lab::testing::http1;
 use lab::testing::http2::Connection;
-use lab::testing::server::{Setup, TIMEOUT};
+use lab::testing::server::{MIB, Setup};
 use prost::Message as _;
 use proto::etcdserverpb::{HashKvRequest, LeaseGrantRequest, LeaseKeepAliveRequest, RangeRequest};
-
-use crate::healthy_clients::with_healthy_clients;
-use crate::slow::{MIB, fill};
 
 /// A call of an ordinary client takes less, also on a busy machine.
 const CALL_MAX: Duration = Duration::from_secs(5);
@@ -47,8 +44,7 @@ async fn ordinary_calls_succeed(client: &Client) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_finishes_no_request_does_not_block_others() {
-    lab::testing::heavy();
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_with(3, Timers::Default).await;
     // Its clients' leases are renewed by the leader.
     let follower = (cluster.wait_for_leader().await + 1) % 3;
     let client = cluster.client(follower).await;
@@ -94,7 +90,6 @@ async fn unread_gets(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_reads_no_responses_does_not_block_others() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     client.put("unread", vec![b'v'; VALUE_BYTES]).await.expect("acknowledged");
@@ -108,7 +103,6 @@ async fn a_client_that_reads_no_responses_does_not_block_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_small_responses_are_bounded() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     client.put("unread", vec![b'v'; 16_000]).await.expect("acknowledged");
@@ -124,7 +118,6 @@ async fn unread_small_responses_are_bounded() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transactions_of_a_million_operations_cost_little() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     // `success`, without content.
     let txn = [0x12, 0].repeat(1_000_000);
@@ -155,7 +148,6 @@ async fn transactions_of_a_million_operations_cost_little() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn documents_of_a_million_operations_cost_little() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     let txn = format!("{{\"success\":[{}{{}}]}}", "{},".repeat(1_000_000));
     with_healthy_clients(&server, 64 * MIB, async {
@@ -179,7 +171,6 @@ async fn hash_ten_times(client: Client) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hashes_do_not_delay_lists() {
     const KEYS: usize = 20_000;
-    lab::testing::heavy();
     let directory = tempfile::TempDir::new().expect("a temporary directory");
     let setup = Setup::new().data_dir(&directory.path().join("data"));
     let mut server = setup.start();
@@ -187,15 +178,10 @@ async fn hashes_do_not_delay_lists() {
     // From here on no value is in memory.
     server.kill();
     let server = setup.start();
-    // Long work has a low priority, so beside other programs it takes longer than the usual timeout.
-    let endpoint = tonic::transport::Endpoint::from_shared(server.url().to_owned())
-        .expect("a URL")
-        .timeout(10 * TIMEOUT);
-    let connect = async || Client::over(endpoint.connect().await.expect("it serves"));
-    let client = connect().await;
+    let client = Client::connect(&server).await;
     let mut attackers = tokio::task::JoinSet::new();
     for _ in 0..8 {
-        attackers.spawn(hash_ten_times(connect().await));
+        attackers.spawn(hash_ten_times(Client::connect(&server).await));
     }
     // The list has dozens of steps. If each waited for a whole hash, the hashes would finish first.
     tokio::select! {

@@ -1,4 +1,5 @@
-//! File descriptors run short: the member keeps what its own files need, and closes or refuses connections of clients.
+//! File descriptors run short: the member keeps what its own files need, and closes or refuses
+//! connections of clients.
 
 use std::net::SocketAddr;
 
@@ -12,7 +13,8 @@ use tokio::net::TcpStream;
 const LARGE_VALUES: usize = 70;
 const LARGE_VALUE_BYTES: usize = 1 << 20;
 
-/// What idle clients may have sent: nothing, the beginning of a request, a whole request, or the preface of HTTP/2.
+/// What idle clients may have sent: nothing, the beginning of a request, a whole request, or the
+/// preface of HTTP/2.
 const BEGUN: [&[u8]; 4] = [
     b"",
     b"GET /version HTTP/1.1\r\nHost",
@@ -57,7 +59,6 @@ async fn write_much(server: &Server, client: &Client) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_idle_connections_fit_under_a_low_soft_limit() {
-    lab::testing::heavy();
     let count = (raise_own_limit() - 1000).min(10_000);
     let server = Setup::new().flag("--snapshot-count=20").after_shell("ulimit -Sn 1024").start();
     let client = Client::connect(&server).await;

@@ -1,22 +1,10 @@
 //! `quorate bench` measures, and leaves the cluster as it found it.
 
 use lab::testing::authority::Authority;
+use lab::testing::ctl::Ctl;
 use lab::testing::server::{Setup, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-
-use super::Ctl;
-
-impl Ctl {
-    /// `quorate bench` with the same options.
-    fn bench(&self) -> Self {
-        Self { first: [&["bench".to_owned()], &self.first[1..]].concat(), ..self.clone() }
-    }
-
-    fn keys(&self) -> Vec<String> {
-        self.ok("get --from-key --keys-only ").split_whitespace().map(str::to_owned).collect()
-    }
-}
 
 /// Returns the operations of a report with their counts.
 fn counts(json: &str) -> Vec<(String, u64)> {
@@ -35,7 +23,6 @@ fn counts(json: &str) -> Vec<(String, u64)> {
 
 #[test]
 fn each_workload_counts_its_operations_and_leaves_only_the_keys_of_others() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     let ctl = Ctl::at(server.url());
     ctl.ok("put /quorate-bench/other kept");
@@ -78,7 +65,6 @@ fn a_run_uses_and_keeps_the_keys_of_an_earlier_one() {
 
 #[test]
 fn the_kubernetes_workload_compacts_only_a_cluster_without_other_keys() {
-    lab::testing::heavy();
     let servers = [Setup::new().start(), Setup::new().start()];
     let [empty, used] = servers.each_ref().map(|server| Ctl::at(server.url()));
     let line = "kubernetes --keys 600 --clients 2 --rate 50 --total 300 -w json";
@@ -111,7 +97,6 @@ fn the_kubernetes_workload_compacts_only_a_cluster_without_other_keys() {
 
 #[test]
 fn the_kubernetes_workload_reuses_a_store_without_listing_or_growing_it() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     let (ctl, store) =
         (Ctl::at(server.url()), "--keys 70 --value-bytes 100 --command-timeout 1m -w json");
@@ -133,7 +118,6 @@ fn the_kubernetes_workload_reuses_a_store_without_listing_or_growing_it() {
 
 #[test]
 fn the_kubernetes_workload_runs_with_large_values_and_with_frequent_compactions() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     for flags in [
         "--keys 5 --value-bytes 1000000",
@@ -171,7 +155,6 @@ fn an_interrupted_run_removes_its_keys() {
 
 #[test]
 fn a_run_ends_before_the_database_is_full() {
-    lab::testing::heavy();
     let server = Setup::new().flag("--quota-backend-bytes=20000000").start();
     let ctl = Ctl::at(server.url());
     ctl.bench().fails("put --duration 1h --value-bytes 20000 --rate 200", "the database uses");
@@ -180,7 +163,6 @@ fn a_run_ends_before_the_database_is_full() {
 
 #[test]
 fn a_user_needs_only_the_prefix_over_tls() {
-    lab::testing::heavy();
     let authority = Authority::new();
     let server = authority.setup(false).start();
     let ctl =
@@ -210,4 +192,14 @@ fn failed_requests_and_wrong_flags_fail_the_run() {
     bench.fails("txn --keys 3", "--keys must be from 64 to");
     bench.fails("kubernetes --compaction-interval 0s", "must be positive");
     bench.fails("puts", "unknown command");
+}
+
+#[test]
+fn the_check_of_memory_reports_it_and_leaves_no_keys() {
+    let server = Setup::new().start();
+    let ctl = Ctl::at(server.url());
+    let out = ctl.ok("check datascale --auto-compact --auto-defrag");
+    assert!(out.contains("Compacted with revision 10002\n"), "{out}");
+    assert!(out.contains("PASS: Approximate system memory used : "), "{out}");
+    assert_eq!(ctl.ok("get / --prefix"), "");
 }

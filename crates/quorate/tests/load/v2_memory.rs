@@ -3,15 +3,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lab::testing::server::{Server, Setup};
+use lab::testing::http1;
+use lab::testing::server::{MIB, Server, Setup};
+use lab::testing::v2::{V2, send, send_as};
 use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
-
-use super::users::send_as;
-use super::{V2, send};
-use crate::slow::MIB;
+use tokio::time::timeout;
 
 /// The memory for responses in these tests.
 const BUDGET_BYTES: u64 = 64 << 20;
@@ -26,7 +25,7 @@ async fn unread(address: SocketAddr, line: String) -> TcpStream {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.set_recv_buffer_size(4096).expect("a small buffer");
     let mut stream = socket.connect(address).await.expect("it listens");
-    let request = format!("{line} HTTP/1.1\r\nHost: x\r\n\r\n");
+    let request = format!("{line} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("room to send");
     stream
 }
@@ -47,12 +46,11 @@ async fn memory_of_unread(line: &str, count: usize) -> u64 {
     tokio::time::sleep(Duration::from_secs(6)).await;
     assert_eq!(send(address, "PUT", "/small", "value=1").await.0, 201);
     assert_eq!(send(address, "GET", "/small", "").await.0, 200);
-    server.memory().highest - before
+    server.growth_over(before)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_values_and_errors_that_are_not_read_stay_within_the_budget() {
-    lab::testing::heavy();
     for (line, count) in [
         ("GET /v2/keys/d", 40),
         ("GET /v2/keys/d/0", 300),
@@ -66,7 +64,6 @@ async fn lists_values_and_errors_that_are_not_read_stay_within_the_budget() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_that_are_not_read_add_only_their_queues_to_the_budget() {
-    lab::testing::heavy();
     let line = "GET /v2/keys/d?wait=true&stream=true&recursive=true&waitIndex=10";
     let bytes = memory_of_unread(line, 40).await;
     assert!(bytes < BUDGET_BYTES + (64 + 40 * 3) * MIB, "{} MiB", bytes / MIB);
@@ -74,16 +71,27 @@ async fn streams_that_are_not_read_add_only_their_queues_to_the_budget() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readers_take_turns_when_their_responses_exceed_the_budget() {
-    lab::testing::heavy();
-    // A reader waits only seconds for its turn, and an unoptimized server encodes slowly. So the budget is the smallest, and
-    // the values are short but full of escapes: each list reserves 2.1 MB, and seven fit.
-    let server = Setup::new().flag(V2).flag("--answer-memory-bytes=16777216").start();
-    let (address, value) = (server.address(), "<".repeat(75_000));
+    let server = start();
+    let (address, value) = (server.address(), "x".repeat(1_000_000));
     for number in 0..4 {
         send(address, "PUT", &format!("/d/{number}"), &format!("value={value}")).await;
     }
-    let lists = (0..9).map(|_| async move { send(address, "GET", "/d", "").await.1 });
-    for list in lists.collect::<JoinSet<_>>().join_all().await {
+    let mut readers = Vec::new();
+    for _ in 0..30 {
+        readers.push(unread(address, "GET /v2/keys/d".to_owned()).await);
+    }
+    // While nobody reads, the budget stays full. A reader may wait for five seconds.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let mut waiting = 0;
+    for reader in &readers {
+        waiting += usize::from(timeout(Duration::ZERO, reader.peek(&mut [0])).await.is_err());
+    }
+    assert!(waiting > 0, "the budget has room for all readers");
+    let lists = readers.into_iter().map(|mut reader| async move { http1::read(&mut reader).await });
+    for response in lists.collect::<JoinSet<_>>().join_all().await {
+        let response = response.expect("a response");
+        let text = response.unchunked().unwrap_or(response.body);
+        let list: serde_json::Value = serde_json::from_str(&text).expect("a whole list");
         let nodes = list["node"]["nodes"].as_array().unwrap_or_else(|| panic!("{list}"));
         let keys: Vec<_> = nodes.iter().map(|node| &node["key"]).collect();
         assert_eq!(keys, ["/d/0", "/d/1", "/d/2", "/d/3"]);
@@ -92,7 +100,6 @@ async fn readers_take_turns_when_their_responses_exceed_the_budget() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn short_documents_cannot_make_long_lists_of_users() {
-    lab::testing::heavy();
     let server = start();
     let address = server.address();
     let put = async |path: &str, document: serde_json::Value| {
@@ -109,7 +116,7 @@ async fn short_documents_cannot_make_long_lists_of_users() {
     assert_eq!(send_as(address, "", "GET", "/auth/users/u0", "").await.1["roles"][0]["role"], "r");
     let (status, refused) = send_as(address, "", "GET", "/auth/users", "").await;
     assert!(status == 500 && refused.to_string().contains("1 MiB"), "{refused}");
-    assert!(server.memory().highest - before < 32 * MIB);
+    assert!(server.growth_over(before) < 32 * MIB);
     let roles: Vec<_> = (0..257).map(|number| number.to_string()).collect();
     assert_eq!(put("users/v", json!({"user": "v", "password": "p", "roles": roles})).await.0, 400);
     assert_eq!(put("users/v", json!({"user": "v", "password": "p".repeat(73)})).await.0, 400);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lab::testing::client::{Client, in_time};
-use lab::testing::cluster::Cluster;
+use lab::testing::cluster::{Cluster, Timers};
 use lab::testing::http1;
 use proto::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest,
@@ -33,8 +33,7 @@ async fn tokens(client: &Client, names: [&str; 2]) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_log_refuses_only_its_busiest_user_whom_the_metrics_do_not_name() {
-    lab::testing::heavy();
-    let mut cluster = Cluster::planned(2);
+    let mut cluster = Cluster::planned_with(2, Timers::Default);
     // 20 writes in the log and 40 in its queue. The leader outlasts the pause of its follower.
     let flags = ["--proposals-in-flight-max=40", "--election-timeout=5000", "--bcrypt-cost=4"];
     for place in &mut cluster.places {

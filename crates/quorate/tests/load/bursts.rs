@@ -8,12 +8,11 @@ use flate2::write::GzEncoder;
 use lab::frames::{DATA, END_HEADERS, END_STREAM, HEADERS, block, call, frame, message};
 use lab::testing::client::Client;
 use lab::testing::http2::Connection;
+use lab::testing::proxy::proxy;
 use lab::testing::server::{Server, Setup};
 use prost::Message as _;
 use proto::etcdserverpb::PutRequest;
 use tokio::task::JoinSet;
-
-use crate::proxy::proxy;
 
 /// The queue before the log then holds 16 MiB, and incomplete requests 64 MiB.
 const MEMORY: &str = "--memory-limit-bytes=536870912";
@@ -37,9 +36,7 @@ async fn burst(server: &Server, connections: usize, count: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_of_large_puts_is_slowed_down_and_served() {
-    lab::testing::heavy();
-    // This sets the request timeout, which would be a bound on the machine's speed.
-    let member = Setup::new().flag(MEMORY).flag("--election-timeout=30000").start();
+    let member = Setup::new().flag(MEMORY).start();
     burst(&member, 1, 100).await;
     burst(&member, 50, 1).await;
     let (proxy, _client) = proxy(member.url(), &[MEMORY]).await;
@@ -48,7 +45,6 @@ async fn a_burst_of_large_puts_is_slowed_down_and_served() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_compressed_put_counts_with_its_original_size() {
-    lab::testing::heavy();
     let member = Setup::new().flag(MEMORY).start();
     let put = PutRequest { key: "k".into(), value: vec![0; 500_000].into(), ..Default::default() };
     let mut packed = GzEncoder::new(Vec::new(), Compression::best());

@@ -1,42 +1,18 @@
-//! Slow clients, malicious or not: they do not delay others, and the data that waits for them is bounded.
-
-use std::net::SocketAddr;
+//! Slow clients, malicious or not: they do not delay others, and the data that waits for them is
+//! bounded.
 
 use lab::frames::{DATA, END_HEADERS, END_STREAM, HEADERS, WINDOW_UPDATE, call, frame, message};
 use lab::testing::authority::Authority;
-use lab::testing::client::{Client, in_time, within};
+use lab::testing::client::{Client, fill, in_time, silent, within};
+use lab::testing::healthy_clients::with_healthy_clients;
 use lab::testing::http1;
 use lab::testing::http2::Connection;
-use lab::testing::server::{Setup, TIMEOUT, eventually};
-use prost::Message;
-use proto::etcdserverpb::{
-    CompactionRequest, DefragmentRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
-    WatchCreateRequest, request_op,
-};
+use lab::testing::server::{MIB, Setup, TIMEOUT, eventually};
+use lab::testing::watch::open_watch;
+use prost::Message as _;
+use proto::etcdserverpb::{CompactionRequest, DefragmentRequest, RangeRequest, WatchCreateRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-
-use crate::healthy_clients::{with_clients_within, with_healthy_clients};
-use crate::watch::open_watch;
-
-pub(crate) const MIB: u64 = 1 << 20;
-
-/// Puts `count` keys of `bytes` each below `prefix`, many at a time.
-pub(crate) async fn fill(client: &Client, prefix: &str, count: usize, bytes: usize) {
-    let per_txn = (1_000_000 / bytes).clamp(1, 120);
-    let numbers: Vec<usize> = (0..count).collect();
-    for chunk in numbers.chunks(per_txn) {
-        let put = |number: &usize| RequestOp {
-            request: Some(request_op::Request::RequestPut(PutRequest {
-                key: format!("{prefix}{number:08}").into(),
-                value: vec![b'v'; bytes].into(),
-                ..Default::default()
-            })),
-        };
-        let txn = TxnRequest { success: chunk.iter().map(put).collect(), ..Default::default() };
-        client.kv().txn(txn).await.expect("acknowledged");
-    }
-}
 
 fn range(prefix: &str) -> Vec<u8> {
     let mut end = prefix.as_bytes().to_vec();
@@ -48,7 +24,6 @@ fn range(prefix: &str) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_lists_are_bounded() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     fill(&Client::connect(&server).await, "list/", 40_000, 500).await;
     let request = range("list/");
@@ -83,7 +58,6 @@ pub(crate) fn list_without_window(path: &str, stream: u32, request: &[u8]) -> Ve
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watcher_that_does_not_read_is_bounded_and_misses_nothing() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     let reader = Client::connect(&server).await;
@@ -94,7 +68,7 @@ async fn a_watcher_that_does_not_read_is_bounded_and_misses_nothing() {
         ..Default::default()
     };
     let count = 100_000;
-    let mut watch = with_clients_within(TIMEOUT, &server, 300 * MIB, async {
+    let mut watch = with_healthy_clients(&server, 300 * MIB, async {
         let mut watches = Vec::new();
         for _ in 0..20 {
             watches.push(open_watch(&reader, create.clone()).await);
@@ -119,10 +93,9 @@ async fn a_watcher_that_does_not_read_is_bounded_and_misses_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_watchers_on_one_stream_are_served() {
     const WATCHERS: usize = 100_000;
-    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
-    with_clients_within(TIMEOUT, &server, 300 * MIB, async {
+    with_healthy_clients(&server, 300 * MIB, async {
         let create = |number: usize| WatchCreateRequest {
             key: format!("many/{number:08}").into(),
             ..Default::default()
@@ -156,7 +129,6 @@ async fn many_watchers_on_one_stream_are_served() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_snapshots_do_not_block_others() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     fill(&client, "snap/", 20_000, 500).await;
@@ -207,10 +179,9 @@ async fn unread_snapshots_do_not_block_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_gateway_watches_are_bounded() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
-    with_clients_within(TIMEOUT, &server, 200 * MIB, async {
+    with_healthy_clients(&server, 200 * MIB, async {
         let body = r#"{"create_request":{"key":"anNvbi8=","range_end":"anNvbjA="}}"#;
         let request = format!(
             "POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}",
@@ -223,20 +194,8 @@ async fn unread_gateway_watches_are_bounded() {
     .await;
 }
 
-/// Opens `count` connections that send `bytes` and then nothing.
-pub(crate) async fn silent(address: SocketAddr, count: usize, bytes: &[u8]) -> Vec<TcpStream> {
-    let mut streams = Vec::new();
-    for _ in 0..count {
-        let mut stream = TcpStream::connect(address).await.expect("it listens");
-        stream.write_all(bytes).await.expect("open");
-        streams.push(stream);
-    }
-    streams
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn endless_requests_do_not_block_others() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     let beginnings = [
         "",
@@ -246,7 +205,8 @@ async fn endless_requests_do_not_block_others() {
         "GET /health HTTP/1.1\r\nHost: a\r\nX-Slow: ",
         "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n{\"key\":",
         "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n{\"key",
-        "POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n{\"create_request\":{\"key\":\"YQ==\"}}",
+        "POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n\
+         {\"create_request\":{\"key\":\"YQ==\"}}",
     ];
     with_healthy_clients(&server, 100 * MIB, async {
         let mut held = Vec::new();
@@ -263,7 +223,6 @@ async fn endless_requests_do_not_block_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn endless_documents_are_bounded() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     // The server's bound on incomplete messages, and room for what the attack itself costs.
     with_healthy_clients(&server, 450 * MIB, async {
@@ -288,7 +247,6 @@ async fn endless_documents_are_bounded() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_document_in_tiny_pieces_costs_no_more_than_its_bytes() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     with_healthy_clients(&server, 100 * MIB, async {
         let mut stream = TcpStream::connect(server.address()).await.expect("it listens");

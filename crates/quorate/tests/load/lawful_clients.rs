@@ -7,18 +7,12 @@ use lab::frames::{
     DATA, END_HEADERS, END_STREAM, HEADERS, PING, RST_STREAM, WINDOW_UPDATE, call, frame, message,
 };
 use lab::testing::client::in_time;
-use lab::testing::http2::Connection;
+use lab::testing::http2::{Connection, assert_open};
 use lab::testing::server::Setup;
 use tokio::net::TcpStream;
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const CANCEL: [u8; 4] = 8_u32.to_be_bytes();
-
-/// Checks that the server reads all that was sent, and still answers.
-pub(crate) async fn assert_open(mut connection: Connection) {
-    connection.send(&frame(PING, 0, 0, &[0; 8])).await;
-    connection.heard(PING, 1).await;
-}
 
 #[tokio::test]
 async fn a_burst_of_renewals_is_answered_in_order() {

@@ -1,24 +1,23 @@
 //! Lists of all sizes and orders: their content, and their memory while clients do not read them.
 
 use lab::frames::message;
-use lab::testing::client::{Client, in_time};
+use lab::testing::client::{Client, fill, in_time, silent};
+use lab::testing::healthy_clients::with_healthy_clients;
 use lab::testing::http1;
 use lab::testing::http2::Connection;
-use lab::testing::server::{Setup, TIMEOUT};
-use prost::Message;
+use lab::testing::server::{MIB, Setup, TIMEOUT};
+use prost::Message as _;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest, request_op};
 use tonic::{Code, Status};
 
-use crate::healthy_clients::with_healthy_clients;
-use crate::slow::{MIB, fill, list_without_window, silent};
+use crate::slow::list_without_window;
 
 /// `list/` to `list0`.
 const GATEWAY_LIST: &str = r#"{"key":"bGlzdC8=","range_end":"bGlzdDA="}"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gateway_lists_are_sent_as_they_are_read() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     let few = http1::post(server.address(), "/v3/kv/range", GATEWAY_LIST).await;
@@ -84,7 +83,6 @@ async fn unread(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_in_any_order_are_sent_as_they_are_read() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     fill(&client, "list/", 40_000, 500).await;
@@ -137,7 +135,6 @@ async fn stream(client: &Client, request: RangeRequest) -> RangeResponse {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_without_order_are_sorted_by_their_target() {
-    lab::testing::heavy();
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     // More than one page; neither values nor versions are in the order of keys.
@@ -165,7 +162,6 @@ async fn streams_without_order_are_sorted_by_their_target() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_memory_of_responses_is_limited() {
-    lab::testing::heavy();
     let server = Setup::new().flag("--answer-memory-bytes=16777216").start();
     let client = Client::connect(&server).await;
     fill(&client, "list/", 40_000, 500).await;
@@ -191,7 +187,8 @@ async fn the_memory_of_responses_is_limited() {
     let few = RangeRequest { limit: 1000, ..large() };
     assert_eq!(txn(few).await.expect("read").into_inner().responses.len(), 1);
 
-    // Few large records: a list is measured before it holds a page, and one that is not read is dropped after 30 s.
+    // Few large records: a list is measured before it holds a page, and one that is not read is
+    // dropped after 30 s.
     fill(&client, "wide/", 130, 100_000).await;
     let wide = RangeRequest { key: "wide/".into(), range_end: "wide0".into(), ..large() };
     let held = with_healthy_clients(&server, 150 * MIB, async {

@@ -1,0 +1,21 @@
+//! Tests that flood or fill a server, and bound its memory or the waits of its other clients.
+//!
+//! The bounds are those of an optimized server, so `cargo test` leaves these tests out.
+//! `cargo xtask load` runs them.
+
+mod auth;
+mod bench;
+mod budgets;
+mod bursts;
+mod containers;
+mod descriptors;
+mod fairness;
+mod floods;
+mod lawful_clients;
+mod lists;
+mod peer_port;
+mod proxy;
+mod slow;
+mod transactions;
+mod v2;
+mod v2_memory;
