@@ -2,7 +2,8 @@
 
 Without options, runs the suites of [always] in interop/suites.toml. Prints one line per suite, then the suites that it has
 left out, and then "N passed, N failed, N skipped". A suite whose prerequisite cannot be built has failed. If an option selects
-the suites, a skipped one fails the command too. The log of each suite's last run is in interop/.cache/logs.
+the suites, a skipped one fails the command too, unless --without accepts that.
+The log of each suite's last run is in interop/.cache/logs.
 """
 
 import argparse
@@ -140,6 +141,9 @@ def command_line() -> argparse.ArgumentParser:
     choice.add_argument("--ci", action="store_true", help="run [always] and the group whose turn it is")
     choice.add_argument("--list", action="store_true", help="print the groups, their suites and their usual times")
     parser.add_argument("--turn", metavar="N", type=int, help="with --ci: the number of this run; by default, the number of commits")
+    parser.add_argument(
+        "--without", metavar="CHECK", action="append", default=[], help="do not fail for suites that this check of the machine skips"
+    )
     parser.add_argument("--resume", action="store_true", help="leave out what has passed with the same sources and the same server")
     parser.add_argument("--cut-off", metavar="SECONDS", type=int, default=math.inf, help="stop after this time, and fail as incomplete")
     return parser
@@ -186,7 +190,21 @@ def run_all(run: Run, suites: list[Step], resume: bool) -> None:
         pass
 
 
-def report(run: Run, suites: list[Step], may_skip: bool) -> int:
+def report_skipped(run: Run, suites: list[Step], waived: list[str] | None) -> bool:
+    """Names what the machine could not run, and returns whether that fails the run. Without `waived`, nothing does."""
+    fails = False
+    for check, reason in run.prepared.items():
+        if not isinstance(reason, Skipped) or waived is None:
+            continue
+        names = [suite.name for suite in suites if run.table.prerequisites[check] in run.table.needed_by(suite)]
+        print(f"NOT RUN: {' '.join(names)}: {reason}")
+        if check not in waived:
+            print(f"This fails the run. Use another machine, or accept the gap with --without={check}")
+            fails = True
+    return fails
+
+
+def report(run: Run, suites: list[Step], waived: list[str] | None) -> int:
     """Prints the end of a run, and returns its exit status."""
     for name, tier in run.table.tiers.items():
         if left_out := [suite.name for suite in tier if suite not in suites]:
@@ -198,9 +216,10 @@ def report(run: Run, suites: list[Step], may_skip: bool) -> int:
     if failed:
         command = shlex.join(["interop/run", run.variables["SERVER"], "--only", ",".join(failed)])
         print(f"to repeat the failures: SEED={run.variables['SEED']} {command}")
+    has_gap = report_skipped(run, suites, waived)
     counts = collections.Counter(run.outcomes.values())
     print(f"{counts['passed']} passed, {len(failed)} failed, {counts['skipped']} skipped")
-    return int(bool(failed or unfinished) or (counts["skipped"] > 0 and not may_skip))
+    return int(bool(failed or unfinished) or has_gap)
 
 
 def main() -> int:
@@ -217,6 +236,9 @@ def main() -> int:
         selection = selected(table, arguments)
     except ValueError as error:
         parser.error(f"suites.toml: {error}")
+    checks = [step.name for step in table.prerequisites.values() if step.skip]
+    if not set(arguments.without) <= set(checks):
+        parser.error(f"--without takes one of: {', '.join(checks)}")
     if arguments.list:
         print_list(table)
         return 0
@@ -230,7 +252,7 @@ def main() -> int:
     run = Run(table, server, arguments.cut_off)
     suites = table.always if selection is None else selection
     run_all(run, suites, arguments.resume)
-    return report(run, suites, may_skip=selection is None)
+    return report(run, suites, None if selection is None else arguments.without)
 
 
 if __name__ == "__main__":

@@ -12,16 +12,19 @@ import unittest
 from main import CACHE, INTEROP
 from table import load
 
-# What is left of 75 minutes after the builds, tests and lints of .ci/run.
-SUITE_SECONDS_MAX = 42 * 60
+# What is left of 65 minutes after the builds and tests of .ci/run.
+SUITE_SECONDS_MAX = 41 * 60
+# The times are estimates, so a group that can be split keeps this much free.
+MARGIN_SECONDS = 2 * 60
 
 
 class Groups(unittest.TestCase):
-    def test_each_group_fits_into_a_run_and_comes_up_in_fourteen(self):
+    def test_each_group_fits_into_a_run_and_comes_up_in_twenty_four(self):
         table = load(INTEROP / "suites.toml")
-        self.assertLessEqual(len(table.groups), 14)
+        self.assertLessEqual(len(table.groups), 24)
         for name, suites in table.groups.items():
-            self.assertLessEqual(table.seconds(table.always + suites), SUITE_SECONDS_MAX, name)
+            margin = MARGIN_SECONDS if len(suites) > 1 else 0
+            self.assertLessEqual(table.seconds(table.always + suites) + margin, SUITE_SECONDS_MAX, name)
 
 
 class Command(unittest.TestCase):
@@ -61,6 +64,10 @@ class Command(unittest.TestCase):
         """
         output = "skipped a: it needs root\n0 passed, 0 failed, 1 skipped\n"
         self.assertEqual(self.run_table(table), (0, output))
+        output = output.replace("0 passed", "NOT RUN: a: it needs root\n0 passed")
+        self.assertEqual(self.run_table(table, "--all", "--without=root"), (0, output))
+        remedy = "This fails the run. Use another machine, or accept the gap with --without=root"
+        output = output.replace("0 passed", f"{remedy}\n0 passed")
         self.assertEqual(self.run_table(table, "--all"), (1, output))
         self.assertEqual(self.run_table(table, "--only=a"), (1, output))
         status, output = self.run_table(table + "groups.g.b = { run = 'true' }", "--ci")
@@ -126,6 +133,7 @@ class Command(unittest.TestCase):
             ("groups.b = { run = 'true' }", [], "run in [groups.b] is no table"),
             ("groups.release.b = { run = 'true' }", [], "no other table"),
             ("", ["--turn=5"], "needs --ci"),
+            ("", ["--without=b"], "--without takes one of"),
             ("", ["--group=b"], "no group is named b"),
             ("", ["--only=a,b"], "no suite is named b"),
         ]:
