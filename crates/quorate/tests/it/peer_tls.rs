@@ -67,6 +67,12 @@ fn write(cluster: &Cluster, ended: &Arc<AtomicBool>) -> JoinSet<Duration> {
 async fn certificates_and_authorities_are_replaced_while_members_serve() {
     let (old, new) = (Authority::new(), Authority::with_keys(&PKCS_ECDSA_P521_SHA512));
     let mut cluster = planned(&old);
+    // With the default timeout, a rotation that cuts the peers off for a second fails a write.
+    if lab::testing::is_full_size() {
+        for place in &mut cluster.places {
+            place.flags.push("--election-timeout=1000".to_owned());
+        }
+    }
     cluster.run_all();
     cluster.wait_for_leader().await;
     let ended = Arc::default();

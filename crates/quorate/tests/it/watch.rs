@@ -110,6 +110,8 @@ async fn watchers_see_all_in_order_once_over_reconnects_and_compactions() {
         watchers.spawn(follow(server.url().to_owned(), number));
     }
     let first = write(Client::connect(&server).await).await;
+    // Whether the others fall behind a compaction depends on timing. This one always does.
+    watchers.spawn(follow(server.url().to_owned(), 24));
     let all = watchers.join_all().await;
     let mut gaps = 0;
     for seen in all {
@@ -120,7 +122,7 @@ async fn watchers_see_all_in_order_once_over_reconnects_and_compactions() {
         assert!(jumps + late <= seen.gaps, "{jumps} jumps, {late} late, {} compactions", seen.gaps);
         gaps += seen.gaps;
     }
-    eprintln!("{gaps} gaps by compaction");
+    assert!(gaps > 0, "no watcher has met a compaction");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

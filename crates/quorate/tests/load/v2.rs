@@ -1,10 +1,12 @@
-//! Long histories, long lists and full stores of the v2 API.
+//! Long histories, long lists, full stores and floods of the v2 API.
 
 use lab::testing::client::in_time;
-use lab::testing::server::Setup;
+use lab::testing::cluster::{Cluster, PAUSE, Timers};
+use lab::testing::server::{Setup, free_port};
 use lab::testing::v2::{V2, send};
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpStream;
+use proto::etcdserverpb::MoveLeaderRequest;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 /// More than a watcher reads at once.
@@ -85,4 +87,56 @@ async fn the_last_thousand_revisions_stay_while_there_is_room() {
     server.wait_for_line("compacted the history");
     assert_eq!(send(address, "GET", "/a?wait=true&waitIndex=2", "").await.1["errorCode"], 401);
     assert_eq!(send(address, "GET", "/a?wait=true&waitIndex=702", "").await.1["action"], "set");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_of_the_leader_do_not_starve_those_of_a_distant_follower() {
+    let mut cluster = Cluster::planned_with(3, Timers::Default);
+    for place in &mut cluster.places {
+        place.flags = vec![V2.to_owned()];
+    }
+    let (distant, port) = (&mut cluster.places[2], free_port());
+    distant.flags.push(format!("--listen-peer-urls=http://127.0.0.1:{port}"));
+    let proxy = TcpListener::bind(&distant.peer["http://".len()..]).await.expect("a free port");
+    tokio::spawn(async move {
+        while let Ok((peer, _)) = proxy.accept().await {
+            tokio::spawn(delay_responses(peer, port));
+        }
+    });
+    cluster.run_all();
+    let to = MoveLeaderRequest { target_id: cluster.id(0).await };
+    let elected = cluster.client(cluster.wait_for_leader().await).await;
+    elected.maintenance().move_leader(to).await.expect("it is there");
+    let [leader, follower] =
+        [0, 2].map(|number| cluster.places[number].server.as_ref().expect("it runs").address());
+    let mut busy = JoinSet::new();
+    for line in ["POST /v2/keys/queue", "PUT /v2/keys/file"].repeat(4) {
+        // Without waiting for responses, so that the leader is never without a request.
+        let (mut from, mut to) = TcpStream::connect(leader).await.expect("it listens").into_split();
+        let requests = format!("{line} HTTP/1.1\r\nHost: x\r\n\r\n").repeat(100_000);
+        busy.spawn(async move {
+            let mut sink = tokio::io::sink();
+            tokio::join!(to.write_all(requests.as_bytes()), tokio::io::copy(&mut from, &mut sink))
+        });
+    }
+    for _ in 0..10 {
+        assert_eq!(send(follower, "POST", "/queue", "value=x").await.0, 201);
+        assert!([200, 404].contains(&send(follower, "DELETE", "/file", "").await.0));
+    }
+    busy.shutdown().await;
+}
+
+/// Connects `client` to `port`, and delays what comes from there: a member's streams to its peers.
+async fn delay_responses(client: TcpStream, port: u16) -> std::io::Result<()> {
+    let (mut requests, mut to_client) = client.into_split();
+    let (mut responses, mut to_server) =
+        TcpStream::connect(("127.0.0.1", port)).await?.into_split();
+    tokio::spawn(async move { tokio::io::copy(&mut requests, &mut to_server).await });
+    let mut buffer = Vec::with_capacity(1 << 20);
+    while responses.read_buf(&mut buffer).await? > 0 {
+        tokio::time::sleep(PAUSE).await;
+        to_client.write_all(&buffer).await?;
+        buffer.clear();
+    }
+    Ok(())
 }
