@@ -69,7 +69,7 @@ impl Cluster {
 
     /// Like [`Self::start`], with members that keep few log entries, so that a member that was offline needs a snapshot.
     pub async fn start_forgetful(count: usize) -> Self {
-        let mut cluster = Self::planned(count);
+        let mut cluster = Self::planned_with(count, Timers::Default);
         for place in &mut cluster.places {
             let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=5"];
             place.flags = flags.map(str::to_owned).into();
@@ -138,6 +138,27 @@ impl Cluster {
         let members = self.list(1);
         self.run(number, &members, "new");
         assert!(self.places[number].server.as_ref().expect("it runs").serves());
+    }
+
+    /// Starts a killed member of [`Self::start_forgetful`] so that it needs a snapshot. The leader
+    /// keeps its log for a member that it has heard lately, so a quick return is tried again.
+    pub async fn rerun_from_snapshot(&mut self, number: usize) {
+        let mut absence = Duration::from_secs(1);
+        loop {
+            self.rerun(number);
+            let log = self.places[number].server.as_ref().expect("it runs").log();
+            if log.contains("applied snapshot") {
+                return;
+            }
+            assert!(absence < TIMEOUT, "no snapshot:\n{log}");
+            self.kill(number);
+            tokio::time::sleep(absence).await;
+            absence *= 2;
+            let client = self.client(self.wait_for_leader().await).await;
+            for _ in 0..30 {
+                client.put("filler", "").await.expect("a quorum is left");
+            }
+        }
     }
 
     pub fn kill(&mut self, number: usize) {

@@ -307,11 +307,11 @@ async fn a_member_that_was_away_for_long_gets_a_snapshot() {
             let put = PutRequest { key: key.into(), lease: 7, ..PutRequest::default() };
             client.kv().put(put).await.expect("two are enough");
         }
-        cluster.rerun(away);
         if round == 0 {
-            // The next time the log still has what comes behind it.
-            let server = cluster.places[away].server.as_ref().expect("it runs");
-            server.wait_for_line("applied snapshot");
+            cluster.rerun_from_snapshot(away).await;
+        } else {
+            // The log may still have what comes behind the snapshot.
+            cluster.rerun(away);
         }
         cluster.check_equal().await;
         let behind = cluster.client(away).await;
@@ -347,8 +347,7 @@ async fn a_snapshot_of_many_pieces_is_stored_whole() {
         let put = PutRequest { key, value: value.into(), ..PutRequest::default() };
         client.kv().put(put).await.expect("two are enough");
     }
-    cluster.rerun(away);
-    cluster.places[away].server.as_ref().expect("it runs").wait_for_line("applied snapshot");
+    cluster.rerun_from_snapshot(away).await;
     cluster.check_equal().await;
     cluster.kill(away);
     cluster.rerun(away);

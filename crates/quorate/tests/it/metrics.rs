@@ -331,9 +331,7 @@ async fn traffic_between_members_is_counted() {
     for number in 0..100 {
         client.put(format!("k{number}"), "x").await.expect("two are enough");
     }
-    cluster.rerun(away);
-    let server = cluster.places[away].server.as_ref().expect("it runs");
-    server.wait_for_line("applied snapshot");
+    cluster.rerun_from_snapshot(away).await;
     cluster.check_equal().await;
     // Both count a snapshot when its file is installed, which is after its state is served.
     let sender = with_family(&cluster, leader, "etcd_network_snapshot_send_success").await;

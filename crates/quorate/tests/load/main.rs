@@ -3,6 +3,12 @@
 //! The bounds are those of an optimized server, so `cargo test` leaves these tests out.
 //! `cargo xtask load` runs them.
 
+#![expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_possible_wrap,
+    reason = "numbers that tests make are small"
+)]
+
 mod auth;
 mod bench;
 mod budgets;

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use lab::testing::client::in_time;
 use lab::testing::http1;
 use lab::testing::server::{MIB, Server, Setup};
 use lab::testing::v2::{V2, send, send_as};
@@ -71,7 +72,7 @@ async fn streams_that_are_not_read_add_only_their_queues_to_the_budget() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readers_take_turns_when_their_responses_exceed_the_budget() {
-    let server = start();
+    let server = Setup::new().flag(V2).flag("--answer-memory-bytes=16777216").start();
     let (address, value) = (server.address(), "x".repeat(1_000_000));
     for number in 0..4 {
         send(address, "PUT", &format!("/d/{number}"), &format!("value={value}")).await;
@@ -80,13 +81,12 @@ async fn readers_take_turns_when_their_responses_exceed_the_budget() {
     for _ in 0..30 {
         readers.push(unread(address, "GET /v2/keys/d".to_owned()).await);
     }
-    // While nobody reads, the budget stays full. A reader may wait for five seconds.
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let mut waiting = 0;
-    for reader in &readers {
-        waiting += usize::from(timeout(Duration::ZERO, reader.peek(&mut [0])).await.is_err());
-    }
-    assert!(waiting > 0, "the budget has room for all readers");
+    // Once the sockets' buffers are full, the budget fills too, and a further list has to wait.
+    let wait = Duration::from_millis(700);
+    in_time("a list that waits", async {
+        while timeout(wait, http1::get(address, "/v2/keys/d")).await.is_ok() {}
+    })
+    .await;
     let lists = readers.into_iter().map(|mut reader| async move { http1::read(&mut reader).await });
     for response in lists.collect::<JoinSet<_>>().join_all().await {
         let response = response.expect("a response");
