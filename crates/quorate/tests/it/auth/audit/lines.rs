@@ -229,6 +229,9 @@ async fn a_write_keeps_its_line_when_its_client_gives_up() {
         [leader, 1 - leader].map(|number| cluster.places[number].server.as_ref().unwrap());
     let client = Client::connect(server).await;
     let has = async |series| http1::get(server.address(), "/metrics").await.body.contains(series);
+    // A new leader has a proposal of its own.
+    server.wait_for_line("set initial cluster version");
+    until("no proposal", async || has("\netcd_server_proposals_pending 0").await).await;
     follower.signal(Signal::STOP);
     tokio::select! {
         done = client.put("a", VALUE) => panic!("without a quorum: {done:?}"),
