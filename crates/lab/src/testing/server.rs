@@ -97,6 +97,8 @@ impl Setup {
         let mut command = self.command();
         if !self.is_exact {
             command
+                // On a busy machine, a login at the default cost outlasts the client's timeout.
+                .arg("--bcrypt-cost=4")
                 .arg(format!("--data-dir={}", data_dir.display()))
                 .arg(format!("--listen-client-urls={client}"))
                 .arg(format!("--advertise-client-urls={client}"))
