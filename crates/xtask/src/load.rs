@@ -21,7 +21,7 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<()> {
     let listed = workspace::output(tests().args(["--", "--list"]).args(arguments))?;
     ensure!(listed.contains(": test\n"), "no load test matches {arguments:?}");
 
-    // A test keeps up to one CPU busy for itself, and one for its server.
+    // With more tests than CPUs, the bounds on waits would measure the other tests.
     let threads = std::thread::available_parallelism()?.to_string();
     let mut command = tests();
     command.env("QUORATE_BINARY", server()?).env("RUST_TEST_THREADS", threads);
