@@ -124,7 +124,7 @@ pub fn check_peer_urls(urls: &[String]) -> Result<(), Error> {
     if urls.is_empty() {
         return Err(Error::PeerUrl("no valid URLs given".to_owned()));
     }
-    let checked = urls.iter().try_for_each(|url| Url::parse(url).map(drop));
+    let checked = urls.iter().try_for_each(|url| Url::parse_strict(url).map(drop));
     checked.map_err(|error| Error::PeerUrl(error.to_string()))
 }
 

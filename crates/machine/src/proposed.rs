@@ -4,6 +4,7 @@
 
 use prost::Message as _;
 use proto::raftpb::{self, EntryType};
+use proto::url::{Url, UrlError};
 
 use crate::changed_keys::changes_a_key_twice;
 use crate::command::{self, Command, Request, decode_conf_change};
@@ -24,16 +25,32 @@ pub(crate) fn check(
         EntryType::EntryConfChange => {
             let change = raftpb::ConfChange::decode(entry.data.clone())
                 .map_err(EntryFault::no_conf_change)?;
-            let change = decode_conf_change(&change)?;
-            if let MembershipChange::Remove(id) = change
-                && membership.is_last_voter(id)
-            {
-                return Err(EntryFault::LastVoter);
-            }
-            Ok(())
+            check_change(&decode_conf_change(&change)?, membership)
         }
         EntryType::EntryConfChangeV2 => Err(EntryFault::ConfChangeType(entry.r#type)),
     }
+}
+
+fn check_change(change: &MembershipChange, membership: &Membership) -> Result<(), EntryFault> {
+    match change {
+        MembershipChange::Remove(id) if membership.is_last_voter(*id) => Err(EntryFault::LastVoter),
+        MembershipChange::Remove(_) | MembershipChange::Promote(_) => Ok(()),
+        // A repair removes a member, and adds a learner with the old URLs, which may fail the
+        // strict check. Dropping that entry would leave the cluster without the member.
+        MembershipChange::Add(member) if member.is_learner => {
+            check_urls(&member.peer_urls, Url::parse)
+        }
+        MembershipChange::Add(member) => check_urls(&member.peer_urls, Url::parse_strict),
+        MembershipChange::Update { peer_urls, .. } => check_urls(peer_urls, Url::parse_strict),
+    }
+}
+
+fn check_urls(urls: &[String], parse: fn(&str) -> Result<Url, UrlError>) -> Result<(), EntryFault> {
+    if urls.is_empty() || urls.iter().any(|url| parse(url).is_err()) {
+        let reason = "they cannot parse its peer URLs";
+        return Err(EntryFault::Harmful { request: "a membership change", reason });
+    }
+    Ok(())
 }
 
 fn check_request(
@@ -56,8 +73,8 @@ fn check_request(
                 return Err(EntryFault::UnknownMember { id });
             }
         }
-        Command::ClusterVersion { version } => {
-            let parsed = version.parse::<Version>();
+        Command::ClusterVersion { version } | Command::Downgrade { is_enabled: true, version } => {
+            let parsed = Version::parse_strict(&version);
             if !parsed.is_ok_and(|parsed| parsed <= server_version) {
                 return Err(EntryFault::ClusterVersion { version });
             }
@@ -140,7 +157,7 @@ mod tests {
         let put = request(|request| request.put = Some(PutRequest::default()));
         assert_eq!(check(&put), Ok(()));
         assert_eq!(check(&version("3.6.0")), Ok(()));
-        for text in ["3.99.0", "new"] {
+        for text in ["3.99.0", "new", "3.6.0-?"] {
             let version_fault = EntryFault::ClusterVersion { version: text.to_owned() };
             assert_eq!(check(&version(text)), Err(version_fault));
         }
@@ -200,5 +217,31 @@ mod tests {
         let deep = |levels| raftpb::Entry { data: nested_txn(levels), ..Default::default() };
         assert_eq!(check(&deep(4999)), Ok(()));
         check(&deep(5000)).expect_err("etcd 3.7 cannot decode it");
+    }
+
+    #[test]
+    fn peer_urls_that_crash_etcd_are_not_proposed() {
+        use raftpb::ConfChangeType::{
+            ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeUpdateNode,
+        };
+        let lab = Lab::new(Options::default());
+        let is_accepted = |kind: raftpb::ConfChangeType, urls: &str| {
+            let context = format!(r#"{{"id":9,"peerURLs":{urls}}}"#).into();
+            let change = raftpb::ConfChange { id: 1, r#type: kind.into(), node_id: 9, context };
+            let entry = raftpb::Entry {
+                r#type: EntryType::EntryConfChange.into(),
+                data: change.encode_to_vec().into(),
+                ..raftpb::Entry::default()
+            };
+            lab.machine.check_proposed(&entry).is_ok()
+        };
+        for kind in [ConfChangeAddNode, ConfChangeAddLearnerNode, ConfChangeUpdateNode] {
+            assert!(is_accepted(kind, r#"["http://a:1"]"#));
+            for urls in ["null", "[]", r#"["a:1"]"#, r#"["http://a:1","http://b:1/"]"#] {
+                assert!(!is_accepted(kind, urls), "{kind:?} {urls}");
+            }
+            let may_be_repair = kind == ConfChangeAddLearnerNode;
+            assert_eq!(is_accepted(kind, r#"["http://[10.0.0.4]:1"]"#), may_be_repair);
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! members compare, sort and hash.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 /// How a URL is served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -73,6 +73,9 @@ pub enum UrlError {
 
 impl Url {
     /// Parses one URL; white space around it is ignored.
+    ///
+    /// Accepts some URLs that etcd refuses, such as `http://[10.0.0.4]:2380`, because existing
+    /// settings and data have them. A member's new peer URL needs [`Self::parse_strict`].
     pub fn parse(text: &str) -> Result<Self, UrlError> {
         let text = text.trim();
         let owned = || text.to_owned();
@@ -121,6 +124,37 @@ impl Url {
             authority: authority.to_owned(),
             path: path.to_owned(),
         })
+    }
+
+    /// Like [`Self::parse`], and refuses every URL that etcd refuses. An etcd member panics when it
+    /// applies a membership change with such a URL, and again at each start.
+    pub fn parse_strict(text: &str) -> Result<Self, UrlError> {
+        let url = Self::parse(text)?;
+        match url.check_parts() {
+            Ok(()) => Ok(url),
+            Err(reason) => Err(UrlError::Syntax { text: url.text, reason }),
+        }
+    }
+
+    /// Checks the content of each part. Any query is valid.
+    fn check_parts(&self) -> Result<(), String> {
+        let (head, fragment) = self.text.split_once('#').unwrap_or((&self.text, ""));
+        if let Some((_scheme, rest)) = head.split_once(':')
+            && let Some(rest) = rest.strip_prefix("//")
+            && let Some(authority) = rest.split(['/', '?']).next()
+            && let Some((user, _host)) = authority.rsplit_once('@')
+        {
+            if !user.bytes().all(|byte| is_plain(byte) || b":@%".contains(&byte)) {
+                return Err("net/url: invalid userinfo".to_owned());
+            }
+            check_escapes(user, |_| true)?;
+        }
+        match self.authority.strip_prefix('[').and_then(|rest| rest.rsplit_once(']')) {
+            Some((literal, _port)) => check_ip_literal(literal)?,
+            None => check_escapes(&self.authority, |byte| byte == b'%' || !byte.is_ascii())?,
+        }
+        check_escapes(&self.path, |_| true)?;
+        check_escapes(fragment, |_| true)
     }
 
     /// Parses a comma-separated list; sorted by text, as etcd keeps it.
@@ -255,6 +289,37 @@ fn check_authority(authority: &str) -> Result<(), String> {
     }
 }
 
+/// Checks the text between brackets: an IPv6 address, and an optional zone after `%25` (RFC 6874).
+fn check_ip_literal(literal: &str) -> Result<(), String> {
+    let mut address = literal;
+    if let Some((before, zone)) = literal.split_once("%25")
+        && !zone.is_empty()
+        && !zone.contains(']')
+    {
+        check_escapes(zone, |byte| is_plain(byte) || b" :%".contains(&byte))?;
+        address = before;
+    }
+    check_escapes(address, |_| false)?;
+    address.parse::<Ipv6Addr>().map(drop).map_err(|_invalid| "invalid IP-literal".to_owned())
+}
+
+/// Checks that each `%` begins the escape of an allowed byte.
+fn check_escapes(text: &str, is_allowed: fn(u8) -> bool) -> Result<(), String> {
+    for rest in text.split('%').skip(1) {
+        let digits: String = rest.chars().take(2).collect();
+        let is_hex = digits.len() == 2 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if !is_hex || !u8::from_str_radix(&digits, 16).is_ok_and(is_allowed) {
+            return Err(format!("invalid URL escape \"%{digits}\""));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether `byte` is in `unreserved` or `sub-delims` of RFC 3986.
+fn is_plain(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=".contains(&byte)
+}
+
 /// Splits `host:port` and `[host]:port`; `None` where there is no single port.
 pub fn split_host_port(address: &str) -> Option<(&str, &str)> {
     let (host, port) = address.rsplit_once(':')?;
@@ -341,5 +406,24 @@ mod tests {
             assert_eq!(Url::parse(text).expect(text).check_bind().is_ok(), ok, "{text}");
         }
         assert!(Url::parse("http://:1").expect("a url").check_host().is_err());
+    }
+
+    #[test]
+    fn only_the_strict_parser_refuses_what_existing_data_may_hold() {
+        for text in [
+            "http://[10.0.0.4]:1",
+            "http://[name]:1",
+            "http://[fe80::1%eth0]:1",
+            "http://%41:1",
+            "http://a b@host:1",
+            "http://host:1#%",
+            "unix:///100%",
+        ] {
+            Url::parse(text).expect(text);
+            Url::parse_strict(text).expect_err(text);
+        }
+        for text in ["http://[fe80::1%25eth0]:1", "http://a:b@host:1?%", "unix:///a%20b"] {
+            Url::parse_strict(text).expect(text);
+        }
     }
 }

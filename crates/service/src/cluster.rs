@@ -40,12 +40,7 @@ pub(crate) async fn add_with_id(
     mark: fn(u64) -> u64,
 ) -> Result<Payload, Status> {
     let MemberAddRequest { peer_urls, is_learner } = request;
-    let peer_urls = peer_urls.iter().map(|url| Url::parse(url).map(|url| url.to_string()));
-    let mut peer_urls: Vec<String> =
-        peer_urls.collect::<Result<_, _>>().map_err(|_invalid| errors::MEMBER_BAD_URLS)?;
-    if peer_urls.is_empty() {
-        return Err(errors::MEMBER_BAD_URLS);
-    }
+    let mut peer_urls = parse_peer_urls(&peer_urls)?;
     peer_urls.sort_unstable();
     check_addition(context, is_learner)?;
     // A refused entry would stay in the log, and an etcd with a higher limit would apply it.
@@ -65,6 +60,15 @@ pub(crate) async fn add_with_id(
     };
     change(context, kind, id, schema::conf_change_context(&added, false), None).await?;
     Ok(added_payload(context, &added))
+}
+
+/// Refuses URLs that would crash the etcd members, and normalizes the others.
+fn parse_peer_urls(texts: &[String]) -> Result<Vec<String>, Status> {
+    if texts.is_empty() {
+        return Err(errors::MEMBER_BAD_URLS);
+    }
+    let urls = texts.iter().map(|text| Url::parse_strict(text).map(|url| url.to_string()));
+    urls.collect::<Result<_, _>>().map_err(|_invalid| errors::MEMBER_BAD_URLS)
 }
 
 /// Returns whether only `--max-learners` is against a learner at `peer_urls`.
@@ -96,6 +100,8 @@ pub(crate) async fn update(
     request: MemberUpdateRequest,
 ) -> Result<Payload, Status> {
     let MemberUpdateRequest { id, peer_urls } = request;
+    // As in etcd, an update stores the texts as they are given.
+    parse_peer_urls(&peer_urls)?;
     let updated = membership::Member { id, peer_urls, ..membership::Member::default() };
     let updated = schema::conf_change_context(&updated, false);
     change(context, ConfChangeType::ConfChangeUpdateNode, id, updated, None).await?;

@@ -65,6 +65,17 @@ impl Version {
         Self { major, minor, patch }
     }
 
+    /// Parses exactly `X.Y.Z`, the only form that members propose. An etcd member panics when it
+    /// applies a version with an invalid suffix, or with a number beyond 63 bits.
+    pub fn parse_strict(text: &str) -> Result<Self, BadVersion> {
+        let version: Self = text.parse()?;
+        let largest = version.major.max(version.minor).max(version.patch);
+        if version.to_string() != text || i64::try_from(largest).is_err() {
+            return Err(BadVersion);
+        }
+        Ok(version)
+    }
+
     /// Returns the minor release before this one, to which a downgrade is possible.
     pub fn one_minor_below(self) -> Option<Self> {
         self.minor.checked_sub(1).map(|minor| Self { minor, patch: 0, ..self })

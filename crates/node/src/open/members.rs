@@ -98,3 +98,12 @@ fn replay(
     })?;
     Ok(membership)
 }
+
+/// Warns of peer URLs that work only as long as no member is an etcd.
+pub(super) fn warn_of_invalid_urls(membership: &Membership) {
+    for url in membership.members().flat_map(|member| &member.peer_urls) {
+        if let Err(error) = proto::url::Url::parse_strict(url) {
+            tracing::warn!(%error, "etcd cannot parse a peer URL; correct it with `member update`");
+        }
+    }
+}

@@ -164,6 +164,7 @@ pub(crate) fn start(
     };
     let consensus = start_consensus(options, recovered, &data_dir).map_err(refused)?;
     findings.notes.iter().for_each(|note| tracing::info!("{note}"));
+    members::warn_of_invalid_urls(&membership);
     let state = match &database {
         Some((Database::Etcd(image), _)) => {
             let converted =
