@@ -58,48 +58,66 @@ pub struct Observer {
     leader: Option<Watcher>,
     /// Changes that were received and not returned yet.
     ready: VecDeque<RangeResponse>,
+    /// The newest leader that was found or received.
+    newest: Option<KeyValue>,
 }
 
 impl Observer {
     /// Creates an observer of the election `name`.
     pub fn new(client: &Client, name: &[u8]) -> Self {
         let prefix = Bytes::from([name, b"/"].concat());
-        Self { client: client.clone(), prefix, leader: None, ready: VecDeque::new() }
+        Self { client: client.clone(), prefix, leader: None, ready: VecDeque::new(), newest: None }
     }
 
-    /// Returns the next leader, or the next value of the same one.
+    /// Returns the next leader, or the next value of the same one. If changes were compacted
+    /// before they arrived, continues with the current leader.
     pub async fn next(&mut self) -> Result<RangeResponse, Error> {
         loop {
             if let Some(ready) = self.ready.pop_front() {
                 return Ok(ready);
             }
             let Some(watcher) = &mut self.leader else {
-                let (header, kv) = self.find().await?;
+                let Some((header, kv)) = self.find().await? else { continue };
                 let request = WatchCreateRequest {
                     key: kv.key.clone(),
                     start_revision: header.map_or(0, |header| header.revision) + 1,
                     ..WatchCreateRequest::default()
                 };
                 self.leader = Some(self.client.watch_stream(false).create(request).await);
-                return Ok(leader(header, kv));
+                self.push(header, kv);
+                continue;
             };
             let response = watcher.next().await.ok_or(Error::WatcherLost)??;
+            if response.compact_revision != 0 {
+                self.leader = None;
+            }
             for event in response.events {
                 if event.r#type() == EventType::Delete {
                     self.leader = None;
                     break;
                 }
-                self.ready.extend(event.kv.map(|kv| leader(response.header, kv)));
+                if let Some(kv) = event.kv {
+                    self.push(response.header, kv);
+                }
             }
         }
     }
 
-    /// Returns the leader. Waits for the first candidate if there is none.
-    async fn find(&self) -> Result<(Option<ResponseHeader>, KeyValue), Error> {
+    fn push(&mut self, header: Option<ResponseHeader>, kv: KeyValue) {
+        // The read after a compaction may find that nothing has changed.
+        if self.newest.as_ref() != Some(&kv) {
+            self.newest = Some(kv.clone());
+            self.ready.push_back(leader(header, kv));
+        }
+    }
+
+    /// Returns the leader. Waits for the first candidate if there is none, and returns `None` if a
+    /// compaction ends that wait.
+    async fn find(&self) -> Result<Option<(Option<ResponseHeader>, KeyValue)>, Error> {
         let found = self.client.range(first_created(&self.prefix)).await?;
         let revision = found.header.as_ref().map_or(0, |header| header.revision);
         if let Some(kv) = found.kvs.into_iter().next() {
-            return Ok((found.header, kv));
+            return Ok(Some((found.header, kv)));
         }
         let request = WatchCreateRequest {
             key: self.prefix.clone(),
@@ -110,11 +128,14 @@ impl Observer {
         let mut watcher = self.client.watch_stream(false).create(request).await;
         loop {
             let response = watcher.next().await.ok_or(Error::WatcherLost)??;
+            if response.compact_revision != 0 {
+                return Ok(None);
+            }
             let put = response.events.into_iter().find(|event| event.r#type() == EventType::Put);
             if let Some(kv) = put.and_then(|event| event.kv) {
                 let header =
                     response.header.map(|h| ResponseHeader { revision: kv.mod_revision, ..h });
-                return Ok((header, kv));
+                return Ok(Some((header, kv)));
             }
         }
     }

@@ -71,7 +71,9 @@ compare("--prefix=a/")
 compare("--prefix=a/", "--dest-prefix=copy/of/")
 compare("--prefix=a/", "--no-dest-prefix", "--max-txn-ops=2")
 revision = json.loads(source("get", "a", "-w", "json"))["header"]["revision"]
-compare("--prefix=a/", f"--rev={revision - 3}")
+# With --rev, only etcdctl drops the prefix by default.
+compare("--prefix=a/", f"--rev={revision - 3}", "--dest-prefix=a/")
+compare("--prefix=a/", f"--rev={revision - 3}", "--no-dest-prefix")
 compare(f"--rev={revision - 20}", "--dest-prefix=x", "--max-txn-ops=1")
 
 # What both refuse in the same words.

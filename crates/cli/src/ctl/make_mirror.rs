@@ -98,7 +98,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         ..context.config.clone()
     };
     let (source, destination) = (context.client().await?, context.connect(config).await?);
-    let mut mirror = Mirror {
+    let mirror = Mirror {
         prefixes: Prefixes::new(values)?,
         ops_max: usize::try_from(values.unsigned(&MAX_TXN_OPS)).unwrap_or(usize::MAX),
         source,
@@ -139,8 +139,6 @@ async fn report(copied: Arc<AtomicU64>) {
 struct Prefixes {
     source: String,
     destination: String,
-    /// Whether keys keep their prefix if no destination prefix is given.
-    keeps: bool,
 }
 
 impl Prefixes {
@@ -152,15 +150,14 @@ impl Prefixes {
                 "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one",
             ));
         }
-        let keeps = !drops && destination.is_empty();
-        Ok(Self { source: values.text(&PREFIX).to_owned(), destination, keeps })
+        Ok(Self::of(values.text(&PREFIX), &destination, drops))
     }
 
-    /// From now on keeps the prefix if no other one is given.
-    fn settle(&mut self) {
-        if self.keeps {
-            self.destination.clone_from(&self.source);
-        }
+    /// Keys keep their prefix by default. etcdctl drops the prefix if `--rev` is given, so that a
+    /// resumed mirror of `app/` overwrites the destination's `config` with `app/config`.
+    fn of(source: &str, destination: &str, drops: bool) -> Self {
+        let destination = if destination.is_empty() && !drops { source } else { destination };
+        Self { source: source.to_owned(), destination: destination.to_owned() }
     }
 
     fn moved(&self, key: &[u8]) -> Bytes {
@@ -185,7 +182,7 @@ struct Mirror {
 
 impl Mirror {
     /// Copies all keys and then every change, or only changes if a later start revision is given.
-    async fn run(&mut self, from: i64) -> Result<(), Failure> {
+    async fn run(&self, from: i64) -> Result<(), Failure> {
         let mut copied_to = (from - 1).max(0);
         if copied_to == 0 {
             copied_to = self.copy_all().await?;
@@ -194,9 +191,7 @@ impl Mirror {
     }
 
     /// Copies the keys at one revision, which is returned.
-    async fn copy_all(&mut self) -> Result<i64, Failure> {
-        // Like etcdctl, removes the prefix if a start revision but no destination prefix is given.
-        self.prefixes.settle();
+    async fn copy_all(&self) -> Result<i64, Failure> {
         let known = match self.prefixes.source.as_str() {
             "" => ANY_KEY,
             prefix => Bytes::copy_from_slice(prefix.as_bytes()),
@@ -293,7 +288,7 @@ mod tests {
     use super::*;
 
     fn prefixes(source: &str, destination: &str, keeps: bool) -> Prefixes {
-        Prefixes { source: source.to_owned(), destination: destination.to_owned(), keeps }
+        Prefixes::of(source, destination, !keeps)
     }
 
     #[test]
@@ -305,12 +300,9 @@ mod tests {
             ("a/", "", true, "a/a/b"),
             ("a/", "", false, "a/b"),
         ] {
-            let mut prefixes = prefixes(source, destination, keeps);
-            prefixes.settle();
+            let prefixes = prefixes(source, destination, keeps);
             assert_eq!(prefixes.moved(b"a/a/b"), moved, "{prefixes:?}");
         }
-        // Does not copy all keys first.
-        assert_eq!(prefixes("a/", "", true).moved(b"a/b"), "b");
     }
 
     #[test]

@@ -286,7 +286,8 @@ pub(super) async fn readable(
     for role in client.user_get(AuthUserGetRequest { name }).await?.roles {
         granted.extend(client.role_get(AuthRoleGetRequest { role }).await?.perm);
     }
-    granted.retain(|permission| permission.perm_type() != Type::Write);
+    let readable = [Type::Read, Type::Readwrite].map(i32::from);
+    granted.retain(|permission| readable.contains(&permission.perm_type));
     granted.sort_by(|one, other| one.key.cmp(&other.key));
     let mut ranges = Vec::new();
     for permission in granted {

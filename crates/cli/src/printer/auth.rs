@@ -53,7 +53,8 @@ impl Answer for Auth<'_> {
                 for (title, kind) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
                     writeln!(to.out, "{title}")?;
                     let allows = |permission: &&Permission| {
-                        [kind, Type::Readwrite].contains(&permission.perm_type())
+                        // An unknown type gives no access.
+                        [kind, Type::Readwrite].map(i32::from).contains(&permission.perm_type)
                     };
                     role.perm.iter().filter(allows).try_for_each(|it| range(to.out, it))?;
                 }
@@ -69,7 +70,11 @@ impl Answer for Auth<'_> {
             Self::Role(_, role) => {
                 to.header(role.header)?;
                 for permission in &role.perm {
-                    writeln!(to.out, "\"PermType\" :  {}", permission.perm_type().as_str_name())?;
+                    let kind = match Type::try_from(permission.perm_type) {
+                        Ok(kind) => kind.as_str_name().to_owned(),
+                        Err(_unknown) => permission.perm_type.to_string(),
+                    };
+                    writeln!(to.out, "\"PermType\" :  {kind}")?;
                     to.line("Key", quote(&permission.key))?;
                     to.line("RangeEnd", quote(&permission.range_end))?;
                 }

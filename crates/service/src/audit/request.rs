@@ -104,7 +104,8 @@ fn subject(method: Method, message: &Bytes) -> String {
                 decoded::<pb::AuthRoleGrantPermissionRequest>(message).perm.unwrap_or_default();
             format!(
                 "{text}, {}, {}",
-                granted.perm_type().as_str_name(),
+                proto::authpb::permission::Type::try_from(granted.perm_type)
+                    .map_or("UNKNOWN", |kind| kind.as_str_name()),
                 range(&granted.key, &granted.range_end)
             )
         }

@@ -7,6 +7,8 @@ mod demo;
 mod failover;
 mod locks;
 mod members;
+mod peer_urls;
+mod resumed;
 mod scripts;
 mod transfer;
 mod typed;

@@ -73,3 +73,17 @@ fn transactions_take_lease_ids_as_they_are_printed() {
         assert_eq!(ended.out, "SUCCESS\n", "{id}: {ended:?}");
     }
 }
+
+#[tokio::test]
+async fn a_permission_of_an_unknown_type_is_not_listed_as_readable() {
+    use proto::authpb::Permission;
+    use proto::etcdserverpb::AuthRoleGrantPermissionRequest;
+    let server = Setup::new().start();
+    let ctl = Ctl::at(server.url());
+    ctl.ok("role add r");
+    let perm = Some(Permission { perm_type: 7, key: "k".into(), ..Permission::default() });
+    let grant = AuthRoleGrantPermissionRequest { name: "r".into(), perm };
+    Client::connect(&server).await.auth().role_grant_permission(grant).await.expect("stored");
+    assert_eq!(ctl.ok("role get r"), "Role r\nKV Read:\nKV Write:\n");
+    assert!(ctl.ok("role get r -w fields").contains("\"PermType\" :  7\n"));
+}
