@@ -273,8 +273,9 @@ pub fn decode(
     let refused = |status| Err(MemberError::Refused(status));
     let malformed = |error| io::Error::new(io::ErrorKind::InvalidData, error);
     match (request, status) {
-        (MemberRequest::KeepAlive { .. }, StatusCode::OK) => {
+        (MemberRequest::KeepAlive { lease, .. }, StatusCode::OK) => {
             let kept = LeaseKeepAliveResponse::decode(&**body).map_err(malformed)?;
+            check_lease(lease, kept.id)?;
             Ok(MemberResponse::KeepAlive { ttl: kept.ttl })
         }
         (MemberRequest::KeepAlive { .. }, StatusCode::NOT_FOUND) => {
@@ -283,10 +284,11 @@ pub fn decode(
         (MemberRequest::KeepAlive { .. }, StatusCode::CONFLICT) => {
             refused(errors::LEASE_KEYS_CHANGED)
         }
-        (MemberRequest::TimeToLive { .. }, StatusCode::OK) => {
+        (MemberRequest::TimeToLive { lease, .. }, StatusCode::OK) => {
             let response = LeaseInternalResponse::decode(&**body).map_err(malformed)?;
             let times = response.lease_time_to_live_response;
             let times = times.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))?;
+            check_lease(lease, times.id)?;
             Ok(MemberResponse::TimeToLive(times))
         }
         (MemberRequest::TimeToLive { lease, .. }, StatusCode::NOT_FOUND) => {
@@ -339,6 +341,15 @@ pub fn decode(
     }
 }
 
+/// An empty body, such as that of a proxy's default route, decodes as "lease 0 has expired".
+fn check_lease(requested: i64, answered: i64) -> io::Result<()> {
+    if answered != requested {
+        let text = format!("the response is about lease {answered:x}, not {requested:x}");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -380,5 +391,15 @@ mod tests {
         assert_eq!(request.headers.get(&CLUSTER_ID).expect("always"), "c0");
         let request = encode(own, MemberRequest::HashKv { revision: 7 });
         assert_eq!(&request.body[..], br#"{"revision":7}"#);
+    }
+
+    #[test]
+    fn an_empty_response_expires_no_lease() {
+        let request = MemberRequest::KeepAlive { lease: 7, checked: None };
+        let empty = decode(request, StatusCode::OK, &Bytes::new());
+        assert!(matches!(empty, Err(MemberError::NoAnswer(_))));
+        let expired = LeaseKeepAliveResponse { header: None, id: 7, ttl: 0 }.encode_to_vec();
+        let expired = decode(request, StatusCode::OK, &expired.into());
+        assert!(matches!(expired, Ok(MemberResponse::KeepAlive { ttl: 0 })));
     }
 }
