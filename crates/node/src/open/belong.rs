@@ -3,7 +3,9 @@
 
 use std::path::Path;
 
+use machine::membership::Membership;
 use machine::{Database, EntrySum};
+use proto::raftpb::EntryType;
 use proto::walpb;
 use storage::datadir::DataDir;
 use storage::{Disk, Fault, LogPosition, remedy, snap, wal};
@@ -114,6 +116,23 @@ pub(super) fn check_acknowledged(
     if found.label.is_some_and(|label| label.has_lost_entries) {
         let what = "a leader has found that it lacks entries which this member had acknowledged";
         return Err(Fault::unusable(data_dir.wal(), what, remedy::LOG_END));
+    }
+    Ok(())
+}
+
+/// Checks that what looks like a torn tail hides no acknowledged entries of the only voter. With
+/// more voters, the files cannot show that, and the leader misses the entries instead.
+pub(super) fn check_no_hole(
+    found: &DatabaseFindings,
+    membership: &Membership,
+    log: &Log,
+) -> Result<(), Fault> {
+    let mut unapplied = log.recovered.entries.iter().filter(|it| it.index > found.applied.index);
+    let is_alone = membership.is_last_voter(log.identity.member)
+        && unapplied.all(|entry| entry.r#type() == EntryType::EntryNormal);
+    // The label shows that etcd has not written the tail. etcd 3.5 commits before it syncs.
+    if is_alone && found.label.is_some() {
+        log.segments.check_no_hole(log.identity.member)?;
     }
     Ok(())
 }

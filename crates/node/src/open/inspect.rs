@@ -215,9 +215,9 @@ impl Inspector<'_> {
             if let Some(found) = self.open(data_dir, &received)?
                 && found.applied()?.index >= record.index
             {
-                self.findings
-                    .notes
-                    .push("installing the database that a leader has sent".to_owned());
+                let note = "Recovering from snapshot backend: \
+                            installing the database that a leader has sent";
+                self.findings.notes.push(note.to_owned());
                 (database, path) = (Some(found), received);
             }
         }
@@ -295,7 +295,8 @@ impl Inspector<'_> {
             Some(Mismatch::DatabaseAhead) if !is_forced => {
                 log.segments.check_end(disk, segment_bytes)
             }
-            _ => belong::check_complete(disk, data_dir, found, log, segment_bytes),
+            _ => belong::check_complete(disk, data_dir, found, log, segment_bytes)
+                .and_then(|()| belong::check_no_hole(found, &self.findings.membership, log)),
         };
         if self.config().is_none_or(|config| config.repair.decided.catch_up.is_none()) {
             checked = belong::check_acknowledged(data_dir, found).and(checked);

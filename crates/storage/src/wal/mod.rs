@@ -24,6 +24,7 @@ use crate::disk::{Disk, File, OpenMode};
 use crate::fault::{Fault, OrFault};
 use crate::remedy;
 
+mod hole;
 mod inspect;
 mod read_back;
 mod reader;

@@ -3,8 +3,8 @@
 //!
 //! After a crash the last write can be any mixture of new sectors and old ones, which are zero. So
 //! an invalid record of the last segment counts as *torn* if one of its sectors is all zeros, or if
-//! the file ends inside it: neither it nor anything after it was acknowledged. Any other mismatch
-//! is *damage*: bytes have changed after they were durable.
+//! the written part of the file ends inside it. Any other mismatch is *damage*: bytes have changed
+//! after they were durable. `hole.rs` looks for proof that a zero sector is damage too.
 //!
 //! Length words are checked more strictly than in etcd. A word is aligned, so it is never torn, and
 //! a wrong one would hide all acknowledged entries after it. If the record after a wrong word is
@@ -32,6 +32,11 @@ const PIECE_BYTES: u64 = 256 << 10;
 
 /// The unit that a disk writes completely or not at all.
 const SECTOR_BYTES: u64 = 512;
+
+/// A write can also end inside a sector: the kernel copies it in pieces, and a kill or a loss of
+/// power can come between them. At least this many bytes at the end of the record's body must be
+/// zeros then, because a single zero may be a flipped bit in an acknowledged record.
+const UNWRITTEN_BYTES_MIN: u64 = 2;
 
 const WORD: u64 = WORD_BYTES as u64;
 
@@ -181,7 +186,10 @@ impl<'a> Reader<'a> {
         what: String,
     ) -> Result<Next, Fault> {
         let offset = self.record_offset + WORD;
-        if !self.in_last_segment() || !has_zero_sector(offset, bytes) {
+        let unwritten = offset + frame.body.saturating_sub(UNWRITTEN_BYTES_MIN);
+        let is_torn = self.in_last_segment()
+            && (has_zero_sector(offset, bytes) || self.segments[0].is_unused_from(unwritten)?);
+        if !is_torn {
             return Err(self.damaged(what));
         }
         self.check_length(offset, frame.body)?;

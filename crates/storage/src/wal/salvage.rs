@@ -11,11 +11,8 @@ use super::inspect::{check_end, read};
 use super::record::Record;
 use super::segment::{self, Segment};
 use crate::disk::Disk;
-use crate::fault::{Fault, OrFault as _};
+use crate::fault::Fault;
 use crate::{length, remedy};
-
-/// Bytes read at a time.
-const PIECE_BYTES: usize = 64 << 10;
 
 /// What could be read of a log.
 #[derive(Debug, Default)]
@@ -51,17 +48,11 @@ pub fn salvage(disk: &dyn Disk, dir: &Path, applied: u64) -> Salvaged {
 /// Fails unless `segment` has only zeros from `end` on. A start takes other bytes for a write that a crash has torn, but on
 /// a damaged disk they may have been acknowledged.
 fn check_unused(segment: &Segment, end: u64) -> Result<(), Fault> {
-    let (len, zeros) = (segment.len()?, vec![0; PIECE_BYTES]);
-    let mut piece = zeros.clone();
-    for at in (end..len).step_by(PIECE_BYTES) {
-        piece.truncate(length(len - at));
-        segment.file.read_exact_at(at, &mut piece).or_damage(&segment.path, remedy::LOG)?;
-        if !zeros.starts_with(&piece) {
-            let what = "data follows the last record that can be read";
-            return Err(Fault::damaged(&segment.path, end, what, remedy::LOG_END));
-        }
+    if segment.is_unused_from(end)? {
+        return Ok(());
     }
-    Ok(())
+    let what = "data follows the last record that can be read";
+    Err(Fault::damaged(&segment.path, end, what, remedy::LOG_END))
 }
 
 impl Salvaged {

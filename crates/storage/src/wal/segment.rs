@@ -6,9 +6,13 @@ use std::path::{Path, PathBuf};
 use crate::datadir::open_locked;
 use crate::disk::{Disk, File, Lock, OpenMode};
 use crate::fault::{Fault, OrFault};
+use crate::length;
 use crate::remedy::LOG as REMEDY;
 
 const SUFFIX: &str = ".wal";
+
+/// Bytes read at a time.
+const PIECE_BYTES: usize = 64 << 10;
 
 /// Digits of each number in a name.
 const DIGITS: usize = 16;
@@ -75,6 +79,21 @@ impl Segment {
     /// Returns the length of the file.
     pub(super) fn len(&self) -> Result<u64, Fault> {
         self.file.len().or_fault("measure", &self.path)
+    }
+
+    /// Returns whether the file has only zeros from `offset` on.
+    pub(super) fn is_unused_from(&self, offset: u64) -> Result<bool, Fault> {
+        let len = self.len()?;
+        let zeros = vec![0; PIECE_BYTES];
+        let mut piece = zeros.clone();
+        for at in (offset..len).step_by(PIECE_BYTES) {
+            piece.truncate(length(len - at));
+            self.file.read_exact_at(at, &mut piece).or_damage(&self.path, REMEDY)?;
+            if !zeros.starts_with(&piece) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 

@@ -4,6 +4,7 @@ mod damage;
 mod directory;
 mod earlier_etcds;
 mod histories;
+mod hole;
 mod mistakes;
 mod pause;
 mod repair;

@@ -84,6 +84,54 @@ fn a_log_cut_short_anywhere_gives_a_prefix() {
 }
 
 #[test]
+fn a_write_that_ends_inside_a_sector_is_torn_unless_records_follow() {
+    let dir = tempfile::tempdir().unwrap();
+    let boundaries = log_with_unsynced_batch(dir.path());
+    let path = first_segment(dir.path());
+    let whole = fs::read(&path).unwrap();
+    let recover_with_zeros = |zeros: std::ops::Range<usize>| {
+        let mut torn = whole.clone();
+        torn[zeros].fill(0);
+        fs::write(&path, torn).unwrap();
+        Wal::recover(disk(), dir.path(), LogPosition::default(), SMALL).map(|(_, found)| found)
+    };
+    for end in (boundaries[0] + 8..boundaries[1] - 8).step_by(13) {
+        assert_eq!(recover_with_zeros(end..whole.len()).unwrap().entries.len(), 10, "at {end}");
+    }
+    recover_with_zeros(boundaries[1] - 16..boundaries[1]).unwrap_err();
+}
+
+#[test]
+fn a_zero_sector_is_a_hole_only_if_the_sole_voter_has_committed_its_entry() {
+    const SYNCED: u64 = 6;
+    let dir = tempfile::tempdir().unwrap();
+    let mut wal = Wal::create(disk(), dir.path(), IDENTITY, SMALL).unwrap();
+    for index in 1..=2 * SYNCED {
+        let state = raftpb::HardState { term: 1, vote: 7, commit: SYNCED.min(index - 1) };
+        wal.append(&[entry(index, 1, vec![b'a'; 700])], Some(&state)).unwrap();
+    }
+    wal.flush().unwrap();
+    let path = first_segment(dir.path());
+    let whole = fs::read(&path).unwrap();
+    for lost in (SECTOR..length(wal.stats().segment_used_bytes)).step_by(SECTOR) {
+        let mut torn = whole.clone();
+        torn[lost..lost + SECTOR].fill(0);
+        fs::write(&path, torn).unwrap();
+        let (log, found) = super::super::inspect(
+            &OsDisk,
+            dir.path(),
+            LogPosition::default(),
+            AppliedEntries::default(),
+            crate::OpenMode::Read,
+        )
+        .unwrap();
+        let has_all_synced = found.entries.len() as u64 >= SYNCED;
+        assert_eq!(log.check_no_hole(7).is_ok(), has_all_synced, "at {lost}");
+        log.check_no_hole(8).expect("another member has led");
+    }
+}
+
+#[test]
 fn no_flipped_bit_loses_or_changes_an_entry() {
     let dir = tempfile::tempdir().unwrap();
     let mut wal = Wal::create(disk(), dir.path(), IDENTITY, SMALL).unwrap();
