@@ -14,6 +14,9 @@ use crate::config::{Bootstrap, InitialMember};
 /// The term of the entries that create a cluster.
 pub(super) const BOOTSTRAP_TERM: u64 = 1;
 
+/// The encoded field `id` of a membership change, if it is 0.
+const ZERO_ID: &[u8] = b"\x08\x00";
+
 /// The identity of a member in a new cluster, all members by id, and the first entries of its log.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct NewCluster {
@@ -72,11 +75,14 @@ pub(super) fn change_entry(
     context: Bytes,
 ) -> raftpb::Entry {
     let change = raftpb::ConfChange { id: 0, r#type: kind.into(), node_id, context };
+    // etcd 3.7 omits the ID, and founders should write the same bytes.
+    let encoded = change.encode_to_vec();
+    let data = encoded.strip_prefix(ZERO_ID).expect("the ID is the first field, and required");
     raftpb::Entry {
         r#type: raftpb::EntryType::EntryConfChange.into(),
         term: position.term,
         index: position.index,
-        data: change.encode_to_vec().into(),
+        data: Bytes::copy_from_slice(data),
     }
 }
 
@@ -111,6 +117,7 @@ mod tests {
         let new = NewCluster::new(&default, "default").expect("in");
         assert_eq!(format!("{:x}", new.identity.member), "8e9e05c52164694d");
         assert_eq!(format!("{:x}", new.identity.cluster), "cdf818194e3a8c32");
+        assert!(new.entries[0].data.starts_with(b"\x10\x00\x18"), "type and member, but no ID");
         let change = raftpb::ConfChange::decode(new.entries[0].data.clone()).expect("decodes");
         assert_eq!(
             String::from_utf8_lossy(&change.context),
