@@ -30,7 +30,9 @@ pub(crate) async fn run(invocation: Invocation) -> Result<(), Failure> {
     let outcome = while_waiting("defragmenting", work).await;
     outcome.map_err(|error| error.to_string()).flatten().map_err(|error| {
         Failure::new(ERROR, format!("Failed to defragment etcd data[{path}] ({error})"))
-    })
+    })?;
+    tracing::info!(path, "finished defragmenting directory");
+    Ok(())
 }
 
 fn defragment(path: &Path) -> Result<(), Box<dyn std::error::Error>> {

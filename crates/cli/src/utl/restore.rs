@@ -266,7 +266,8 @@ fn check_digest(path: &Path) -> Result<(), Failure> {
         Verdict::Whole => return Ok(()),
         Verdict::Missing => "snapshot missing hash but --skip-hash-check=false".to_owned(),
         Verdict::Wrong => format!(
-            "the sha256 of {} is not the one at its end: it is damaged or incomplete; use another snapshot",
+            "expected sha256 sums to match, but the sha256 of {} is not the one at its end: \
+             it is damaged or incomplete; use another snapshot",
             path.display()
         ),
     };

@@ -94,6 +94,14 @@ pub fn restore(
     let data_dir = DataDir::open(&**disk, request.data_dir, request.wal_dir)?;
     rewrite.write(&**disk, &data_dir.database(), progress)?;
     disk.sync_dir(data_dir.snap()).or_fault("sync", data_dir.snap())?;
+    for member in &new.members {
+        tracing::info!(
+            "cluster-id" = format!("{:x}", new.identity.cluster),
+            "added-peer-id" = format!("{:x}", member.id),
+            "added-peer-peer-urls" = member.peer_urls.join(","),
+            "added member"
+        );
+    }
     write_log(disk, &data_dir, new)
 }
 

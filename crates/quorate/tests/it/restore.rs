@@ -107,6 +107,8 @@ async fn a_packed_snapshot_is_read_or_named_for_what_it_is() {
         let restored = dir.path().join(number.to_string());
         let (code, log) = restore(&packed, &restored, &[]);
         assert!(log.contains(refusal.unwrap_or("restored snapshot")), "{log}");
+        assert_eq!(log.contains("added member"), refusal.is_none(), "{log}");
+        assert_eq!(log.contains("Error: expected sha256"), log.contains("at its end"), "{log}");
         assert_eq!((code == Some(0), restored.exists()), (refusal.is_none(), refusal.is_none()));
     }
     let pipe = dir.path().join("pipe");
