@@ -9,8 +9,12 @@ mod points;
 #[cfg(feature = "enabled")]
 mod terms;
 
+use std::time::Duration;
+
 #[cfg(feature = "enabled")]
-pub use points::{returns, start};
+use points::run;
+#[cfg(feature = "enabled")]
+pub use points::{start, take_newly_set};
 
 /// Sets the failpoints of `GOFAIL_FAILPOINTS`, and listens on `GOFAIL_HTTP`. Does nothing in this build.
 #[cfg(not(feature = "enabled"))]
@@ -18,11 +22,36 @@ pub fn start() -> Result<(), String> {
     Ok(())
 }
 
-/// Runs the action of a failpoint, and returns whether that is `return`. Does nothing in this build.
+/// Returns true once after a failpoint was set. Never in this build.
 #[cfg(not(feature = "enabled"))]
 #[inline]
-pub fn returns(_name: &str) -> bool {
+pub fn take_newly_set(_name: &str) -> bool {
     false
+}
+
+#[cfg(not(feature = "enabled"))]
+fn run(_name: &str, _sleep: impl FnOnce(Duration)) -> Option<String> {
+    None
+}
+
+/// Runs the action of a failpoint, and returns whether that is `return`.
+#[inline]
+pub fn returns(name: &str) -> bool {
+    run(name, std::thread::sleep).is_some()
+}
+
+/// Runs the action of a failpoint. `return("text")` fails with that text.
+#[inline]
+pub fn check(name: &str) -> std::io::Result<()> {
+    run(name, std::thread::sleep).map_or(Ok(()), |text| Err(std::io::Error::other(text)))
+}
+
+/// Like [`reach`], but returns the time of a `sleep`, for a task that must not block its thread.
+#[inline]
+pub fn delay(name: &str) -> Option<Duration> {
+    let mut delay = None;
+    run(name, |time| delay = Some(time));
+    delay
 }
 
 /// Runs the action of a failpoint, if it has one.
@@ -36,5 +65,21 @@ pub fn reach(name: &str) {
 pub fn reach_if(name: &str, condition: impl FnOnce() -> bool) {
     if cfg!(feature = "enabled") && condition() {
         reach(name);
+    }
+}
+
+#[cfg(all(test, feature = "enabled"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_caller_gets_the_error_or_the_delay() {
+        let list = r#"defragdbFail=1*return("no space");raftBeforeSave=sleep("1h")"#;
+        points::set(&mut points::lock(), list).unwrap();
+        assert_eq!(check("defragdbFail").unwrap_err().to_string(), "no space");
+        check("defragdbFail").unwrap();
+        assert!(take_newly_set("raftBeforeSave"));
+        assert!(!take_newly_set("raftBeforeSave"));
+        assert_eq!(delay("raftBeforeSave"), Some(Duration::from_hours(1)));
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use crate::http;
 use crate::terms::{Action, Terms};
@@ -17,12 +18,14 @@ pub(crate) const NAMES: &[&str] = &[
     "applyBeforeOpenSnapshot",
     "beforeApplyOneConfChange",
     "beforeApplyOneEntryNormal",
+    "beforeCheckpointInLeaseRenew",
     "beforeCommit",
     "beforeSendWatchResponse",
     "beforeStartDBTxn",
     "beforeWritebackBuf",
     "commitAfterPreCommitHook",
     "commitBeforePreCommitHook",
+    "compactAfterAcquiredBatchTxLock",
     "compactAfterCommitBatch",
     "compactAfterCommitScheduledCompact",
     "compactAfterSetFinishedCompact",
@@ -31,6 +34,8 @@ pub(crate) const NAMES: &[&str] = &[
     "compactBeforeSetFinishedCompact",
     "defragBeforeCopy",
     "defragBeforeRename",
+    "defragOpenFileError",
+    "defragdbFail",
     "plantedStaleRead",
     "raftAfterApplySnap",
     "raftAfterSave",
@@ -41,6 +46,8 @@ pub(crate) const NAMES: &[&str] = &[
     "raftBeforeLeaderSend",
     "raftBeforeSave",
     "raftBeforeSaveSnap",
+    "snapDBDirSyncError",
+    "snapDBRenameBeforeDirSync",
     "walAfterSync",
     "walBeforeSync",
 ];
@@ -88,10 +95,16 @@ pub fn start() -> Result<(), String> {
     Ok(())
 }
 
-/// Runs the action of a failpoint, and returns whether that is `return`.
-pub fn returns(name: &str) -> bool {
+/// Returns true once after a failpoint was set, so that an idle member can go and reach it.
+pub fn take_newly_set(name: &str) -> bool {
+    IS_USED.load(Ordering::SeqCst)
+        && lock().get_mut(name).is_some_and(|terms| std::mem::take(&mut terms.is_new))
+}
+
+/// Runs the action of a failpoint, and returns the value of a `return`.
+pub(crate) fn run(name: &str, sleep: impl FnOnce(Duration)) -> Option<String> {
     if !IS_USED.load(Ordering::SeqCst) {
-        return false;
+        return None;
     }
     assert!(NAMES.contains(&name), "the failpoint {name} is not listed");
     let action = lock().get_mut(name).and_then(Terms::next_action);
@@ -100,7 +113,8 @@ pub fn returns(name: &str) -> bool {
         drop(std::io::stderr().write_all(format!("failpoint {what} at {name}\n").as_bytes()))
     };
     match action {
-        Some(Action::Sleep(time)) => std::thread::sleep(time),
+        Some(Action::Sleep(time)) => sleep(time),
+        Some(Action::Return(value)) => return Some(value),
         Some(Action::Print) => print("print"),
         Some(Action::Panic) => {
             print("panic");
@@ -110,7 +124,7 @@ pub fn returns(name: &str) -> bool {
             )]
             std::process::exit(PANIC_EXIT_CODE);
         }
-        Some(Action::Off | Action::Return) | None => {}
+        Some(Action::Off) | None => {}
     }
-    action == Some(Action::Return)
+    None
 }

@@ -3,10 +3,10 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Action {
     Off,
-    Return,
+    Return(String),
     Sleep(Duration),
     Panic,
     Print,
@@ -26,6 +26,7 @@ pub(crate) struct Terms {
     pub(crate) text: String,
     /// How often one has applied.
     pub(crate) count: u64,
+    pub(crate) is_new: bool,
     list: Vec<(Mode, Action)>,
 }
 
@@ -34,7 +35,7 @@ impl Terms {
         let terms: Option<_> = text.split("->").map(term).collect();
         let terms = terms
             .ok_or_else(|| format!("{text:?} is not like panic, 3*off->panic or 5.0%sleep(100)"))?;
-        Ok(Self { text: text.to_owned(), count: 0, list: terms })
+        Ok(Self { text: text.to_owned(), count: 0, is_new: true, list: terms })
     }
 
     pub(crate) fn next_action(&mut self) -> Option<Action> {
@@ -46,7 +47,7 @@ impl Terms {
                 Mode::Always | Mode::Percent(_) => {}
             }
             self.count += 1;
-            return Some(*action);
+            return Some(action.clone());
         }
         None
     }
@@ -69,7 +70,7 @@ fn term(text: &str) -> Option<(Mode, Action)> {
     };
     let action = match action {
         "off" => Action::Off,
-        "return" => Action::Return,
+        "return" => Action::Return(value.to_owned()),
         "sleep" => Action::Sleep(duration(value)?),
         "panic" => Action::Panic,
         "print" => Action::Print,

@@ -146,6 +146,11 @@ pub enum JobKind {
 }
 
 impl BackendDone {
+    /// Returns whether the job was a step of a compaction.
+    pub fn is_compact_step(&self) -> bool {
+        matches!(self.0, Done::CompactStep { .. })
+    }
+
     /// Returns whether the job was the last step of a compaction.
     pub fn finishes_compaction(&self) -> bool {
         matches!(&self.0, Done::CompactStep { result: Ok(step), .. } if step.is_last)
@@ -211,6 +216,9 @@ impl BackendJob {
             Self::InstallFile(backend) => {
                 gofail::reach("applyBeforeOpenSnapshot");
                 let installed = backend.install_file();
+                if installed.is_ok() {
+                    tracing::info!("applySnapshot: opened snapshot backend");
+                }
                 gofail::reach("applyAfterOpenSnapshot");
                 Done::InstallFile(installed)
             }

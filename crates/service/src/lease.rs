@@ -264,6 +264,9 @@ async fn renew_at_leader(
 
 /// Renews a lease, if this member leads. Returns its time to live, 0 if there is no such lease, and the revision before.
 pub(crate) async fn renew(context: &Context, id: i64) -> Result<(i64, i64), Status> {
+    if let Some(delay) = gofail::delay("beforeCheckpointInLeaseRenew") {
+        Box::pin(context.sleep(delay)).await;
+    }
     let answer = context
         .node
         .lease(LeaseRequestKind::KeepAlive { id })

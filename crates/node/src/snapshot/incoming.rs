@@ -123,6 +123,8 @@ impl IncomingSnapshot {
         options: machine::Options,
     ) -> Result<PreparedState, machine::Fault> {
         let Self { sink, mut file, database, .. } = self;
+        gofail::reach("snapDBRenameBeforeDirSync");
+        gofail::check("snapDBDirSyncError").or_fault("sync", &file.path)?;
         let prepared = match sink {
             Sink::Copy { import, .. } => {
                 prepare_copy((import.finish()?, &file.path), (own, message), options)

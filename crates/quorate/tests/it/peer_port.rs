@@ -129,7 +129,7 @@ async fn invalid_snapshots_change_nothing() {
         .await;
     })
     .await;
-    place.server.wait_for_line("cannot take a snapshot");
+    place.server.wait_for_line("failed to save incoming database snapshot");
     let left = place.server.data_dir().join("member/snap");
     let left = std::fs::read_dir(left).expect("it is there").filter_map(Result::ok);
     let left: Vec<_> = left.map(|entry| entry.file_name()).collect();

@@ -205,7 +205,7 @@ impl Receiver {
     ) -> Result<T, Refused> {
         let done = self.services.workers().short.run(work).await;
         done.map_err(|status| Refused::failed(status.message))?.map_err(|fault| {
-            tracing::warn!(%fault, "cannot take a snapshot");
+            tracing::warn!(%fault, "failed to save incoming database snapshot");
             Refused::failed(fault)
         })
     }

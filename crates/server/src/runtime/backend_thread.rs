@@ -45,6 +45,7 @@ impl BackendThread {
             if kind == JobKind::CompactIndex {
                 compaction.get_or_insert(started);
             }
+            gofail::reach_if("compactAfterAcquiredBatchTxLock", || kind == JobKind::CompactRecords);
             let done = match &self.backup {
                 Some(feed) => {
                     // Before the disk adds its delay: all of the commit's changes had happened by then.

@@ -22,7 +22,7 @@ use super::engine::Engine;
 use super::reader::View;
 use super::walk::{Visited, Walk};
 use crate::datadir::{remove_if_exists, rename};
-use crate::fault::Fault;
+use crate::fault::{Fault, OrFault as _};
 
 /// Why a defragmentation failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -82,6 +82,7 @@ impl Rewrite {
     pub(super) fn begin(home: &Home) -> Result<Self, Fault> {
         let temporary = temporary_path(&home.path);
         remove_if_exists(&*home.disk, &temporary)?;
+        gofail::check("defragOpenFileError").or_fault("create", &temporary)?;
         let engine = Engine::create(home, &temporary)?;
         // A crash discards the file anyway.
         engine.file().set_durable(false);
@@ -141,6 +142,7 @@ impl Rewrite {
         let bytes_max = home.options.step_bytes.max(2 * std::mem::take(&mut self.committed_bytes));
         match &mut self.stage {
             Stage::Copy(walk) => {
+                gofail::check("defragdbFail").or_fault("write", &self.temporary)?;
                 let (batch, has_ended) = read(before, home, walk, bytes_max)?;
                 let write = self.engine.begin(&self.temporary)?.without_quick_repair();
                 self.engine.carry_out_in(write, &batch)?;

@@ -30,6 +30,7 @@ enum Trigger {
     Defragmentation,
     MembershipChange,
     LeaderSnapshot,
+    LeaseRenewal,
 }
 
 impl Trigger {
@@ -38,6 +39,8 @@ impl Trigger {
             _ if name.starts_with("compact") => Self::Compaction,
             _ if name.starts_with("defrag") => Self::Defragmentation,
             _ if name.contains("Snap") || name == "raftAfterWALRelease" => Self::LeaderSnapshot,
+            _ if name.starts_with("snapDB") => Self::LeaderSnapshot,
+            "beforeCheckpointInLeaseRenew" => Self::LeaseRenewal,
             "beforeApplyOneConfChange" => Self::MembershipChange,
             _ => Self::Load,
         }
@@ -72,7 +75,7 @@ impl Run {
     pub(super) async fn failpoint_round(&mut self, name: &str) -> Result<Figures> {
         let trigger = Trigger::of(name);
         let leader = match name {
-            "raftBeforeLeaderSend" => 0,
+            "raftBeforeLeaderSend" | "beforeCheckpointInLeaseRenew" => 0,
             _ if trigger == Trigger::LeaderSnapshot || name == "raftBeforeFollowerSend" => 1,
             _ => self.random.below(2),
         };
@@ -124,6 +127,9 @@ impl Run {
         let [victim, other] = [0, MEMBERS - 1].map(|number| &self.cluster.members[number].api);
         match trigger {
             Trigger::Load | Trigger::LeaderSnapshot => {}
+            Trigger::LeaseRenewal => {
+                victim.renew(victim.grant(Duration::from_mins(1)).await?).await?;
+            }
             Trigger::Compaction => other.compact(revision).await?,
             Trigger::Defragmentation => victim.defragment().await?,
             Trigger::MembershipChange => {
