@@ -1,8 +1,8 @@
 //! Keeps the proxy's clients apart, with the member's fair queues. To the member they are all one address.
 
+use std::future::pending;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use port::system::memory;
 use rpc::Caller;
@@ -12,7 +12,7 @@ use rpc::fair_queue::{Bounds, ClientName, Cost, FairQueue, THREAD_UNITS, Units};
 use rpc::pressure::{Level, Pressure};
 use tokio::task::{spawn_local, yield_now};
 
-use crate::upstream::Lane;
+use crate::upstream::{Lane, RETRY_PAUSE};
 
 /// Units of each kind of call that are at the member at a time.
 const IN_FLIGHT_UNITS: usize = 512;
@@ -29,7 +29,6 @@ const QUEUES: [(Lane, &str, usize); 6] = [
     (Lane::Writes, "writes", 1),
     (Lane::Logins, "logins", 128),
 ];
-const WAIT_MAX: Duration = Duration::from_secs(5);
 
 const MEMORY_LOW: Status = Status::fixed(
     Code::ResourceExhausted,
@@ -87,6 +86,13 @@ impl Admission {
         if self.pressure.level() >= level { Err(MEMORY_LOW) } else { Ok(()) }
     }
 
+    /// Waits until the process is below `level`.
+    pub(crate) async fn wait_for_memory(&self, level: Level) {
+        while self.pressure.level() >= level {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
     /// Waits until a call may go to the member. Calls that may wait there for other clients are not counted.
     pub(crate) async fn enter(
         &self,
@@ -98,10 +104,8 @@ impl Admission {
         let Some((queue, (.., units))) = queues.find(|(_, (of, ..))| *of == lane) else {
             return Ok(None);
         };
-        // As at a member, a login waits as long as its deadline allows: only a few passwords are hashed per second.
-        let wait_max = if lane == Lane::Logins { Duration::MAX } else { WAIT_MAX };
         let cost = Cost { units: units + bytes / UNIT_BYTES, bytes };
-        take(queue, caller, cost, wait_max).await.map(Some)
+        take(queue, caller, cost).await.map(Some)
     }
 
     /// Returns each queue with the name of its kind.
@@ -123,24 +127,14 @@ impl Turns {
         bytes: usize,
     ) -> Result<(), Status> {
         let queue = if method == Method::LeaseKeepAlive { &self.keep_alives } else { &self.calls };
-        take(queue, caller, Cost::call(bytes), WAIT_MAX).await.map(drop)
+        take(queue, caller, Cost::call(bytes)).await.map(drop)
     }
 }
 
-async fn take(
-    queue: &FairQueue,
-    caller: &Caller,
-    cost: Cost,
-    wait_max: Duration,
-) -> Result<Units, Status> {
+/// Waits as long as the caller does. The queue bounds the number and the bytes of waiting calls.
+async fn take(queue: &FairQueue, caller: &Caller, cost: Cost) -> Result<Units, Status> {
     if let Some(units) = queue.try_take(cost.units) {
         return Ok(units);
     }
-    Ok(Box::pin(queue.take(
-        ClientName::of(caller),
-        caller.client(),
-        cost,
-        tokio::time::sleep(wait_max),
-    ))
-    .await?)
+    Ok(Box::pin(queue.take(ClientName::of(caller), caller.client(), cost, pending())).await?)
 }

@@ -14,13 +14,15 @@ use port::http::handler::Handler;
 use port::http::limits::Limits;
 use port::metrics::GrpcMetrics;
 use port::system::connections::Connections;
+use port::system::memory;
 use proto::etcdserverpb::{CompactionRequest, Member};
 use rpc::Caller;
 use rpc::api::method::Method;
 use rpc::api::payload::Payload;
-use rpc::api::status::Status;
+use rpc::api::status::{Code, Status};
 use rpc::api::streams::{RequestStream, ResponseStream};
 use rpc::api::{decode, errors};
+use rpc::budget::Budget;
 use rpc::future::unless;
 use rpc::pressure::Level;
 use tokio::sync::Notify;
@@ -36,6 +38,8 @@ use crate::{Config, members, pages, relay};
 
 /// How often a serving thread checks for the loss of the leader.
 pub(crate) const LEADER_POLL: Duration = Duration::from_millis(250);
+/// Apart from the memory for other responses, so that watchers that do not read block no list.
+const HELD_BYTES_MAX: usize = 128 << 20;
 
 /// What all threads share.
 #[derive(Debug)]
@@ -46,6 +50,8 @@ pub(crate) struct Shared {
     pub(crate) feed: Arc<Feed>,
     pub(crate) connections: Arc<Connections>,
     pub(crate) admission: Admission,
+    /// Memory for large responses of relayed watches.
+    pub(crate) held_events: Budget,
     pub(crate) metrics: Metrics,
 }
 
@@ -78,6 +84,7 @@ impl Shared {
             )
             .map_err(|error| format!("cannot start a thread: {error}"))?,
             connections: Connections::of_clients(config.serving_threads, config.memory_bytes),
+            held_events: Budget::new(memory::fit(HELD_BYTES_MAX, config.memory_bytes)),
             metrics,
             config,
         })
@@ -119,13 +126,33 @@ impl Proxy {
             && !(caller.requires_leader() && cluster.lacks_leader())
     }
 
+    async fn watch(
+        &self,
+        caller: &Caller,
+        requests: &mut impl RequestStream,
+        out: &mut impl ResponseStream,
+    ) -> Result<(), Status> {
+        self.admit(Method::Watch, caller, 0).await?;
+        let joined = Box::pin(unless(watch::join(self, caller), out.gone())).await;
+        if let Some(watches) = joined.or(Err(errors::WATCH_CANCELED))? {
+            return Box::pin(watch::serve(self, &watches, caller, requests, out)).await;
+        }
+        let _counted = Counted::new(&self.shared.metrics.relayed_streams);
+        Box::pin(relay::watch::serve(self, caller, requests, out)).await
+    }
+
     async fn admit(&self, method: Method, caller: &Caller, bytes: usize) -> Result<(), Status> {
         if self.shared.config.logs_calls {
             // Messages have passwords and secrets.
             tracing::info!(method = method.path(), remote = %caller.remote(), bytes, "received a call");
         }
         match method {
-            Method::Watch | Method::Observe | Method::Lock | Method::Campaign => {
+            // After any other code Go's client ends its watches, and its barrier then passes.
+            Method::Watch => {
+                let room = self.shared.admission.check_memory(Level::Low);
+                room.map_err(|status| Status::new(Code::Unavailable, status.message))?;
+            }
+            Method::Observe | Method::Lock | Method::Campaign => {
                 self.shared.admission.check_memory(Level::Low)?
             }
             // As at a member: a refusal would let leases expire.
@@ -185,20 +212,15 @@ impl Handler for Proxy {
         mut requests: impl RequestStream,
         out: &mut impl ResponseStream,
     ) -> Result<(), Status> {
-        self.admit(method, caller, 0).await?;
-        let mut relayed = None;
         if method == Method::Watch {
-            let joined = Box::pin(unless(watch::join(self, caller), out.gone())).await;
-            if let Some(watches) = joined.or(Err(errors::WATCH_CANCELED))? {
-                return Box::pin(watch::serve(self, &watches, caller, &mut requests, out)).await;
-            }
-            relayed = Some(Counted::new(&self.shared.metrics.relayed_streams));
-        } else if self.may_share(caller) {
-            return Box::pin(keep_alive::serve(self, caller, &mut requests, out)).await;
+            return self.watch(caller, &mut requests, out).await.map_err(errors::resumable);
         }
-        let ended = Box::pin(relay::bidi_stream(self, method, caller, &mut requests, out)).await;
-        drop(relayed);
-        ended
+        self.admit(method, caller, 0).await?;
+        if self.may_share(caller) {
+            Box::pin(keep_alive::serve(self, caller, &mut requests, out)).await
+        } else {
+            Box::pin(relay::keep_alive::serve(self, caller, &mut requests, out)).await
+        }
     }
 
     async fn respond(

@@ -13,12 +13,14 @@ use rpc::api::payload::{Payload, framed};
 use rpc::api::status::Status;
 use rpc::api::streams::{RequestStream, ResponseStream};
 use rpc::api::{decode, errors};
+use rpc::future::unless;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
+use tokio::time::sleep;
 
 use crate::handler::Proxy;
 use crate::merge::Merger;
-use crate::upstream::{Call, Lane, MEMBER_LOST, Sender, Upstream};
+use crate::upstream::{Call, Lane, MEMBER_LOST, RETRY_PAUSE, Sender, Upstream, is_transient};
 
 /// Streams of each thread. A member serves the renewals of a stream one by one.
 const STREAMS: u8 = 64;
@@ -87,7 +89,14 @@ impl Renewals {
                 .or(Err(MEMBER_LOST))?;
             renewed.await.unwrap_or(Err(MEMBER_LOST))
         };
-        self.by_lease.run(lease, send).await
+        loop {
+            match self.by_lease.run(lease, send).await {
+                Err(status) if is_transient(&status) => {}
+                renewed => return renewed,
+            }
+            // Boxed: most streams never need the timer.
+            Box::pin(sleep(RETRY_PAUSE)).await;
+        }
     }
 }
 
@@ -96,11 +105,10 @@ async fn run_stream(upstream: Upstream, mut queue: mpsc::Receiver<Renewal>) {
     let mut unsent = Vec::new();
     while queue.recv_many(&mut unsent, RENEWALS_MAX).await > 0 {
         let mut sent = VecDeque::new();
-        let status =
-            match upstream.open(Lane::Urgent, Method::LeaseKeepAlive, Sender::ANONYMOUS).await {
-                Ok(call) => exchange(call, &mut queue, &mut unsent, &mut sent).await,
-                Err(status) => status,
-            };
+        let call = upstream.open(Lane::Urgent, Method::LeaseKeepAlive, Sender::ANONYMOUS).await;
+        let replaced = call.responses.replaced();
+        let failed = exchange(call, &mut queue, &mut unsent, &mut sent);
+        let status = unless(failed, replaced).await.unwrap_or(MEMBER_LOST);
         for renewal in sent.into_iter().chain(unsent.drain(..)) {
             let _gone = renewal.client.send(Err(status.clone()));
         }

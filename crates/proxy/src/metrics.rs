@@ -53,8 +53,10 @@ pub(crate) fn encode(shared: &Shared) -> prometheus::Result<String> {
     families.extend(process_families());
     families.extend(queue_families(shared.admission.named()));
     families.extend(shared.cluster.current().map(|member| {
-        let series =
-            (labels(&[("endpoint", &member.endpoint)]), f64::from(!shared.cluster.lacks_leader()));
+        let series = (
+            labels(&[("endpoint", &member.endpoint)]),
+            f64::from(shared.cluster.has_seen_leader()),
+        );
         gauges(
             "quorate_proxy_member_has_leader",
             "Whether the member in use answers and has a leader.",

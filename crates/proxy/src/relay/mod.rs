@@ -1,7 +1,8 @@
 //! Relayed calls: messages and statuses pass as bytes, and only a namespace changes them.
 
-mod pace;
+pub(crate) mod keep_alive;
 mod response;
+pub(crate) mod watch;
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -13,15 +14,15 @@ use rpc::Caller;
 use rpc::api::method::Method;
 use rpc::api::payload::{FRAME_LEN, PIECE_BYTES, Payload, put_frame};
 use rpc::api::status::Status;
-use rpc::api::streams::{RequestStream, ResponseStream};
+use rpc::api::streams::ResponseStream;
 use rpc::api::{decode, errors};
 use rpc::fair_queue::Units;
+use rpc::future::unless;
 
 use crate::handler::Proxy;
 use crate::merge::Merger;
 use crate::namespace::Shape;
-use crate::upstream::{Call, Lane, NOT_IN_NAMESPACE, Responses, Sender};
-use pace::{BATCH_BYTES, Pace};
+use crate::upstream::{Call, Lane, NOT_IN_NAMESPACE, Responses, Sender, is_transient};
 use response::Relay;
 
 /// The gets of one thread, by request, token and whether they require a leader. The result is `None` if it was not read whole.
@@ -35,14 +36,15 @@ enum Answer {
 }
 
 /// A call that the member works on even if it is canceled. It keeps its units until the answer, or short deadlines would evade
-/// the bound.
+/// the bound. A replaced member may never answer, and the next one needs the units.
 struct Uncancelable(Option<(Responses, Option<Units>)>);
 
 impl Uncancelable {
     async fn answered(mut self) -> Responses {
         if let Some((responses, _)) = &mut self.0 {
+            let replaced = responses.replaced();
             // This consumes nothing: the caller gets the same length or error.
-            let _read_again = responses.next_len().await;
+            let _read_again = unless(responses.next_len(), replaced).await;
         }
         self.0.take().expect("it is taken once").0
     }
@@ -52,11 +54,13 @@ impl Drop for Uncancelable {
     fn drop(&mut self) {
         if let Some((mut responses, units)) = self.0.take() {
             tokio::task::spawn_local(async move {
+                let replaced = responses.replaced();
+                let answered = unless(responses.next_len(), replaced).await;
+                drop(units);
                 // A call that is read to its end does not count against the connection's limit on resets.
-                if let Ok(len @ ..=PIECE_BYTES) = responses.next_len().await {
+                if let Ok(Ok(len @ ..=PIECE_BYTES)) = answered {
                     let _unwanted = (responses.take(len).await, responses.end().await);
                 }
-                drop(units);
             });
         }
     }
@@ -95,21 +99,19 @@ pub(crate) async fn unary(
     // Before a get is merged, or others would wait for this client's turn.
     let units = Cell::new(proxy.shared.admission.enter(lane, caller, request.len()).await?);
     let relay = Relay::new(proxy, method, caller);
-    let send = async || {
-        let mut responses = proxy
-            .upstream
-            .open(lane, method, Sender::Client(caller))
-            .await?
-            .send_only(request.clone());
+    let exchange = async |call: Call| {
+        let mut responses = call.send_only(request.clone());
         if matches!(lane, Lane::Writes | Lane::Logins) {
             responses = Uncancelable(Some((responses, units.take()))).answered().await;
         }
         let len = responses.next_len().await?;
+        proxy.upstream.keep_order(responses.member()).await;
         Ok(match relay.read_if_room(&mut responses, len).await? {
             Some(whole) => Answer::Whole(whole),
             None => Answer::Begun(Box::new(responses), len),
         })
     };
+    let send = async || call(proxy, lane, method, caller, &exchange).await;
     let answer = if matches!(lane, Lane::Gets | Lane::SerializableGets) {
         merged_get(proxy, caller, &request, send).await
     } else {
@@ -152,47 +154,45 @@ pub(crate) async fn server_stream(
     drop(message);
     let begun = async {
         let _units = proxy.shared.admission.enter(lane, caller, request.len()).await?;
-        let mut responses =
-            proxy.upstream.open(lane, method, Sender::Client(caller)).await?.send_only(request);
-        poll_fn(|task| responses.poll_len(task)).await.map(|_len| responses)
+        let exchange = async |call: Call| {
+            let mut responses = call.send_only(request.clone());
+            poll_fn(|task| responses.poll_len(task)).await.map(|_len| responses)
+        };
+        call(proxy, lane, method, caller, exchange).await
     };
     let responses = unless_gone(out, begun).await?;
-    forward(Relay::new(proxy, method, caller), responses, &Pace::default(), out).await
+    drop(request);
+    forward(proxy, Relay::new(proxy, method, caller), responses, out).await
 }
 
-pub(crate) async fn bidi_stream(
+/// Returns whether the proxy opens a stream again that its member has ended with `status`.
+///
+/// A member without a leader may only be cut off. So a stream that has begun goes on until the
+/// proxy has found that no other member has a leader either.
+fn reopens(proxy: &Proxy, caller: &Caller, status: &Status, has_begun: bool) -> bool {
+    if *status == errors::NO_LEADER && caller.requires_leader() {
+        return has_begun && !proxy.shared.cluster.lacks_leader();
+    }
+    // Only the client can log in.
+    is_transient(status) && *status != errors::PERMISSIONS_CHANGED
+}
+
+/// Makes a call with one request. Only a read is sent again after a member may have executed it.
+async fn call<T>(
     proxy: &Proxy,
+    lane: Lane,
     method: Method,
     caller: &Caller,
-    from_client: &mut impl RequestStream,
-    out: &mut impl ResponseStream,
-) -> Result<(), Status> {
-    let lane = if method == Method::LeaseKeepAlive { Lane::Urgent } else { Lane::Watches };
-    let Call { mut requests, responses } =
-        proxy.upstream.open(lane, method, Sender::Client(caller)).await?;
-    let pace = Pace::default();
-    let sent = async {
-        while let Some(message) = from_client.message().await? {
-            proxy.turns.take(method, caller, message.len()).await?;
-            let takes_more = pace.ready(method).await;
-            let (mut batch, mut count) = (BytesMut::from(request(proxy, method, &message)?), 1);
-            while takes_more
-                && batch.len() < BATCH_BYTES
-                && let Some(message) = from_client.message().now_or_never().transpose()?.flatten()
-            {
-                batch.extend_from_slice(&request(proxy, method, &message)?);
-                count += 1;
-            }
-            pace.sent(count);
-            requests.send(batch.freeze()).await;
-        }
-        requests.finish(Bytes::new());
-        Ok(())
-    };
-    tokio::select! {
-        biased;
-        ended = forward(Relay::new(proxy, method, caller), responses, &pace, out) => ended,
-        Err(status) = sent => Err(status),
+    exchange: impl AsyncFn(Call) -> Result<T, Status>,
+) -> Result<T, Status> {
+    let sender = Sender::Client(caller);
+    match method {
+        Method::Range
+        | Method::RangeStream
+        | Method::LeaseTimeToLive
+        | Method::LeaseLeases
+        | Method::MemberList => proxy.upstream.repeat(lane, method, sender, exchange).await,
+        _ => exchange(proxy.upstream.open(lane, method, sender).await).await,
     }
 }
 
@@ -223,31 +223,19 @@ fn request(proxy: &Proxy, method: Method, message: &[u8]) -> Result<Bytes, Statu
 
 /// Sends the member's messages to the client until either ends the call.
 async fn forward(
+    proxy: &Proxy,
     relay: Relay<'_>,
     mut responses: Responses,
-    pace: &Pace,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
     while let Some(len) = unless_gone(out, poll_fn(|task| responses.poll_len(task))).await? {
+        unless_gone(out, proxy.upstream.keep_order(responses.member()).map(Ok)).await?;
         if len > PIECE_BYTES {
-            pace.received(1, len);
-            responses = Box::pin(relay.send_large(responses, len, out)).await?;
-            pace.forwarded();
-            continue;
+            responses = Box::pin(relay.send_large(responses, len, out, |payload| payload)).await?;
+        } else {
+            let message = unless_gone(out, relay.read(&mut responses, len)).await?;
+            out.send(Payload::framed(message)).await.or(Err(errors::CANCELED))?;
         }
-        let (mut payloads, mut bytes) =
-            (vec![Payload::framed(relay.read(&mut responses, len).await?)], len);
-        // Messages that have arrived together leave together.
-        while let Some(Ok(len)) = responses.next_len().now_or_never()
-            && bytes + len <= PIECE_BYTES
-            && let Some(message) = relay.read(&mut responses, len).now_or_never()
-        {
-            payloads.push(Payload::framed(message?));
-            bytes += len;
-        }
-        pace.received(payloads.len(), bytes);
-        out.send_all(&mut payloads).await.or(Err(errors::CANCELED))?;
-        pace.forwarded();
     }
     Ok(())
 }

@@ -103,19 +103,21 @@ impl<'a> Relay<'a> {
         self.large(Rc::new(RefCell::new(responses)), len).await
     }
 
-    /// Sends a large message of a stream.
+    /// Sends a large message of a stream, through `observe`.
     pub(super) async fn send_large(
         &self,
         mut responses: Responses,
         len: usize,
         out: &mut impl ResponseStream,
+        observe: impl FnOnce(Payload) -> Payload,
     ) -> Result<Responses, Status> {
         if self.method == Method::RangeStream {
             responses.set_weight(weight(len));
         }
         let responses = Rc::new(RefCell::new(responses));
+        let payload = observe(self.large(Rc::clone(&responses), len).await?);
         // If it is the client that is gone, the status reaches no one.
-        out.send(self.large(Rc::clone(&responses), len).await?).await.or(Err(MEMBER_LOST))?;
+        out.send(payload).await.or(Err(MEMBER_LOST))?;
         Ok(Rc::into_inner(responses).expect("the payload is dropped").into_inner())
     }
 

@@ -1,6 +1,8 @@
-//! One call to a member, as bytes. Nothing is ever sent twice. Dropping both halves cancels the call.
+//! One call to a member, as bytes. Dropping both halves cancels the call.
 
 use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -12,8 +14,8 @@ use rpc::api::decode;
 use rpc::api::payload::{FRAME_LEN, framed};
 use rpc::api::status::{Code, Status};
 
-use super::MEMBER_LOST;
 use super::connection::Load;
+use super::{MEMBER_LOST, Member};
 
 const NOT_GRPC: Status = Status::fixed(
     Code::Unavailable,
@@ -81,12 +83,24 @@ impl Requests {
     }
 
     /// Queues the last bytes.
-    pub(crate) fn finish(mut self, last: Bytes) {
+    fn finish(mut self, last: Bytes) {
         drop(self.0.send_data(last, true));
     }
 }
 
 impl Responses {
+    pub(crate) fn member(&self) -> &Arc<Member> {
+        &self.load.connection.member
+    }
+
+    /// Waits until the proxy uses another member than that of this call.
+    pub(crate) fn replaced(&self) -> impl Future<Output = ()> + use<> {
+        let replaced = Rc::clone(&self.load.connection.replaced);
+        async move {
+            replaced.wait().await;
+        }
+    }
+
     /// Reads and decodes the next message, which has to come.
     pub(crate) async fn next<R: Message + Default>(&mut self) -> Result<R, Status> {
         let len = self.next_len().await?;

@@ -21,7 +21,7 @@ use tokio::sync::{Notify, SetOnce, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::{Connection, Sender};
-use super::{Checked, Consistency, Lane, MEMBER_LOST, RETRY_PAUSE, check};
+use super::{Checked, Consistency, MEMBER_LOST, RETRY_PAUSE, check};
 use crate::Members;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const RECHECK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time without an answer or a leader after which the proxy looks for another member.
 const FAILING_MAX: Duration = Duration::from_secs(3);
-/// Time without a leader after which streams that require one end. It leaves time to find another member.
+/// Time without an answer or a leader after which the metrics show that.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// Time for an endpoint to connect and answer. It covers an election.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,6 +48,7 @@ pub(crate) struct Cluster {
     pub(crate) endpoints: Mutex<Vec<String>>,
     member: watch::Sender<Option<Arc<Member>>>,
     needs_user: AtomicBool,
+    lacks_leader: AtomicBool,
     leader_seen: Mutex<Instant>,
     check_now: Notify,
 }
@@ -59,29 +60,23 @@ pub(crate) struct Member {
     /// 0 if unknown: with authentication, checks get no header.
     id: AtomicU64,
     refuses_connections: AtomicBool,
-    left: SetOnce<Departure>,
-}
-
-/// Why the proxy has left a member.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Departure {
-    /// The member has closed the connection of the checks. If it stops gracefully, it still answers open calls.
-    Closed,
-    /// The proxy has given up on the member.
-    Abandoned,
+    /// Set when the member gets no more calls. Open calls go on.
+    left: SetOnce<()>,
+    /// Set when the proxy has chosen the next member.
+    pub(super) replaced: SetOnce<()>,
 }
 
 impl Member {
-    fn leave(&self, departure: Departure) {
-        let _already = self.left.set(departure);
+    fn leave(&self) {
+        let _already = self.left.set(());
     }
 
     pub(crate) fn is_left(&self) -> bool {
         self.left.initialized()
     }
 
-    pub(crate) async fn left(&self) -> Departure {
-        *self.left.wait().await
+    pub(crate) async fn left(&self) {
+        self.left.wait().await;
     }
 }
 
@@ -92,6 +87,7 @@ impl Cluster {
             settings,
             member: watch::Sender::new(None),
             needs_user: AtomicBool::new(false),
+            lacks_leader: AtomicBool::new(false),
             leader_seen: Mutex::new(Instant::now()),
             check_now: Notify::new(),
         }
@@ -117,7 +113,17 @@ impl Cluster {
 
     /// Returns whether streams that require a leader have to end.
     pub(crate) fn lacks_leader(&self) -> bool {
-        self.leader_seen.lock().elapsed() > LEADERLESS_MAX
+        self.lacks_leader.load(Relaxed)
+    }
+
+    /// Returns whether a recent check has found a leader.
+    pub(crate) fn has_seen_leader(&self) -> bool {
+        !self.lacks_leader() && self.leader_seen.lock().elapsed() <= LEADERLESS_MAX
+    }
+
+    fn note_leader(&self) {
+        *self.leader_seen.lock() = Instant::now();
+        self.lacks_leader.store(false, Relaxed);
     }
 
     pub(super) fn note(&self, checked: &Checked) {
@@ -125,27 +131,19 @@ impl Cluster {
     }
 
     /// Opens another connection to `member`.
-    pub(super) async fn connect(
-        &self,
-        member: &Arc<Member>,
-        lane: Lane,
-    ) -> io::Result<Rc<Connection>> {
-        let connected = self.connect_to_same(member, lane).await;
+    pub(super) async fn connect(&self, member: &Arc<Member>) -> io::Result<Rc<Connection>> {
+        let connected = self.connect_to_same(member).await;
         member.refuses_connections.store(connected.is_err(), Relaxed);
         connected.inspect_err(|_| self.check_now.notify_one())
     }
 
     /// The endpoint may be a load balancer, or a name of several members.
-    async fn connect_to_same(
-        &self,
-        member: &Arc<Member>,
-        lane: Lane,
-    ) -> io::Result<Rc<Connection>> {
+    async fn connect_to_same(&self, member: &Arc<Member>) -> io::Result<Rc<Connection>> {
         let id = member.id.load(Relaxed);
         // Connections to other members stay open, or a least-connections balancer would repeat its choice.
         let mut others = Vec::new();
         while id != 0 && others.len() < REDIALS_MAX {
-            let connection = Connection::new(member, lane, &self.settings).await?;
+            let connection = Connection::new(member, &self.settings).await?;
             match timeout(CHECK_TIMEOUT, self.check(&connection, Consistency::Serializable, false))
                 .await?
             {
@@ -158,29 +156,34 @@ impl Cluster {
                 endpoint = member.endpoint,
                 "the endpoint now leads to other members; list each member in --endpoints"
             );
-            member.leave(Departure::Abandoned);
+            member.leave();
         }
-        Connection::new(member, lane, &self.settings).await
+        Connection::new(member, &self.settings).await
     }
 
     /// Runs as long as the process.
     pub(crate) async fn choose_members(self: Arc<Self>) {
-        let mut former = String::new();
+        let mut former = Arc::new(Member::default());
         loop {
-            let (connection, is_current) = self.choose(&former).await;
+            let (connection, is_current) = self.choose(&former.endpoint).await;
             let member = &connection.member;
+            if is_current {
+                self.note_leader();
+            }
             tracing::info!(endpoint = member.endpoint, has_quorum = is_current, "using a member");
             self.member.send_replace(Some(Arc::clone(member)));
-            let (departure, reason) = tokio::select! {
-                () = connection.closed() => (Departure::Closed, MEMBER_LOST),
-                departure = member.left() => (departure, MEMBER_LOST),
-                reason = self.until_silent(&connection) => (Departure::Abandoned, reason),
-                reason = self.until_another_is_better(&connection) => (Departure::Abandoned, reason),
+            former.replaced.set(()).expect("a member is replaced once");
+            let reason = tokio::select! {
+                () = connection.closed() => MEMBER_LOST,
+                () = member.left() => MEMBER_LOST,
+                reason = self.until_silent(&connection) => reason,
+                reason = self.until_another_is_better(&connection) => reason,
+                () = self.until_cut_off(&connection) => errors::NO_LEADER,
             };
             tracing::warn!(endpoint = member.endpoint, reason = %reason.message, "leaving the member");
             self.member.send_replace(None);
-            member.leave(departure);
-            former.clone_from(&member.endpoint);
+            member.leave();
+            former = Arc::clone(member);
         }
     }
 
@@ -214,7 +217,7 @@ impl Cluster {
         {
             // A member that refuses for lack of memory still sends events and renews leases.
             if checked.err().is_none_or(|status| status.code == Code::ResourceExhausted) {
-                *self.leader_seen.lock() = Instant::now();
+                self.note_leader();
             }
             let _due = timeout(CHECK_INTERVAL, self.check_now.notified()).await;
         }
@@ -243,22 +246,44 @@ impl Cluster {
                 Err(_elapsed) => errors::TIMEOUT,
             };
             if passed.elapsed() >= FAILING_MAX
-                && let Ok(better) = self.probe_all(&own.endpoint, Consistency::Linearizable).await
+                && let Ok(other) = self.probe_all(&own.endpoint, Consistency::Linearizable).await
+                && self.is_better(&other.member, connection).await
             {
-                // The member may have recovered meanwhile, together with the others.
-                let again = timeout(
-                    RECHECK_TIMEOUT,
-                    self.check(connection, Consistency::Linearizable, true),
-                )
-                .await;
-                let is_elsewhere = better.member.endpoint != own.endpoint;
-                if !matches!(again, Ok(Ok(_)))
-                    || is_elsewhere && own.refuses_connections.load(Relaxed)
-                {
-                    return failure;
-                }
+                return failure;
             }
         }
+    }
+
+    /// Returns when the member has lost its leader while another member has one. If no member has
+    /// one, ends the streams that require a leader.
+    ///
+    /// How long such streams outlast a leader depends on the election timeout, which the proxy
+    /// does not know. So it keeps an empty stream open at the member, and waits for its end.
+    async fn until_cut_off(&self, connection: &Rc<Connection>) {
+        loop {
+            let sender = Sender::Anonymous { requires_leader: true };
+            if let Some(mut call) = connection.open_if_spare(Method::Watch, sender)
+                && call.responses.end().await == Err(errors::NO_LEADER)
+                && !self.lacks_leader()
+            {
+                let probe = self.probe_all(&connection.member.endpoint, Consistency::Linearizable);
+                match timeout(CHECK_TIMEOUT, probe).await {
+                    Ok(Ok(other)) if self.is_better(&other.member, connection).await => return,
+                    Ok(Ok(_recovered)) => {}
+                    _ => self.lacks_leader.store(true, Relaxed),
+                }
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Compares a member that has just passed a probe with the failing member in use, which may
+    /// have recovered together with the others.
+    async fn is_better(&self, other: &Member, connection: &Rc<Connection>) -> bool {
+        let own = &connection.member;
+        let again = self.check(connection, Consistency::Linearizable, true);
+        !matches!(timeout(RECHECK_TIMEOUT, again).await, Ok(Ok(_)))
+            || other.endpoint != own.endpoint && own.refuses_connections.load(Relaxed)
     }
 
     /// Returns a connection to the first endpoint that answers, or all errors. The order is random, with `last` at the end.
@@ -292,9 +317,8 @@ impl Cluster {
         consistency: Consistency,
     ) -> Result<Rc<Connection>, String> {
         let member = Arc::new(Member { endpoint: endpoint.to_owned(), ..Member::default() });
-        let connection = Connection::new(&member, Lane::Urgent, &self.settings)
-            .await
-            .map_err(|error| error.to_string())?;
+        let connection =
+            Connection::new(&member, &self.settings).await.map_err(|error| error.to_string())?;
         loop {
             match self.check(&connection, consistency, false).await {
                 Err(status) if status == errors::LEADER_CHANGED || status == errors::NO_LEADER => {

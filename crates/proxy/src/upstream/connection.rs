@@ -24,7 +24,7 @@ use tokio::sync::SetOnce;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{CONNECT_TIMEOUT, Call, Departure, Lane, Member};
+use super::{CONNECT_TIMEOUT, Call, Member};
 use crate::Members;
 
 /// Open calls, with those that were canceled within [`CANCELED_FOR`]. All of them may be canceled at once, and a member
@@ -38,10 +38,8 @@ const _: () = assert!(
     LOAD_MAX < (CONNECTION_WINDOW_BYTES / STREAM_WINDOW_BYTES) as usize,
     "slow readers block no others"
 );
-/// Time for open calls after the proxy has left a member.
-const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The same for calls that clients do not repeat, at a member that stops gracefully. It is etcd's request timeout.
-const STOP_TIMEOUT: Duration = Duration::from_secs(7);
+/// How often a connection to a replaced member checks whether its calls have ended.
+const DRAIN_POLL: Duration = Duration::from_millis(500);
 /// Time without a call after which an additional connection closes.
 const UNUSED_MAX: Duration = Duration::from_mins(1);
 
@@ -73,7 +71,7 @@ pub(super) struct Connection {
     sender: SendRequest<Bytes>,
     origin: Uri,
     may_name_user: bool,
-    load: Cell<usize>,
+    load: Rc<Cell<usize>>,
     /// Below [`LOAD_MAX`] if the member allows fewer streams.
     load_max: usize,
     canceled: RefCell<VecDeque<Instant>>,
@@ -81,6 +79,8 @@ pub(super) struct Connection {
     unused_since: Cell<Option<Instant>>,
     /// Set when it takes no more calls.
     closed: Rc<SetOnce<()>>,
+    /// A copy of the member's, so that the calls of all threads do not contend for one lock.
+    pub(super) replaced: Rc<SetOnce<()>>,
     /// Dropping it closes the socket.
     _task: JoinSet<()>,
 }
@@ -88,24 +88,20 @@ pub(super) struct Connection {
 /// A call's part of the load of its connection.
 #[derive(Debug)]
 pub(super) struct Load {
-    connection: Rc<Connection>,
+    pub(super) connection: Rc<Connection>,
     weight: usize,
     /// Whether both sides have ended the call. Otherwise dropping it resets the stream.
     pub(super) has_ended: bool,
 }
 
 impl Connection {
-    pub(super) async fn new(
-        member: &Arc<Member>,
-        lane: Lane,
-        settings: &Members,
-    ) -> io::Result<Rc<Self>> {
-        timeout(CONNECT_TIMEOUT, Self::connect(member, lane, settings))
+    pub(super) async fn new(member: &Arc<Member>, settings: &Members) -> io::Result<Rc<Self>> {
+        timeout(CONNECT_TIMEOUT, Self::connect(member, settings))
             .await
             .map_err(|_elapsed| io::ErrorKind::TimedOut)?
     }
 
-    async fn connect(member: &Arc<Member>, lane: Lane, settings: &Members) -> io::Result<Rc<Self>> {
+    async fn connect(member: &Arc<Member>, settings: &Members) -> io::Result<Rc<Self>> {
         let dialer =
             Dialer::new(&member.endpoint, settings.tls.clone()).map_err(io::Error::other)?;
         let (io, flusher) = buffer_writes(dialer.connect().await?, None);
@@ -128,17 +124,15 @@ impl Connection {
             }
         }
         let closed = Rc::new(SetOnce::new());
-        let (left, close) = (Arc::clone(member), Rc::clone(&closed));
-        let keeps_order = settings.keeps_order;
+        let replaced = Rc::new(SetOnce::new());
+        let load = Rc::new(Cell::new(0));
+        let drained = drain(Arc::clone(member), Rc::clone(&replaced), Rc::clone(&load));
+        let close = Rc::clone(&closed);
         let mut task = JoinSet::new();
         task.spawn_local(async move {
             tokio::select! {
                 biased;
-                () = async {
-                    let departure = left.left().await;
-                    // A late answer of the former member could be newer than the state of the next one.
-                    if !keeps_order { sleep(leave_timeout(departure, lane)).await }
-                } => {}
+                () = drained => {}
                 ended = turns => tracing::debug!(?ended, "a connection to the member closed"),
             }
             let _already = close.set(());
@@ -149,7 +143,8 @@ impl Connection {
             sender,
             origin: dialer.origin().clone(),
             may_name_user: dialer.may_name_user(),
-            load: Cell::new(0),
+            load,
+            replaced,
             canceled: RefCell::default(),
             unused_since: Cell::new(None),
             closed,
@@ -176,6 +171,15 @@ impl Connection {
         let mut canceled = self.canceled.borrow_mut();
         while canceled.pop_front_if(|at| at.elapsed() > CANCELED_FOR).is_some() {}
         self.load.get() < self.load_max && self.load.get() + canceled.len() < LOAD_MAX
+    }
+
+    /// Begins a lasting call, unless that would block all others: a member may allow only one.
+    pub(super) fn open_if_spare(
+        self: &Rc<Self>,
+        method: Method,
+        sender: Sender<'_>,
+    ) -> Option<Call> {
+        if self.load_max > 1 { self.open(method, sender) } else { None }
     }
 
     /// Begins a call. Returns `None`, having sent nothing, if the connection takes no more.
@@ -231,11 +235,15 @@ impl Connection {
     }
 }
 
-/// Reads get little time: new ones wait behind those that they are merged with.
-fn leave_timeout(departure: Departure, lane: Lane) -> Duration {
-    match (departure, lane) {
-        (Departure::Closed, Lane::Writes | Lane::Logins | Lane::Other) => STOP_TIMEOUT,
-        _ => LEAVE_TIMEOUT,
+/// Returns when `member` is replaced and has finished the calls of a connection.
+///
+/// TCP keep-alives find a dead host. Pings would fail the calls at a member that is only slow: it
+/// closes a connection that pings more often than its `--grpc-keepalive-min-time` allows.
+async fn drain(member: Arc<Member>, replaced: Rc<SetOnce<()>>, load: Rc<Cell<usize>>) {
+    member.replaced.wait().await;
+    replaced.set(()).expect("only this task sets it");
+    while load.get() > 0 {
+        sleep(DRAIN_POLL).await;
     }
 }
 

@@ -11,14 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
+use rpc::api::errors;
 use rpc::api::method::Method;
 use rpc::api::status::{Code, Status};
 use tokio::sync::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-pub(crate) use call::{Call, Responses};
+pub(crate) use call::{Call, Requests, Responses};
 pub(crate) use check::{Checked, Consistency, NOT_IN_NAMESPACE};
-pub(crate) use cluster::{Cluster, Departure, Member};
+pub(crate) use cluster::{Cluster, Member};
 use connection::Connection;
 pub(crate) use connection::{STREAM_WINDOW_BYTES, Sender};
 
@@ -28,13 +29,17 @@ use crate::merge::Merger;
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before the proxy repeats something that has failed.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Time that a call waits for a member.
-const MEMBER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) const NO_MEMBER: Status =
     Status::fixed(Code::Unavailable, "the proxy reaches no member; its log has the reason");
 pub(crate) const MEMBER_LOST: Status =
     Status::fixed(Code::Unavailable, "the proxy has lost its connection to the member");
+
+/// Returns whether a call has failed because of its member, not because of its request. An etcd
+/// that stops may cancel its calls.
+pub(crate) fn is_transient(status: &Status) -> bool {
+    matches!(status.code, Code::Unavailable | Code::Canceled)
+}
 
 /// Traffic that has its own connections, so that it does not wait behind the bytes of the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,16 +94,11 @@ impl Upstream {
         &self.0.cluster
     }
 
-    /// Begins a call. Waits some seconds if there is no member.
-    pub(crate) async fn open(
-        &self,
-        lane: Lane,
-        method: Method,
-        sender: Sender<'_>,
-    ) -> Result<Call, Status> {
+    /// Begins a call. Waits for a member as long as the caller does.
+    pub(crate) async fn open(&self, lane: Lane, method: Method, sender: Sender<'_>) -> Call {
         let pool = &self.0.by_lane[lane as usize];
         if let Some(call) = pool.open(method, sender) {
-            return Ok(call);
+            return call;
         }
         let connected = async {
             let _first = pool.connecting.lock().await;
@@ -106,43 +106,87 @@ impl Upstream {
                 if let Some(call) = pool.open(method, sender) {
                     return call;
                 }
-                self.add_connection(pool, lane).await;
+                self.add_connection(pool).await;
             }
         };
-        Box::pin(timeout(MEMBER_WAIT_MAX, connected)).await.or(Err(NO_MEMBER))
+        Box::pin(connected).await
     }
 
-    /// Makes a unary call in the proxy's own name.
+    /// Makes a call that is safe to repeat, until a member is available for it, as etcd's proxy
+    /// does. The call does not stay at a replaced member, because merged calls wait behind it.
+    pub(crate) async fn repeat<T>(
+        &self,
+        lane: Lane,
+        method: Method,
+        sender: Sender<'_>,
+        exchange: impl AsyncFn(Call) -> Result<T, Status>,
+    ) -> Result<T, Status> {
+        loop {
+            let call = self.open(lane, method, sender).await;
+            let replaced = call.responses.replaced();
+            let result = tokio::select! {
+                biased;
+                result = exchange(call) => result,
+                () = replaced => continue,
+            };
+            match result {
+                Err(status) if is_transient(&status) && status != errors::NO_LEADER => {}
+                result => return result,
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Makes a unary call that is safe to repeat, in the proxy's own name.
     pub(crate) async fn own_call<R: Message + Default>(
         &self,
         method: Method,
         request: &impl Message,
     ) -> Result<R, Status> {
-        self.open(Lane::Urgent, method, Sender::Proxy).await?.exchange(request).await
+        let exchange = async |call: Call| call.exchange(request).await;
+        self.repeat(Lane::Urgent, method, Sender::Proxy, exchange).await
     }
 
     /// Returns the result of a check that was sent after this call began.
     pub(crate) async fn check(&self, consistency: Consistency) -> Result<Checked, Status> {
-        let send = async || {
-            let call = self.open(Lane::Urgent, Method::Range, Sender::ANONYMOUS).await?;
+        let exchange = async |call| {
             check::send(call, consistency).await.inspect(|checked| self.cluster().note(checked))
         };
+        // Boxed, so that the calls that only wait take little memory.
+        let send =
+            || Box::pin(self.repeat(Lane::Urgent, Method::Range, Sender::ANONYMOUS, exchange));
         self.0.checks.run(consistency, send).await
     }
 
     /// Returns whether the member, at a moment after this call began, has hidden no key from clients without a user.
     pub(crate) async fn shows_every_key(&self) -> Result<bool, Status> {
-        let send = async || {
-            let call = self.open(Lane::Urgent, Method::InspectTimes, Sender::ANONYMOUS).await?;
-            check::shows_every_key(call).await
+        let exchange = check::shows_every_key;
+        let send = || {
+            Box::pin(self.repeat(Lane::Urgent, Method::InspectTimes, Sender::ANONYMOUS, exchange))
         };
         self.0.key_checks.run((), send).await
     }
 
-    async fn add_connection(&self, pool: &Pool, lane: Lane) {
+    /// Waits until the member in use has everything that was committed before this call.
+    pub(crate) async fn catch_up(&self) {
+        while self.check(Consistency::Linearizable).await.is_err() {
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Waits until a response of `source` may go to a client. A late response of a former member
+    /// can be newer than the next member's state, which `--experimental-serializable-ordering`
+    /// must not let a client see.
+    pub(crate) async fn keep_order(&self, source: &Member) {
+        if self.cluster().settings.keeps_order && source.is_left() {
+            Box::pin(self.catch_up()).await;
+        }
+    }
+
+    async fn add_connection(&self, pool: &Pool) {
         let member = self.cluster().member().await;
         // Boxed, so that the calls that only wait take little memory.
-        match Box::pin(self.cluster().connect(&member, lane)).await {
+        match Box::pin(self.cluster().connect(&member)).await {
             Ok(connection) => pool.connections.borrow_mut().push(connection),
             Err(error) => {
                 tracing::warn!(endpoint = member.endpoint, %error, "could not open another connection to the member");

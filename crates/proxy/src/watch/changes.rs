@@ -58,7 +58,7 @@ impl Changes {
         from: i64,
         to: i64,
     ) -> Result<Self, Status> {
-        let call = upstream.open(Lane::Feed, Method::Watch, Sender::ANONYMOUS).await?;
+        let call = upstream.open(Lane::Feed, Method::Watch, Sender::ANONYMOUS).await;
         let mut changes = Self {
             call,
             unread: 0,

@@ -12,6 +12,7 @@ use port::system::memory;
 use prometheus::IntGauge;
 use proto::etcdserverpb::ResponseHeader;
 use rpc::api::status::{Code, Status};
+use rpc::future::unless;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -24,7 +25,7 @@ const HISTORY_BYTES_MAX: usize = 64 << 20;
 const FETCH_BYTES_MAX: usize = 8 << 20;
 /// Time that the feed outlasts its last stream, and that new streams are relayed after a revision that was too large.
 const LINGER: Duration = Duration::from_mins(1);
-/// Time without the feed after which new streams are relayed or wait, and those that require a leader end.
+/// Time without the feed after which new streams are relayed or wait.
 pub(super) const BROKEN_MAX: Duration = Duration::from_secs(3);
 /// Time after which a silent member is asked whether a revision has any event.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -148,7 +149,7 @@ impl Feed {
             let followed = tokio::select! {
                 // First, so that nothing of the next member is taken for this one's.
                 biased;
-                _ = member.left() => Err(MEMBER_LOST),
+                () = member.left() => Err(MEMBER_LOST),
                 followed = self.follow(upstream, &member, epoch) => followed,
             };
             match followed {
@@ -171,7 +172,14 @@ impl Feed {
         member: &Arc<Member>,
         epoch: u64,
     ) -> Result<&'static str, Status> {
-        let Checked::Open(now) = upstream.check(Consistency::Linearizable).await? else {
+        // The feed needs no quorum, or new streams would wait for one, and miss the first writes.
+        let mut checked = upstream.check(Consistency::Serializable).await?;
+        let reached = self.position.borrow().as_ref().map_or(0, |it| it.header.revision);
+        if matches!(checked, Checked::Open(now) if now.revision < reached) {
+            // Only a quorum tells a member that lags from a restored cluster.
+            checked = upstream.check(Consistency::Linearizable).await?;
+        }
+        let Checked::Open(now) = checked else {
             return Ok("authentication is enabled");
         };
         let (before, ticks) = self
@@ -257,7 +265,10 @@ impl Feed {
         let _first = source.fetching.lock().await;
         match find() {
             Ok(chunks) => Ok(chunks),
-            Err(gap_end) => self.fetch(upstream, source, from, gap_end).await,
+            Err(gap_end) => {
+                let fetched = self.fetch(upstream, source, from, gap_end);
+                unless(fetched, source.member.left()).await.unwrap_or(Err(MEMBER_LOST))
+            }
         }
     }
 

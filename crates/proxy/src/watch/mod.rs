@@ -91,7 +91,7 @@ pub(crate) async fn join(proxy: &Proxy, caller: &Caller) -> Option<Rc<Watches>> 
 /// Whether a new stream can get its events from the feed.
 enum Sharing {
     Ready,
-    /// The member does not answer in time, or has no quorum.
+    /// The member does not answer in time, or is short of memory.
     Down,
     Impossible,
 }
@@ -173,7 +173,7 @@ impl Watches {
                     self.streams.borrow().keys().for_each(|stream| hub.progress_tick(*stream))
                 });
             }
-            let lacks_leader = self.shared.cluster.lacks_leader() || self.shared.feed.is_down();
+            let lacks_leader = self.shared.cluster.lacks_leader();
             if !self.lacks_leader.replace(lacks_leader) && lacks_leader {
                 self.wake_all();
             }

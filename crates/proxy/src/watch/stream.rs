@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use machine::watch::{Header, Hub, Refused, StreamId};
+use machine::watch::{Header, Hub, StreamId};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{ResponseHeader, WatchRequest};
 use rpc::Caller;
@@ -134,15 +134,16 @@ impl Stream<'_> {
         } else {
             self.member_revision().await?
         };
+        let revision = checked.max(self.watches.hub.borrow().revision());
+        if matches!(request, RequestUnion::CreateRequest(_)) {
+            // Go's recipes take a refused watcher for the event that they wait for. The revision
+            // is fixed by now, so the wait loses no event.
+            self.proxy.shared.admission.wait_for_memory(Level::Low).await;
+        }
         self.watches.change(|hub| {
-            let now = View::at(checked.max(hub.revision()));
+            let now = View::at(revision);
             match request {
-                RequestUnion::CreateRequest(create) => {
-                    match self.proxy.shared.admission.check_memory(Level::Low) {
-                        Ok(()) => _ = hub.create(self.id, &create, &now),
-                        Err(status) => hub.refuse(self.id, Refused::Denied(status.message), &now),
-                    }
-                }
+                RequestUnion::CreateRequest(create) => _ = hub.create(self.id, &create, &now),
                 RequestUnion::CancelRequest(cancel) => hub.cancel(self.id, cancel.watch_id, &now),
                 RequestUnion::ProgressRequest(_) => hub.progress(self.id, &now),
             }

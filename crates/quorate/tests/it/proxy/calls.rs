@@ -47,7 +47,7 @@ async fn few_logins_are_at_the_member_even_if_their_callers_go_away_and_the_othe
         drop(logins);
         until("they are gone", async || waiting_calls(&proxy, "logins").await == 0).await;
     }
-    // Longer than other calls wait.
+    // Longer than calls wait in a member's queues.
     let login = tokio::spawn(log_in(client));
     tokio::time::sleep(std::time::Duration::from_secs(6)).await;
     member.signal(Signal::CONT);

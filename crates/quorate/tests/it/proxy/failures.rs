@@ -6,7 +6,7 @@ use lab::testing::client::{Client, in_time};
 use lab::testing::cluster::{Cluster, Timers};
 use lab::testing::http1;
 use lab::testing::proxy::{
-    SHARED, expect_revisions, from, grant, keep_alive, next, proxy, proxy_without_member,
+    RELAYED, SHARED, expect_revisions, from, grant, keep_alive, next, proxy, proxy_without_member,
     shared_streams, start, until, waiting_calls,
 };
 use lab::testing::server::{Server, Setup, free_port};
@@ -15,10 +15,23 @@ use proto::etcdserverpb::{CompactionRequest, LeaseKeepAliveRequest, PutRequest, 
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 use tonic::Code;
+
+/// Longer than a member's default request timeout.
+const LONG_WAIT: Duration = Duration::from_secs(8);
 
 fn endpoints(cluster: &Cluster) -> String {
     cluster.places.iter().map(|place| &*place.client).collect::<Vec<_>>().join(",")
+}
+
+fn pair_with(flag: &str) -> Cluster {
+    let mut cluster = Cluster::planned(2);
+    for place in &mut cluster.places {
+        place.flags.push(flag.to_owned());
+    }
+    cluster.run_all();
+    cluster
 }
 
 async fn member_in_use(cluster: &Cluster, proxy: &Server) -> usize {
@@ -34,7 +47,7 @@ async fn until_healthy(proxy: &Server) {
 }
 
 #[tokio::test]
-async fn without_a_member_http_is_served_and_calls_are_unavailable() {
+async fn without_a_member_http_is_served_and_calls_wait() {
     let url = format!("http://127.0.0.1:{}", free_port());
     let (proxy, client) = proxy_without_member(&url, &[]).await;
     for (path, status) in [
@@ -46,14 +59,19 @@ async fn without_a_member_http_is_served_and_calls_are_unavailable() {
     ] {
         assert_eq!(http1::get(proxy.address(), path).await.status, status, "{path}");
     }
-    assert_eq!(client.put("k", "v").await.unwrap_err().code(), Code::Unavailable);
+    // More than may be in flight, so that some wait in the queue.
+    let put = |client: Client| async move { client.put("k", "v").await };
+    let mut puts: JoinSet<_> = vec![client; 600].into_iter().map(put).collect();
+    until("they wait", async || waiting_calls(&proxy, "writes").await == 88).await;
+    assert!(timeout(LONG_WAIT, puts.join_next()).await.is_err());
     let _member = Setup::new().client_url(url).start();
     proxy.wait_for_line("using a member");
-    assert_eq!(client.put("k", "v").await.unwrap(), 2);
+    let revisions = in_time("the puts", puts.join_all()).await;
+    assert_eq!(revisions.into_iter().map(Result::unwrap).max(), Some(601));
 }
 
 #[tokio::test]
-async fn shared_streams_outlast_their_member_and_relayed_calls_do_not() {
+async fn streams_and_reads_outlast_their_member() {
     for is_killed in [true, false] {
         let mut cluster = Cluster::start(3).await;
         let (proxy, client) = proxy(&endpoints(&cluster), &["--shared-watch-streams-min=1"]).await;
@@ -66,26 +84,77 @@ async fn shared_streams_outlast_their_member_and_relayed_calls_do_not() {
             cluster.kill(lost);
         } else {
             cluster.places[lost].server.as_ref().unwrap().signal(Signal::STOP);
-            requests.send(LeaseKeepAliveRequest { id }).await.unwrap();
-            assert_eq!(
-                in_time("an end", responses.message()).await.unwrap_err().code(),
-                Code::Unavailable
-            );
         }
-        assert_eq!(next(&mut relayed).await.unwrap_err().code(), Code::Unavailable);
-        until_healthy(&proxy).await;
-        expect_revisions(&mut shared, 2, client.put("k", "v").await.unwrap()).await;
-        keep_alive(&client, id).await;
+        requests.send(LeaseKeepAliveRequest { id }).await.unwrap();
+        assert_eq!(client.get("k").await.unwrap(), None);
+        assert_eq!(in_time("a renewal", responses.message()).await.unwrap().unwrap().ttl, 600);
+        let revision = client.put("k", "v").await.unwrap();
+        expect_revisions(&mut shared, 2, revision).await;
+        expect_revisions(&mut relayed, 2, revision).await;
     }
 }
 
 #[tokio::test]
-async fn a_write_outlasts_the_graceful_stop_of_its_member() {
-    let mut cluster = Cluster::planned(2);
-    for place in &mut cluster.places {
-        place.flags.push("--election-timeout=5000".to_owned());
+async fn open_writes_finish_at_a_paused_member_and_new_ones_at_the_next() {
+    for ordering in [false, true] {
+        let cluster = Cluster::start_with(3, Timers::Default).await;
+        let leader = cluster.wait_for_leader().await;
+        let followers = [1, 2].map(|step| &*cluster.places[(leader + step) % 3].client).join(",");
+        let ordering = format!("--experimental-serializable-ordering={ordering}");
+        let (proxy, client) = proxy(&followers, &[&ordering, "--serving-threads=1"]).await;
+        client.put("k", "v").await.unwrap();
+        let paused = cluster.places[member_in_use(&cluster, &proxy).await].server.as_ref().unwrap();
+        paused.signal(Signal::STOP);
+        // The first 512 take all units, which the last one needs.
+        let put = |client: Client| async move { client.put("k", "v").await };
+        let mut puts: JoinSet<_> = vec![client; 513].into_iter().map(put).collect();
+        assert_eq!(puts.join_next().await.unwrap().unwrap().unwrap(), 3);
+        assert!(timeout(Duration::from_secs(1), puts.join_next()).await.is_err());
+        paused.signal(Signal::CONT);
+        assert_eq!(puts.join_all().await.into_iter().map(Result::unwrap).max(), Some(515));
     }
-    cluster.run_all();
+}
+
+#[tokio::test]
+async fn a_write_waits_at_a_replaced_member_that_still_answers() {
+    let cluster = pair_with("--election-timeout=10000");
+    let leader = cluster.wait_for_leader().await;
+    let spare = format!("http://127.0.0.1:{}", free_port());
+    let (proxy, client) = proxy(&format!("{},{spare}", cluster.places[leader].client), &[]).await;
+    let _spare = Setup::new().client_url(spare).start();
+    client.put("k", "v").await.unwrap();
+
+    let follower = cluster.places[1 - leader].server.as_ref().unwrap();
+    follower.signal(Signal::STOP);
+    let mut put = tokio::spawn(async move { client.put("k", "v").await });
+    until("the proxy moves", async || proxy.log().matches("using a member").count() == 2).await;
+    assert!(timeout(Duration::from_secs(3), &mut put).await.is_err());
+    follower.signal(Signal::CONT);
+    assert_eq!(put.await.unwrap().unwrap(), 3);
+}
+
+#[tokio::test]
+async fn streams_that_require_a_leader_last_as_long_as_at_the_member() {
+    let mut cluster = pair_with("--election-timeout=5000");
+    let leader = cluster.wait_for_leader().await;
+    let (_proxy, client) = proxy(&cluster.places[1 - leader].client, &[SHARED]).await;
+    let metadata = [("hasleader", "true")];
+    let mut direct = open_watch_with(&cluster.client(1 - leader).await, from(0), &metadata).await;
+    let mut shared = open_watch_with(&client, from(0), &metadata).await;
+    let (_requests, mut renewals) = keep_alive(&client, grant(&client, 600).await).await;
+    cluster.kill(leader);
+    tokio::select! {
+        biased;
+        ended = next(&mut direct) => assert!(ended.is_err()),
+        early = shared.message() => panic!("{early:?}"),
+        early = renewals.message() => panic!("{early:?}"),
+    }
+    assert_eq!(next(&mut shared).await.unwrap_err().message(), "etcdserver: no leader");
+}
+
+#[tokio::test]
+async fn a_write_outlasts_the_graceful_stop_of_its_member() {
+    let cluster = pair_with("--election-timeout=10000");
     let leader = cluster.wait_for_leader().await;
     let server = |number: usize| cluster.places[number].server.as_ref().unwrap();
     let (leader, follower) = (server(leader), server(1 - leader));
@@ -101,9 +170,12 @@ async fn a_write_outlasts_the_graceful_stop_of_its_member() {
     .await;
     follower.signal(Signal::TERM);
     proxy.wait_for_line("leaving the member");
-    // Longer than the proxy waits for a member that has failed.
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    // A leader that pauses for so long may lose the proposal, so the follower pauses instead.
+    follower.signal(Signal::STOP);
     leader.signal(Signal::CONT);
+    // The member's request timeout is 25 s with this election timeout.
+    tokio::time::sleep(LONG_WAIT).await;
+    follower.signal(Signal::CONT);
     assert_eq!(put.await.unwrap().unwrap(), 3);
 }
 
@@ -115,7 +187,10 @@ async fn without_a_quorum_only_streams_that_require_a_leader_end() {
     let mut waiting = open_watch(&client, from(0)).await;
     let mut ending = open_watch_with(&client, from(0), &[("hasleader", "true")]).await;
     let (_requests, mut responses) = keep_alive(&client, grant(&client, 600).await).await;
+    let (_relaying, other) = proxy(&url, &[RELAYED]).await;
+    let mut relayed = open_watch_with(&other, from(0), &[("hasleader", "true")]).await;
     cluster.kill(1);
+    assert_eq!(next(&mut relayed).await.unwrap_err().message(), "etcdserver: no leader");
     assert_eq!(next(&mut ending).await.unwrap_err().message(), "etcdserver: no leader");
     assert_eq!(
         in_time("an end", responses.message()).await.unwrap_err().message(),
@@ -123,26 +198,28 @@ async fn without_a_quorum_only_streams_that_require_a_leader_end() {
     );
 
     let get = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
-    let (_ordered, ordered) =
+    let (ordering, ordered) =
         proxy_without_member(&url, &["--experimental-serializable-ordering"]).await;
     let (second, any) = proxy(&url, &[SHARED]).await;
-    assert_eq!(ordered.kv().range(get.clone()).await.unwrap_err().code(), Code::Unavailable);
+    ordering.wait_for_line("no member answers");
+    let mut ordered = ordered.kv();
+    let mut unserved = Box::pin(ordered.range(get.clone()));
+    assert!(timeout(Duration::from_secs(1), &mut unserved).await.is_err());
     let gets =
         vec![any.clone(); 600].into_iter().map(|client| async move { client.get("k").await });
     let mut linearizable: JoinSet<_> = gets.collect();
     until("they fill their queue", async || waiting_calls(&second, "gets").await > 0).await;
     any.kv().range(get).await.unwrap();
     assert!(linearizable.try_join_next().is_none());
-    let _relayed = open_watch(&any, from(0)).await;
-    assert_eq!(shared_streams(&second).await, 0);
 
     cluster.rerun(1);
+    in_time("the ordered get", unserved).await.unwrap();
     until_healthy(&first).await;
     expect_revisions(&mut waiting, 2, client.put("k", "v").await.unwrap()).await;
 }
 
 #[tokio::test]
-async fn few_of_the_streams_that_open_during_an_outage_are_relayed() {
+async fn streams_that_open_without_a_quorum_are_created_before_the_next_write() {
     let mut cluster = Cluster::start(2).await;
     cluster.kill(1);
     let (proxy, client) = proxy(&cluster.places[0].client, &[SHARED, "--serving-threads=1"]).await;
@@ -150,14 +227,11 @@ async fn few_of_the_streams_that_open_during_an_outage_are_relayed() {
     let get = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
     until("it serves", async || client.kv().range(get.clone()).await.is_ok()).await;
     let open = |client| async move { open_watch(&client, from(0)).await };
-    let mut opening: JoinSet<_> = vec![client.clone(); 300].into_iter().map(open).collect();
-    let mut watches = Vec::new();
-    for _ in 0..256 {
-        watches.push(opening.join_next().await.unwrap().unwrap());
-    }
+    let opening: JoinSet<_> = vec![client.clone(); 300].into_iter().map(open).collect();
+    let mut watches = opening.join_all().await;
+    assert_eq!(shared_streams(&proxy).await, 300);
     cluster.rerun(1);
-    watches.extend(opening.join_all().await);
-    assert_eq!(shared_streams(&proxy).await, 44);
+    until_healthy(&proxy).await;
     let revision = client.put("k", "v").await.unwrap();
     for watch in &mut watches {
         expect_revisions(watch, 2, revision).await;
@@ -189,59 +263,63 @@ async fn streams_that_join_a_broken_feed_get_all_later_events() {
 }
 
 #[tokio::test]
-async fn the_feed_resumes_at_its_next_revision_unless_that_is_compacted() {
-    let directory = TempDir::new().unwrap();
-    let hidden = Setup::new().data_dir(directory.path());
-    let reachable = hidden.clone().client_url(format!("http://127.0.0.1:{}", free_port()));
-    let mut member = reachable.start();
-    let (proxy, client) = proxy(member.url(), &[SHARED]).await;
-    let mut watch = open_watch(&client, from(0)).await;
-    for compacted in [2, 6] {
-        member.kill();
-        member = hidden.start();
-        let direct = Client::connect(&member).await;
-        for _ in 0..3 {
-            direct.put("k", "v").await.unwrap();
+async fn watches_resume_at_their_next_revision_unless_that_is_compacted() {
+    for mode in [SHARED, RELAYED] {
+        let directory = TempDir::new().unwrap();
+        let hidden = Setup::new().data_dir(directory.path());
+        let reachable = hidden.clone().client_url(format!("http://127.0.0.1:{}", free_port()));
+        let mut member = reachable.start();
+        let (proxy, client) = proxy(member.url(), &[mode]).await;
+        let mut watch = open_watch(&client, from(0)).await;
+        for compacted in [2, 6] {
+            member.kill();
+            member = hidden.start();
+            let direct = Client::connect(&member).await;
+            for _ in 0..3 {
+                direct.put("k", "v").await.unwrap();
+            }
+            direct
+                .kv()
+                .compact(CompactionRequest { revision: compacted, physical: false })
+                .await
+                .unwrap();
+            member.kill();
+            member = reachable.start();
+            if compacted == 2 {
+                expect_revisions(&mut watch, 2, 4).await;
+            }
         }
-        direct
-            .kv()
-            .compact(CompactionRequest { revision: compacted, physical: false })
-            .await
-            .unwrap();
-        member.kill();
-        member = reachable.start();
-        if compacted == 2 {
-            expect_revisions(&mut watch, 2, 4).await;
-        }
+        assert_eq!(next(&mut watch).await.unwrap().compact_revision, 6);
+        watch.create(from(6)).await;
+        expect_revisions(&mut watch, 6, client.put("k", "v").await.unwrap()).await;
+        assert_eq!(shared_streams(&proxy).await, usize::from(mode == SHARED));
     }
-    assert_eq!(next(&mut watch).await.unwrap().compact_revision, 6);
-    watch.create(from(6)).await;
-    expect_revisions(&mut watch, 6, client.put("k", "v").await.unwrap()).await;
-    assert_eq!(shared_streams(&proxy).await, 1);
 }
 
 #[tokio::test]
-async fn shared_streams_end_with_another_cluster_or_a_lower_revision() {
-    let mut cluster = Cluster::start(1).await;
-    let other = Setup::new().start();
-    let url = cluster.places[0].client.clone();
-    let (proxy, client) = proxy(&url, &[SHARED]).await;
-    let mut watch = open_watch(&client, from(0)).await;
-    expect_revisions(&mut watch, 2, client.put("k", "old").await.unwrap()).await;
-    cluster.kill(0);
-    std::fs::remove_dir_all(cluster.data(0)).unwrap();
-    cluster.rerun(0);
-    assert_eq!(next(&mut watch).await.unwrap_err().code(), Code::Unavailable);
+async fn streams_end_with_another_cluster_or_a_lower_revision() {
+    for mode in [SHARED, RELAYED] {
+        let mut cluster = Cluster::start(1).await;
+        let other = Setup::new().start();
+        let url = cluster.places[0].client.clone();
+        let (proxy, client) = proxy(&url, &[mode]).await;
+        let mut watch = open_watch(&client, from(0)).await;
+        expect_revisions(&mut watch, 2, client.put("k", "old").await.unwrap()).await;
+        cluster.kill(0);
+        std::fs::remove_dir_all(cluster.data(0)).unwrap();
+        cluster.rerun(0);
+        assert_eq!(next(&mut watch).await.unwrap_err().code(), Code::Unavailable);
 
-    let mut watch = open_watch(&client, from(2)).await;
-    Client::connect(&other).await.put("k", "other").await.unwrap();
-    cluster.kill(0);
-    let _gateway =
-        start("gateway", other.url(), &["--listen-addr", url.trim_start_matches("http://")]);
-    assert_eq!(next(&mut watch).await.unwrap_err().code(), Code::Unavailable);
-    let mut watch = open_watch(&client, from(2)).await;
-    assert_eq!(next(&mut watch).await.unwrap().events[0].kv.as_ref().unwrap().value, "other");
-    assert_eq!(shared_streams(&proxy).await, 1);
+        let mut watch = open_watch(&client, from(2)).await;
+        Client::connect(&other).await.put("k", "other").await.unwrap();
+        cluster.kill(0);
+        let _gateway =
+            start("gateway", other.url(), &["--listen-addr", url.trim_start_matches("http://")]);
+        assert_eq!(next(&mut watch).await.unwrap_err().code(), Code::Unavailable);
+        let mut watch = open_watch(&client, from(2)).await;
+        assert_eq!(next(&mut watch).await.unwrap().events[0].kv.as_ref().unwrap().value, "other");
+        assert_eq!(shared_streams(&proxy).await, usize::from(mode == SHARED));
+    }
 }
 
 #[tokio::test]

@@ -2,5 +2,6 @@
 
 mod calls;
 mod failures;
+mod resumed;
 mod start;
 mod watches;

@@ -169,6 +169,7 @@ async fn check(
         proxies = through.start(proxy, &cluster.addresses(), directory).await?;
     }
     let mut run = Run {
+        keeps_streams: !has_users && through.is_some(),
         is_shared: !has_users && through.as_ref().is_some_and(|through| through.is_shared),
         namespace: through.clone().map(|through| through.namespace).unwrap_or_default(),
         go_client,
@@ -241,6 +242,8 @@ struct Run {
     proxies: Vec<Proxy>,
     /// Whether the proxies must share all watch streams, or none.
     is_shared: bool,
+    /// Whether watch streams must outlast the faults of members. A restart can end a token.
+    keeps_streams: bool,
     namespace: String,
     /// One for each member or none. They are dropped before the cluster, which waits for its processes.
     devices: Vec<Device>,
@@ -266,6 +269,7 @@ impl Run {
         Self {
             proxies,
             is_shared: false,
+            keeps_streams: false,
             namespace: String::new(),
             cluster,
             directory: directory.to_path_buf(),
@@ -346,8 +350,8 @@ impl Run {
         }
         let checked = load.history.check(&self.namespace, &self.directory).await?;
         let broken = checked.broken_streams;
-        let may_break = !self.is_shared || has_lost_proxy;
-        ensure!(may_break || broken == 0, "{broken} shared watch streams ended");
+        let may_break = !self.keeps_streams || has_lost_proxy;
+        ensure!(may_break || broken == 0, "{broken} watch streams ended at a proxy");
         self.checked += checked;
         self.compare_all().await
     }

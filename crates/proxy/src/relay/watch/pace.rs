@@ -1,24 +1,26 @@
 //! Sends the requests of a relayed stream only as fast as the member reads them.
 //!
-//! Unread requests count against the limits of the connection, which other clients share, and HTTP/2 would allow a few streams
-//! to use them up. A member reads none while it waits for the leader, or for the proxy to take its responses.
+//! Unread requests count against the limits of the connection, which other clients share, and
+//! HTTP/2 would allow a few streams to use them up. A member reads none while it waits for the
+//! leader, or for the proxy to take its responses.
 
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-use rpc::api::method::Method;
 use tokio::time::timeout;
 
 /// Requests that have arrived are sent in one frame, up to so many bytes.
 pub(super) const BATCH_BYTES: usize = 2 << 10;
 /// Time for the responses to a batch of watch requests. Some have none.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_millis(10);
-/// A client that always lags behind its events may send one request for so many bytes, to cancel its watchers.
+/// A client that always lags behind its events may send one request for so many bytes, to cancel
+/// its watchers.
 const BYTES_PER_REQUEST: usize = 2 << 20;
 
-/// What the half of a stream that forwards responses has seen. It needs no wakers, because one task polls that half first.
+/// What the half of a stream that forwards responses has seen. It needs no wakers, because one task
+/// polls that half first.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     is_behind: Cell<bool>,
@@ -46,13 +48,9 @@ impl Pace {
     }
 
     /// Waits until the next request may be sent. Returns whether more may go with it.
-    pub(super) async fn ready(&self, method: Method) -> bool {
+    pub(super) async fn ready(&self) -> bool {
         let answered = until(|| self.unanswered.get() == 0);
-        if method == Method::Watch {
-            let _late = timeout(RESPONSE_WAIT_MAX, answered).await;
-        } else {
-            answered.await;
-        }
+        let _late = timeout(RESPONSE_WAIT_MAX, answered).await;
         until(|| !self.is_behind.get() || self.bytes.get() >= BYTES_PER_REQUEST).await;
         !self.is_behind.get()
     }
