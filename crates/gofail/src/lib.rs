@@ -14,12 +14,19 @@ use std::time::Duration;
 #[cfg(feature = "enabled")]
 use points::run;
 #[cfg(feature = "enabled")]
-pub use points::{start, take_newly_set};
+pub use points::{is_listening, start, take_newly_set};
 
 /// Sets the failpoints of `GOFAIL_FAILPOINTS`, and listens on `GOFAIL_HTTP`. Does nothing in this build.
 #[cfg(not(feature = "enabled"))]
 pub fn start() -> Result<(), String> {
     Ok(())
+}
+
+/// Returns whether a test controls this process through `GOFAIL_HTTP`. Never in this build.
+#[cfg(not(feature = "enabled"))]
+#[inline]
+pub fn is_listening() -> bool {
+    false
 }
 
 /// Returns true once after a failpoint was set. Never in this build.

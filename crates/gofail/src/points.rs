@@ -61,6 +61,7 @@ pub(crate) type Points = BTreeMap<String, Terms>;
 static POINTS: Mutex<Points> = Mutex::new(BTreeMap::new());
 /// Keeps the lock out of tests that set no failpoint.
 static IS_USED: AtomicBool = AtomicBool::new(false);
+static IS_LISTENING: AtomicBool = AtomicBool::new(false);
 
 /// No action begins while the result exists.
 pub(crate) fn lock() -> MutexGuard<'static, Points> {
@@ -91,8 +92,14 @@ pub fn start() -> Result<(), String> {
     }
     if let Some(address) = variable("GOFAIL_HTTP") {
         http::listen(&address).map_err(|error| format!("GOFAIL_HTTP={address}: {error}"))?;
+        IS_LISTENING.store(true, Ordering::Relaxed);
     }
     Ok(())
+}
+
+/// Returns whether a test controls this process through `GOFAIL_HTTP`.
+pub fn is_listening() -> bool {
+    IS_LISTENING.load(Ordering::Relaxed)
 }
 
 /// Returns true once after a failpoint was set, so that an idle member can go and reach it.
