@@ -71,6 +71,7 @@ pub use marks::{MarkSet, Marks};
 pub use mvcc::hash::{BackendHashing, KeyValueHash, KeyValueHashing};
 pub use mvcc::pager::{Collected, Page, RangePager};
 pub use mvcc::range::Room;
+pub use mvcc::retention::Pin;
 pub use mvcc::txn::is_read_only;
 pub use mvcc::usage::{KeyUsage, UsageWalk};
 pub use nesting::{TXN_LEVELS_MAX, TxnBounds, TxnDecodeError, decode_client_txn, decode_txn};

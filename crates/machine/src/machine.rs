@@ -5,6 +5,7 @@
 //! durable in one commit. Applying fails only if this member has to stop.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use proto::raftpb;
@@ -135,6 +136,8 @@ impl Machine {
             auth: Arc::clone(&self.applier.auth),
             quota: self.applier.quota,
             hidden: None,
+            is_continuing: false,
+            ttl_min: self.applier.options.lease.ttl_min,
         }
     }
 
@@ -339,11 +342,20 @@ impl Machine {
         }))
     }
 
+    /// Gives up compacted history that no [`crate::Pin`] needs, or that has been kept for too long
+    /// at the time `now`. Later steps of compactions free it.
+    pub fn release_history(&self, now: Duration) {
+        let shared = self.shared();
+        if shared.retention.oldest() < shared.compacted() {
+            shared.retention.release(now, shared.backend.size().physical);
+        }
+    }
+
     /// Takes the next step of a compaction; `None` if there is none, while another step is being done, and while its entry is
     /// not durable. The caller leaves time between steps for other work.
     pub fn take_compact_step(&mut self) -> Option<BackendJob> {
         let shared = Arc::clone(self.shared());
-        let compaction = Box::new(self.applier.compactions.take(shared.durable_index())?);
+        let compaction = Box::new(self.applier.compactions.take(&shared)?);
         let batch_max = self.applier.options.compaction_batch.max(1);
         let checkpoint = Arc::clone(&self.applier.checkpoint);
         Some(BackendJob::CompactStep(CompactStep { shared, checkpoint, compaction, batch_max }))

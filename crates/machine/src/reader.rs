@@ -1,14 +1,14 @@
 //! The read side of the machine, shared by all threads.
 //!
-//! Every read sees the store at one revision. If a compaction overtakes a read, it is repeated at
-//! the then current revision, unless the caller asked for a certain revision: then it is refused.
+//! Every read sees the store at one revision. A read that may take long pins that revision, so a
+//! compaction refuses only the reads that begin after it.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
-use proto::etcdserverpb::{AlarmMember, AlarmType, RangeRequest, TxnRequest};
+use proto::etcdserverpb::{AlarmMember, AlarmType, InternalRaftRequest, RangeRequest, TxnRequest};
 
 use crate::auth::Auth;
 use crate::fault::ReadError;
@@ -16,7 +16,7 @@ use crate::membership::Membership;
 use crate::mvcc::hash::{BackendHashing, KeyValueHash, KeyValueHashing};
 use crate::mvcc::pager::RangePager;
 use crate::mvcc::range::{self, Keys, Query, Room};
-use crate::mvcc::shared::{CHUNK_KEYS, SharedStore};
+use crate::mvcc::shared::{CHUNK_KEYS, SharedStore, position};
 use crate::mvcc::txn::{self, Checks, RangeChecks};
 use crate::mvcc::usage::UsageWalk;
 use crate::mvcc::view::{Chunk, Hidden, View, index_record, item};
@@ -25,10 +25,7 @@ use crate::quota::Quota;
 use crate::snapshot::Snapshot;
 use crate::stats::{Operations, Stats};
 use crate::unread_reply::UnreadReply;
-use crate::{Record, Refusal, Revision};
-
-/// Attempts of a read that is overtaken by compactions.
-const ATTEMPTS_MAX: usize = 4;
+use crate::{Pin, Record, Refusal, Revision};
 
 /// The read side. Clones see the same state, also after a leader's snapshot has replaced it.
 #[derive(Debug, Clone)]
@@ -37,6 +34,8 @@ pub struct Reader {
     pub(crate) auth: Arc<Auth>,
     pub(crate) quota: Quota,
     pub(crate) hidden: Hidden,
+    pub(crate) is_continuing: bool,
+    pub(crate) ttl_min: i64,
 }
 
 /// The current state. A read stays with the state with which it began.
@@ -76,6 +75,32 @@ impl Reader {
     /// Returns a reader whose ranges and transactions leave out `keys`, as if they did not exist.
     pub fn hiding(&self, keys: &'static Range<&'static [u8]>) -> Self {
         Self { hidden: Some(keys), ..self.clone() }
+    }
+
+    /// Returns a reader for the parts of one read, whose caller holds a [`Pin`]. Its ranges may be
+    /// at compacted revisions that are still retained.
+    pub fn continuing(&self) -> Self {
+        Self { is_continuing: true, ..self.clone() }
+    }
+
+    /// Pins `revision`. 0 pins any [`Reader::revision`] that is read afterwards.
+    pub fn pin(&self, revision: i64) -> Pin {
+        self.shared().pin(revision)
+    }
+
+    /// Pins what [`Reader::unread_reply`] may need for a request that is about to be proposed.
+    pub fn pin_for_reply(&self, request: &InternalRaftRequest) -> Option<Pin> {
+        if let Some(txn) = &request.txn {
+            return txn::oldest_read(txn, self.revision()).map(|oldest| self.pin(oldest));
+        }
+        let has_records = request.put.as_ref().is_some_and(|put| put.prev_kv)
+            || request.delete_range.as_ref().is_some_and(|delete| delete.prev_kv);
+        has_records.then(|| self.pin(0))
+    }
+
+    /// Returns the shortest TTL that this member grants, in seconds.
+    pub fn ttl_min(&self) -> i64 {
+        self.ttl_min
     }
 
     /// Returns the current revision.
@@ -143,12 +168,17 @@ impl Reader {
     ) -> Result<(i64, RangeReply), ReadError> {
         let shared = self.shared();
         shared.counters.range();
-        retried(request.revision, || {
-            let current = shared.current();
-            let mut view =
-                View::of_request(&shared, current, request.revision)?.hiding(self.hidden);
-            Ok((current, range::range(&mut view, request, room)?))
-        })
+        let _pin = shared.pin(request.revision);
+        self.admit(&shared, request)?;
+        let current = shared.current();
+        let mut view = View::of_request(&shared, current, request.revision)?.hiding(self.hidden);
+        Ok((current, range::range(&mut view, request, room)?))
+    }
+
+    /// Refuses a new read at a compacted revision.
+    fn admit(&self, shared: &SharedStore, request: &RangeRequest) -> Result<(), Refusal> {
+        let is_compacted = request.revision > 0 && request.revision < shared.compacted();
+        if is_compacted && !self.is_continuing { Err(Refusal::Compacted) } else { Ok(()) }
     }
 
     /// Answers a small range from memory; `None` if that needs the disk, an explicit order, or more
@@ -171,9 +201,12 @@ impl Reader {
         shared: &SharedStore,
         request: &RangeRequest,
     ) -> Option<Result<(i64, RangeReply), Refusal>> {
+        if let Err(refusal) = self.admit(shared, request) {
+            return Some(Err(refusal));
+        }
         let current = shared.current();
-        let view = match View::of_request(shared, current, request.revision) {
-            Ok(view) => view.hiding(self.hidden),
+        let view = match position(Revision::end_of(current), request.revision) {
+            Ok(at) => View::new(shared, at).hiding(self.hidden),
             Err(refusal) => return Some(Err(refusal)),
         };
         let query = Query::new(request);
@@ -183,7 +216,7 @@ impl Reader {
             _ => list_resident(shared, &view, &query),
         };
         match reply.transpose()? {
-            // A compaction has overtaken this read: the caller repeats it with [`Reader::range`].
+            // This read is too short to pay for a pin: the caller repeats it with one.
             Err(Refusal::Compacted) if request.revision <= 0 => None,
             reply => Some(reply.map(|reply| (current, reply))),
         }
@@ -193,6 +226,7 @@ impl Reader {
     pub fn pager(&self, request: &RangeRequest) -> Result<RangePager, Refusal> {
         let shared = self.shared();
         shared.counters.range();
+        self.admit(&shared, request)?;
         RangePager::new(Arc::clone(&shared), request, self.hidden)
     }
 
@@ -209,9 +243,8 @@ impl Reader {
         }
         let shared = self.shared();
         shared.counters.range();
-        retried(request.revision, || {
-            RangePager::sorted(Arc::clone(&shared), request, self.hidden, room)
-        })
+        self.admit(&shared, request)?;
+        RangePager::sorted(Arc::clone(&shared), request, self.hidden, room)
     }
 
     /// Answers a transaction that consists of ranges only ([`crate::mvcc::txn::is_read_only`]); the
@@ -224,18 +257,17 @@ impl Reader {
     ) -> Result<(i64, TxnReply), ReadError> {
         assert!(txn::is_read_only(request), "transactions that write go through the log");
         let shared = self.shared();
-        retried(0, || {
-            let current = shared.current();
-            let mut view = View::new(&shared, Revision::end_of(current)).hiding(self.hidden);
-            let path = txn::decide(&mut view, request)?;
-            let compacted = shared.compacted();
-            let checks = Checks { current, compacted, lessor: None, ranges: RangeChecks::All };
-            checks.check(&view, request, &path)?;
-            let reply = txn::read(&shared, current, request, &path, self.hidden, room)?;
-            let ranges = path.compares() + reply.responses.len() as u64;
-            shared.counters.transaction(Operations { ranges, ..Operations::default() });
-            Ok((current, reply))
-        })
+        let _pin = shared.pin(txn::oldest_read(request, shared.current()).unwrap_or(0));
+        let current = shared.current();
+        let mut view = View::new(&shared, Revision::end_of(current)).hiding(self.hidden);
+        let path = txn::decide(&mut view, request)?;
+        let compacted = shared.compacted();
+        let checks = Checks { current, compacted, lessor: None, ranges: RangeChecks::All };
+        checks.check(&view, request, &path)?;
+        let reply = txn::read(&shared, current, request, &path, self.hidden, room)?;
+        let ranges = path.compares() + reply.responses.len() as u64;
+        shared.counters.transaction(Operations { ranges, ..Operations::default() });
+        Ok((current, reply))
     }
 
     /// Prepares to read the records that the reply to an applied entry lacks.
@@ -383,22 +415,4 @@ fn resident(shared: &SharedStore, query: &Query<'_>, item: &range::Item) -> Opti
 fn count_resident(view: &View<'_>, query: &Query<'_>) -> Result<Option<i64>, Refusal> {
     let (count, next) = view.count_chunk(query.keys, query.keys.start())?;
     Ok(next.is_none().then_some(count))
-}
-
-/// Repeats a read of the current revision that was refused because of a compaction.
-fn retried<T>(
-    revision: i64,
-    mut read: impl FnMut() -> Result<T, ReadError>,
-) -> Result<T, ReadError> {
-    let mut attempts = 1;
-    loop {
-        match read() {
-            Err(ReadError::Refused(Refusal::Compacted))
-                if revision <= 0 && attempts < ATTEMPTS_MAX =>
-            {
-                attempts += 1;
-            }
-            result => return result,
-        }
-    }
 }

@@ -71,6 +71,8 @@ pub(crate) fn recover(
     let shared = SharedStore::new(backend, records.state, options.cache_bytes);
     shared.set_current(records.newest.max(compacted_next).max(1));
     shared.set_compacted(compacted_next);
+    shared.retention.expire(compacted_next);
+    shared.retention.set_trimmed(compacted);
     shared.set_finished_compaction(compacted);
     shared.add_live_bytes(shared.backend.usage(schema::KEY).bytes);
     shared.count_beside_keys();

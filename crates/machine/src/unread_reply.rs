@@ -2,7 +2,7 @@
 //!
 //! Every member applies an entry, but only the one with the waiting caller needs the reply's records. They may be many, and
 //! on the disk. So applying only notes where in the store's history they are, and a thread that serves the caller reads them.
-//! If a compaction has removed that part of the history before, the read is refused.
+//! The caller holds a [`crate::Pin`] from before the proposal until then.
 
 use std::sync::Arc;
 

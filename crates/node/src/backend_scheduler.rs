@@ -94,6 +94,7 @@ impl BackendScheduler {
         if self.scrub.take_step(now) {
             jobs.push(machine.take_scrub_step());
         }
+        machine.release_history(now.0);
         if self.compact_steps.left > 0
             && let Some(step) = machine.take_compact_step()
         {

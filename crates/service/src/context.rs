@@ -9,7 +9,6 @@ use std::time::Duration;
 use machine::membership::Membership;
 use machine::{Fault, ReadError, Reader};
 use node::{Now, RequestIds, SharedStatus};
-use parking_lot::Mutex;
 use proto::etcdserverpb::ResponseHeader;
 use rpc::api::call::Client;
 use rpc::api::errors;
@@ -17,7 +16,6 @@ use rpc::api::status::{Code, Status};
 use rpc::budget::{Budget, Reservation};
 use rpc::future::unless;
 use rpc::pressure::{Level, Pressure};
-use slab::Slab;
 
 use crate::auth;
 use crate::hashes::Hashes;
@@ -87,19 +85,12 @@ pub struct HistoryBound {
     pub(crate) floor: AtomicU64,
     /// The cost of the v2 writes that this member has let pass, and not applied yet.
     pub(crate) in_flight: AtomicU64,
-    /// For each v2 write of this member that has not read its previous node yet, the store's revision when it was proposed.
-    pub(crate) pinned: Mutex<Slab<i64>>,
 }
 
 impl HistoryBound {
     /// Creates the bound for a quota of so many bytes.
     pub fn new(quota: u64) -> Arc<Self> {
-        Arc::new(Self {
-            quota,
-            floor: AtomicU64::new(0),
-            in_flight: AtomicU64::new(0),
-            pinned: Mutex::default(),
-        })
+        Arc::new(Self { quota, floor: AtomicU64::new(0), in_flight: AtomicU64::new(0) })
     }
 }
 

@@ -8,15 +8,16 @@ use rpc::api::status::{Code, Status};
 use crate::context::Context;
 use crate::into_status::IntoStatus;
 
-/// Returns the records of a short range. Holds all of them in memory.
+/// Returns the records of a short range. Holds all of them in memory. A caller that names a
+/// revision has pinned it.
 pub(crate) async fn read(
     context: &Context,
     request: RangeRequest,
 ) -> Result<Vec<KeyValue>, Status> {
-    let (_, reply) = if let Some(found) = context.reader().range_resident(&request) {
+    let reader = context.reader().continuing();
+    let (_, reply) = if let Some(found) = reader.range_resident(&request) {
         found.map_err(IntoStatus::into_status)?
     } else {
-        let reader = context.reader().clone();
         context.read_blocking(move || reader.range(&request)).await?
     };
     reply.kvs.iter().map(record_of).collect()

@@ -180,7 +180,9 @@ impl Journal {
         let file = disk.open(&path, OpenMode::Create).or_fault("create", &path)?;
         let end = write_leaves(shared, &*file).or_fault("write", &path)?;
         let newest = shared.state.read().index.newest().main;
-        let (begun, finished) = (compaction.begun(), compaction.finished.unwrap_or(-1));
+        let begun = compaction.begun();
+        // A start removes the history that the index still retains for readers.
+        let finished = compaction.finished.unwrap_or(-1).min(shared.retention.trimmed());
         let header = Header { coverage, newest, begun, finished, end };
         header.write(&*file).or_fault("write", &path)?;
         let journal =

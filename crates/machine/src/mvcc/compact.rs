@@ -1,12 +1,15 @@
 //! Compaction: removes history below a revision.
 //!
-//! Applying a compaction makes old revisions unreadable at once. Their records are removed in steps
+//! Applying a compaction refuses new reads of old revisions. Their records are removed in steps
 //! on the backend thread: first history is removed from the key index in chunks, which yields the
 //! revisions to delete; then they are deleted in batches, each in a commit of its own. The last
 //! commit also records that the compaction is finished; until then a restart repeats it.
 //!
 //! A compaction reads the records since the previous one for its hash, and leaves the older part of
 //! the hash to the first caller who asks for it. Only a *full* compaction reads all keys and records.
+//!
+//! If reads that have begun need the history ([`super::retention`]), the pass over the key index
+//! changes nothing. A second pass trims the index when those reads have ended.
 //!
 //! The removal begins only when the entry of the compaction is durable. Otherwise, after a crash,
 //! the log would be replayed on a store that has already lost records which the replayed entries
@@ -49,6 +52,8 @@ pub(crate) struct Compaction {
     /// Whether the hash covers everything since the previous compaction.
     stores_hash: bool,
     stage: Stage,
+    /// Whether the key index keeps the history for pins; `None` before the first step.
+    is_retained: Option<bool>,
     /// By how much its next step is larger than usual.
     effort: usize,
 }
@@ -102,6 +107,7 @@ impl Compactions {
             index: 0,
             stores_hash: false,
             stage,
+            is_retained: None,
             effort: 1,
         });
         Self { waiting: waiting.into_iter().collect(), scheduled, finished, is_running: false }
@@ -121,13 +127,23 @@ impl Compactions {
             index,
             stores_hash,
             stage,
+            is_retained: None,
             effort: 1,
         });
     }
 
     /// Takes the next compaction for one step; `None` if its entry is not durable, or while another step is being done.
-    pub(crate) fn take(&mut self, durable_index: u64) -> Option<Compaction> {
-        if self.is_running || self.waiting.front()?.index > durable_index {
+    pub(crate) fn take(&mut self, shared: &SharedStore) -> Option<Compaction> {
+        if self.is_running {
+            return None;
+        }
+        // Trims take turns with whole compactions, so that neither kind starves the other.
+        let released = shared.retention.oldest().min(self.finished());
+        let is_between = self.waiting.front().is_none_or(|next| next.is_retained.is_none());
+        if is_between && shared.retention.trimmed() < released {
+            self.waiting.push_front(Compaction::trim(released));
+        }
+        if self.waiting.front()?.index > shared.durable_index() {
             return None;
         }
         self.is_running = true;
@@ -141,7 +157,7 @@ impl Compactions {
         self.is_running = false;
         if is_finished {
             self.finished = Some(compaction.revision);
-        } else {
+        } else if !matches!(&compaction.stage, Stage::Trim(sweep) if sweep.is_done()) {
             self.waiting.push_front(compaction);
         }
     }
@@ -163,6 +179,8 @@ enum Stage {
     Index(Sweep),
     /// Records are being deleted.
     Records(Scan),
+    /// The compaction is finished, and the history that it retained is leaving the key index.
+    Trim(Sweep),
 }
 
 /// The position of a compaction among the records.
@@ -191,17 +209,45 @@ pub(crate) struct Step {
 }
 
 impl Compaction {
-    /// Returns whether the next step works on the key index.
+    fn trim(revision: i64) -> Self {
+        Self {
+            revision,
+            previous: revision,
+            index: 0,
+            stores_hash: false,
+            stage: Stage::Trim(Sweep::for_removal(revision).recording_up_to(-1)),
+            is_retained: Some(false),
+            effort: 1,
+        }
+    }
+
+    /// Returns whether the next step belongs to the first pass over the key index.
     pub(crate) fn is_in_index(&self) -> bool {
         matches!(self.stage, Stage::Index(_))
     }
 
     /// Does the next step, which visits at most `batch_max` records unless further compactions wait.
     pub(crate) fn step(&mut self, shared: &SharedStore, batch_max: usize) -> Result<Step, Fault> {
+        let retention = &shared.retention;
+        if self.is_retained.is_none() {
+            self.is_retained = Some(retention.retain(self.revision, &shared.backend)?);
+        }
+        retention.close_released();
+        let holds = self.effort * HOLDS_PER_STEP;
         let scan = match &mut self.stage {
             Stage::Records(scan) => scan,
+            Stage::Trim(sweep) => {
+                thin_out(shared, sweep, holds);
+                return Ok(Step::default());
+            }
             Stage::Index(sweep) => {
-                if thin_out(shared, sweep, self.effort * HOLDS_PER_STEP) {
+                sweep.untrimmed = (retention.trimmed() < self.previous).then_some(self.previous);
+                let is_done = if self.is_retained == Some(true) {
+                    (0..holds).any(|_| shared.state.read().index.survey(sweep, CHUNK_KEYS))
+                } else {
+                    thin_out(shared, sweep, holds)
+                };
+                if is_done {
                     let sweep = std::mem::replace(sweep, Sweep::for_compaction(self.revision));
                     self.stage = Stage::Records(Scan::new(sweep, self.previous, self.revision));
                 }
@@ -239,6 +285,7 @@ impl Compaction {
 fn thin_out(shared: &SharedStore, sweep: &mut Sweep, holds: usize) -> bool {
     for _ in 0..holds {
         if shared.state.write().index.compact(sweep, CHUNK_KEYS) {
+            shared.retention.set_trimmed(sweep.at());
             return true;
         }
     }

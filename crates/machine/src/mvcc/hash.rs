@@ -12,13 +12,14 @@ use storage::backend;
 
 use super::history::{self, Bounds};
 use super::key_index::{RevisionCursor, RevisionSet, Sweep};
+use super::retention::Pin;
 use super::shared::{CHUNK_KEYS, SharedStore};
 use crate::fault::ReadError;
 use crate::{Refusal, Revision, schema};
 
 /// Number of hashes of past compactions to keep.
 pub(crate) const STORED_MAX: usize = 10;
-/// Attempts of a hash if compactions interrupt it.
+/// Attempts of a hash that outlasts its pin.
 const ATTEMPTS_MAX: usize = 3;
 const PIECE: Bounds = Bounds { records_max: 1000, bytes_max: 1 << 20 };
 
@@ -156,11 +157,12 @@ pub struct KeyValueHashing {
     attempt: Option<Attempt>,
 }
 
-/// One attempt. It is invalid if the store is compacted while it runs.
+/// One attempt. It is invalid if its pin expires.
 #[derive(Debug)]
 struct Attempt {
     current: i64,
-    compacted: i64,
+    /// At the compacted revision.
+    pin: Pin,
     /// The revision that is hashed.
     at: i64,
     /// What a compaction at that revision has hashed already.
@@ -201,7 +203,8 @@ impl KeyValueHashing {
             self.attempt = Some(self.begin()?);
             return Ok(None);
         };
-        let Attempt { current, compacted, at, recent, stage } = attempt;
+        let Attempt { current, pin, at, recent, stage } = attempt;
+        let compacted = pin.revision();
         let stage = match stage {
             Stage::Alive(mut sweep) => match self.survey(&mut sweep, compacted) {
                 None => return Ok(None),
@@ -219,7 +222,7 @@ impl KeyValueHashing {
             Stage::Records(mut hasher, from) => {
                 let last = recent.map_or(at, |recent| recent.hash.compact_revision.max(0));
                 let piece = history::piece(&self.shared, from, last, PIECE)?;
-                if self.shared.compacted() != compacted {
+                if self.shared.retention.oldest() > compacted {
                     return Ok(None);
                 }
                 for entry in piece.entries {
@@ -232,7 +235,7 @@ impl KeyValueHashing {
                 }
             }
         };
-        self.attempt = Some(Attempt { current, compacted, at, recent, stage });
+        self.attempt = Some(Attempt { current, pin, at, recent, stage });
         Ok(None)
     }
 
@@ -243,17 +246,18 @@ impl KeyValueHashing {
         hash
     }
 
-    /// Visits some keys; returns whether these were the last ones, or `None` if the store was
-    /// compacted.
+    /// Visits some keys; returns whether these were the last ones, or `None` if the pin has
+    /// expired.
     fn survey(&self, sweep: &mut Sweep, compacted: i64) -> Option<bool> {
         let state = self.shared.state.read();
-        (self.shared.compacted() == compacted).then(|| state.index.survey(sweep, CHUNK_KEYS))
+        (self.shared.retention.oldest() <= compacted).then(|| state.index.survey(sweep, CHUNK_KEYS))
     }
 
     fn begin(&mut self) -> Result<Attempt, ReadError> {
         let (shared, revision) = (&self.shared, self.revision);
+        let pin = shared.retention.pin(shared.compacted());
+        let compacted = pin.revision();
         let current = shared.current();
-        let compacted = shared.compacted();
         if revision > 0 && revision < compacted || self.attempts == ATTEMPTS_MAX {
             return Err(Refusal::Compacted.into());
         }
@@ -268,7 +272,7 @@ impl KeyValueHashing {
             .lock()
             .recent
             .filter(|recent| recent.hash.revision == revision && revision > 0);
-        Ok(Attempt { current, compacted, at, recent, stage: Stage::Alive(sweep) })
+        Ok(Attempt { current, pin, at, recent, stage: Stage::Alive(sweep) })
     }
 }
 

@@ -6,6 +6,8 @@
 
 use std::ops::Bound;
 
+use storage::backend;
+
 use super::shared::SharedStore;
 use super::tail::Entry;
 use crate::fault::{Fault, ReadError};
@@ -54,8 +56,8 @@ fn after(revision: Revision) -> Revision {
     Revision::new(revision.main, revision.sub + 1)
 }
 
-/// Reads changes from `from` up to and including main revision `until`. Records that a concurrent
-/// compaction removes may be missing.
+/// Reads changes from `from` up to and including main revision `until`. Records below the oldest
+/// retained revision, as of after the call, may be missing.
 pub(crate) fn piece(
     shared: &SharedStore,
     from: Revision,
@@ -63,7 +65,7 @@ pub(crate) fn piece(
     bounds: Bounds,
 ) -> Result<Piece, ReadError> {
     let mut collector = Collector { bounds, entries: Vec::new(), bytes: 0 };
-    let boundary = {
+    let mut boundary = {
         let state = shared.state.read();
         match state.tail.first() {
             Some(first) if first <= from => {
@@ -79,12 +81,20 @@ pub(crate) fn piece(
             first => first.filter(|first| first.main <= until),
         }
     };
-    let is_full = read_engine(shared, from, until, boundary, &mut collector)?;
+    let mut engine = shared.backend.reader()?;
+    if let Some(retained) = shared.retention.view_after(from) {
+        engine = retained.engine;
+        // The view may lack the changes after its compaction.
+        if retained.revision < until {
+            boundary = Some(Revision::new(retained.revision + 1, 0));
+        }
+    }
+    let is_full = read_engine(&engine, from, until, boundary, &mut collector)?;
     Ok(collector.finish(is_full, boundary))
 }
 
 fn read_engine(
-    shared: &SharedStore,
+    engine: &backend::Reader,
     from: Revision,
     until: i64,
     boundary: Option<Revision>,
@@ -93,7 +103,6 @@ fn read_engine(
     let start = schema::revision_bytes(from);
     let end = boundary.unwrap_or_else(|| Revision::new(until.saturating_add(1), 0));
     let end = schema::revision_bytes(end);
-    let engine = shared.backend.reader()?;
     let range = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
     for pair in engine.range(schema::KEY, range) {
         let (key, value) = pair?;

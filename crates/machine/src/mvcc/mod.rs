@@ -13,6 +13,7 @@ pub(crate) mod key_index;
 pub mod pager;
 pub mod range;
 pub mod record;
+pub(crate) mod retention;
 pub(crate) mod shared;
 pub(crate) mod store;
 pub(crate) mod tail;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use proto::etcdserverpb::RangeRequest;
 
 use super::range::{Item, Query, Room, Sorted, decode, sorted, successor};
+use super::retention::Pin;
 use super::shared::{CHUNK_KEYS, SharedStore};
 use super::view::{Chunk, Hidden, View, item};
 use crate::fault::ReadError;
@@ -21,8 +22,8 @@ const CHUNKS_MAX: usize = 4;
 /// replace what others read.
 const CACHED_BYTES_MAX: usize = 12 << 20;
 
-/// Answers a range piece by piece, at the revision at which it was opened. If that revision is
-/// compacted, the next piece is refused.
+/// Answers a range piece by piece, at the revision at which it was opened. It pins that
+/// revision; if the pin expires after a compaction, the next piece is refused.
 ///
 /// A piece takes two steps: [`RangePager::collect`] finds keys, and the records that are in memory;
 /// [`RangePager::read`] reads the others. Only the first one takes the lock that applying needs,
@@ -32,6 +33,7 @@ pub struct RangePager {
     shared: Arc<SharedStore>,
     request: RangeRequest,
     at: Revision,
+    _pin: Pin,
     hidden: Hidden,
     header_revision: i64,
     source: Source,
@@ -107,6 +109,7 @@ impl RangePager {
         request: &RangeRequest,
         hidden: Hidden,
     ) -> Result<Self, Refusal> {
+        let pin = shared.pin(request.revision);
         let header_revision = shared.current();
         let at = View::of_request(&shared, header_revision, request.revision)?.position();
         let source = Source::Index(Walk::new(request));
@@ -114,6 +117,7 @@ impl RangePager {
             shared,
             request: request.clone(),
             at,
+            _pin: pin,
             hidden,
             header_revision,
             source,
@@ -129,6 +133,7 @@ impl RangePager {
         hidden: Hidden,
         room: &mut Room<'_>,
     ) -> Result<Self, ReadError> {
+        let pin = shared.pin(request.revision);
         let header_revision = shared.current();
         let mut view = View::of_request(&shared, header_revision, request.revision)?.hiding(hidden);
         let at = view.position();
@@ -148,6 +153,7 @@ impl RangePager {
             shared,
             request: request.clone(),
             at,
+            _pin: pin,
             hidden,
             header_revision,
             source,

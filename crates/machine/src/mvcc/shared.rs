@@ -2,9 +2,9 @@
 //!
 //! One read-write lock protects key index and tail. It is held for about [`CHUNK_KEYS`] keys at a
 //! time, and never during I/O. The current revision is raised after all changes of that revision
-//! are in place, so a reader at it needs no further coordination. The compacted revision is raised
-//! before the index loses anything below it, so a reader that checks it *under the lock* sees a
-//! complete index.
+//! are in place, so a reader at it needs no further coordination. The oldest retained revision is
+//! raised before the index loses anything below it, so a reader that checks it *under the lock*
+//! sees a complete index.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -15,6 +15,7 @@ use storage::backend::{self, Backend};
 use super::cache::ValueCache;
 use super::hash::StoredHashes;
 use super::key_index::KeyIndex;
+use super::retention::{Pin, Retention};
 use super::tail::Tail;
 use crate::alarm::Alarms;
 use crate::fault::{Fault, ReadError};
@@ -40,6 +41,7 @@ pub(crate) struct SharedStore {
     pub(crate) cache: ValueCache,
     pub(crate) hashes: Mutex<StoredHashes>,
     pub(crate) counters: Counters,
+    pub(crate) retention: Retention,
     current: AtomicI64,
     compacted: AtomicI64,
     /// Size of all records that no compaction has removed.
@@ -62,6 +64,7 @@ impl SharedStore {
             cache: ValueCache::new(cache_bytes),
             hashes: Mutex::default(),
             counters: Counters::default(),
+            retention: Retention::new(),
             current: AtomicI64::new(1),
             compacted: AtomicI64::new(-1),
             live_bytes: AtomicU64::new(0),
@@ -135,13 +138,12 @@ impl SharedStore {
         gofail::reach("afterWritebackBuf");
     }
 
-    /// Returns the lowest readable revision, or −1.
+    /// Returns the lowest revision at which a read may begin, or −1.
     pub(crate) fn compacted(&self) -> i64 {
         self.compacted.load(Ordering::Acquire)
     }
 
-    /// Refuses reads below `revision` from now on. Called before index or engine lose anything
-    /// below it.
+    /// Refuses new reads below `revision` from now on.
     pub(crate) fn set_compacted(&self, revision: i64) {
         self.compacted.store(revision, Ordering::Release);
     }
@@ -157,25 +159,37 @@ impl SharedStore {
         self.backend.reader().ok()?.get_resident(schema::KEY, &schema::revision_bytes(revision))
     }
 
-    /// Returns the position of a read at main revision `revision`; 0 or less means `current`.
+    /// Pins main revision `revision`. 0 or less pins any [`Self::current`] that is read afterwards.
+    pub(crate) fn pin(&self, revision: i64) -> Pin {
+        self.retention.pin(if revision > 0 { revision } else { self.current() })
+    }
+
+    /// Returns the position of a new read at main revision `revision`; 0 or less means `current`.
+    /// The result does not depend on what this member retains.
     pub(crate) fn position_of(
         &self,
         current: Revision,
         revision: i64,
     ) -> Result<Revision, Refusal> {
-        let at = match revision {
-            _ if revision > current.main => return Err(Refusal::FutureRevision),
-            _ if revision <= 0 || revision == current.main => current,
-            _ => Revision::end_of(revision),
-        };
-        self.check_compacted(at)?;
-        Ok(at)
+        let at = position(current, revision)?;
+        if at < Revision::end_of(self.compacted()) { Err(Refusal::Compacted) } else { Ok(at) }
     }
 
-    /// Refuses a read at a compacted position: of the compacted revision itself, only the state after all of its changes is
-    /// left. The result is valid while the caller holds the lock of `state`.
-    pub(crate) fn check_compacted(&self, at: Revision) -> Result<(), Refusal> {
-        if at < Revision::end_of(self.compacted()) { Err(Refusal::Compacted) } else { Ok(()) }
+    /// Refuses to continue a read at a position that is not retained: of the oldest retained
+    /// revision, only the state after all of its changes is left. The result is valid while the
+    /// caller holds the lock of `state`.
+    pub(crate) fn check_retained(&self, at: Revision) -> Result<(), Refusal> {
+        let oldest = Revision::end_of(self.retention.oldest());
+        if at < oldest { Err(Refusal::Compacted) } else { Ok(()) }
+    }
+}
+
+/// Like [`SharedStore::position_of`], regardless of compactions.
+pub(crate) fn position(current: Revision, revision: i64) -> Result<Revision, Refusal> {
+    match revision {
+        _ if revision > current.main => Err(Refusal::FutureRevision),
+        _ if revision <= 0 || revision == current.main => Ok(current),
+        _ => Ok(Revision::end_of(revision)),
     }
 }
 
@@ -221,9 +235,14 @@ impl<'a> Values<'a> {
             let engine = self.engine.insert(self.shared.backend.reader()?);
             found = engine.get(schema::KEY, &key)?;
         }
+        if found.is_none()
+            && let Some(retained) = self.shared.retention.view_after(at)
+        {
+            found = retained.engine.get(schema::KEY, &key)?;
+        }
         let Some(record) = found else {
             // Either a compaction has removed the record during this read, or it is lost.
-            self.shared.check_compacted(at)?;
+            self.shared.check_retained(at)?;
             let what = format!("revision {}.{} is missing", revision.main, revision.sub);
             return Err(Fault::backend(schema::KEY, what).into());
         };

@@ -346,6 +346,20 @@ pub(crate) fn check_put(
     Ok(())
 }
 
+/// Returns the oldest revision from which the reply to a transaction may take records, if it is
+/// executed at `current` or later; `None` if the reply has no records.
+pub(crate) fn oldest_read(txn: &pb::TxnRequest, current: i64) -> Option<i64> {
+    let ops = txn.success.iter().chain(&txn.failure);
+    let revisions = ops.filter_map(|op| match op.request.as_ref()? {
+        Op::RequestRange(range) if range.revision > 0 => Some(range.revision.min(current)),
+        Op::RequestRange(_) => Some(current),
+        Op::RequestPut(put) => put.prev_kv.then_some(current),
+        Op::RequestDeleteRange(delete) => delete.prev_kv.then_some(current),
+        Op::RequestTxn(nested) => oldest_read(nested, current),
+    });
+    revisions.min()
+}
+
 /// Takes the next decision of [`Path::branches`].
 pub(crate) fn next_branch(branches: &mut std::slice::Iter<'_, bool>) -> bool {
     *branches.next().expect("a path has an entry for each transaction on the way")

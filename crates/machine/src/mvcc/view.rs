@@ -9,7 +9,7 @@ use std::ops::{ControlFlow, Range};
 use super::key_index::{End, Found};
 use super::range::{Item, Keys, successor};
 use super::record::KeyValue;
-use super::shared::{CHUNK_KEYS, SharedStore, Values};
+use super::shared::{CHUNK_KEYS, SharedStore, Values, position};
 use crate::fault::ReadError;
 use crate::{Record, Refusal, Revision};
 
@@ -70,13 +70,15 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Opens the view for a range at main revision `revision`; 0 or less means `current`.
+    /// Opens the view for a range at main revision `revision`; 0 or less means `current`. The
+    /// caller refuses a new read at a compacted revision.
     pub(crate) fn of_request(
         shared: &'a SharedStore,
         current: i64,
         revision: i64,
     ) -> Result<Self, Refusal> {
-        let at = shared.position_of(Revision::end_of(current), revision)?;
+        let at = position(Revision::end_of(current), revision)?;
+        shared.check_retained(at)?;
         Ok(Self::new(shared, at))
     }
 
@@ -88,7 +90,7 @@ impl<'a> View<'a> {
     /// Returns what the index has for a key, and the record if it is in the tail.
     pub(crate) fn lookup(&self, key: &[u8]) -> Result<Option<Item>, Refusal> {
         let state = self.shared.state.read();
-        self.shared.check_compacted(self.at)?;
+        self.shared.check_retained(self.at)?;
         let found = state.index.get(key, self.at).filter(|_| !self.hides(key));
         Ok(found.map(|found| Item { found, record: state.tail.get(found.modified).cloned() }))
     }
@@ -96,7 +98,7 @@ impl<'a> View<'a> {
     /// Like [`Self::lookup`], without the search in the tail.
     pub(crate) fn find(&self, key: &[u8]) -> Result<Option<Found>, Refusal> {
         let state = self.shared.state.read();
-        self.shared.check_compacted(self.at)?;
+        self.shared.check_retained(self.at)?;
         Ok(state.index.get(key, self.at).filter(|_| !self.hides(key)))
     }
 
@@ -151,7 +153,7 @@ impl<'a> View<'a> {
         from: &[u8],
     ) -> Result<(i64, Option<Vec<u8>>), Refusal> {
         let state = self.shared.state.read();
-        self.shared.check_compacted(self.at)?;
+        self.shared.check_retained(self.at)?;
         let (count, next) = match keys {
             Keys::One(key) if self.hides(key) => (0, None),
             Keys::One(key) => (usize::from(state.index.get(key, self.at).is_some()), None),
@@ -210,7 +212,7 @@ impl<'a> View<'a> {
         visit: &mut Visitor<'_>,
     ) -> Result<Chunk, Refusal> {
         let state = self.shared.state.read();
-        self.shared.check_compacted(self.at)?;
+        self.shared.check_retained(self.at)?;
         let mut is_stopped = false;
         let mut visit_one = |key: &[u8], found: Found| {
             let flow = visit(key, found, state.tail.get(found.modified));

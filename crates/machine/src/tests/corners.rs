@@ -183,7 +183,7 @@ fn a_view_finds_what_has_left_the_tail_since_it_first_read_the_engine() {
 }
 
 #[test]
-fn a_view_that_a_compaction_overtakes_is_refused() {
+fn a_view_without_a_pin_that_a_compaction_overtakes_is_refused() {
     let mut lab = Lab::new(uncached());
     lab.apply(put("a", "1"));
     let reader = lab.machine.reader();
@@ -371,6 +371,11 @@ fn the_records_of_a_reply_are_read_after_its_entry_was_applied() {
     assert!(matches!(read(1000), Err(ReadError::NoRoom)));
     // Of the compacted revision, only its end is left.
     apply_whole(&mut lab.machine, at(8), &encoded(lab::compact(5))).unwrap();
+    let pin = reader.pin(4);
+    lab.settle();
+    assert_eq!(read(10_000).unwrap(), Reply::Txn(reply));
+    drop(pin);
+    lab.machine.release_history(std::time::Duration::ZERO);
     assert!(matches!(read(10_000), Err(ReadError::Refused(Refusal::Compacted))));
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod lab;
 mod model;
 mod property;
 mod races;
+mod retention;
 mod scripts;
 
 /// Returns `full` in CI, and an eighth of it otherwise.

@@ -88,6 +88,7 @@ fn readers_see_whole_states_or_are_refused() {
         }
         for number in 1..=ROUNDS {
             lab.apply(round(number));
+            lab.machine.release_history(std::time::Duration::ZERO);
             if number % 2 == 0 {
                 lab.commit();
             }

@@ -14,6 +14,7 @@ mod client_crate;
 mod client_tls;
 mod cluster;
 mod command_line;
+mod compaction;
 mod containers;
 mod corruption;
 mod crash_writer;

@@ -33,8 +33,6 @@ const PAGE_COST: Cost = Cost { units: 64, bytes: 0 };
 const SHORT_PAGES_MAX: usize = 4;
 /// Memory that reading a page takes: a mebibyte, and a record of the usual size beyond it.
 const PAGE_ROOM_BYTES: usize = 2 << 20;
-/// How often a list of the current revision is started if compactions remove it while it is read.
-const ATTEMPTS_MAX: usize = 8;
 
 /// The size of a list that is to be read again.
 struct Measure {
@@ -45,31 +43,8 @@ struct Measure {
     held: Option<Reservation>,
 }
 
-/// Serves a range that may be large. One without a revision that a compaction overtakes starts again at the revision that is
-/// current then.
+/// Serves a range. If it is too large to be held, drops the records and only measures the rest.
 pub(crate) async fn read(
-    context: &Rc<Context>,
-    reader: &Reader,
-    request: &RangeRequest,
-    permit: Option<&Permit<'_>>,
-) -> Result<Ranged, Status> {
-    let mut attempts = 1;
-    loop {
-        match read_once(context, reader, request, permit).await {
-            Err(refused)
-                if refused == errors::COMPACTED
-                    && request.revision <= 0
-                    && attempts < ATTEMPTS_MAX =>
-            {
-                attempts += 1;
-            }
-            answer => return answer,
-        }
-    }
-}
-
-/// Reads the list. If it is too large to be held, drops the records and only measures the rest.
-async fn read_once(
     context: &Rc<Context>,
     reader: &Reader,
     request: &RangeRequest,
@@ -187,7 +162,7 @@ impl PageReader {
         self.pager.iter_mut().for_each(RangePager::rewind);
     }
 
-    /// Reads the next page. A compaction may have removed it, and the disk may fail.
+    /// Reads the next page. The pager's pin may have expired, and the disk may fail.
     pub(crate) async fn next(&mut self) -> Result<Page, Status> {
         self.context.runtime.yield_now().await;
         if let Some(permit) = &self.permit {

@@ -1,6 +1,9 @@
-//! `RangeStream`: a range in chunks at one pinned revision (`docs/reference/grpc-api.md` §4.2).
+//! `RangeStream`: a range in chunks at one revision (`docs/reference/grpc-api.md` §4.2).
 //!
 //! Chunks in key order are separate ranges, each starting after the last one; a range in another order is sorted once and read in pages.
+//!
+//! Each of those ranges is a new read, so a compaction between two chunks ends the stream with
+//! `Compacted`. etcd does the same, and its tests demand it.
 
 use std::borrow::Cow;
 use std::rc::Rc;

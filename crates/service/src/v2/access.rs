@@ -71,7 +71,7 @@ impl Access {
     ) -> Result<(), Error> {
         loop {
             match self.check(&Tree::current(context), path, false).await {
-                // A compaction has overtaken the revision, so there is a newer one.
+                // A leader's snapshot has replaced the store, so there is a newer revision.
                 Err(error) if error == errors::COMPACTED.into() => {}
                 checked => return checked.map(drop),
             }

@@ -121,7 +121,7 @@ impl Writer {
                 }
                 Err(refusal) => refusal,
             };
-            // A compaction has overtaken the revision that was read.
+            // A leader's snapshot has replaced the store, and lacks the revision that was read.
             if refusal == errors::COMPACTED.into() {
                 continue;
             }
@@ -162,7 +162,6 @@ impl Writer {
             self.expiration = Some(leases::grant(context, permit, ttl).await?);
         }
         let txn = transaction(context, &mut plan, self.expiration.unwrap_or_default());
-        let mut pin = history::pin(context);
         let applied = transact(context, Some(permit), txn).await;
         // After other failures, the node may be written all the same.
         let is_refused = |status| {
@@ -175,8 +174,6 @@ impl Writer {
         let Some(applied) = applied? else { return Ok(None) };
         let event = counted(context, permit, async || {
             let former = former_records(context, &applied).await?;
-            // A client that is out of memory for responses must not delay compaction, and with it all writers.
-            drop(pin.take());
             let event = event(plan.action, plan.written.as_ref(), &former, applied.revision)?;
             let bytes = event.as_ref().filter(|_| self.has_nodes).map_or(0, Event::room);
             Ok(((event, former), bytes))

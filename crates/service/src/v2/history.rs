@@ -36,25 +36,6 @@ impl Drop for Room<'_> {
     }
 }
 
-/// Keeps this member from compacting by size what a write has yet to read for its response.
-#[derive(Debug)]
-pub(super) struct Pin<'a> {
-    bound: &'a HistoryBound,
-    slot: usize,
-}
-
-impl Drop for Pin<'_> {
-    fn drop(&mut self) {
-        self.bound.pinned.lock().remove(self.slot);
-    }
-}
-
-/// Pins the current revision. The holder must not call [`make_room`], which would wait for the pin.
-pub(super) fn pin(context: &Context) -> Option<Pin<'_>> {
-    let (bound, revision) = (context.options.v2_history.as_deref()?, context.reader().revision());
-    Some(Pin { bound, slot: bound.pinned.lock().insert(revision) })
-}
-
 /// Runs for as long as the member serves the v2 API.
 pub(crate) async fn run(context: &Context) {
     let Some(bound) = &context.options.v2_history else { return };
@@ -140,11 +121,7 @@ async fn shrink(
             return Ok(());
         }
         kept = next;
-        let revision = reader.revision() - kept;
-        while bound.pinned.lock().iter().any(|(_, pinned)| *pinned < revision) {
-            context.sleep(POLL).await;
-        }
-        compact(context, revision).await?;
+        compact(context, reader.revision() - kept).await?;
     }
 }
 

@@ -121,7 +121,7 @@ impl Nodes {
         };
         loop {
             match counted(&self.context, permit, &read).await {
-                // A compaction has overtaken the revision, so there is a newer one.
+                // A leader's snapshot has replaced the store, so there is a newer revision.
                 Err(error) if error == errors::COMPACTED.into() => {}
                 found => return found,
             }

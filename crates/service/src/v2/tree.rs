@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use machine::Pin;
 use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
 use rpc::api::status::Status;
@@ -23,16 +24,19 @@ pub(super) struct Tree {
     pub(super) context: Rc<Context>,
     /// The store's index.
     pub(super) revision: i64,
+    _pin: Rc<Pin>,
 }
 
 impl Tree {
     /// The tree as it is applied here.
     pub(super) fn current(context: &Rc<Context>) -> Self {
-        Self::at(context, context.reader().revision())
+        let pin = Rc::new(context.reader().pin(0));
+        Self { context: Rc::clone(context), revision: context.reader().revision(), _pin: pin }
     }
 
     pub(super) fn at(context: &Rc<Context>, revision: i64) -> Self {
-        Self { context: Rc::clone(context), revision }
+        let pin = Rc::new(context.reader().pin(revision));
+        Self { context: Rc::clone(context), revision, _pin: pin }
     }
 
     /// Returns the node at `path`, or why there is none.
@@ -104,7 +108,7 @@ impl Tree {
         let revision = self.revision;
         let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
         Ok(PageReader::new(
-            self.context.reader().pager(&request).map_err(IntoStatus::into_status)?,
+            self.context.reader().continuing().pager(&request).map_err(IntoStatus::into_status)?,
             &self.context,
             permit,
         ))

@@ -2,11 +2,14 @@
 //! history until they are read.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use machine::Pin;
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 use rpc::api::errors;
@@ -36,6 +39,8 @@ pub struct Watcher {
     /// What has changed, and is not looked at yet. Events have values, so they are made for one revision at a time.
     changes: VecDeque<(EventType, KeyValue)>,
     ready: VecDeque<Pending>,
+    /// Keeps the previous nodes of these changes, and of those in the queue of the subscription.
+    pin: Option<Pin>,
 }
 
 /// An event whose previous node is not read yet.
@@ -73,7 +78,16 @@ impl Watcher {
         subscription.assign(access.permit.client());
         context.thread_stats().v2.watchers.fetch_add(1, Ordering::Relaxed);
         let (changes, ready) = (VecDeque::new(), VecDeque::new());
-        Ok(Self { context: Rc::clone(context), access, path, subscription, index, changes, ready })
+        Ok(Self {
+            context: Rc::clone(context),
+            access,
+            path,
+            subscription,
+            index,
+            changes,
+            ready,
+            pin: None,
+        })
     }
 
     /// Waits for the next event; `None` if the history that it needs is gone. Fails when the user loses the right to it.
@@ -83,12 +97,29 @@ impl Watcher {
             if let Some(event) = Box::pin(self.take()).await? {
                 return Ok(Some(event));
             }
-            match unless(self.subscription.next(), self.context.auth.changed.next()).await {
+            let context = Rc::clone(&self.context);
+            match unless(self.next_changes(), context.auth.changed.next()).await {
                 Ok(Some(changes)) => self.changes = changes.into(),
                 Ok(None) => return Ok(None),
                 Err(()) => Box::pin(self.access.check_watch(&self.context, &self.path)).await?,
             }
         }
+    }
+
+    /// Waits for changes, and moves the pin to the first one. An idle watcher pins nothing.
+    async fn next_changes(&mut self) -> Option<Vec<(EventType, KeyValue)>> {
+        let mut next = pin!(self.subscription.next());
+        let changes = poll_fn(|task| {
+            let polled = next.as_mut().poll(task);
+            if polled.is_pending() {
+                self.pin = None;
+            }
+            polled
+        })
+        .await?;
+        let reader = self.context.reader();
+        self.pin = changes.first().map(|(_, first)| reader.pin(first.mod_revision - 1));
+        Some(changes)
     }
 
     /// Returns the next event among the changes that have arrived.
@@ -127,7 +158,7 @@ impl Pending {
             }));
         };
         let previous = match previous {
-            // A compaction has overtaken the event, which is sent without it.
+            // The pin has expired, so the event is sent without the node.
             Err(status) if status == errors::COMPACTED => None,
             found => found?,
         };

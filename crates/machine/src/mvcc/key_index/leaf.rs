@@ -303,7 +303,7 @@ impl Leaf {
         for entry in self.entries(self.position(start)) {
             let survey = histories.survey(self.stored(&entry), sweep.at());
             if sweep.is_for_removal() {
-                histories.removed(self.stored(&entry), survey.rest, |change| sweep.remove(change));
+                collect_removed(self.stored(&entry), survey.rest, sweep, histories);
             } else if let Some(selected) = survey.selected {
                 sweep.keep(selected);
                 sweep.keep_behind(&survey.also);
@@ -575,6 +575,20 @@ impl Leaf {
     fn stored(&self, entry: &Entry) -> Stored<'_> {
         Stored { flags: entry.flags, bytes: &self.bytes[entry.history..entry.end] }
     }
+}
+
+/// Adds a key's changes before `rest` to `sweep`, unless an earlier compaction has deleted them.
+fn collect_removed(stored: Stored<'_>, rest: Rest, sweep: &mut Sweep, histories: &Histories) {
+    let first = match sweep.untrimmed.map_or(Rest::All, |at| histories.survey(stored, at).rest) {
+        Rest::All => Revision::default(),
+        Rest::From(first, _) => first.revision,
+        Rest::Nothing => return,
+    };
+    histories.removed(stored, rest, |change| {
+        if change.revision >= first {
+            sweep.remove(change);
+        }
+    });
 }
 
 fn write_entry(out: &mut Vec<u8>, shared: usize, suffix: &[u8], stored: Stored<'_>) {

@@ -6,11 +6,13 @@ use super::revisions::{Collector, RevisionSet};
 /// A pass at a revision: its position, and the revisions to keep or to remove.
 ///
 /// The index may be written to between two chunks, because new changes are above the revision. It
-/// must not be compacted by another pass.
+/// must not be compacted to a later revision.
 #[derive(Debug)]
 pub(crate) struct Sweep {
     at: i64,
     record_max: i64,
+    /// An earlier compaction that has deleted its records, but left their revisions in the index.
+    pub(crate) untrimmed: Option<i64>,
     /// Keys below this one are finished.
     from: Vec<u8>,
     done: bool,
@@ -35,6 +37,7 @@ impl Sweep {
         Self {
             at,
             record_max: at,
+            untrimmed: None,
             collects: Collects::Kept,
             from: Vec::new(),
             done: false,
@@ -82,7 +85,7 @@ impl Sweep {
         self.collected.finish(self.collected_len)
     }
 
-    pub(super) fn at(&self) -> i64 {
+    pub(crate) fn at(&self) -> i64 {
         self.at
     }
 

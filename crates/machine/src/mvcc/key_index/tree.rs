@@ -181,7 +181,10 @@ impl Child {
                 leaf.keys()
             }
             Node::Branch(branch) => {
-                let index = branch.find(sweep.from());
+                let Some(index) = branch.next_to_compact(sweep) else {
+                    sweep.advance(upper.map(<[u8]>::to_vec));
+                    return BRANCH_KEYS;
+                };
                 let upper = branch.upper(index).or(upper);
                 branch.children[index].survey(upper, sweep, histories)
             }
