@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use proto::etcdserverpb::{HashKvResponse, Member};
 use serde_json::json;
 
+use super::endpoint::hash_at;
 use crate::command::{Command, Invocation, run};
 use crate::exit::{ERROR, Failure};
 use crate::inspect::member_lists;
@@ -139,7 +140,7 @@ async fn hashes(
         let hash = async |client: &Client| {
             // After a linearizable read, the member has the revision.
             client.member_list(true).await?;
-            client.with_timeout(timeout).hash_kv(asked).await
+            hash_at(&client.with_timeout(timeout), asked).await
         };
         let mut hashes = Vec::new();
         "the members have compacted up to different revisions".clone_into(&mut obstacle);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use client::{Client, Error};
-use proto::etcdserverpb::{AlarmType, RangeRequest};
+use proto::etcdserverpb::{AlarmType, HashKvResponse, RangeRequest};
 
 use super::MAINTENANCE;
 use super::race::Race;
@@ -147,11 +147,22 @@ async fn status(invocation: Invocation) -> Result<(), Failure> {
     if failed { Err(Failure::silent(ERROR)) } else { Ok(()) }
 }
 
+/// Returns a member's hash at `revision`; 0 is the current one.
+pub(super) async fn hash_at(client: &Client, revision: i64) -> Result<HashKvResponse, Error> {
+    const EMPTY_STORE_HASH: u32 = 1_084_519_789;
+    let hash = client.hash_kv(revision).await?;
+    // After `compact 0`, members answer 0 with that compaction's hash, which covers no data.
+    if revision == 0 && hash.hash_revision == 0 && hash.hash == EMPTY_STORE_HASH {
+        return client.hash_kv(hash.header.unwrap_or_default().revision).await;
+    }
+    Ok(hash)
+}
+
 async fn hash_kv(invocation: Invocation) -> Result<(), Failure> {
     let context = Context::new(&invocation)?;
     let (mut list, mut failed) = (Vec::new(), None);
     let revision = invocation.values.int(&REV);
-    let hashes = ask_all(&context, &invocation, async |client| client.hash_kv(revision).await);
+    let hashes = ask_all(&context, &invocation, async |client| hash_at(client, revision).await);
     for (endpoint, hash) in hashes.await? {
         match hash {
             Ok(hash) => list.push((endpoint, hash)),

@@ -149,14 +149,23 @@ pub(crate) async fn run(context: &Rc<Context>, settings: Settings) {
     }
 }
 
+/// Hashes the current revision. As in etcd, 0 means the empty store after a compaction to 0.
+async fn current_hash(context: &Context) -> Result<HashReported, Status> {
+    let reported = hash_for_members(context, 0).await?;
+    if reported.hash.revision == 0 {
+        return hash_for_members(context, reported.current).await;
+    }
+    Ok(reported)
+}
+
 /// Compares all data at the current revision.
 async fn check_all(context: &Rc<Context>, timeout: Duration) -> Result<(), Status> {
     let own = context.status().member();
-    let HashReported { hash: first, .. } = hash_for_members(context, 0).await?;
+    let HashReported { hash: first, .. } = current_hash(context).await?;
     let peers = ask_others(context, first.revision, timeout).await;
     // From then on, all that the others had applied is applied here, too.
     context.read_index().await?;
-    let HashReported { hash: second, current } = hash_for_members(context, 0).await?;
+    let HashReported { hash: second, current } = current_hash(context).await?;
     let leader = compare::Leader { id: own, first, second, current };
     if let Some(member) = compare::ahead_or_different(&leader, &peers)
         && has_keys(context, first.revision).await
