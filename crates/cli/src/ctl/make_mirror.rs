@@ -1,5 +1,6 @@
 //! `make-mirror`: copies all keys with a prefix to another cluster, and then every change, until it is stopped.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -263,7 +264,19 @@ impl Mirror {
         Ok(())
     }
 
-    async fn commit(&self, ops: Vec<RequestOp>) -> Result<(), Error> {
+    async fn commit(&self, mut ops: Vec<RequestOp>) -> Result<(), Error> {
+        // Nested transactions can put and delete a key in one revision, which a flat one must not.
+        // The last change of each key has the same effect.
+        let mut changed = BTreeSet::new();
+        ops.reverse();
+        ops.retain(|op| match &op.request {
+            Some(
+                request_op::Request::RequestPut(PutRequest { key, .. })
+                | request_op::Request::RequestDeleteRange(DeleteRangeRequest { key, .. }),
+            ) => changed.insert(key.clone()),
+            _ => true,
+        });
+        ops.reverse();
         let txn = TxnRequest { success: ops, ..TxnRequest::default() };
         self.destination.txn(txn).await.map(drop)
     }

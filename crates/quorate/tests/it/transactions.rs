@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use lab::testing::client::{Client, op, txn};
 use lab::testing::cluster::Cluster;
-use lab::testing::server::Setup;
+use lab::testing::ctl::Ctl;
+use lab::testing::server::{Setup, eventually};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
 use tonic::Code;
@@ -41,4 +42,20 @@ async fn a_transaction_may_not_put_a_key_that_it_deletes() {
     let text = "etcdserver: duplicate key given in txn request";
     assert_eq!((refused.code(), refused.message()), (Code::InvalidArgument, text));
     assert_eq!(client.get("k").await.expect("it serves").as_deref(), Some(&b"v"[..]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_copies_a_revision_that_puts_and_deletes_one_key() {
+    let source = Setup::new().start();
+    let destination = Setup::new().start();
+    let put = |key| Request::RequestPut(PutRequest { key, ..Default::default() });
+    let delete = DeleteRangeRequest { key: "a".into(), ..Default::default() };
+    let changes = [put("a".into()), Request::RequestDeleteRange(delete), put("b".into())];
+    let nested = changes.map(|change| op(Request::RequestTxn(txn([op(change)]))));
+    Client::connect(&source).await.txn(txn(nested)).await.expect("accepted, as by etcd");
+    let _mirror =
+        Ctl::at(source.url()).start(&format!("make-mirror --rev=2 {}", destination.url()));
+    let copy = Ctl::at(destination.url());
+    eventually("the copy", || !copy.ok("get b").is_empty());
+    assert_eq!(copy.ok("get a"), "");
 }
