@@ -35,9 +35,11 @@ pub(crate) async fn grant(
     request: LeaseGrantRequest,
 ) -> Result<Payload, Status> {
     check_space(context, Some(permit), quota::LEASE_COST).await?;
+    // The response has this member's minimum, which may be above the leader's.
+    let ttl = request.ttl.max(context.reader().ttl_min());
     loop {
         let id = if request.id == 0 { generate_id(context) } else { request.id };
-        let grant = LeaseGrantRequest { id, ..request };
+        let grant = LeaseGrantRequest { ttl, id };
         match propose(context, Some(permit), log_request!(lease_grant, grant)).await {
             Err(status) if request.id == 0 && status == errors::LEASE_EXISTS => {}
             applied => return Ok(encode::applied(context, applied?)),

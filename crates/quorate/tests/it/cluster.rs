@@ -516,3 +516,20 @@ async fn the_peer_port_responds_like_etcd() {
         assert_eq!((refused.status, &refused.body[..]), (status, text), "{head}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_keeps_the_ttl_that_a_member_with_a_higher_minimum_has_granted() {
+    let mut cluster = Cluster::planned(2);
+    cluster.places[1].flags.push("--election-timeout=40000".into());
+    cluster.run_all();
+    let client = cluster.client(1).await;
+    if cluster.wait_for_leader().await == 1 {
+        let request = MoveLeaderRequest { target_id: cluster.id(0).await };
+        client.maintenance().move_leader(request).await.expect("moved");
+    }
+    let granted = client.lease().lease_grant(LeaseGrantRequest { ttl: 1, id: 7 }).await;
+    assert_eq!(granted.expect("granted").get_ref().ttl, 60);
+    let asked = LeaseTimeToLiveRequest { id: 7, keys: false };
+    let times = client.lease().lease_time_to_live(asked).await.expect("it serves");
+    assert_eq!(times.get_ref().granted_ttl, 60);
+}
