@@ -158,10 +158,7 @@ impl World {
             Verdict::Refusal => self.history.counts.refused += 1,
             Verdict::Failure => {
                 self.history.counts.failed += 1;
-                // That result is due to another client's compaction, and to no fault.
-                if answer.as_ref().err() != Some(&rpc::api::errors::APPLIED_THEN_COMPACTED) {
-                    self.check_failed_call(number)?;
-                }
+                self.check_failed_call(number)?;
             }
         }
         self.end_timed_call(number);
