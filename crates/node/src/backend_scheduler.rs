@@ -112,6 +112,11 @@ impl BackendScheduler {
         jobs
     }
 
+    /// Begins the pause after a step of a compaction.
+    pub(crate) fn compact_stepped(&mut self) {
+        self.compact_steps.begin_pause();
+    }
+
     /// Handles the result of a defragmentation step; answers go to `completions`.
     pub(crate) fn defragment_stepped(
         &mut self,
@@ -119,17 +124,17 @@ impl BackendScheduler {
         completions: &mut Vec<Completion>,
     ) {
         self.is_stepping = false;
-        let is_done = match step {
+        let cause = match step {
             Defragmentation::Continues => return,
-            Defragmentation::Done => true,
+            Defragmentation::Done => None,
             Defragmentation::Abandoned(fault) => {
                 tracing::warn!(%fault, "the defragmentation was abandoned");
-                false
+                Some(fault.to_string())
             }
         };
         completions.extend(self.defragmenting.drain(..).map(|token| {
-            let failed = Answer::Failed(Failure::DefragmentAbandoned);
-            Completion { token, answer: if is_done { Answer::Defragmented } else { failed } }
+            let answer = cause.clone().map_or(Answer::Defragmented, Answer::DefragmentAbandoned);
+            Completion { token, answer }
         }));
     }
 
@@ -155,6 +160,9 @@ impl BackendScheduler {
 struct TokenBucket {
     per_tick: u32,
     left: u32,
+    /// The ticks to skip after a step; 0 if the pause is shorter than a tick.
+    pause_ticks: u128,
+    pause_ticks_left: u128,
 }
 
 /// The number of unused steps that are kept, unless a tick allows more.
@@ -165,10 +173,24 @@ impl TokenBucket {
         let steps = tick.as_nanos().checked_div(pause.as_nanos());
         let per_tick =
             steps.map_or(u32::MAX, |steps| u32::try_from(steps).unwrap_or(u32::MAX).max(1));
-        Self { per_tick, left: per_tick.max(STEPS_KEPT_MAX) }
+        let pause_ticks =
+            if pause < tick { 0 } else { pause.as_nanos().div_ceil(tick.as_nanos().max(1)) };
+        Self { per_tick, left: per_tick.max(STEPS_KEPT_MAX), pause_ticks, pause_ticks_left: 0 }
+    }
+
+    /// A pause of a tick or more is waited for in full, from the end of the step.
+    fn begin_pause(&mut self) {
+        if self.pause_ticks > 0 {
+            self.left = 0;
+            self.pause_ticks_left = self.pause_ticks;
+        }
     }
 
     fn refill(&mut self) {
+        if self.pause_ticks_left > 0 {
+            self.pause_ticks_left -= 1;
+            return;
+        }
         let kept = self.left.saturating_add(self.per_tick);
         self.left = kept.min(self.per_tick.max(STEPS_KEPT_MAX));
     }

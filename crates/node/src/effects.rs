@@ -181,6 +181,8 @@ pub enum Answer {
     LeaseKeys(Vec<Bytes>),
     /// The backend's file was rewritten.
     Defragmented,
+    /// Why the backend's file could not be rewritten. The file is unchanged.
+    DefragmentAbandoned(String),
     /// The requested member is the leader now.
     LeaderMoved,
     /// The state in the snapshot is now the state of this member.
@@ -221,8 +223,6 @@ pub enum Failure {
     MemberNotFound,
     /// This member is not the primary lessor, or no longer.
     NotPrimary,
-    /// The disk did not allow the backend's file to be rewritten. The file is unchanged, and the log has the reason.
-    DefragmentAbandoned,
     /// The member is stopping.
     Stopped,
 }

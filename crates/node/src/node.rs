@@ -678,6 +678,9 @@ impl Node {
 
     fn backend_done(&mut self, done: machine::BackendDone, effects: &mut Effects) {
         self.health.disk.finished(DiskThread::Backend);
+        if done.is_compact_step() {
+            self.backend.compact_stepped();
+        }
         let is_snapshot_file = done.settles_install();
         match self.machine.backend_done(done) {
             Ok(_) if is_snapshot_file => self.snapshots.install.file_done(effects),

@@ -89,7 +89,10 @@ pub(crate) async fn defragment(context: &Context) -> Result<Payload, Status> {
     };
     let took = context.since(started);
     context.stats.defragment.observe(took);
-    done.map_err(IntoStatus::into_status)?;
+    if let Err(cause) = done.map_err(IntoStatus::into_status)? {
+        let failed = errors::DEFRAGMENT_GIVEN_UP;
+        return Err(Status::new(failed.code, format!("{}: {cause}", failed.message)));
+    }
     tracing::info!(?took, "finished defragment");
     // etcd answers without a header.
     Ok(Payload::of(&DefragmentResponse::default()))

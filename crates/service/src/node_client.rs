@@ -156,10 +156,11 @@ impl NodeClient {
         self.wait(|outgoing, token| outgoing.leases.push(LeaseRequest { token, kind })).await
     }
 
-    /// Rewrites the backend's file without its free space.
-    pub(crate) async fn defragment(&self) -> Result<(), Failure> {
+    /// Rewrites the backend's file without its free space. The inner error is the disk's.
+    pub(crate) async fn defragment(&self) -> Result<Result<(), String>, Failure> {
         match self.wait(|outgoing, token| outgoing.others.push(Event::Defragment(token))).await? {
-            Answer::Defragmented => Ok(()),
+            Answer::Defragmented => Ok(Ok(())),
+            Answer::DefragmentAbandoned(cause) => Ok(Err(cause)),
             other => unreachable!("a defragmentation is answered by its end, not {other:?}"),
         }
     }

@@ -367,6 +367,7 @@ fn describe(answer: &Answer) -> String {
         Answer::ReadReady
         | Answer::LeaseKeys(_)
         | Answer::Defragmented
+        | Answer::DefragmentAbandoned(_)
         | Answer::LeaderMoved
         | Answer::SnapshotInstalled
         | Answer::Failed(_) => {

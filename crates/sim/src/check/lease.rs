@@ -217,6 +217,7 @@ impl Checker {
             | Answer::ReadReady
             | Answer::LeaseKeys(_)
             | Answer::Defragmented
+            | Answer::DefragmentAbandoned(_)
             | Answer::LeaderMoved
             | Answer::SnapshotInstalled
             | Answer::Failed(_) => Ok(()),

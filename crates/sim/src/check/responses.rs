@@ -28,7 +28,7 @@ pub enum Verdict {
 }
 
 /// Reasons for which a member cannot answer.
-pub const FAILURES: [Failure; 16] = [
+pub const FAILURES: [Failure; 15] = [
     Failure::Shedding(Shedding::Stalled),
     Failure::Shedding(Shedding::CutOff),
     Failure::TooManyRequests,
@@ -43,7 +43,6 @@ pub const FAILURES: [Failure; 16] = [
     Failure::LearnerNotReady,
     Failure::MemberNotFound,
     Failure::NotPrimary,
-    Failure::DefragmentAbandoned,
     Failure::Stopped,
 ];
 
@@ -105,7 +104,8 @@ impl Checker {
         let Call { request, expected, .. } = call;
         // Locks and elections report all errors with the same code.
         let is_it = |failure: &Failure| failure.into_status().message == status.message;
-        if FAILURES.iter().any(is_it) {
+        let is_abandoned = status.message.starts_with(&*errors::DEFRAGMENT_GIVEN_UP.message);
+        if is_abandoned || FAILURES.iter().any(is_it) {
             return Ok(Verdict::Failure);
         }
         if status.code == Code::Internal || *status == errors::APPLIED_THEN_COMPACTED {

@@ -343,7 +343,7 @@ impl World {
                 })
             }
             (NodeRequest::MoveLeader, Answer::LeaderMoved)
-            | (NodeRequest::Defragment, Answer::Defragmented)
+            | (NodeRequest::Defragment, Answer::Defragmented | Answer::DefragmentAbandoned(_))
             | (_, Answer::Failed(_)) => Ok(()),
             (request, answer) => Err(Violation(format!("{answer:?} is no answer to {request:?}"))),
         }
