@@ -10,6 +10,7 @@ of 5 s, watches that key, and renews a lease of 15 s. It replaces a watch or lea
 
 import pathlib
 import subprocess
+import sys
 import threading
 import time
 from collections.abc import Sequence
@@ -17,12 +18,10 @@ from collections.abc import Sequence
 from clusters import REFERENCE, WORK, eventually, run
 from harm import Observation
 from hosts import Host
-from members import AFFECTED, COSTLY_LOGIN, OTHERS, VOTERS, Members
+from members import COSTLY_LOGIN, OTHERS, Members
+from paths import ALL_ADDRESSES, CACHE, PATHS, PROGRAMS, Command
 
-CACHE = REFERENCE.parent
-PROGRAMS = CACHE / "programs"
 INTERVAL, TIMEOUT = 0.75, 5
-Command = Sequence[str | pathlib.Path]
 
 
 class Application:
@@ -33,15 +32,17 @@ class Application:
     # Whether it gets a new process for each event. The others get one only when they are stuck.
     starts_anew = True
     # The seconds that it gets to work again once the cluster is whole. gRPC's backoff may take most of them.
-    recovery = 20
+    recovery_max = 20
 
     def __init__(self, name: str, members: Members) -> None:
         self.name, self.members, self.host = name, members, Host()
         self.program, self.mode = name.split("/")
         self.address = self.host.addresses[0]
-        self.urls = [f"http://{members.clients[member]}" for member in ([AFFECTED] if self.mode == "one" else VOTERS)]
         self.folder = pathlib.Path("/run", f"{self.program}-{self.mode}-{self.address}")
         self.folder.mkdir()
+        self.path = PATHS[self.mode](members, self.host, self.folder)
+        self.urls = [f"http://{endpoint}" for endpoint in self.path.endpoints()]
+        self.is_stuck = False
         self.observations: list[Observation] = []
         self.process: subprocess.Popen[str] | None = None
 
@@ -52,10 +53,13 @@ class Application:
         if self.process:
             self.process.kill()
             self.process.wait()
+        self.path.stop()
 
     def start(self) -> None:
         self.stop()
+        self.path.start()
         settings = [f"ENDPOINTS={','.join(self.urls)}", f"MODE={self.mode}", f"KEY=/{self.folder.name}", f"LOGIN={self.members.login}"]
+        settings.append(ALL_ADDRESSES)
         self.process = subprocess.Popen([*self.host.enter, "env", *settings, *self.command()], cwd=self.folder, text=True, errors="replace",
                                         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         threading.Thread(target=self.follow, args=[self.process], daemon=True).start()
@@ -84,22 +88,17 @@ class Application:
             return self.shows(signs, since)
         eventually(f"{self.name} shows {signs}", works, 180, 0.25)
 
-    def is_balanced(self) -> bool:
-        if not self.balances or self.mode == "one":
-            return True
-        connections = run(*self.host.enter, "ss", "-Htn", "state", "established")
-        fewest, middle, most = sorted(connections.count(self.members.clients[member]) for member in VOTERS)
-        # After a GOAWAY, one member has up to twice as many: the old connections stay for their streams.
-        return bool(fewest > 0.8 * middle and fewest > 0.4 * most)
+    def is_settled(self) -> bool:
+        return self.path.is_settled(self.balances)
 
-    def prepare(self, is_stuck: bool) -> None:
+    def prepare(self) -> None:
         """Leaves it working, with its streams and its preference at the affected member: luck must spare neither twin."""
         self.observations = []
         if not self.starts_anew:
-            if is_stuck:
+            if self.is_stuck:
                 self.start()
             self.expect(self.signs, time.monotonic())
-            eventually(f"{self.name} has reconnected", self.is_balanced, 60, 0.5)
+            eventually(f"{self.name} has reconnected", self.is_settled, 60, 0.5)
         others = [] if self.mode == "one" else [self.members.addresses[member] for member in OTHERS]
         for address in others:
             run(*self.host.enter, "ip", "route", "add", "unreachable", address)
@@ -113,7 +112,7 @@ class Application:
         for address in others:
             run(*self.host.enter, "ip", "route", "delete", "unreachable", address)
         self.expect(self.signs, since)
-        eventually(f"{self.name} uses all members", self.is_balanced, 60, 0.5)
+        eventually(f"{self.name} uses all members", self.is_settled, 60, 0.5)
 
     def expect_at_affected(self, since: float) -> None:
         self.expect(self.signs, since)
@@ -128,10 +127,17 @@ class Go(Application):
 
 class Etcd3gw(Application):
     # It has no backoff, and its watch never returns.
-    recovery = 5
+    recovery_max = 5
 
     def command(self) -> Command:
         return [CACHE / "venv/bin/python", pathlib.Path(__file__).with_name("drivers") / "gateway.py"]
+
+
+class Http(Application):
+    signs = ("ok",)
+
+    def command(self) -> Command:
+        return [sys.executable, pathlib.Path(__file__).with_name("drivers") / "calls.py"]
 
 
 class Jetcd(Application):

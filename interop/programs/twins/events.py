@@ -1,4 +1,8 @@
-"""What happens to a cluster. Each event is a generator: what follows its `yield` tidies up, and is not measured."""
+"""What happens to a cluster.
+
+Each event is a generator that yields when its fault has ended. What follows tidies up, and is not
+measured.
+"""
 
 import functools
 import os
@@ -12,12 +16,12 @@ from clusters import eventually, run
 from hosts import silence
 from members import AFFECTED, OTHERS, REPLICA, VOTERS, Members
 
-# Seconds. The first two outlast a rejoin and the programs' leases clearly, so that luck decides neither.
+# Seconds. The first two outlast the programs' leases clearly, so that luck decides neither.
 ABSENCE, CUT, BUSY = 20, 20, 7
 
 
-def absence(members: Members, how: str = "kill") -> Iterator[None]:
-    members.stop(how, [AFFECTED])
+def absence(members: Members) -> Iterator[None]:
+    members.stop("kill", [AFFECTED])
     time.sleep(ABSENCE)
     members.boot(AFFECTED)
     yield
@@ -52,23 +56,37 @@ def cut_link(members: Members) -> Iterator[None]:
     yield
 
 
-def empty_disk(members: Members) -> Iterator[None]:
-    if not members.is_ours:
-        yield from absence(members)
-        return
+def remove_and_add(members: Members) -> None:
+    """etcd's fastest replacement: no step waits, and the new member votes at once."""
+    members.administer("member", "remove", members.id_of(AFFECTED))
     members.stop("kill", [AFFECTED])
     shutil.rmtree(members.dirs[AFFECTED])
-    members.boot(AFFECTED)
-    time.sleep(ABSENCE)
+    name = members.member_name(AFFECTED)
+    members.administer("member", "add", name, f"--peer-urls={members.peers[AFFECTED]}")
+    members.boot(AFFECTED, "--initial-cluster-state=existing")
+
+
+def empty_disk(members: Members) -> Iterator[None]:
+    members.stop("kill", [AFFECTED])
+    if members.is_ours:
+        shutil.rmtree(members.dirs[AFFECTED])
+        members.boot(AFFECTED)
+    else:
+        # A request that is forwarded to the dead leader would wait for its timeout.
+        eventually("another member leads", lambda: any(map(members.leads, OTHERS)), interval=0.1)
+        remove_and_add(members)
     yield
 
 
 def member_replace(members: Members) -> Iterator[None]:
-    if not members.is_ours:
-        yield from absence(members, "terminate")
-        return
-    members.administer("member", "replace", members.member_name(AFFECTED))
-    time.sleep(ABSENCE)
+    former = members.id_of(AFFECTED)
+    if members.is_ours:
+        members.administer("member", "replace", members.member_name(AFFECTED))
+    else:
+        members.elect(OTHERS[0])
+        remove_and_add(members)
+    members.wait_until_whole()
+    assert members.id_of(AFFECTED) != former, "the member was not replaced"
     yield
 
 
@@ -124,4 +142,7 @@ KINDS: dict[str, Callable[[Members], Iterator[None]]] = {
     "arbiter": arbiter,
     "replica": replica,
 }
+# These last equally long on both systems, so their recovery is compared. After a restart or a
+# replacement, the system that finishes sooner would seem to recover later from an equal pause.
+TIMED_FAULTS = ("kill", "pause-", "cut-link", "busy-cpu")
 EVENTS = [f"{kind}@{role}" for kind in KINDS for role in ("follower", "leader")]

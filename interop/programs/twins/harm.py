@@ -2,12 +2,20 @@
 
 import dataclasses
 import itertools
-import statistics
 from collections.abc import Sequence
 from typing import NamedTuple
 
 # A watch without an event for this many seconds is as bad as one that has ended.
 SILENCE = 10
+# For this many seconds after a fault, a response may be one that the fault has held up. Such a
+# response does not show that the program works.
+HELD_UP = 1
+
+
+class Times(NamedTuple):
+    start: float
+    fault_end: float
+    end: float
 
 
 class Observation(NamedTuple):
@@ -29,6 +37,8 @@ class Harm:
     # The longest times without a successful request, and without a watch event.
     pause: float = 0
     silence: float = 0
+    # The time from the fault's end until requests and the watch work, and no more requests fail.
+    recovery: float = 0
     # It does not work although the cluster is whole again.
     is_stuck: bool = False
     messages: Sequence[str] = ()
@@ -45,19 +55,14 @@ class Harm:
             "pause": is_clearly_more(self.pause, twin.pause),
             # The silence of a stuck program only tells how long it was observed.
             "silence": not twin.is_stuck and is_clearly_more(self.silence, twin.silence),
+            "recovery": not twin.is_stuck and is_clearly_more(self.recovery, twin.recovery),
         }
         return [kind for kind, applies in kinds.items() if applies]
 
     def figures(self) -> dict[str, float]:
-        return {"stuck": int(self.is_stuck), "lost": self.lost, "errors": self.errors, "ended": self.ended, "pause": self.pause, "silence": self.silence}
-
-
-def median(harms: Sequence[Harm]) -> Harm:
-    """Returns the median of each figure. The messages are those of the client that has the most."""
-    figures = {}
-    for name in ("errors", "failing", "last_error", "ended", "lost", "pause", "silence", "is_stuck"):
-        figures[name] = statistics.median_high(getattr(each, name) for each in harms)
-    return Harm(**figures, messages=max((each.messages for each in harms), key=len))
+        return {"stuck": int(self.is_stuck), "lost": self.lost, "errors": self.errors,
+                "ended": self.ended, "pause": self.pause, "silence": self.silence,
+                "recovery": self.recovery}
 
 
 def is_clearly_more(value: float, other: float) -> bool:
@@ -65,12 +70,22 @@ def is_clearly_more(value: float, other: float) -> bool:
     return value > 1.5 * other + 3
 
 
-def measure(observations: Sequence[Observation], start: float, end: float, has_watch: bool, is_stuck: bool) -> Harm:
+def measure(
+    observations: Sequence[Observation], times: Times, has_watch: bool, is_stuck: bool,
+) -> Harm:
+    start = times.start
+    end = times.end
+
     def of(*kinds: str) -> list[Observation]:
         return [each for each in observations if each.kind in kinds and start <= each.time <= end]
 
     def longest_without(kind: str) -> float:
         return round(max(later - earlier for earlier, later in itertools.pairwise([start, *(each.time for each in of(kind)), end])), 1)
+
+    # What never works again counts as `stuck`. Renewals are too far apart to be timed.
+    recovered = [times.fault_end, *(each.time for each in of("error"))]
+    for kind in ("ok", "seen"):
+        recovered += [each.time for each in of(kind) if each.time > times.fault_end + HELD_UP][:1]
 
     requests = itertools.pairwise([Observation(start, "ok"), *of("ok", "error")])
     messages = []
@@ -87,6 +102,7 @@ def measure(observations: Sequence[Observation], start: float, end: float, has_w
         lost=len(of("lost")),
         pause=longest_without("ok"),
         silence=longest_without("seen") if has_watch else 0,
+        recovery=round(max(recovered) - times.fault_end, 1),
         is_stuck=is_stuck,
         messages=messages,
     )

@@ -19,7 +19,10 @@ class Members(Cluster):
     def __init__(self, server: pathlib.Path, is_ours: bool, setup: Setup) -> None:
         super().__init__("member", 4)
         self.server, self.is_ours = server, is_ours
-        self.hosts = [Host() for _ in range(self.size)]
+        # The C library sorts a name's addresses by their common prefix with the client's address.
+        # The first host would always come last, so it is the replica's.
+        spare = Host()
+        self.hosts = [*(Host() for _ in VOTERS), spare]
         self.addresses = [host.addresses[0] for host in self.hosts]
         self.clients = [f"{address}:2379" for address in self.addresses]
         self.peers = [f"{'https' if setup.has_users else 'http'}://{address}:2380" for address in self.addresses]
@@ -68,7 +71,7 @@ class Members(Cluster):
             done = subprocess.run(command, capture_output=True, text=True)
             assert done.returncode == 0 or "unhealthy cluster" in done.stderr, f"{arguments}: {done.stderr}"
             return [] if done.returncode else [done.stdout]
-        (output,) = eventually(f"{arguments} is accepted", attempt, interval=1)
+        (output,) = eventually(f"{arguments} is accepted", attempt, interval=0.25)
         return json.loads(output) if output.startswith("{") else None
 
     def read(self, member: int, path: str) -> str:

@@ -5,7 +5,7 @@ import dataclasses
 
 @dataclasses.dataclass(frozen=True)
 class Setup:
-    # PROGRAM/ENDPOINTS, where the endpoints are `one` (the affected member), `all`, or `discovery` by the member list.
+    # PROGRAM/PATH, with the paths of paths.py.
     programs: list[str]
     etcd: str = "etcd"
     has_users: bool = False
@@ -25,9 +25,17 @@ SETUPS = {
     ], has_users=True),
     # 3.5 is the last release that serves v2.
     "v2": Setup(["patroni-debian-v2/discovery", "patroni-newest-v2/discovery"], etcd="etcd-3.5", flags=("--enable-v2",)),
-    "short": Setup(["go-3.5.9/one", "go-3.5.9/all", "etcd3gw/one", "rust/all"]),
+    # Go's client hides most failures of a path by retries. `http` and Rust's client hide none.
+    "paths": Setup([
+        "apiserver/one",
+        "patroni-newest/haproxy", "http/haproxy", "go-3.7.5/haproxy",
+        "http/nginx", "go-3.7.5/nginx-grpc",
+        "patroni-newest/name", "http/name", "go-3.7.5/name",
+        "go-3.7.5/proxy", "rust/proxy",
+    ]),
+    "short": Setup(["go-3.5.9/one", "go-3.5.9/all", "etcd3gw/one", "rust/all", "http/haproxy"]),
 }
-WHOLE_TABLE = ["plain", "users", "v2"]
+WHOLE_TABLE = ["plain", "users", "v2", "paths"]
 
 
 def family(program: str) -> str:

@@ -2,17 +2,19 @@
 
 import dataclasses
 import fnmatch
+import functools
 import hashlib
 import json
 import pathlib
 import tomllib
+from typing import NamedTuple
 
+from evidence import RUNS_MAX, Excess, Runs, Strength, excesses
 from harm import Harm
 from plan import SETUPS
 
 HERE = pathlib.Path(__file__).resolve().parent
 SYSTEMS = ("quorate", "etcd")
-RUNS_MAX, MAJORITY = 3, 2
 ACCEPTED = tomllib.loads((HERE / "accepted.toml").read_text()).get("accepted", [])
 
 
@@ -22,35 +24,48 @@ def undocumented() -> list[str]:
     return [entry["quotation"] for entry in ACCEPTED if not entry["quotation"] or entry["quotation"] not in page]
 
 
+class Verdict(NamedTuple):
+    word: str
+    reason: Excess | None = None
+
+
 @dataclasses.dataclass(frozen=True)
 class Cell:
     event: str
     setup: str
     program: str
-    # Quorate's harm and etcd's.
-    runs: list[tuple[Harm, Harm]]
+    ours: Runs
+    etcd: Runs
 
     @property
     def name(self) -> str:
         return f"{self.setup}/{self.program}"
 
-    def unaccepted(self, ours: Harm, etcd: Harm) -> list[str]:
-        accepted = []
+    def accepts(self, kind: str) -> bool:
         for entry in ACCEPTED:
-            if all(any(fnmatch.fnmatch(name, pattern) for pattern in entry[key]) for key, name in [("events", self.event), ("programs", self.name)]):
-                accepted += entry["harm"]
-        return [kind for kind in ours.beyond(etcd) if kind not in accepted]
+            has_event = any(fnmatch.fnmatch(self.event, each) for each in entry["events"])
+            has_program = any(fnmatch.fnmatch(self.name, each) for each in entry["programs"])
+            if has_event and has_program and kind in entry["harm"]:
+                return True
+        return False
 
-    def verdict(self) -> str:
-        """`open` needs another run."""
-        worse = sum(bool(self.unaccepted(*run)) for run in self.runs)
-        if worse >= MAJORITY:
-            return "worse"
-        if not self.runs or (worse and len(self.runs) < RUNS_MAX):
-            return "open"
-        if 2 * sum(bool(ours.beyond(etcd)) for ours, etcd in self.runs) > len(self.runs):
-            return "accepted"
-        return "better" if 2 * sum(bool(etcd.beyond(ours)) for ours, etcd in self.runs) > len(self.runs) else "same"
+    @functools.cached_property
+    def verdict(self) -> Verdict:
+        """`open` may become `worse` with more runs, and `not worse` may become `better`."""
+        if not self.ours:
+            return Verdict("open")
+        harms = excesses(self.ours, self.etcd)
+        for harm in harms:
+            if not self.accepts(harm.kind):
+                return Verdict("worse" if harm.strength == Strength.SHOWN else "open", harm)
+        if harms:
+            return Verdict("accepted", harms[0])
+        gains = excesses(self.etcd, self.ours)
+        if not gains:
+            return Verdict("same")
+        if gains[0].strength == Strength.SHOWN:
+            return Verdict("better", gains[0])
+        return Verdict("not worse")
 
 
 class Results:
@@ -70,4 +85,9 @@ class Results:
             paths = [self.path(system, setup, event, run) for system in SYSTEMS]
             if all(path.exists() for path in paths):
                 runs.append([json.loads(path.read_text()) for path in paths])
-        return [Cell(event, setup, name, [(Harm(**ours[name]), Harm(**etcd[name])) for ours, etcd in runs]) for name in SETUPS[setup].programs]
+        cells = []
+        for name in SETUPS[setup].programs:
+            ours = [[Harm(**client) for client in saved[name]] for saved, _ in runs]
+            etcd = [[Harm(**client) for client in saved[name]] for _, saved in runs]
+            cells.append(Cell(event, setup, name, ours, etcd))
+        return cells

@@ -8,9 +8,10 @@ import threading
 import time
 from typing import Any
 
-from applications import INTERVAL, PROGRAMS, TIMEOUT, Application, Command
+from applications import INTERVAL, TIMEOUT, Application
 from clusters import eventually, run
 from members import AFFECTED, Members
+from paths import PROGRAMS, Command
 
 PORT = 8000
 ERRORS = (OSError, http.client.HTTPException)
@@ -41,11 +42,14 @@ class Server(Application):
         """Returns the method, path and body of what its user asks for."""
         raise NotImplementedError
 
+    def call(self, connection: http.client.HTTPConnection) -> None:
+        self.send(connection, *self.request()).read()
+
     def use(self) -> None:
         connection = self.connect(TIMEOUT)
         while True:
             try:
-                self.send(connection, *self.request()).read()
+                self.call(connection)
                 self.observe("ok")
             except ERRORS as error:
                 self.observe("error", repr(error))
@@ -143,7 +147,7 @@ class Vault(Server):
 class ApiServer(Server):
     signs = ("ok", "seen")
     balances = True
-    path = "/api/v1/namespaces/default/configmaps"
+    maps = "/api/v1/namespaces/default/configmaps"
 
     def __init__(self, name: str, members: Members) -> None:
         super().__init__(name, members)
@@ -164,12 +168,20 @@ class ApiServer(Server):
 
     def request(self) -> tuple[str, str, Any]:
         body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "twin"}, "data": {"time": str(time.time())}}
-        return "PATCH", f"{self.path}/twin?fieldManager=twin", body
+        return "PATCH", f"{self.maps}/twin?fieldManager=twin", body
+
+    def call(self, connection: http.client.HTTPConnection) -> None:
+        super().call(connection)
+        # Each resource has its own connection to etcd, with its own backoff. Without a second
+        # endpoint, the last connection to return ends the outage.
+        if self.mode == "one":
+            for resource in ("pods", "nodes", "secrets", "serviceaccounts", "endpoints"):
+                self.send(connection, "GET", f"/api/v1/{resource}?limit=1").read()
 
     def watch(self) -> None:
         while True:
             try:
-                for line in self.send(self.connect(None), "GET", f"{self.path}?watch=1&resourceVersion=0&timeoutSeconds=86400"):
+                for line in self.send(self.connect(None), "GET", f"{self.maps}?watch=1&resourceVersion=0&timeoutSeconds=86400"):
                     if line.startswith(b'{"type":"MODIFIED"'):
                         self.observe("seen")
                 self.observe("ended", "the API server has closed the watch")

@@ -6,17 +6,34 @@ docs/reference/twin-runs.md has the method. `interop/runner/env` sets $BIN, $SER
 
 import argparse
 import contextlib
+import itertools
 import pathlib
 import subprocess
 import sys
+import threading
 import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import NamedTuple
 
 import report
 from clusters import OURS, WORK
 from events import EVENTS
+from evidence import RUNS_MAX
 from functions import UNSHARE, Options, environment
 from plan import SETUPS, WHOLE_TABLE
-from results import HERE, RUNS_MAX, SYSTEMS, Results, undocumented
+from results import HERE, SYSTEMS, Results, undocumented
+
+# A setup is given up after this many errors of the harness, because each can take minutes.
+FAILURES_MAX = 4
+# The busy loops of several twins would add up.
+BUSY_CPU = threading.Lock()
+
+
+class Run(NamedTuple):
+    event: str
+    number: int
+    systems: list[str]
 
 
 class Twin:
@@ -47,42 +64,86 @@ class Twin:
 
 
 class Twins:
-    """Runs events on all clusters at once, so that they share the machine's other load. Programs keep running between events."""
+    """The clusters of one setup. They run each event at once, and so share the machine's load."""
 
-    def __init__(self, results: Results) -> None:
+    def __init__(self, setup: str, results: Results, arguments: argparse.Namespace) -> None:
+        self.setup = setup
         self.results = results
-        self.running: dict[tuple[str, str], Twin] = {}
+        self.systems: Sequence[str] = arguments.system or SYSTEMS
+        self.runs_max: int = arguments.runs
+        self.undecided = ["open", "not worse"] if arguments.confirm else ["open"]
+        self.running: dict[str, Twin] = {}
         self.failures = 0
+        self.is_closed = False
 
-    def run(self, event: str, run: int, keys: list[tuple[str, str]]) -> None:
-        started = time.monotonic()
-        for key in keys:
-            if key not in self.running:
-                self.running[key] = Twin(*key)
-            self.running[key].send(event)
-        for key in keys:
-            self.running[key].receive()
-        prepared = time.monotonic()
-        # The busy loops of several twins would add up.
-        for batch in [[key] for key in keys] if event.startswith("busy-cpu") else [keys]:
-            self.measure(event, run, batch)
-        print(f"{event}, run {run + 1}: {prepared - started:.0f} s to prepare, {time.monotonic() - prepared:.0f} s to run", flush=True)
+    def missing(self, events: list[str]) -> Iterator[Run]:
+        """Yields the runs that the verdicts need, given the results that are saved by then."""
+        for number, event in itertools.product(range(self.runs_max), events):
+            systems = [system for system in self.systems
+                       if not self.results.path(system, self.setup, event, number).exists()]
+            cells = self.results.cells(self.setup, event)
+            if systems and any(cell.verdict.word in self.undecided for cell in cells):
+                yield Run(event, number, systems)
 
-    def measure(self, event: str, run: int, keys: list[tuple[str, str]]) -> None:
-        for key in keys:
-            self.running[key].send("go")
-        for key in keys:
-            if harm := self.running[key].receive():
-                self.results.path(*key, event, run).write_bytes(harm)
+    def start(self, systems: list[str]) -> None:
+        new = {system: Twin(system, self.setup) for system in systems if system not in self.running}
+        self.running |= new
+        for twin in new.values():
+            twin.receive()
+
+    def complete(self, events: list[str]) -> None:
+        for run in self.missing(events):
+            if self.is_closed or self.failures >= FAILURES_MAX:
+                return
+            started = time.monotonic()
+            self.start(run.systems)
+            for system in run.systems:
+                self.running[system].send(run.event)
+            for system in run.systems:
+                self.running[system].receive()
+            prepared = time.monotonic()
+            if is_busy(run.event):
+                with BUSY_CPU:
+                    for system in run.systems:
+                        self.measure(run._replace(systems=[system]))
+            else:
+                self.measure(run)
+            print(f"{self.setup}, {run.event}, run {run.number + 1}: {prepared - started:.0f} s to "
+                  f"prepare, {time.monotonic() - prepared:.0f} s to run", flush=True)
+
+    def measure(self, run: Run) -> None:
+        for system in run.systems:
+            self.running[system].send("go")
+        for system in run.systems:
+            if harm := self.running[system].receive():
+                self.results.path(system, self.setup, run.event, run.number).write_bytes(harm)
                 continue
-            twin = self.running.pop(key)
+            twin = self.running.pop(system)
             twin.close()
             self.failures += 1
             print(f"FAILED: {twin.log}\n{twin.log.read_text()[-1500:]}")
 
     def close(self) -> None:
-        for twin in self.running.values():
+        self.is_closed = True
+        for twin in list(self.running.values()):
             twin.close()
+
+
+def is_busy(event: str) -> bool:
+    return event.startswith("busy-cpu")
+
+
+def run_all(setups: list[Twins], events: list[str]) -> None:
+    """Each setup goes at its own pace, but no event runs beside a first start or a busy CPU."""
+    with ThreadPoolExecutor(len(setups)) as pool, contextlib.ExitStack() as stack:
+        for twins in setups:
+            stack.callback(twins.close)
+            if first := next(twins.missing(events), None):
+                twins.start(first.systems)
+        for busy in (False, True):
+            phase = [event for event in events if is_busy(event) == busy]
+            for task in [pool.submit(twins.complete, phase) for twins in setups]:
+                task.result()
 
 
 def main() -> None:
@@ -92,6 +153,7 @@ def main() -> None:
     parser.add_argument("--results", type=pathlib.Path, default=WORK / "results", help="runs that are saved here are not repeated")
     parser.add_argument("--system", action="append", choices=SYSTEMS, help="run only this one")
     parser.add_argument("--runs", type=int, choices=range(RUNS_MAX + 1), default=RUNS_MAX, help="the most runs of an event; 0 only reports")
+    parser.add_argument("--confirm", action="store_true", help="also repeat what may be `better`")
     arguments = parser.parse_intermixed_args()
     events: list[str] = []
     for selector in arguments.events or EVENTS:
@@ -102,22 +164,19 @@ def main() -> None:
         sys.exit(f"docs/compatibility.md does not list these accepted cells: {missing}")
 
     setups, results = arguments.setup or WHOLE_TABLE, Results(arguments.results, OURS)
-    with contextlib.closing(Twins(results)) as twins:
-        for run in range(arguments.runs):
-            for event in events:
-                suspect = [setup for setup in setups if any(cell.verdict() == "open" for cell in results.cells(setup, event))]
-                keys = [(system, setup) for setup in suspect for system in arguments.system or SYSTEMS]
-                if keys := [key for key in keys if not results.path(*key, event, run).exists()]:
-                    twins.run(event, run, keys)
+    twins = [Twins(setup, results, arguments) for setup in setups]
+    run_all(twins, events)
+    failures = sum(each.failures for each in twins)
 
     cells = [cell for event in events for setup in setups for cell in results.cells(setup, event)]
-    failed = [cell for cell in cells if cell.verdict() in ("worse", "open")]
-    tables, folder = f"{report.table(cells)}\n{report.targets(cells)}", results.folders["quorate"]
+    failed = [cell for cell in cells if cell.verdict.word in ("worse", "open")]
+    tables = report.tables(cells)
+    folder = results.folders["quorate"]
     (folder / "table.md").write_text(tables)
     (folder / "details.md").write_text(report.details(cells))
-    print(report.details([cell for cell in failed if cell.runs]), tables, sep="\n")
-    print(f"{len(failed)} of {len(cells)} cells are worse or open, and {twins.failures} runs have failed; see {folder}/details.md")
-    sys.exit(bool(failed or twins.failures))
+    print(report.details([cell for cell in failed if cell.ours]), tables, sep="\n")
+    print(f"{len(failed)} of {len(cells)} cells are worse or open, and {failures} runs have failed; see {folder}/details.md")
+    sys.exit(bool(failed or failures))
 
 
 if __name__ == "__main__":

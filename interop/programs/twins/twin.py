@@ -1,6 +1,7 @@
 """One cluster with its programs, in namespaces of its own. The arguments are the system and the setup.
 
-It reads the name of an event, prepares it, and prints a line. After the next line it runs the event, and prints the harm as JSON.
+It prints a line when its programs work. Then it reads the name of an event, prepares the event, and
+prints a line. After the next line it runs the event, and prints each client's harm as JSON.
 """
 
 import dataclasses
@@ -13,38 +14,45 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 
 import hosts
-from applications import Application, Etcd3gw, Etcdctl, Go, Jetcd, Rust
+from applications import Application, Etcd3gw, Etcdctl, Go, Http, Jetcd, Rust
 from clusters import OURS, REFERENCE
-from events import KINDS
-from harm import Harm, measure, median
+from events import KINDS, TIMED_FAULTS
+from harm import HELD_UP, Harm, Times, measure
 from members import AFFECTED, OTHERS, Members
 from plan import SETUPS, family
 from servers import ApiServer, Patroni, Vault
 
-FAMILIES: dict[str, type[Application]] = {kind.__name__.lower(): kind for kind in (Patroni, ApiServer, Vault, Go, Etcd3gw, Jetcd, Rust, Etcdctl)}
+FAMILIES: dict[str, type[Application]] = {
+    kind.__name__.lower(): kind
+    for kind in (Patroni, ApiServer, Vault, Go, Etcd3gw, Http, Jetcd, Rust, Etcdctl)
+}
 # Clients that spread their calls keep sending some to an isolated member, and luck decides which. One of them shows little.
-CLIENTS_IN_CUT_LINK = 9
+CLIENTS_IN_CUT_LINK = 6
 
 
-def run_event(kind: str, members: Members, applications: list[Application]) -> dict[str, Harm]:
+def run_event(
+    kind: str, members: Members, applications: list[Application],
+) -> dict[str, list[Harm]]:
     start, steps = time.monotonic(), KINDS[kind](members)
     next(steps)
+    fault_end = time.monotonic()
     members.wait_until_whole()
-    # Responses that were held up do not show that a program works.
-    whole = time.monotonic() + 1
+    whole = time.monotonic() + HELD_UP
     stuck = applications
-    while any(time.monotonic() < whole + each.recovery for each in stuck):
+    while any(time.monotonic() < whole + each.recovery_max for each in stuck):
         time.sleep(0.25)
         stuck = [each for each in stuck if not each.shows(each.signs, whole)]
     end = time.monotonic()
+    times = Times(start, fault_end if kind.startswith(TIMED_FAULTS) else end, end)
     members.check_processes()
     next(steps, None)
     harms: dict[str, list[Harm]] = {}
     for each in applications:
-        harm = measure(each.observations, start, end, "seen" in each.signs, each in stuck)
-        print(each.name, json.dumps(harm.figures()), file=sys.stderr, flush=True)
+        each.path.check()
+        each.is_stuck = each in stuck
+        harm = measure(each.observations, times, "seen" in each.signs, each.is_stuck)
         harms.setdefault(each.name, []).append(harm)
-    return {name: median(copies) for name, copies in harms.items()}
+    return harms
 
 
 def main(system: str, setup_name: str) -> None:
@@ -54,14 +62,14 @@ def main(system: str, setup_name: str) -> None:
     applications = [FAMILIES[family(name)](name, members) for name in setup.programs]
     copies: list[Application] = []
     for each in applications:
-        if isinstance(each, Go | Rust) and each.mode != "one":
+        if isinstance(each, Go | Rust) and each.mode in ("all", "discovery"):
             copies += [type(each)(each.name, members) for _ in range(CLIENTS_IN_CUT_LINK - 1)]
     # One at a time: together, they would starve each other into timeouts.
     for each in applications:
         if not each.starts_anew:
             each.start()
             each.expect(each.signs, 0)
-    harm = {name: Harm() for name in setup.programs}
+    print("started", flush=True)
     pool = ThreadPoolExecutor(len(applications + copies))
     while event := sys.stdin.readline().strip():
         kind, role = event.split("@")
@@ -71,7 +79,7 @@ def main(system: str, setup_name: str) -> None:
         for each in extra:
             if not each.starts_anew:
                 each.start()
-        list(pool.map(lambda each: each.prepare(harm[each.name].is_stuck), applications + extra))
+        list(pool.map(lambda each: each.prepare(), applications + extra))
         print("ready", flush=True)
         sys.stdin.readline()
         assert members.leads(AFFECTED) == (leader == AFFECTED), "the leader has changed before the event"
@@ -79,7 +87,7 @@ def main(system: str, setup_name: str) -> None:
         harm = run_event(kind, members, applications + extra)
         for each in extra:
             each.stop()
-        print(json.dumps({name: dataclasses.asdict(each) for name, each in harm.items()}), flush=True)
+        print(json.dumps(harm, default=dataclasses.asdict), flush=True)
 
 
 def abort(error: BaseException | None) -> None:
