@@ -30,6 +30,8 @@ const LOG_UNITS: usize = 512;
 const PROPOSALS_PER_LOG_UNIT: usize = 128;
 /// A start verifies all of a database of up to this size, which takes a fraction of a second.
 const VERIFIED_BYTES_MAX: u64 = 64 << 20;
+/// Enough for an operator to type the grant that follows a revocation.
+const REGRANT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns the options of the services. `responses` bounds the memory for responses.
 pub fn services(config: &Config, responses: Budget) -> Result<service::Options, jwt::Error> {
@@ -69,6 +71,7 @@ pub fn services(config: &Config, responses: Budget) -> Result<service::Options, 
         auth: AuthOptions {
             bcrypt_cost: config.auth.bcrypt_cost,
             token_ttl: config.auth.token_ttl,
+            regrant_timeout: REGRANT_TIMEOUT,
             seed: seed(),
             signed_tokens,
         },

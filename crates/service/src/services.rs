@@ -185,6 +185,7 @@ impl Services {
         let trail = Trail::of_call(context, caller, method, &Bytes::new());
         let permit = &admit(context, Route::Rpc(method), caller, 0, &trail)
             .await
+            .map_err(errors::resumable)
             .inspect_err(|status| trail.end(Some(status)))?;
         let served = match method {
             Method::Watch => watch::serve(context, permit, requests, out).await,
@@ -197,6 +198,7 @@ impl Services {
             }
             _ => unreachable!("{} is no bidirectional method", method.path()),
         };
+        let served = served.map_err(errors::resumable);
         trail.end(served.as_ref().err());
         served
     }

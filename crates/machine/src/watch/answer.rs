@@ -38,7 +38,7 @@ pub enum Refused {
     /// The id is in use on the stream.
     #[error("mvcc: duplicate watch ID provided on the WatchStream")]
     DuplicateId,
-    /// The caller lacks the permission, or the member the memory. The service checks that before it calls the hub.
+    /// The caller lacks the permission. The service checks that before it calls the hub.
     #[error("{0}")]
     Denied(Cow<'static, str>),
 }
@@ -52,8 +52,6 @@ pub enum Body {
     Refused(Refused),
     /// The client has canceled the watcher. No more events follow.
     Canceled,
-    /// The watcher was canceled for this reason: its client has lost the permission.
-    Revoked(String),
     /// The watcher was canceled because the events that it needs are compacted.
     Compacted {
         /// The compacted revision.
@@ -287,7 +285,7 @@ impl Part<'_> {
         match &self.answer.body {
             Body::Created => (true, false, 0),
             Body::Refused(_) => (true, true, 0),
-            Body::Canceled | Body::Revoked(_) => (false, true, 0),
+            Body::Canceled => (false, true, 0),
             Body::Compacted { revision } => (false, true, revision.cast_unsigned()),
             Body::Progress | Body::Events(_) => (false, false, 0),
         }
@@ -296,7 +294,6 @@ impl Part<'_> {
     fn reason(&self) -> Option<String> {
         match &self.answer.body {
             Body::Refused(refused) => Some(refused.to_string()),
-            Body::Revoked(reason) => Some(reason.clone()),
             _ => None,
         }
     }

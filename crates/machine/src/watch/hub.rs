@@ -210,18 +210,35 @@ impl Hub {
 
     /// Cancels a watcher and answers the request. An unknown id is not answered.
     pub fn cancel(&mut self, stream: StreamId, watch_id: i64, history: &impl History) {
-        self.end(stream, watch_id, history, Body::Canceled);
+        let Some(found) = self.streams.get_mut(stream.0 as usize) else { return };
+        let Some(watcher) = found.watchers.remove(&watch_id) else { return };
+        self.remove_watcher(watcher);
+        self.push(stream, watch_id, history.current(), Body::Canceled);
     }
 
-    /// Cancels a watcher whose client has lost the permission, and notifies the client.
-    pub fn revoke(
-        &mut self,
-        stream: StreamId,
-        watch_id: i64,
-        reason: String,
-        history: &impl History,
-    ) {
-        self.end(stream, watch_id, history, Body::Revoked(reason));
+    /// Withholds events and progress from one of the [`Hub::active`] watchers, without an answer.
+    pub fn pause(&mut self, stream: StreamId, watch_id: i64) {
+        let owner = &mut self.streams[stream.0 as usize];
+        let slot = owner.watchers[&watch_id];
+        owner.stalled.remove(&slot);
+        if self.watchers[slot as usize].state == State::Synced {
+            self.unsync(slot, self.current + 1);
+        }
+        let watcher = &mut self.watchers[slot as usize];
+        assert_ne!(watcher.state, State::Compacted, "only active watchers are paused");
+        self.unsynced.remove(&watcher.serial);
+        // The new serial number discards the history that is being read for the watcher.
+        self.serial += 1;
+        watcher.serial = self.serial;
+        watcher.state = State::Paused;
+    }
+
+    /// Lets an active watcher continue with the first event that it has missed, if it is paused.
+    pub fn resume(&mut self, stream: StreamId, watch_id: i64) {
+        let slot = self.streams[stream.0 as usize].watchers[&watch_id];
+        if self.watchers[slot as usize].state == State::Paused {
+            self.settle(slot);
+        }
     }
 
     /// Returns the ids of a stream's watchers that may get events.
@@ -242,13 +259,6 @@ impl Hub {
             })
             .map(|watcher| (StreamId(watcher.stream), watcher.id))
             .collect()
-    }
-
-    fn end(&mut self, stream: StreamId, watch_id: i64, history: &impl History, how: Body) {
-        let Some(found) = self.streams.get_mut(stream.0 as usize) else { return };
-        let Some(watcher) = found.watchers.remove(&watch_id) else { return };
-        self.remove_watcher(watcher);
-        self.push(stream, watch_id, history.current(), how);
     }
 
     /// Answers a progress request, once for all watchers, if all are synced and none waits for a
@@ -429,13 +439,13 @@ impl Hub {
             State::Stalled => {
                 self.streams[watcher.stream as usize].stalled.remove(&slot);
             }
-            State::Reading | State::Compacted => {}
+            State::Reading | State::Paused | State::Compacted => {}
         }
         self.watchers.remove(slot as usize);
         match state {
             State::Compacted => return,
             State::Synced => {}
-            State::Unsynced | State::Stalled | State::Reading => {
+            State::Unsynced | State::Stalled | State::Reading | State::Paused => {
                 self.stats.slow_watchers -= 1;
             }
         }

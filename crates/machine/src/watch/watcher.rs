@@ -82,6 +82,8 @@ pub(super) enum State {
     Stalled,
     /// From history, which is being read.
     Reading,
+    /// History, after [`super::Hub::resume`].
+    Paused,
     /// None: what it needs is compacted. Only its id is still in use.
     Compacted,
 }

@@ -73,8 +73,8 @@ async fn many_readers_of_large_values_stay_within_the_limit() {
                 WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() };
             let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
             let mut watch = client.watch().watch(tokio_stream::iter([create])).await.ok()?;
-            // A refused watcher leaves its stream open.
-            watch.get_mut().message().await.ok()?.filter(|created| !created.canceled)?;
+            let created = watch.get_mut().message().await.ok()??;
+            assert!(!created.canceled, "no client repeats a refused creation: {created:?}");
             watch.get_mut().message().await.ok()?;
             Some(watch)
         });

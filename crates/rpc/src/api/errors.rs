@@ -72,6 +72,9 @@ table! {
     GRANT_LEAVES_WIDER = FailedPrecondition, "the role could keep its present access to this range; revoke that permission first, then grant the new one";
     /// A grant after which members of two releases would have different roles.
     GRANT_BESIDE_FORMER = FailedPrecondition, "a member of release 0.9.0 would order this role's permissions differently; finish the upgrade first, or use another role";
+    /// A stream whose caller may not read its keys any more. In etcd the stream continues.
+    PERMISSIONS_CHANGED = Unavailable,
+        "the permissions of this stream have changed; open a new stream";
     /// A forwarded keep-alive whose member has checked outdated keys. No client gets it.
     LEASE_KEYS_CHANGED = Aborted, "the lease has other keys";
     /// The process is near its memory limit. etcd would be killed.
@@ -198,6 +201,20 @@ table! {
     MUTEX_SESSION_EXPIRED = Unknown, "mutex: session is expired";
     /// A wait for a deletion whose watch ended.
     LOST_WATCHER = Unknown, "lost watcher waiting for delete";
+}
+
+/// Returns whether one of the server's bounds has ended a call that may succeed later.
+pub fn is_overload(status: &Status) -> bool {
+    [MEMORY_LOW, TOO_MANY_REQUESTS, TOO_MANY_INCOMPLETE, REQUEST_STALLED, NO_ANSWER_ROOM]
+        .contains(status)
+}
+
+/// Gives an overload the code after which clients open their watch stream again.
+///
+/// After another code, etcd's Go client closes the channels of all watchers. Its recipes take that
+/// for the awaited event: `Barrier.Wait` succeeds while the barrier is held.
+pub fn resumable(status: Status) -> Status {
+    if is_overload(&status) { Status { code: Code::Unavailable, ..status } } else { status }
 }
 
 /// Returns the error of a response of `len` bytes where at most `max` are sent, with grpc-go's texts.

@@ -36,47 +36,6 @@ pub(crate) fn administrator(context: &Context, permit: &Permit<'_>) -> Result<()
     context.reader().auth().check_admin(&author).map_err(IntoStatus::into_status)
 }
 
-/// A user who gets data for as long as it may read them, whatever becomes of its token. Without a name if it came while
-/// authentication was disabled.
-#[derive(Debug, Clone)]
-pub(crate) struct Subscriber(Bytes);
-
-impl Subscriber {
-    pub(crate) fn new(context: &Context, permit: &Permit<'_>) -> Result<Self, Status> {
-        let author = author(context, Some(permit))?;
-        let is_old = author.revision < context.reader().auth().revision();
-        if is_old && !author.username.is_empty() {
-            return Err(errors::AUTH_REVISION_OLD);
-        }
-        Ok(Self(author.username))
-    }
-
-    /// Refuses a range that the user may not read now.
-    pub(crate) fn check(
-        &self,
-        context: &Context,
-        key: &[u8],
-        range_end: &[u8],
-    ) -> Result<(), Status> {
-        let auth = context.reader().auth();
-        if self.0.is_empty() && auth.is_enabled() {
-            return Err(errors::USER_EMPTY);
-        }
-        let author = Author { username: self.0.clone(), revision: auth.revision() };
-        auth.check_range(&author, Access::Read, key, range_end).map_err(IntoStatus::into_status)
-    }
-
-    /// Waits until the user may not read a range, and returns why.
-    pub(crate) async fn lost(&self, context: &Context, key: &[u8], range_end: &[u8]) -> Status {
-        loop {
-            if let Err(status) = self.check(context, key, range_end) {
-                return status;
-            }
-            context.auth.changed.next().await;
-        }
-    }
-}
-
 /// The right to read something, as of an auth revision. It has to be confirmed once the response is made, because permissions may
 /// have changed, and data been written, after the check.
 #[derive(Debug, Clone, Copy)]

@@ -1,6 +1,7 @@
 //! Who a caller is while authentication is enabled: the user of its token, or else of its certificate.
 
 use std::cell::RefCell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,11 +26,14 @@ const RECENT_TOKENS: usize = 32;
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns in whose name a request is made: that of the permit's user, or of `root` if the member makes the request itself or for
-/// a user of v2. An empty name while authentication is disabled.
+/// a user of v2.
+///
+/// While authentication is disabled, only a certificate gives a name, as in etcd. The name counts
+/// if authentication is enabled before the request's entry is applied, or while its watcher exists.
 pub(crate) fn author(context: &Context, permit: Option<&Permit<'_>>) -> Result<Author, Status> {
     let auth = context.reader().auth();
     if !auth.is_enabled() {
-        return Ok(Author::default());
+        return Ok(permit.and_then(|permit| by_certificate(auth, permit)).unwrap_or_default());
     }
     match permit.filter(|permit| permit.route != Route::V2) {
         Some(permit) => user(context, auth, permit),
@@ -37,6 +41,14 @@ pub(crate) fn author(context: &Context, permit: Option<&Permit<'_>>) -> Result<A
             Ok(Author { username: Bytes::from_static(ROOT.as_bytes()), revision: auth.revision() })
         }
     }
+}
+
+fn by_certificate(auth: &Auth, permit: &Permit<'_>) -> Option<Author> {
+    if permit.route == Route::V2 || permit.caller().token().is_some() {
+        return None;
+    }
+    let username = Bytes::copy_from_slice(permit.caller().common_name()?.as_bytes());
+    Some(Author { username, revision: auth.revision() })
 }
 
 /// Returns whether the caller's token or user may have been created by an entry that is not applied here yet.
@@ -162,15 +174,15 @@ pub(super) struct Login {
 
 impl Login {
     /// Returns the login of a valid token, unless its user has no password.
-    pub(super) fn new(context: &Context, token: &str) -> Option<Box<Self>> {
+    pub(super) fn new(context: &Context, token: &str) -> Option<Rc<Self>> {
         let auth = context.reader().auth();
         let author = auth.is_enabled().then(|| token_user(context, auth, token))?.ok()?;
         let name = String::from_utf8_lossy(&author.username).into_owned();
         let (password_hash, revision) = auth.password_hash(&name).ok()?;
-        (revision == author.revision).then(|| Box::new(Self { name, password_hash }))
+        (revision == author.revision).then(|| Rc::new(Self { name, password_hash }))
     }
 
-    fn author(&self, auth: &Auth) -> Option<Author> {
+    pub(super) fn author(&self, auth: &Auth) -> Option<Author> {
         let (password_hash, revision) = auth.password_hash(&self.name).ok()?;
         let username = self.name.clone().into();
         (password_hash == self.password_hash).then_some(Author { username, revision })

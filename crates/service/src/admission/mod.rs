@@ -1,6 +1,7 @@
 //! Checks that a call has to pass before it is served.
 
 use std::borrow::Cow;
+use std::rc::Rc;
 
 use machine::ROOT;
 use node::Now;
@@ -26,6 +27,7 @@ pub(crate) mod identity;
 pub(crate) mod require_leader;
 pub(crate) mod reserved;
 pub(crate) mod role;
+pub(crate) mod subscriber;
 mod unavailable;
 pub(crate) mod validate;
 
@@ -63,7 +65,7 @@ pub(crate) struct Permit<'a> {
     pub(crate) route: Route,
     /// When the call was admitted.
     pub(crate) started: Now,
-    login: Option<Box<Login>>,
+    login: Option<Rc<Login>>,
     pub(crate) trail: Trail,
 }
 
@@ -219,5 +221,8 @@ fn needs_current_users(context: &Context, permit: &Permit<'_>) -> bool {
 
 /// Returns whether calls of a method may take longer than a token is valid.
 fn outlasts_tokens(method: Method) -> bool {
-    matches!(method, Method::Watch | Method::LeaseKeepAlive | Method::Lock | Method::Campaign)
+    matches!(
+        method,
+        Method::Watch | Method::LeaseKeepAlive | Method::Lock | Method::Campaign | Method::Observe
+    )
 }

@@ -10,14 +10,14 @@ use crate::watch;
 /// Time between two checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Ends the watchers and waits of this thread whose users may not read their keys now.
+/// Applies changed permissions to the watchers and waits of this thread.
 pub(crate) async fn end_waits(context: &Rc<Context>) {
     let mut checked = None;
     loop {
         context.sleep(INTERVAL).await;
+        watch::recheck_paused(context);
         let current = Some((context.reader().auth().status(), Version::current(context)));
         if std::mem::replace(&mut checked, current) != current {
-            watch::recheck(context);
             context.auth.changed.notify();
         }
     }

@@ -47,6 +47,8 @@ pub struct Options {
     pub bcrypt_cost: u32,
     /// Time after its last use for which a token is valid (`--auth-token-ttl`).
     pub token_ttl: Duration,
+    /// Time for which watchers and waiting calls wait for a revoked permission to return.
+    pub regrant_timeout: Duration,
     /// Random bytes, from which tokens and salts are made. Never logged.
     pub seed: Seed,
     /// Tokens are signed, instead of registered by log entries.

@@ -19,9 +19,9 @@ use rpc::api::streams::{Disconnected, ResponseStream};
 use rpc::future::unless;
 
 use crate::admission::Permit;
-use crate::admission::access::Subscriber;
+use crate::admission::subscriber::Subscriber;
 use crate::context::Context;
-use crate::recipes::{Session, acquire, first_of, if_created_at, prefix_of};
+use crate::recipes::{Session, acquire, first_of, if_created_at, prefix_of, subscriber_of};
 use crate::records::prefix_end;
 use crate::watch;
 
@@ -82,13 +82,16 @@ pub(crate) async fn observe(
     request: LeaderRequest,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
-    let subscriber = Subscriber::new(context, permit)?;
+    let subscriber = subscriber_of(context, permit, &request.name)?;
     let current = current_leader(context, Some(permit), &request.name).await?;
     // The stream may last for days.
     permit.trail.end(None);
-    let prefix = prefix_of(&request.name);
     let leaders = send_leaders(context, &subscriber, &request.name, current, out);
-    unless(leaders, subscriber.lost(context, &prefix, &prefix_end(&prefix))).await?
+    match unless(leaders, subscriber.lost(context)).await.unwrap_or_else(Err) {
+        // Authentication was enabled, and a client with a password can log in now.
+        Err(status) if status == errors::USER_EMPTY => Err(errors::PERMISSIONS_CHANGED),
+        ended => ended,
+    }
 }
 
 async fn send_leaders(
@@ -104,7 +107,7 @@ async fn send_leaders(
             (revision, None) => first_leader(context, name, revision + 1, out).await?,
         };
         let key = leader.key.clone();
-        subscriber.check(context, &key, b"")?;
+        subscriber.permitted(context).await?;
         send_leader(context, revision, leader, out).await?;
         observe_until_deleted(context, subscriber, key, revision + 1, out).await?;
         current = current_leader(context, None, name).await?;
@@ -143,7 +146,7 @@ async fn observe_until_deleted(
         let events = unless(subscription.next(), out.gone()).await;
         let events = events.map_err(|()| errors::CANCELED)?.ok_or(errors::LOST_WATCHER)?;
         for (kind, kv) in events {
-            subscriber.check(context, &kv.key, b"")?;
+            subscriber.permitted(context).await?;
             match kind {
                 EventType::Put => send_leader(context, kv.mod_revision, kv, out).await?,
                 EventType::Delete => return Ok(()),

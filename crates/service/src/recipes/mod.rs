@@ -12,6 +12,7 @@
 //! A key can stay without a waiting call until its lease ends
 //! * if this member stops before the removal is applied, or if the entry is applied between two attempts to learn its outcome;
 //! * if this member sheds its clients, or a peer may be an etcd: see [`removal`];
+//! * if authentication is enabled while a caller without a user waits, as in etcd;
 //! * if the entry that creates it exceeds the quota: its outcome does not say who has created the key;
 //! * if a call is canceled while it writes the key of another call once more. That one may hold it by now.
 
@@ -32,7 +33,8 @@ use rpc::future::unless;
 pub(crate) use self::removal::Removals;
 use self::removal::{Created, QueueGuard, remove_late};
 use crate::admission::Permit;
-use crate::admission::access::{ReadRight, Subscriber};
+use crate::admission::access::ReadRight;
+use crate::admission::subscriber::{Permission, Subscriber};
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
@@ -95,7 +97,7 @@ pub(crate) async fn acquire(
 ) -> Result<Acquired, Status> {
     let Session { context, permit, name, lease } = session;
     // The wait may take longer than the caller's token is valid.
-    let user = Subscriber::new(context, permit).map_err(as_recipe_error)?;
+    let user = subscriber_of(context, permit, name).map_err(as_recipe_error)?;
     let (sender, entered) = oneshot::channel();
     let entering = enter(
         Rc::clone(context),
@@ -119,9 +121,15 @@ pub(crate) async fn acquire(
     if let Some(guard) = &mut position.guard {
         guard.waits_in = Some(prefix_of(name));
     }
-    let Some((mut first_at, own)) = wait_until_first(session, &user, &position).await? else {
-        return Err(lost);
-    };
+    let waited = wait_until_first(session, &user, &position).await;
+    if lease != 0
+        && waited == Err(as_recipe_error(errors::USER_EMPTY))
+        && let Some(guard) = position.guard.take()
+    {
+        // Authentication was enabled. The client logs in, calls again, and keeps its position.
+        guard.release();
+    }
+    let Some((mut first_at, own)) = waited? else { return Err(lost) };
     let QueuePosition { key, create_revision, lease, entered_at, guard } = position;
     if let Some(guard) = guard {
         guard.release();
@@ -137,6 +145,16 @@ pub(crate) async fn acquire(
         first_at = revision;
     }
     Ok(Acquired { key, create_revision, lease, entered_at, first_at })
+}
+
+/// Identifies a caller who reads the queue `name`.
+fn subscriber_of(
+    context: &Context,
+    permit: &Permit<'_>,
+    name: &Bytes,
+) -> Result<Subscriber, Status> {
+    let prefix = prefix_of(name);
+    Subscriber::new(context, permit, &prefix, &prefix_end(&prefix))
 }
 
 /// Puts the session's key into the queue unless it is there.
@@ -222,11 +240,10 @@ async fn wait_until_first(
 ) -> Result<Option<(i64, KeyValue)>, Status> {
     let Session { context, name, .. } = session;
     let prefix = prefix_of(name);
-    let end = prefix_end(&prefix);
     let own = RangeRequest { key: position.key.clone(), ..RangeRequest::default() };
     let older = RangeRequest {
-        range_end: end.clone(),
-        key: prefix.clone(),
+        range_end: prefix_end(&prefix),
+        key: prefix,
         sort_order: range_request::SortOrder::Descend.into(),
         sort_target: range_request::SortTarget::Create.into(),
         max_create_revision: position.create_revision - 1,
@@ -239,7 +256,11 @@ async fn wait_until_first(
         let reader = context.reader().clone();
         let look = TxnRequest { success: ranges.to_vec(), ..TxnRequest::default() };
         let read = context.read_blocking(move || reader.txn(&look, &mut |_bytes| true)).await;
-        user.check(context, &prefix, &end).map_err(as_recipe_error)?;
+        if user.check(context).map_err(as_recipe_error)? != Permission::Held {
+            user.permitted(context).await.map_err(as_recipe_error)?;
+            // The session's lease may have expired meanwhile.
+            continue;
+        }
         let (revision, reply) = read.map_err(as_recipe_error)?;
         let mut found = reply.responses.into_iter();
         let own = first_record(found.next())?;
@@ -251,7 +272,7 @@ async fn wait_until_first(
         };
         let Some(older) = older else { return Ok(Some((revision, own))) };
         let deleted = watch::wait_for_delete(context, older.key, revision + 1);
-        unless(deleted, user.lost(context, &prefix, &end)).await.map_err(as_recipe_error)??;
+        unless(deleted, user.lost(context)).await.map_err(as_recipe_error)??;
     }
 }
 

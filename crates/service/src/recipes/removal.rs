@@ -132,10 +132,13 @@ async fn outcome_of_all(
     request: InternalRaftRequest,
 ) -> Option<Outcome> {
     while !context.node.has_ended() {
-        // Encoded each time, since the auth revision may have changed.
+        // Encoded each time, since authentication or its revision may have changed.
         let entry = Entry::with_id(context, None, id, request.clone()).ok()?;
         match entry.outcome(context, None).await {
-            Ok(Outcome { result: Err(Refusal::Auth(AuthRefusal::RevisionOld)), .. }) => {}
+            Ok(Outcome {
+                result: Err(Refusal::Auth(AuthRefusal::RevisionOld | AuthRefusal::UserEmpty)),
+                ..
+            }) => {}
             Ok(outcome) => return Some(outcome),
             // A member that sheds its clients would not learn that an etcd has joined.
             Err(_failure) if context.status().shedding().is_some() => break,

@@ -13,7 +13,7 @@ use std::task::{self, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use machine::watch::{self, Answer, Body, CatchUp, Header, Hub, Refused, StreamId, StreamStats};
+use machine::watch::{self, Answer, Body, CatchUp, Header, Hub, StreamId, StreamStats};
 use machine::{EventBatch, Reader};
 use node::Now;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request};
@@ -37,8 +37,8 @@ use crate::inspect::count::{Measured, count};
 
 mod rights;
 
-pub(crate) use rights::recheck;
-use rights::{Rights, V2Sight, is_of_v2};
+pub(crate) use rights::recheck_paused;
+use rights::{Rights, V2Sight, is_of_v2, recheck};
 
 /// Added to `--max-request-bytes` before a response is split, if the watcher allows it.
 const FRAGMENT_MARGIN_BYTES: usize = 512 << 10;
@@ -46,6 +46,8 @@ const FRAGMENT_MARGIN_BYTES: usize = 512 << 10;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Pause of reads of history while memory is short.
 const MEMORY_PAUSE: Duration = Duration::from_millis(20);
+/// Pause of a creation while memory is short or the queue is full.
+const CREATION_PAUSE: Duration = Duration::from_millis(200);
 /// Bytes of responses that are sent together.
 const TURN_BYTES: usize = 64 << 10;
 
@@ -186,14 +188,23 @@ pub(crate) async fn serve(
     let mut leader_lost = pin!(leader_lost(context, permit.caller()));
     let mut has_sent = false;
     let mut v2_sight = V2Sight::default();
+    let mut postponed: Option<LocalFuture<Bytes>> = None;
     loop {
-        let takes_requests = has_requests && stream.has_room();
+        let takes_requests = has_requests && postponed.is_none() && stream.has_room();
         let turn = {
             let (mut message, mut gone) = (pin!(requests.message()), pin!(out.gone()));
             poll_fn(|task| {
                 // After a turn of sending all else goes first, or a stream that always has responses would see nothing else.
                 if !has_sent && stream.poll_answers(task).is_ready() {
                     return Poll::Ready(Turn::Send);
+                }
+                if stream.has_lost_permission() {
+                    return Poll::Ready(Turn::End(errors::PERMISSIONS_CHANGED));
+                }
+                if let Some(Poll::Ready(message)) =
+                    postponed.as_mut().map(|it| it.as_mut().poll(task))
+                {
+                    return Poll::Ready(Turn::Request(Ok(Some(message))));
                 }
                 if takes_requests && let Poll::Ready(message) = message.as_mut().poll(task) {
                     return Poll::Ready(Turn::Request(message));
@@ -217,24 +228,19 @@ pub(crate) async fn serve(
         };
         has_sent = matches!(turn, Turn::Send);
         match turn {
-            Turn::Send => {
-                stream.send_answers(permit, &mut v2_sight, out).await?;
-            }
+            Turn::Send => stream.send_answers(permit, &mut v2_sight, out).await?,
             Turn::Request(Ok(Some(message))) => {
                 let taken =
                     permit.take(context, &context.queues.calls, Cost::call(message.len())).await;
-                stream.request(permit, message, taken.err(), &mut progress)?;
+                postponed = stream.request(permit, message, taken.err(), &mut progress)?;
             }
             Turn::Request(Ok(None)) => has_requests = false,
             Turn::Request(Err(broken)) => {
                 context.thread_stats().watch_broken(&broken);
-                return Err(errors::WATCH_CANCELED);
+                let is_overload = errors::is_overload(&broken);
+                return Err(if is_overload { broken } else { errors::WATCH_CANCELED });
             }
-            Turn::Progress => {
-                let started = context.now();
-                stream.change(|watches, id| watches.hub.progress_tick(id));
-                context.thread_stats().watch.progress.observe(context.since(started));
-            }
+            Turn::Progress => stream.report_progress(),
             Turn::End(status) => return Err(status),
         }
     }
@@ -288,6 +294,16 @@ impl OpenStream {
         self.context.watches.borrow().hub.has_room(self.id)
     }
 
+    fn has_lost_permission(&self) -> bool {
+        self.context.watches.borrow().rights.is_lost(self.id)
+    }
+
+    fn report_progress(&self) {
+        let started = self.context.now();
+        self.change(|watches, id| watches.hub.progress_tick(id));
+        self.context.thread_stats().watch.progress.observe(self.context.since(started));
+    }
+
     /// Ready when the hub has something for the stream.
     fn poll_answers(&self, task: &task::Context<'_>) -> Poll<()> {
         let mut watches = self.context.watches.borrow_mut();
@@ -298,32 +314,39 @@ impl OpenStream {
         Poll::Pending
     }
 
-    /// Serves a request. If the thread's queue was full, a creation fails, and the stream's other watchers stay.
+    /// Serves a request. Returns a future that yields the request again if it has to wait.
+    ///
+    /// A creation waits while memory is short or the thread's queue is full. No client repeats a
+    /// refused creation: Go's barrier would pass, and Python's client would wait forever. Ending
+    /// the stream would stop its other watchers.
     fn request(
         &self,
         permit: &Permit<'_>,
         message: Bytes,
         refused: Option<fair_queue::Error>,
         progress: &mut ProgressTimer<'_>,
-    ) -> Result<(), Status> {
+    ) -> Result<Option<LocalFuture<Bytes>>, Status> {
         let request_bytes = message.len();
-        let request: WatchRequest = decode(message)
+        let request: WatchRequest = decode(message.clone())
             .inspect_err(|status| self.context.thread_stats().watch_broken(status))?;
         match request.request_union {
             Some(watch_request::RequestUnion::CreateRequest(create)) => {
                 if create.progress_notify {
                     progress.start();
                 }
-                let room = match refused {
-                    Some(full @ fair_queue::Error::TooManyRequests) => Err(full.into()),
-                    // Clients repeat a call that has timed out, but not a creation.
-                    Some(fair_queue::Error::TimedOut) | None => {
-                        self.context.check_memory(Level::Low)
+                if matches!(refused, Some(fair_queue::Error::TooManyRequests))
+                    || self.context.check_memory(Level::Low).is_err()
+                {
+                    return self.postpone(message).map(Some);
+                }
+                let subscriber = rights::check(&self.context, permit, &create);
+                // A client that is about to log in and resume must not get a refusal first.
+                if subscriber.is_err() {
+                    recheck(&self.context);
+                    if self.has_lost_permission() {
+                        return Err(errors::PERMISSIONS_CHANGED);
                     }
-                };
-                let subscriber = room
-                    .map_err(|status| Refused::Denied(status.message))
-                    .and_then(|()| rights::check(&self.context, permit, &create));
+                }
                 permit.trail.watcher(&create, subscriber.as_ref().err());
                 let measured = Measured {
                     request_bytes,
@@ -334,7 +357,7 @@ impl OpenStream {
                 self.change(|watches, id| match subscriber {
                     Ok(subscriber) => {
                         let watcher = watches.hub.create(id, &create, &watches.reader);
-                        watches.rights.add(id, watcher, subscriber, create);
+                        watches.rights.add(id, watcher, subscriber);
                     }
                     Err(refused) => watches.hub.refuse(id, refused, &watches.reader),
                 });
@@ -351,7 +374,19 @@ impl OpenStream {
             // A kind of a later release is ignored, as etcd does.
             None => {}
         }
-        Ok(())
+        Ok(None)
+    }
+
+    fn postpone(&self, creation: Bytes) -> Result<LocalFuture<Bytes>, Status> {
+        let context = Rc::clone(&self.context);
+        if context.watches.borrow().hub.stream_stats(self.id).watchers == 0 {
+            // The client loses nothing with this stream, and may find a member with more memory.
+            context.check_memory(Level::Low)?;
+        }
+        Ok(Box::pin(async move {
+            context.sleep(CREATION_PAUSE).await;
+            creation
+        }))
     }
 
     /// Sends what the hub has, as fast as the client takes it.
@@ -449,7 +484,7 @@ impl Subscription {
             };
             match &answer.body {
                 Body::Created | Body::Progress => {}
-                Body::Refused(_) | Body::Canceled | Body::Revoked(_) | Body::Compacted { .. } => {
+                Body::Refused(_) | Body::Canceled | Body::Compacted { .. } => {
                     return None;
                 }
                 Body::Events(events) => {

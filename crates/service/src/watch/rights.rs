@@ -1,17 +1,20 @@
-//! The rights of watchers, which are checked again whenever users or roles have changed. In etcd a watcher continues.
+//! The permissions of watchers, which are checked again whenever users or roles have changed.
+//!
+//! A watcher without the permission is paused. If the permission is lost for good, the whole stream
+//! ends with `Unavailable`: the client logs in and creates its watchers again, and the member
+//! refuses the forbidden ones as etcd does. The member never cancels one watcher instead, because
+//! Go's client would close its channel without an error, and Python's would not notice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use bytes::Bytes;
 use machine::AuthStatus;
 use machine::watch::{Answer, Delivered, Refused, StreamId};
 use proto::etcdserverpb::WatchCreateRequest;
-use rpc::api::errors;
 use rpc::api::status::Status;
 
 use super::{Watches, pump};
-use crate::admission::access::Subscriber;
+use crate::admission::subscriber::{Permission, Subscriber};
 use crate::admission::{Permit, reserved};
 use crate::auth::v2::store::Version;
 use crate::context::Context;
@@ -19,17 +22,13 @@ use crate::context::Context;
 /// What the watchers of clients read, and for whom.
 #[derive(Debug, Default)]
 pub(super) struct Rights {
-    /// The watchers of each stream that were created while authentication was enabled.
-    streams: BTreeMap<StreamId, BTreeMap<i64, Reader>>,
+    /// The watchers that have a user. Boxed, because most streams fill one slot of a map's node.
+    streams: BTreeMap<StreamId, BTreeMap<i64, Box<Subscriber>>>,
+    /// The streams that have to end.
+    lost: BTreeSet<StreamId>,
     /// The state for which all watchers were checked.
     checked: AuthStatus,
-}
-
-#[derive(Debug)]
-struct Reader {
-    subscriber: Subscriber,
-    key: Bytes,
-    range_end: Bytes,
+    has_suspended: bool,
 }
 
 impl Rights {
@@ -40,80 +39,96 @@ impl Rights {
 
     pub(super) fn remove(&mut self, stream: StreamId) {
         self.streams.remove(&stream);
+        self.lost.remove(&stream);
+    }
+
+    pub(super) fn is_lost(&self, stream: StreamId) -> bool {
+        self.lost.contains(&stream)
     }
 
     pub(super) fn cancel(&mut self, stream: StreamId, watcher: i64) {
-        if let Some(readers) = self.streams.get_mut(&stream) {
-            readers.remove(&watcher);
+        if let Some(subscribers) = self.streams.get_mut(&stream) {
+            subscribers.remove(&watcher);
         }
     }
 
     /// Adds a watcher, if it was created, and if it has a user.
-    pub(super) fn add(
-        &mut self,
-        stream: StreamId,
-        watcher: Option<i64>,
-        subscriber: Option<Subscriber>,
-        create: WatchCreateRequest,
-    ) {
-        if let (Some(watcher), Some(subscriber)) = (watcher, subscriber)
-            && let Some(readers) = self.streams.get_mut(&stream)
+    pub(super) fn add(&mut self, stream: StreamId, watcher: Option<i64>, user: Option<Subscriber>) {
+        if let (Some(watcher), Some(user)) = (watcher, user)
+            && let Some(subscribers) = self.streams.get_mut(&stream)
         {
-            let WatchCreateRequest { key, range_end, .. } = create;
-            readers.insert(watcher, Reader { subscriber, key: first_key(key), range_end });
+            subscribers.insert(watcher, Box::new(user));
         }
     }
 }
 
-/// Checks whether a caller may create a watcher; returns its user if authentication is enabled. The range is checked as it is
-/// requested, where the end `"\0"` stands for all keys from the first one on. A negative revision is refused first, by the hub.
+/// Checks whether a caller may create a watcher, and returns its user if it has one. The range is
+/// checked as it is requested, where the end `"\0"` stands for all keys from the first one on. A
+/// negative revision is refused first, by the hub.
 pub(super) fn check(
     context: &Context,
     permit: &Permit<'_>,
     create: &WatchCreateRequest,
 ) -> Result<Option<Subscriber>, Refused> {
-    if create.start_revision < 0 || !context.reader().auth().is_enabled() {
+    if create.start_revision < 0 {
         return Ok(None);
     }
-    let checked = Subscriber::new(context, permit).and_then(|subscriber| {
-        subscriber.check(context, &first_key(create.key.clone()), &create.range_end)?;
-        Ok(Some(subscriber))
-    });
-    checked.map_err(|status| Refused::Denied(status.to_string().into()))
+    // An empty key stands for the first one.
+    let key: &[u8] = if create.key.is_empty() { b"\0" } else { &create.key };
+    let denied = |status: Status| Refused::Denied(status.to_string().into());
+    let subscriber = Subscriber::new(context, permit, key, &create.range_end).map_err(denied)?;
+    subscriber.check(context).map_err(denied)?;
+    Ok((!subscriber.is_anonymous()).then_some(subscriber))
 }
 
-/// An empty key stands for the first one.
-fn first_key(key: Bytes) -> Bytes {
-    if key.is_empty() { Bytes::from_static(b"\0") } else { key }
+/// Checks all watchers if users or roles have changed.
+pub(super) fn recheck(context: &Rc<Context>) {
+    if context.watches.borrow().rights.checked != context.reader().auth().status() {
+        check_all(context);
+    }
 }
 
-/// Cancels the watchers of users who may not read their range any more, if users or roles have changed.
-pub(crate) fn recheck(context: &Rc<Context>) {
-    let status = context.reader().auth().status();
-    {
-        let mut watches = context.watches.borrow_mut();
-        let Watches { hub, reader, rights, .. } = &mut *watches;
-        if std::mem::replace(&mut rights.checked, status) == status || !status.is_enabled {
-            return;
-        }
-        for (stream, readers) in &mut rights.streams {
-            let active = hub.active(*stream);
-            readers.retain(|watcher, _| active.binary_search(watcher).is_ok());
-            for watcher in active {
-                if let Err(lost) = still_permitted(context, readers.get(&watcher)) {
-                    hub.revoke(*stream, watcher, lost.to_string(), reader);
-                    readers.remove(&watcher);
+/// Like [`recheck`], and also ends the streams whose watchers have been paused for too long.
+pub(crate) fn recheck_paused(context: &Rc<Context>) {
+    if context.watches.borrow().rights.has_suspended {
+        check_all(context);
+    } else {
+        recheck(context);
+    }
+}
+
+fn check_all(context: &Rc<Context>) {
+    let mut watches = context.watches.borrow_mut();
+    let Watches { hub, rights, ready, .. } = &mut *watches;
+    rights.checked = context.reader().auth().status();
+    rights.has_suspended = false;
+    for (&stream, subscribers) in &mut rights.streams {
+        let active = hub.active(stream);
+        subscribers.retain(|watcher, _| active.binary_search(watcher).is_ok());
+        for watcher in active {
+            let permission = match subscribers.get(&watcher) {
+                Some(subscriber) => subscriber.check(context).ok(),
+                None if rights.checked.is_enabled => None,
+                None => Some(Permission::Held),
+            };
+            match permission {
+                // A stream that is blocked in sending ends late. No grant may revive it meanwhile.
+                Some(_) if rights.lost.contains(&stream) => hub.pause(stream, watcher),
+                Some(Permission::Held) => hub.resume(stream, watcher),
+                Some(Permission::Suspended { .. }) => {
+                    hub.pause(stream, watcher);
+                    rights.has_suspended = true;
+                }
+                None => {
+                    hub.pause(stream, watcher);
+                    rights.lost.insert(stream);
                 }
             }
         }
     }
+    ready.extend(&rights.lost);
+    drop(watches);
     pump(context);
-}
-
-/// A watcher without a user was created while authentication was disabled.
-fn still_permitted(context: &Context, reader: Option<&Reader>) -> Result<(), Status> {
-    let Reader { subscriber, key, range_end } = reader.ok_or(errors::USER_EMPTY)?;
-    subscriber.check(context, key, range_end)
 }
 
 /// Whether the keys of the v2 API are hidden from the client of a stream, and for which users of both APIs that was checked.

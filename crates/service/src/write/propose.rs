@@ -87,6 +87,16 @@ impl Entry {
         }
         let reads_v2 = guards_v2 && request.txn.as_ref().is_some_and(reserved::is_read_by);
         let (Author { username, revision }, refusal) = match author(context, permit) {
+            // The check below cannot be made yet. Without a user, all members refuse the
+            // transaction if authentication is enabled before they apply it.
+            Ok(author)
+                if request.txn.is_some()
+                    && !author.username.is_empty()
+                    && !context.reader().auth().is_enabled()
+                    && is_before_3_7(context) =>
+            {
+                (Author::default(), None)
+            }
             Ok(author) => (author, None),
             // As in etcd, a request that is too long is refused for that, and only then for its missing user.
             Err(status) if status == errors::USER_EMPTY => (Author::default(), Some(status)),
@@ -208,8 +218,11 @@ fn ops(txn: &TxnRequest) -> u32 {
 
 /// Returns whether permissions of transactions have to be checked before they get into the log.
 pub(crate) fn has_members_before_3_7(context: &Context) -> bool {
-    context.reader().auth().is_enabled()
-        && context.cluster().cluster_version.is_none_or(|version| version.series() < (3, 7))
+    context.reader().auth().is_enabled() && is_before_3_7(context)
+}
+
+fn is_before_3_7(context: &Context) -> bool {
+    context.cluster().cluster_version.is_none_or(|version| version.series() < (3, 7))
 }
 
 /// Times a request. If it is dropped before its end, it has failed: its caller has gone away.

@@ -9,6 +9,7 @@ use machine::{Outcome, Reply};
 use node::{Completion, Event};
 use prost::Message as _;
 use proto::etcdserverpb::{InternalRaftRequest, WatchResponse};
+use rpc::api::errors;
 
 use super::Counts;
 use super::calls::{self, Answer, Credentials, Op};
@@ -19,7 +20,9 @@ use crate::cluster::Process;
 use crate::rng::Rng;
 use crate::rounds::Clients;
 
-/// Time in which a member has to cancel a watcher whose user it knows to have lost the right.
+/// Short, so that runs have both watchers that resume and streams that end.
+pub(super) const REGRANT_TIMEOUT: Duration = Duration::from_millis(900);
+/// Time in which a member has to end a stream whose user it knows to have lost the right.
 const CANCEL_TIME_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
@@ -190,7 +193,7 @@ impl Checker {
         while let Some(message) = watch.connection.next_response() {
             let response = WatchResponse::decode(message).unwrap_or_default();
             if response.canceled {
-                self.counts.canceled += u64::from(!response.created);
+                check(response.created, || format!("{call:?} is canceled unasked"))?;
                 return Ok(false);
             }
             if response.created {
@@ -205,6 +208,15 @@ impl Checker {
                     format!("{call:?} gets the event of entry {index} without the right")
                 })?;
             }
+        }
+        if watch.connection.ended() == Some(Err(errors::PERMISSIONS_CHANGED)) {
+            self.counts.canceled += 1;
+            // A token names no user while authentication is disabled.
+            let has_token = matches!(credentials, Credentials::Token { .. });
+            let mut since = self.model.since(call.local_index);
+            let had_reason = since
+                .any(|users| !users.allows(credentials, *op) || has_token && !users.is_enabled);
+            check(had_reason, || format!("{call:?} is ended in spite of the right"))?;
         }
         let is_allowed =
             self.model.since(applied).next().is_some_and(|users| users.allows(credentials, *op));

@@ -37,7 +37,7 @@ pub struct Counts {
     pub denied: u64,
     /// Events that watchers received.
     pub events: u64,
-    /// Watchers that were canceled.
+    /// Watch streams that were ended for lack of a permission.
     pub canceled: u64,
 }
 
@@ -62,8 +62,13 @@ pub fn run(seed: u64, trace: &mut Trace) -> Result<Counts, Violation> {
     let signed_tokens = rng.chance(50).then(|| Arc::new(PlainTokens) as Arc<dyn SignedTokens>);
     cluster.note(|| format!("authentication on {size} members, v2: {has_v2}, {signed_tokens:?}"));
     let token_ttl = Duration::from_secs(rng.pick(&[2, 300]));
-    cluster.settings.options.auth =
-        AuthOptions { bcrypt_cost: 4, token_ttl, seed: Seed::default(), signed_tokens };
+    cluster.settings.options.auth = AuthOptions {
+        bcrypt_cost: 4,
+        token_ttl,
+        regrant_timeout: check::REGRANT_TIMEOUT,
+        seed: Seed::default(),
+        signed_tokens,
+    };
     cluster.settings.options.v2 = has_v2;
     cluster.settings.corruption = None;
     (0..size).try_for_each(|member| cluster.start(member))?;

@@ -221,6 +221,8 @@ impl goldenscript::Runner for Runner {
             }
             "cancel" => self.hub.cancel(stream(first)?, positional[1].parse()?, &self.store),
             "progress" => self.hub.progress(stream(first)?, &self.store),
+            "pause" => self.hub.pause(stream(first)?, positional[1].parse()?),
+            "resume" => self.hub.resume(stream(first)?, positional[1].parse()?),
             "tick" => self.hub.progress_tick(stream(first)?),
             "has_room" => write!(out, "{}", self.hub.has_room(stream(first)?))?,
             "ready" => {

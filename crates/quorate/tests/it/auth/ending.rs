@@ -6,9 +6,10 @@ use lab::testing::auth::{
     Place, Token, assert_refused, authenticate, cheap_hashes, role, signed, token, user,
 };
 use lab::testing::authority::Authority;
-use lab::testing::client::{Client, in_time};
+use lab::testing::client::{Client, in_time, within};
 use lab::testing::cluster::{Cluster, PAUSE};
 use lab::testing::http1;
+use lab::testing::server::TIMEOUT;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{
     AlarmRequest, AuthEnableRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest,
@@ -16,8 +17,8 @@ use proto::etcdserverpb::{
     LeaseLeasesRequest, MemberListRequest, PutRequest, SnapshotRequest, WatchCreateRequest,
     WatchRequest, watch_request,
 };
-use proto::v3electionpb::LeaderRequest;
-use proto::v3lockpb::LockRequest;
+use proto::v3electionpb::{CampaignRequest, LeaderRequest};
+use proto::v3lockpb::{LockRequest, UnlockRequest};
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
@@ -168,9 +169,34 @@ async fn waiting_locks_and_observers_end_with_the_role() {
     in_time("the waiter", queue_has(2)).await;
     let revoke = AuthUserRevokeRoleRequest { name: "ann".into(), role: "ann".into() };
     place.client.auth().user_revoke_role(signed(&place.root, revoke)).await.expect("root may");
-    assert_refused(in_time("the lock", waiting).await.expect("no panic"), "permission denied");
+    let locked = within(2 * TIMEOUT, "the lock", waiting).await.expect("no panic");
+    assert_refused(locked, "permission denied");
     assert_refused(in_time("the observer", leaders.message()).await, "permission denied");
     in_time("the removal of the waiter's key", queue_has(1)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_anonymous_waiter_keeps_its_position_when_authentication_is_enabled() {
+    let server = cheap_hashes().start();
+    let client = Client::connect(&server).await;
+    client.put("l/holder", "").await.expect("anyone may");
+    client.lease().lease_grant(LeaseGrantRequest { id: 7, ttl: 600 }).await.expect("it is new");
+    let observed = client.election().observe(LeaderRequest { name: "l".into() }).await;
+    let mut leaders = observed.expect("anyone may").into_inner();
+    let holder = leaders.message().await.expect("open").and_then(|it| it.kv).expect("the holder");
+    let campaign = CampaignRequest { name: "l".into(), lease: 7, value: "v".into() };
+    let (mut election, first) = (client.election(), campaign.clone());
+    let waiting = tokio::spawn(async move { election.campaign(first).await });
+    in_time("the waiter", async { while client.get("l/7").await.expect("open").is_none() {} })
+        .await;
+
+    let Place { root, server: _server, .. } = Place::enable(server).await;
+    // Go's client logs in and repeats a call after this error.
+    assert_refused(in_time("the call", waiting).await.expect("no panic"), "user name is empty");
+    assert_refused(in_time("the observer", leaders.message()).await, "open a new stream");
+    client.lock().unlock(signed(&root, UnlockRequest { key: holder.key })).await.expect("root may");
+    let won = client.election().campaign(signed(&root, campaign)).await.expect("it is first");
+    assert_eq!(won.into_inner().leader.expect("its key").rev, holder.create_revision + 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -186,8 +212,8 @@ async fn a_watcher_gets_no_event_from_after_the_revocation() {
     place.client.auth().user_revoke_role(signed(&place.root, revoke)).await.expect("root may");
     let put = PutRequest { key: "a".into(), ..PutRequest::default() };
     place.client.kv().put(signed(&place.root, put)).await.expect("root may");
-    let next = responses.message().await.expect("an open stream").expect("a response");
-    assert!(next.canceled && next.events.is_empty(), "{next:?}");
+    let ended = within(2 * TIMEOUT, "its end", responses.message()).await.expect_err("no event");
+    assert_eq!(ended.code(), tonic::Code::Unavailable, "{ended}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,10 +11,9 @@ use lab::testing::http1;
 use lab::testing::server::Setup;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{
-    AuthDisableRequest, AuthRoleRevokePermissionRequest, AuthStatusRequest,
-    AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserRevokeRoleRequest,
-    LeaseGrantRequest, PutRequest, RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse,
-    watch_request,
+    AuthDisableRequest, AuthStatusRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest,
+    AuthUserRevokeRoleRequest, LeaseGrantRequest, PutRequest, RangeRequest, WatchCreateRequest,
+    WatchRequest, WatchResponse, watch_request,
 };
 use proto::v3electionpb::{CampaignRequest, LeaderRequest};
 use proto::v3lockpb::{LockRequest, UnlockRequest};
@@ -173,37 +172,54 @@ async fn the_log_has_no_password_and_no_token() {
     assert!(log.contains("token-fingerprint"), "{log}");
 }
 
+const CHANGED: &str = "the permissions of this stream have changed";
+
 /// Unlike in an etcd, where it continues.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_ends_with_the_right_to_it() {
+async fn an_anonymous_watch_stream_ends_when_authentication_is_enabled() {
     let server = cheap_hashes().start();
     let mut anyone = Watch::start(&Client::connect(&server).await, None, &["a"]).await;
     let place = Place::enable(server).await;
-    let reader = place.add_user("ann", &[(Type::Read, "a", ""), (Type::Read, "b", "")]).await;
+    place.client.kv().put(signed(&place.root, put("a"))).await.expect("root may write");
+    assert_refused(in_time("its end", anyone.answers.message()).await, CHANGED);
+}
+
+/// Unlike in an etcd, where it gets events all the time.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watcher_pauses_without_its_permission_and_resumes_only_with_the_same_password() {
+    let place = Place::start().await;
+    let (mut auth, root) = (place.client.auth(), &place.root);
+    let reader = place.add_user("ann", &[(Type::Read, "b", "")]).await;
+    place.add_role("more", &[(Type::Read, "a", "")]).await;
+    auth.user_grant_role(signed(root, role("ann", "more"))).await.expect("root may");
     let mut watch = Watch::start(&place.client, Some(&reader), &["a", "b"]).await;
-    let ended = in_time("its end", anyone.answers.message()).await.expect("open").expect("open");
-    assert!(ended.canceled && ended.cancel_reason.contains("user name is empty"), "{ended:?}");
-    let revoke = AuthRoleRevokePermissionRequest {
-        role: "ann".into(),
-        key: "a".into(),
+    let mut next = async || {
+        let response = in_time("a response", watch.answers.message()).await?.expect("open");
+        assert_eq!(response.events.len(), 1, "{response:?}");
+        Ok::<_, tonic::Status>(response.watch_id)
+    };
+    let revoke_and_write = async || {
+        let revoke = AuthUserRevokeRoleRequest { name: "ann".into(), role: "more".into() };
+        place.client.auth().user_revoke_role(signed(root, revoke)).await.expect("root may");
+        for key in ["a", "b"] {
+            place.client.kv().put(signed(root, put(key))).await.expect("root may write");
+        }
+    };
+    revoke_and_write().await;
+    assert_eq!(next().await.expect("the other watcher continues"), 1);
+    auth.user_grant_role(signed(root, role("ann", "more"))).await.expect("root may");
+    assert_eq!(next().await.expect("the missed event"), 0);
+
+    revoke_and_write().await;
+    assert_eq!(next().await.expect("the other watcher continues"), 1);
+    let change = AuthUserChangePasswordRequest {
+        name: "ann".into(),
+        password: "other".into(),
         ..Default::default()
     };
-    place
-        .client
-        .auth()
-        .role_revoke_permission(signed(&place.root, revoke))
-        .await
-        .expect("root may");
-    let ended = in_time("its end", watch.answers.message()).await.expect("open").expect("open");
-    let reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
-    assert_eq!((ended.watch_id, ended.canceled, ended.created), (0, true, false));
-    assert_eq!(ended.cancel_reason, reason);
-    // The other one continues.
-    for key in ["a", "b"] {
-        place.client.kv().put(signed(&place.root, put(key))).await.expect("root may write");
-    }
-    let event = in_time("an event", watch.answers.message()).await.expect("open").expect("open");
-    assert_eq!((event.watch_id, event.events.len()), (1, 1));
+    auth.user_change_password(signed(root, change)).await.expect("root may");
+    auth.user_grant_role(signed(root, role("ann", "more"))).await.expect("root may");
+    assert_refused(next().await, CHANGED);
 }
 
 /// A watch stream with one watcher for each key.
@@ -278,5 +294,5 @@ async fn an_observer_without_a_user_learns_of_no_leader_once_users_are_needed() 
     let place = Place::enable(server).await;
     let campaign = CampaignRequest { name: "a".into(), ..CampaignRequest::default() };
     place.client.election().campaign(signed(&place.root, campaign)).await.expect("root may");
-    assert_refused(in_time("its end", observed).await.expect("no panic"), "user name is empty");
+    assert_refused(in_time("its end", observed).await.expect("no panic"), CHANGED);
 }

@@ -267,7 +267,7 @@ impl Watcher {
         Self { connection, request, stream: None, is_created: false }
     }
 
-    /// Reads up to revision `last`, or until the watcher is canceled.
+    /// Reads up to revision `last`, or until the watcher is refused.
     async fn read(&mut self, last: i64) -> Result<Received> {
         let mut received = Received::default();
         let reading = async {
@@ -275,18 +275,17 @@ impl Watcher {
                 match self.next_events().await {
                     Ok(events) => received.events.extend(events),
                     Err(error) if is_resumable(&error) => self.stream = None,
-                    Err(error) => received.cancel_reason = self.own_reason(error.downcast()?),
+                    Err(error) => {
+                        let Canceled(response) = error.downcast()?;
+                        ensure!(response.created, "a watcher is canceled unasked: {response:?}");
+                        received.cancel_reason = Some(response.cancel_reason);
+                    }
                 }
             }
             anyhow::Ok(())
         };
         timeout(TIMEOUT, reading).await.context("the watcher has stalled")??;
         Ok(received)
-    }
-
-    /// Returns `None` if an earlier watcher of the stream was canceled. A refusal has the ID -1.
-    fn own_reason(&self, Canceled(response): Canceled) -> Option<String> {
-        [self.request.watch_id, -1].contains(&response.watch_id).then_some(response.cancel_reason)
     }
 
     async fn next_events(&mut self) -> Result<Vec<Event>> {
