@@ -10,7 +10,7 @@ use super::index::{Index, Spans};
 use super::span::Span;
 use super::watcher::{Flags, State, Truncation};
 use super::{Event, EventKind, History, HistoryBounds};
-use crate::{Fault, ReadError, Record, Refusal};
+use crate::{Fault, Pin, ReadError, Record, Refusal};
 
 /// Maximum number of revisions in one answer. Watchers whose next revisions are within this
 /// distance share a piece.
@@ -39,8 +39,26 @@ pub struct CatchUpDone {
     wants: Vec<Want>,
     /// The current revision at the time of reading.
     current: i64,
-    compacted: i64,
+    oldest: Oldest,
     fault: Option<Fault>,
+}
+
+/// The oldest revisions that watchers can read.
+#[derive(Debug, Clone, Copy)]
+struct Oldest {
+    retained: i64,
+    compacted: i64,
+}
+
+impl Oldest {
+    fn read(history: &impl History) -> Self {
+        // In this order, so that the compacted revision is not the lower one.
+        Self { retained: history.retained(), compacted: history.compacted() }
+    }
+
+    fn of(self, want: &Want) -> i64 {
+        if want.pinned.is_some() { self.retained } else { self.compacted }
+    }
 }
 
 /// The part of one watcher.
@@ -52,6 +70,8 @@ struct Want {
     flags: Flags,
     /// The first revision needed; after reading, the first one not read.
     next: i64,
+    /// The revision of its pin.
+    pinned: Option<i64>,
     /// The events found.
     found: Option<Events>,
     /// The number of main revisions in `found`.
@@ -113,7 +133,7 @@ impl Hub {
                 // The events may end within a revision.
                 self.queue_unsynced(want.slot);
             } else if is_same {
-                self.finish_one(want, done.current, done.compacted, history);
+                self.finish_one(want, done.current, done.oldest, history);
             }
         }
         done.fault.map_or(Ok(()), Err)
@@ -129,27 +149,31 @@ impl Hub {
             span: watcher.span.clone(),
             flags: watcher.flags,
             next: watcher.next,
+            pinned: self.pins.lagging.get(&slot).map(Pin::revision),
             found: None,
             revisions: 0,
             last: 0,
         }
     }
 
-    fn finish_one(&mut self, want: Want, current: i64, compacted: i64, history: &impl History) {
+    fn finish_one(&mut self, want: Want, current: i64, oldest: Oldest, history: &impl History) {
         let slot = want.slot;
         let watcher = &self.watchers[slot as usize];
-        let is_compacted = watcher.next < compacted;
+        let is_compacted = watcher.next < oldest.of(&want);
         let stream = StreamId(watcher.stream);
         if (is_compacted || want.found.is_some()) && !self.has_room(stream) {
             return self.stall(slot);
         }
         if is_compacted {
-            return self.cancel_compacted(slot, compacted);
+            return self.cancel_compacted(slot, oldest.compacted);
         }
         if let Some(found) = want.found {
             self.push_events(slot, current, found);
         }
         self.watchers[slot as usize].next = want.next;
+        if let Some(pin) = want.pinned.and_then(|pinned| history.pin(pinned.max(want.next - 1))) {
+            self.pins.lagging.insert(slot, pin);
+        }
         if want.next <= self.current {
             self.replay_recent(slot, history);
         } else {
@@ -162,6 +186,7 @@ impl Hub {
     fn cancel_compacted(&mut self, slot: u32, compacted: i64) {
         let watcher = &mut self.watchers[slot as usize];
         watcher.state = State::Compacted;
+        self.pins.lagging.remove(&slot);
         let answer = Answer {
             watch_id: watcher.id,
             revision: 0,
@@ -185,11 +210,11 @@ impl CatchUp {
     pub fn run(self, history: &impl History) -> CatchUpDone {
         let Self { mut wants, bytes_max } = self;
         let current = history.current();
-        let mut compacted = history.compacted();
+        let oldest = Oldest::read(history);
         let mut reading = Reading { index: Index::default(), bytes_left: bytes_max };
         let mut from = i64::MAX;
         for (place, want) in (0..).zip(&wants) {
-            if want.next >= compacted {
+            if want.next >= oldest.of(want) {
                 from = from.min(want.next);
                 reading.index.insert(&wants[..], place);
             }
@@ -200,7 +225,7 @@ impl CatchUp {
             reads += 1;
             match reading.read(&mut wants, from, current, history) {
                 Ok(next) => from = next,
-                // The compacted revision below has the same effect.
+                // The oldest revisions below have the same effect.
                 Err(ReadError::Refused(Refusal::Compacted)) => break,
                 Err(ReadError::Refused(refusal)) => {
                     unreachable!("revisions up to the current one are {refusal}")
@@ -212,9 +237,8 @@ impl CatchUp {
                 }
             }
         }
-        // The events are complete only from the compacted revision on, as of after the last read.
-        compacted = compacted.max(history.compacted());
-        CatchUpDone { wants, current, compacted, fault }
+        // The events are complete only from the oldest revision on, as of after the last read.
+        CatchUpDone { wants, current, oldest: Oldest::read(history), fault }
     }
 }
 
@@ -292,8 +316,10 @@ impl Reading {
                 want.revisions += i64::from(want.last != main);
                 want.last = main;
                 is_full |= want.revisions >= ANSWER_REVISIONS_MAX;
-                let previous =
-                    previous.as_ref().filter(|_| want.flags.has(Flags::PREVIOUS)).cloned();
+                // A new watcher does not see what is retained for others.
+                let gets_previous = want.flags.has(Flags::PREVIOUS)
+                    && want.pinned.is_none_or(|pinned| pinned < main);
+                let previous = previous.as_ref().filter(|_| gets_previous).cloned();
                 let delivered = Delivered { is_delete, record: event.record.clone(), previous };
                 self.bytes_left = self.bytes_left.saturating_sub(delivered.bytes());
                 want.found = Some(Events::with(want.found.take(), delivered));

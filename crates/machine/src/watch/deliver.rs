@@ -57,6 +57,9 @@ impl Hub {
             }
         }
         self.current = batch.last();
+        if self.pins.synced.is_some() {
+            self.pins.synced = history.pin(self.current);
+        }
         self.remember(batch);
         self.answer_waiting_progress();
     }
@@ -82,6 +85,7 @@ impl Hub {
             }
             self.settle(slot);
         }
+        self.pins.synced = self.pins.synced.as_ref().map(|pin| pin.at(self.current));
         self.answer_waiting_progress();
     }
 
@@ -178,6 +182,8 @@ impl Hub {
             .filter(|batch| batch.events().iter().any(|event| span.contains(&event.key)))
             .cloned()
             .collect();
+        // The watcher may fall behind again at any of these revisions.
+        let _pin = self.pins.lagging.remove(&slot);
         self.sync(slot);
         let mut previous = Vec::new();
         for (revision, events) in batches.iter().flat_map(|batch| batch.revisions()) {
@@ -230,7 +236,7 @@ impl<H: History> Occasion<'_, H> {
 
     fn previous(&self, event: &Event) -> Previous {
         let Some(at) = event.previous else { return Previous::None };
-        if event.kind == EventKind::Create || self.revision - 1 < self.history.compacted() {
+        if event.kind == EventKind::Create || self.revision - 1 < self.history.retained() {
             return Previous::None;
         }
         let read =

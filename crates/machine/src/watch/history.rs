@@ -1,7 +1,7 @@
 //! The interface for reading history.
 
 use super::EventBatch;
-use crate::{ReadError, Record, Revision};
+use crate::{Pin, ReadError, Record, Revision};
 
 /// Bounds of one read. At least one whole revision is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,13 +21,23 @@ pub trait History {
     /// Returns the compacted revision; −1 before the first compaction.
     fn compacted(&self) -> i64;
 
+    /// Pins `revision`; `None` if this history retains nothing beyond a compaction.
+    fn pin(&self, _revision: i64) -> Option<Pin> {
+        None
+    }
+
+    /// Returns the oldest revision that the holder of a pin can read.
+    fn retained(&self) -> i64 {
+        self.compacted()
+    }
+
     /// Reads the events of main revisions `from..=to` within `bounds`. The batch begins with `from`
     /// and covers all revisions that were read. May read the disk. Refused as compacted if `from`
-    /// is below the compacted revision; the caller has to check for compactions during the read.
+    /// is below [`Self::retained`], which the caller has to check again after the read.
     fn read(&self, from: i64, to: i64, bounds: HistoryBounds) -> Result<EventBatch, ReadError>;
 
     /// Reads the record that `key` had at main revision `main − 1`; `None` if it did not exist or
-    /// is compacted. May read the disk.
+    /// is not retained. May read the disk.
     fn before(&self, key: &[u8], main: i64) -> Result<Option<Record>, ReadError>;
 
     /// Returns the record at `revision` if it is in memory.

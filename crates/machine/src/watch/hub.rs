@@ -18,6 +18,7 @@ use super::index::Index;
 use super::span::Span;
 use super::watcher::{Flags, State, Watcher};
 use super::{EventBatch, History};
+use crate::Pin;
 
 /// The bounds of a hub.
 #[derive(Debug, Clone)]
@@ -92,6 +93,16 @@ pub(super) struct Stream {
     progress_at: Option<i64>,
 }
 
+/// The history that the watchers of a hub still need.
+#[derive(Debug, Default)]
+pub(super) struct Pins {
+    /// The hub's revision, while it has watchers: a batch may arrive after its compaction.
+    pub(super) synced: Option<Pin>,
+    /// For each watcher that is not synced, the revision before its next one, which has the
+    /// previous records. A watcher that was created below the compacted revision has no pin.
+    pub(super) lagging: BTreeMap<u32, Pin>,
+}
+
 /// The watch streams of a serving thread; see the module's documentation.
 #[derive(Debug, Default)]
 pub struct Hub {
@@ -109,6 +120,7 @@ pub struct Hub {
     pub(super) recent_bytes: usize,
     /// Whether a [`super::CatchUp`] is in progress.
     pub(super) is_reading: bool,
+    pub(super) pins: Pins,
     ready: Vec<StreamId>,
     waiting_for_progress: BTreeSet<u32>,
     serial: u64,
@@ -174,6 +186,7 @@ impl Hub {
         let current = history.current();
         match self.try_create(stream, request, current) {
             Ok(watch_id) => {
+                self.pin_created(self.streams[stream.0 as usize].watchers[&watch_id], history);
                 self.push(stream, watch_id, current, Body::Created);
                 Some(watch_id)
             }
@@ -385,6 +398,20 @@ impl Hub {
         Ok(id)
     }
 
+    fn pin_created(&mut self, slot: u32, history: &impl History) {
+        if self.pins.synced.is_none() {
+            self.pins.synced = history.pin(self.current);
+        }
+        let watcher = &self.watchers[slot as usize];
+        let compacted = history.compacted();
+        if watcher.state != State::Synced
+            && watcher.next >= compacted
+            && let Some(pin) = history.pin(compacted.max(watcher.next - 1))
+        {
+            self.pins.lagging.insert(slot, pin);
+        }
+    }
+
     /// Adds a watcher that is in no list to the one where its next revision belongs.
     pub(super) fn settle(&mut self, slot: u32) {
         let watcher = &self.watchers[slot as usize];
@@ -399,6 +426,7 @@ impl Hub {
     pub(super) fn sync(&mut self, slot: u32) {
         let watcher = &mut self.watchers[slot as usize];
         watcher.state = State::Synced;
+        self.pins.lagging.remove(&slot);
         self.index.insert(&self.watchers, slot);
         self.stats.slow_watchers -= 1;
     }
@@ -424,6 +452,9 @@ impl Hub {
         self.index.remove(&self.watchers, slot);
         let watcher = &mut self.watchers[slot as usize];
         watcher.next = watcher.next.max(next);
+        if let Some(pin) = &self.pins.synced {
+            self.pins.lagging.insert(slot, pin.at(watcher.next - 1));
+        }
         self.stats.slow_watchers += 1;
     }
 
@@ -442,6 +473,10 @@ impl Hub {
             State::Reading | State::Paused | State::Compacted => {}
         }
         self.watchers.remove(slot as usize);
+        self.pins.lagging.remove(&slot);
+        if self.watchers.is_empty() {
+            self.pins.synced = None;
+        }
         match state {
             State::Compacted => return,
             State::Synced => {}

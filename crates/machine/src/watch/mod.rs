@@ -6,6 +6,9 @@
 //! reads history instead, in bounded pieces ([`CatchUp`], which runs on any thread), until it has
 //! caught up. So the queue of a stream is bounded, and no event is lost.
 //!
+//! A watcher that reads history pins it, unless it asked for a revision that was compacted already.
+//! So a compaction cancels a watcher that is behind only when its pin expires.
+//!
 //! As in etcd, a *synced* watcher waits for new events, and an *unsynced* one has to read history
 //! first. A *stalled* one (etcd: victim) waits for room in its stream's queue.
 

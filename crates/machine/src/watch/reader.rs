@@ -7,7 +7,7 @@ use crate::mvcc::range::decode;
 use crate::mvcc::tail::Entry;
 use crate::mvcc::view::View;
 use crate::reader::Reader;
-use crate::{Record, Refusal, Revision};
+use crate::{Pin, Record, Refusal, Revision};
 
 /// Records in one read of the engine.
 const PIECE_RECORDS: usize = 1000;
@@ -21,9 +21,17 @@ impl History for Reader {
         self.compact_revision()
     }
 
+    fn pin(&self, revision: i64) -> Option<Pin> {
+        Some(self.shared().retention.pin(revision))
+    }
+
+    fn retained(&self) -> i64 {
+        self.shared().retention.oldest()
+    }
+
     fn read(&self, from: i64, to: i64, bounds: HistoryBounds) -> Result<EventBatch, ReadError> {
         let shared = self.shared();
-        if from < shared.compacted() {
+        if from < shared.retention.oldest() {
             return Err(Refusal::Compacted.into());
         }
         let to = to.min(shared.current());
