@@ -2,12 +2,13 @@
 // settings and members that are down. Run it in `unshare --map-root-user --mount --net`.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
+import { execFile, execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { readdirSync, rmSync, statfsSync } from "node:fs";
 import net from "node:net";
 import { after, suite, test } from "node:test";
+import { promisify } from "node:util";
 
 import { Network, delaySyncs, disk, inject } from "./faults.js";
 import { Cluster, ETCD, OURS, eventually, request, start, stopAll } from "./lab.js";
@@ -136,7 +137,12 @@ suite("doctor", { concurrency: 4 }, () => {
     const cluster = await used(t, [OURS, ETCD, OURS], [], network.relay);
     await lead(cluster, 1);
     network.cuts = [[await idOf(cluster, 1), 2], [await idOf(cluster, 2), 1]];
-    await finds(cluster, /cut-off critical m3: Does not reach the leader, and sends its clients/);
+    await finds(cluster, /cut-off critical m3: Has no leader/);
+    // The write outlasts the request timeout, after which a stalled member would shed its clients.
+    const etcdctl = (...words) => promisify(execFile)(`${ETCD}ctl`, [`--endpoints=${cluster.urls[2]}`, "--command-timeout=20s", ...words]);
+    await assert.rejects(etcdctl("put", "key", "value"), /etcdserver: request timed out/);
+    assert.match((await etcdctl("endpoint", "status")).stdout, /no leader/);
+    await etcdctl("get", "key", "--consistency=s");
   });
 
   test("leader changes, a slow network, and an even number of voters", async (t) => {

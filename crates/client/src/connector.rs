@@ -18,7 +18,7 @@ use crate::tls::{client_config, explain};
 use crate::{Config, Error, Tls};
 
 /// Why a connection has ended before its first byte.
-pub(crate) const CLOSED: &str = "the server closed the connection without an answer; if it is stalled, cut off or repairs itself, `quorate ctl doctor` says so";
+pub(crate) const CLOSED: &str = "the server closed the connection without an answer; if it is stalled or repairs itself, `quorate ctl doctor` says so";
 
 /// The parameters of a connection to one endpoint.
 #[derive(Debug, Clone)]

@@ -255,14 +255,15 @@ impl World {
             options: Arc::new(options.expect("the defaults are valid")),
             stats: Arc::clone(&metrics.services),
         };
+        let (drain, draining) = drain::channel();
         let serving = Serving {
+            draining: draining.clone(),
             gate: Arc::default(),
             services: access.services(0),
             metrics,
             limits: Arc::new(limits),
             spans: None,
         };
-        let (drain, draining) = drain::channel();
         Self { member, access, serving: Rc::new(serving), draining, _drain: drain }
     }
 

@@ -59,7 +59,7 @@ impl Health {
 pub enum Shedding {
     /// Its disk is stalled, and a majority works without it.
     Stalled,
-    /// It has no contact with the leader, while another member has.
+    /// It has no contact with the leader, while another member has. Only a replica sheds for that.
     CutOff,
 }
 
@@ -124,6 +124,8 @@ pub struct HealthStatus {
     pub leaderless: Duration,
     /// The longest time for which an unfinished job of the disk has made no progress.
     pub oldest_job: Duration,
+    /// Whether a write that arrives now would wait behind a job that makes no progress.
+    pub awaits_disk: bool,
     /// The median of the last syncs of the WAL.
     pub sync_median: Duration,
     /// The number of hand-overs, by [`HandOverReason`].

@@ -179,7 +179,7 @@ impl SharedStatus {
 
     /// Returns whether this member sheds its clients, but keeps serving serializable reads to its region.
     pub fn is_cut_off_replica(&self) -> bool {
-        self.is_replica() && self.shedding() == Some(Shedding::CutOff)
+        self.shedding() == Some(Shedding::CutOff)
     }
 
     /// Returns the state of a member that was started as a replica.

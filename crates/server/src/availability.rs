@@ -3,10 +3,13 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use node::SharedStatus;
+use node::{SharedStatus, Shedding};
 use port::system::gate::{Access, Gate};
 use service::MemberHandles;
 use tokio::time::sleep;
+
+use crate::client_port::ClientPort;
+use crate::config::Exit;
 
 /// Time between two checks whether the member is ready.
 const READY_POLL: Duration = Duration::from_millis(2);
@@ -19,12 +22,20 @@ const HEALTHY_POLL: Duration = Duration::from_secs(1);
 pub(crate) const QUIET_START: Duration = Duration::from_secs(7);
 /// The time without a leader after which a replica opens its port to the commands of a promotion.
 const STANDBY_WAIT: Duration = Duration::from_secs(1);
+/// For this long after shedding its clients, a member also closes their next connection. A balancer
+/// that has sent a client back here thus chooses once more, before the client waits for the disk.
+const REDIAL_TIME: Duration = Duration::from_millis(1500);
 
 /// Waits until the member has a leader and has published itself through the log. From then on even its serializable
 /// reads include all writes that were acknowledged before the start.
 ///
 /// Calls `accept` if the port has to take connections before that.
-pub(crate) async fn until_ready(gate: &Gate, member: &MemberHandles, mut accept: impl FnMut()) {
+pub(crate) async fn until_ready(
+    gate: &Gate,
+    member: &MemberHandles,
+    port: &ClientPort,
+    mut accept: impl FnMut() -> Result<(), Exit>,
+) -> Result<(), Exit> {
     let (status, began) = (&member.status, Instant::now());
     while status.leader() == 0 || !status.is_announced() {
         let membership = member.reader.membership();
@@ -35,28 +46,41 @@ pub(crate) async fn until_ready(gate: &Gate, member: &MemberHandles, mut accept:
             if status.leader() == 0 && began.elapsed() >= STANDBY_WAIT {
                 gate.set(Access::Open);
             }
-            accept();
+            if gate.access() == Access::Open || !port.is_closed() {
+                accept()?;
+            }
         } else if status.is_rejoining(&membership) {
             gate.set(Access::Down);
-            accept();
+            if port.serves_probes {
+                accept()?;
+            } else {
+                port.close();
+            }
         } else if can_report && began.elapsed() >= QUIET_START {
-            accept();
+            accept()?;
         }
         sleep(READY_POLL).await;
     }
+    Ok(())
 }
 
 /// Opens the gate of a ready member, and closes it while the member sheds its clients.
 pub(crate) async fn follow(gate: &Gate, status: &SharedStatus) -> Infallible {
-    let mut was_shedding = false;
+    let mut shed_at: Option<Instant> = None;
     loop {
         let health = status.health();
-        let is_down = health.shedding.is_some() && !status.is_cut_off_replica();
-        gate.set(if is_down { Access::Down } else { Access::Open });
-        if health.shedding.is_some() && !was_shedding {
+        let is_lasting = shed_at.is_some_and(|at| at.elapsed() >= REDIAL_TIME);
+        gate.set(match health.shedding {
+            Some(Shedding::Stalled) if is_lasting => Access::Stalled,
+            Some(Shedding::Stalled) => Access::Down,
+            Some(Shedding::CutOff) | None => Access::Open,
+        });
+        if health.shedding.is_none() {
+            shed_at = None;
+        } else if shed_at.is_none() {
+            shed_at = Some(Instant::now());
             gate.close_connections();
         }
-        was_shedding = health.shedding.is_some();
         sleep(if health.impairment.is_some() { SICK_POLL } else { HEALTHY_POLL }).await;
     }
 }

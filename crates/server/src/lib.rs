@@ -5,6 +5,7 @@
 
 mod audit;
 mod availability;
+mod client_port;
 pub mod cluster;
 pub mod config;
 pub mod http;

@@ -12,13 +12,14 @@ use port::listen::bind::{bind_tcp, bind_unix};
 use port::logging::{self, io_text};
 use port::tls::{self, Endpoint, ServerTls};
 
-use crate::config::{Config, Exit, Url};
+use crate::client_port::ClientPort;
+use crate::config::{Config, Environment, Exit, Url};
 
-/// A bound listener.
-#[derive(Debug)]
+/// A bound listener. It closes with its last clone.
+#[derive(Debug, Clone)]
 pub(crate) struct Bound {
     /// The socket.
-    pub listener: Listener,
+    pub listener: Arc<Listener>,
     /// The protocols it speaks.
     pub protocols: Protocols,
     /// Its configured URL.
@@ -29,7 +30,7 @@ pub(crate) struct Bound {
 #[derive(Debug)]
 pub(crate) struct Listeners {
     /// For clients; served once the member is ready.
-    pub clients: Vec<Bound>,
+    pub clients: ClientPort,
     /// For metrics and health; served from the start.
     pub metrics: Vec<Bound>,
     /// For other members; served from the start.
@@ -39,7 +40,11 @@ pub(crate) struct Listeners {
 impl Listeners {
     /// Binds all configured listeners. `peer_tls` is used for HTTPS on the peer port. Must be called within the runtime that
     /// will accept connections.
-    pub(crate) fn bind(config: &Config, peer_tls: &TlsInfo) -> Result<Self, Exit> {
+    pub(crate) fn bind(
+        config: &Config,
+        environment: &Environment,
+        peer_tls: &TlsInfo,
+    ) -> Result<Self, Exit> {
         let urls = &config.urls;
         let all: Vec<&Url> = [&urls.listen_client, &urls.listen_client_http, &urls.listen_metrics]
             .into_iter()
@@ -82,9 +87,10 @@ impl Listeners {
                     }
                     None => plain,
                 };
-                clients.push(bind(url, protocols, config.http.reuse_port)?);
+                clients.push((url.clone(), protocols));
             }
         }
+        let clients = ClientPort::bind(clients, config, environment)?;
         let mut metrics = Vec::new();
         for url in &urls.listen_metrics {
             let only = HttpOptions { metrics_only: true, ..http_options(config) };
@@ -163,7 +169,7 @@ fn client_tls(config: &Config, urls: &[&Url]) -> Result<Option<Arc<ServerTls>>, 
     Ok(Some(Arc::new(tls)))
 }
 
-fn bind(url: &Url, protocols: Protocols, reuses_port: bool) -> Result<Bound, Exit> {
+pub(crate) fn bind(url: &Url, protocols: Protocols, reuses_port: bool) -> Result<Bound, Exit> {
     let bound = if url.is_unix() {
         bind_unix(&url.address()).map(|listener| Listener::Unix(listener, url.address().into()))
     } else {
@@ -174,7 +180,7 @@ fn bind(url: &Url, protocols: Protocols, reuses_port: bool) -> Result<Bound, Exi
         let address = url.address();
         Exit::listener_failed(format!("listen {network} {address}: bind: {}", io_text(&error)))
     })?;
-    Ok(Bound { listener, protocols, url: url.as_str().to_owned() })
+    Ok(Bound { listener: Arc::new(listener), protocols, url: url.as_str().to_owned() })
 }
 
 impl Bound {

@@ -164,7 +164,7 @@ fn start_and_serve(
             let warn = |error: &String| tracing::warn!(error, "no spans are exported");
             Spans::start(tracing).inspect_err(warn).ok()
         });
-        (Listeners::bind(config, &peer_tls)?, spans)
+        (Listeners::bind(config, environment, &peer_tls)?, spans)
     };
     drop(generated);
     if config.store.memory_mlock
@@ -214,6 +214,16 @@ fn connector(config: &Config, peer_tls: &TlsInfo) -> Result<Connector, Exit> {
         reachable.next().filter(|_| config.features.is_enabled(Feature::SetMemberLocalAddr));
     let connector = Connector::new(Arc::new(tls), CONNECT_TIMEOUT + config.raft.election_timeout);
     Ok(connector.with_local_address(local))
+}
+
+fn log_readiness(status: &SharedStatus) {
+    tracing::info!(
+        target: DETAIL,
+        local_member_id = format!("{:x}", status.member()),
+        cluster_id = format!("{:x}", status.cluster()),
+        "published local member to cluster through raft"
+    );
+    tracing::info!(target: DETAIL, "ready to serve client requests");
 }
 
 /// Logs how to connect, for a user who has started the server in a terminal.
@@ -375,7 +385,7 @@ impl Member {
     async fn serve(
         mut self,
         config: &Config,
-        mut listeners: Listeners,
+        listeners: Listeners,
         mut signal: oneshot::Receiver<Signal>,
         notify: Option<&str>,
     ) -> Result<End, Exit> {
@@ -384,10 +394,11 @@ impl Member {
             accept(&mut acceptors, &self.acceptor, &self.shared.draining, bound);
         }
         let mut accept_clients = || {
-            for bound in std::mem::take(&mut listeners.clients) {
+            for bound in listeners.clients.hand_out()? {
                 bound.announce();
                 accept(&mut acceptors, &self.acceptor, &self.shared.draining, bound);
             }
+            Ok(())
         };
         // Other members are served until the end, because this member may transfer its leadership.
         let (_peer_drain, peer_draining) = drain::channel();
@@ -398,21 +409,19 @@ impl Member {
         }
         let status = Arc::clone(&self.shared.member.handles.status);
         let gate = &self.shared.gate;
+        let member = &self.shared.member.handles;
         let ready =
-            availability::until_ready(gate, &self.shared.member.handles, &mut accept_clients);
+            availability::until_ready(gate, member, &listeners.clients, &mut accept_clients);
         let outcome = tokio::select! {
-            () = while_catching_up(&status, notify, ready) => {
-                tracing::info!(
-                    target: DETAIL,
-                    local_member_id = format!("{:x}", status.member()),
-                    cluster_id = format!("{:x}", status.cluster()),
-                    "published local member to cluster through raft"
-                );
-                tracing::info!(target: DETAIL, "ready to serve client requests");
+            opened = while_catching_up(&status, notify, ready) => {
+                opened?;
+                // Scripts connect as soon as they have read the next lines.
+                listeners.clients.open()?;
+                log_readiness(&status);
                 self.finish_repair(config)?;
                 self.confirm_backup();
                 gate.set(Access::Open);
-                accept_clients();
+                accept_clients()?;
                 if config.logging.format == Format::Terminal {
                     greet(config);
                 }
@@ -689,14 +698,14 @@ enum Outcome {
 }
 
 /// Waits for `done`. A learner in a voter's place may need longer for that than systemd allows by itself.
-async fn while_catching_up(
+async fn while_catching_up<T>(
     status: &SharedStatus,
     notify: Option<&str>,
-    done: impl Future<Output = ()>,
-) {
+    done: impl Future<Output = T>,
+) -> T {
     let notify = notify.filter(|_| is_self_promoting(status.member()));
     tokio::select! {
-        () = done => {}
+        result = done => result,
         never = keep_notifying(notify, || "catching up with the cluster".to_owned()) => match never {},
     }
 }

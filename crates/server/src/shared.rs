@@ -35,7 +35,7 @@ impl Shared {
         let services = self.member.services(number);
         self.member.connect(number, &services);
         services.start_tasks(ThreadRole::Clients);
-        let Self { limits, metrics, spans, gate, .. } = self;
-        Serving { services, metrics, limits, spans, gate }
+        let Self { limits, metrics, spans, gate, draining, .. } = self;
+        Serving { services, metrics, limits, spans, gate, draining }
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use machine::membership::Membership;
 use node::Now;
 use parking_lot::Mutex;
+use proto::quoratepb::PeerRepair;
 
 /// Time for which a member has to be connected before it counts as up, as etcd has it.
 pub const SETTLED_AFTER: Duration = Duration::from_secs(5);
@@ -21,6 +22,8 @@ pub struct PeerActivity {
     lost: Mutex<BTreeMap<u64, Now>>,
     /// The members that have sent a health report since they last connected. etcd sends none.
     reporting: Mutex<BTreeSet<u64>>,
+    /// What the members that repair themselves have said in their last answer.
+    repairs: Mutex<BTreeMap<u64, String>>,
 }
 
 impl PeerActivity {
@@ -49,6 +52,23 @@ impl PeerActivity {
     /// Notes that `peer` has sent a health report.
     pub fn reported(&self, peer: u64) {
         self.reporting.lock().insert(peer);
+    }
+
+    /// Notes what `peer` says about its repair, or that it has said nothing of one.
+    pub fn set_repair(&self, peer: u64, activity: Option<&str>) {
+        let mut repairs = self.repairs.lock();
+        match activity {
+            Some(activity) => repairs.insert(peer, activity.to_owned()),
+            None => repairs.remove(&peer),
+        };
+    }
+
+    /// Returns the repairs of current members, and forgets those of removed ones.
+    pub(crate) fn repairs(&self, membership: &Membership) -> Vec<PeerRepair> {
+        let mut repairs = self.repairs.lock();
+        repairs.retain(|id, _| membership.member(*id).is_some());
+        let copies = repairs.clone().into_iter();
+        copies.map(|(member_id, activity)| PeerRepair { member_id, activity }).collect()
     }
 
     /// Returns whether a member other than `own` has started, and is not known to run Quorate.

@@ -10,6 +10,7 @@ import fcntl
 import json
 import os
 import pathlib
+import select
 import signal
 import socket
 import subprocess
@@ -130,10 +131,32 @@ def test_a_member_with_a_hung_file_system_sheds_its_clients_until_it_recovers():
     check_the_others_serve(cluster)
     assert "unhealthy cluster" in cluster.refused("member", "remove", member_id(cluster, 2))
     assert 'quorate_leader_handovers_total{reason="stalled"} 1' in http(sick, "/metrics")[1]
-    disk.send_signal(signal.SIGCONT)
+    assert http(sick, "/readyz/serializable_read")[0] == 503
+    host, port = sick.split(":")
+    with socket.create_connection((host, int(port)), 20) as waiting:
+        # As gRPC's libraries do, which pause longer after each connection that fails.
+        waiting.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
+        assert not select.select([waiting], [], [], 2)[0], "the connection is served or closed"
+        disk.send_signal(signal.SIGCONT)
+        assert waiting.recv(1), "the settings follow the stall"
     eventually("the member recovers", lambda: http(sick, "/readyz")[0] == 200)
     assert not cluster.ctl("get", "refused")
     cluster.hashes()
+
+
+def test_a_single_member_with_a_hung_disk_is_alive_but_not_ready():
+    cluster = Cluster("single", 1)
+    CLEANUP.callback(cluster.remove)
+    disk, address = file_system(cluster.dirs[0]), cluster.clients[0]
+    cluster.start([OURS])
+    disk.send_signal(signal.SIGSTOP)
+    assert not puts(address)
+    for path in ("/readyz", "/health"):
+        code, text = http(address, path)
+        assert code == 503 and "the disk has been stalled" in text, text
+    assert http(address, "/livez")[0] == 200
+    disk.send_signal(signal.SIGCONT)
+    eventually("the member recovers", lambda: http(address, "/readyz")[0] == 200)
 
 
 def test_a_write_and_a_watch_outlast_a_short_pause():

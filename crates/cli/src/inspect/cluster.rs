@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use client::{Client, Code};
 use futures_util::future::join_all;
+use machine::membership::is_self_promoting;
 use proto::etcdserverpb::{self as pb, StatusResponse};
 use proto::quoratepb::InfoResponse;
 use rpc::api::errors;
@@ -236,6 +237,9 @@ impl Cluster {
                     "it is cut off; add other members to --endpoints".to_owned()
                 }
                 Ok(_) => "it does not list the members".to_owned(),
+                Err(Problem(why)) if why.to_lowercase().contains("connection refused") => format!(
+                    "{why} (it is stopped or repairs itself; add other members to --endpoints)"
+                ),
                 Err(cause) => cause.0.clone(),
             };
             let causes: Vec<_> = probed
@@ -391,6 +395,9 @@ fn reading_of(member: &pb::Member, probed: &BTreeMap<String, Probed>) -> Result<
     {
         return Ok(reading.clone());
     }
+    if let Some(repair) = probed.values().flatten().find_map(|peer| peer.repair_of(member)) {
+        return Err(repair);
+    }
     Err(match own.next() {
         Some(Err(cause)) => cause.clone(),
         Some(Ok(_)) => Problem(
@@ -467,6 +474,21 @@ impl Reading {
     /// Returns why the member sends its clients to others: `stalled` or `cut_off`.
     pub(super) fn shedding(&self) -> Option<&str> {
         self.metrics.active(metrics::SHEDDING, "reason").next()
+    }
+
+    pub(super) fn reaches(&self, peer: u64) -> bool {
+        self.metrics.active(metrics::ACTIVE_PEERS, "Remote").any(|id| id == format!("{peer:x}"))
+    }
+
+    /// Returns what this member knows about the repair of `peer`, whose client port is closed then.
+    fn repair_of(&self, peer: &pb::Member) -> Option<Problem> {
+        let mut repairs = self.info.iter().flat_map(|info| &info.repairs);
+        if let Some(repair) = repairs.find(|repair| repair.member_id == peer.id) {
+            let activity = escaped(repair.activity.as_bytes());
+            return Some(Problem(format!("{}{activity}", errors::REPAIRING_PREFIX)));
+        }
+        let is_rejoining = peer.is_learner && is_self_promoting(peer.id) && self.reaches(peer.id);
+        is_rejoining.then(|| Problem(errors::CATCHING_UP.message.into_owned()))
     }
 
     pub(super) fn is_short_of_memory(&self) -> bool {

@@ -128,9 +128,12 @@ impl Cluster {
 
     /// Starts a member without waiting for it.
     pub fn run(&mut self, number: usize, members: &str, state: &str) {
-        let data = self.data(number);
-        let place = &mut self.places[number];
-        place.server = Some(place.setup(self.timers, &data, members, state).spawn());
+        self.places[number].server = Some(self.setup(number, members, state).spawn());
+    }
+
+    /// Returns what [`Self::run`] would start.
+    pub fn setup(&self, number: usize, members: &str, state: &str) -> Setup {
+        self.places[number].setup(self.timers, &self.data(number), members, state)
     }
 
     /// Starts a member that was there before.

@@ -96,6 +96,7 @@ impl HealthMonitor {
         now: Now,
         passed: Duration,
         awaits_backend: bool,
+        is_replica: bool,
         consensus: &mut Consensus,
     ) -> Option<HealthReport> {
         self.disk.tick(passed, awaits_backend);
@@ -115,8 +116,9 @@ impl HealthMonitor {
             leaderless: Stopwatch(before.leaderless).advance(is_leaderless, passed),
             health: self.disk.health(),
             impairment,
-            shedding: impairment.filter(|it| self.outlasts_requests(*it)),
+            shedding: impairment.filter(|it| self.sheds_for(*it, is_replica)),
             oldest_job: self.disk.oldest_job(),
+            awaits_disk: self.disk.is_overdue() || !self.disk.waited(DiskThread::Wal).is_zero(),
             sync_median: self.disk.sync_median(),
             ..before
         };
@@ -146,13 +148,17 @@ impl HealthMonitor {
         std::mem::take(&mut self.is_sync_due)
     }
 
-    fn outlasts_requests(&self, impairment: Shedding) -> bool {
+    /// Returns whether clients are better off at another member than waiting at this one.
+    fn sheds_for(&self, impairment: Shedding, is_replica: bool) -> bool {
         let lasted = match impairment {
             // A disk whose syncs all take that long must not bring the clients back after each one.
             Shedding::Stalled if self.status.shedding.is_some() => {
                 self.disk.oldest_job().max(self.disk.last_sync())
             }
             Shedding::Stalled => self.disk.oldest_job(),
+            // etcd has this state too, and tools rely on its status and serializable reads. A
+            // replica is ours: etcd's learners send clients elsewhere at all times.
+            Shedding::CutOff if !is_replica => return false,
             // The silence began an election timeout before the member noticed it.
             Shedding::CutOff => self.cut_off.0 + self.raft.election_timeout(),
         };
@@ -217,7 +223,9 @@ impl HealthMonitor {
     fn sync_interval(&self) -> Duration {
         let may_be_slow =
             |report: &HealthReport| Duration::from_micros(report.sync_median_us) > SLOW_SYNC_MIN;
-        if self.peers.reports().any(|report| report.needs_proof) {
+        // Only a sync in time brings the clients back.
+        let is_shedding = self.status.shedding == Some(Shedding::Stalled);
+        if is_shedding || self.peers.reports().any(|report| report.needs_proof) {
             Duration::ZERO
         } else if self.disk.last_sync().max(self.status.sync_median) > SLOW_SYNC_MIN
             || self.peers.reports().any(may_be_slow)

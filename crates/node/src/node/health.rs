@@ -14,7 +14,8 @@ impl Node {
     pub(super) fn check_health(&mut self, passed: Duration, effects: &mut Effects) {
         let awaits_backend = !self.apply_queue.is_empty() && self.machine.tail_is_full();
         let now = self.clock.now();
-        let report = self.health.tick(now, passed, awaits_backend, &mut self.consensus);
+        let is_replica = self.status.is_replica();
+        let report = self.health.tick(now, passed, awaits_backend, is_replica, &mut self.consensus);
         effects.messages.extend(self.consensus.release_forwarded());
         let has_peers =
             self.machine.membership().members().any(|member| member.id != self.config.id);

@@ -105,7 +105,7 @@ pub async fn serve<T>(
             return Poll::Ready(());
         }
         // This runs only when the connection is used, so idle clients do not all connect again at the same time.
-        let is_shed = handler.gate().access() == Access::Down && opened.elapsed() >= SHED_AGE_MIN;
+        let is_shed = handler.gate().access().is_down() && opened.elapsed() >= SHED_AGE_MIN;
         if !is_draining && (is_shed || is_stopping.get()) {
             is_draining = true;
             connection.graceful_shutdown();
@@ -205,7 +205,7 @@ fn dispatch(
     }
     let is_http = |_: &&Arc<HttpOptions>| !options.grpc || !call::is_grpc(request.headers());
     match options.http.as_ref().filter(is_http) {
-        Some(_) if access == Access::Down => respond.send_reset(Reason::CANCEL),
+        Some(_) if access.is_down() => respond.send_reset(Reason::CANCEL),
         Some(served) => {
             output.answered();
             let is_endless = handler.may_wait(request.uri());

@@ -1,10 +1,12 @@
 //! A connection of HTTP/1.1.
 
 use std::cell::Cell;
+use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::header::UPGRADE;
 use http::request::Parts;
@@ -26,6 +28,8 @@ use crate::system::gate::{self, Access};
 
 /// Bytes of a request's head, and of data that is read ahead.
 const HEAD_BYTES_MAX: usize = 64 << 10;
+/// Time for which a stop waits for the end of an endless response.
+const LAST_LINE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Serves HTTP/1.1 on `io` until the client closes it or the member drains.
 pub async fn serve<T>(
@@ -63,7 +67,7 @@ where
             if waits_for_start {
                 Box::pin(handler.gate().leaves(Access::Starting)).await;
             }
-            if handler.gate().access_to(request.uri().path()) == Access::Down {
+            if handler.gate().access_to(request.uri().path()).is_down() {
                 return Err(gate::down());
             }
             let open_request = (activity.open_request(), owed);
@@ -101,12 +105,25 @@ where
         // All other clients would be without this member for as long as a stop waited for a watch.
         let _awaited = (!last_is_endless.get()).then(|| draining.await_request());
         Pin::new(&mut connection).graceful_shutdown();
-        return connection.await.map_err(io::Error::other);
+        let served = tokio::select! {
+            served = connection => served,
+            never = Box::pin(delay_exit(&draining)) => match never {},
+        };
+        return served.map_err(io::Error::other);
     };
     served.map_err(io::Error::other)?;
     let Some((head, handler)) = upgraded.take().map(|handshake| *handshake) else { return Ok(()) };
     let (parts, _open) = (connection.into_parts(), own_activity.open_request());
     Box::pin(handler.websocket(parts.io.into_inner(), parts.read_buf, head)).await
+}
+
+/// Gives a watch the time to send its end, which follows the last response of the process.
+async fn delay_exit(draining: &Draining) -> Infallible {
+    let mut delivery = draining.await_delivery();
+    delivery.all_answered().await;
+    tokio::time::sleep(LAST_LINE_TIMEOUT).await;
+    drop(delivery);
+    std::future::pending().await
 }
 
 /// The library refuses a head only if it is still incomplete at the limit, which depends on the sizes of the reads.

@@ -89,9 +89,9 @@ async fn tcp(
     slot: &mut Slot,
 ) -> io::Result<ServeFuture<'_>> {
     let stream = tokio::net::TcpStream::from_std(stream)?;
-    if handler.gate().access() == Access::Down {
+    if handler.gate().access().is_down() {
         let speaks = async { stream.peek(&mut [0]).await.map(drop) };
-        slot.unless_closed(pin!(handler.gate().admit(speaks))).await??;
+        slot.unless_closed(pin!(handler.gate().admit(speaks, Access::is_down))).await??;
     }
     let protocols = match &protocols.plain {
         Some(plain) => {
@@ -181,7 +181,8 @@ where
                 BytesMut::from(first_bytes_within(FIRST_BYTES_TIMEOUT, &mut stream).await?);
             // gRPC's balancers use a member once they have its settings, and send nothing before. Probes and `ctl` do not wait.
             if first.starts_with(PREFACE) {
-                handler.gate().admit(read_until_request(&mut stream, &mut first)).await?;
+                let request = read_until_request(&mut stream, &mut first);
+                handler.gate().admit(request, |access| access == Access::Down).await?;
             }
             io::Result::Ok(first.freeze())
         });

@@ -79,6 +79,11 @@ impl Draining {
         Delivery(self.awaited.subscribe())
     }
 
+    /// Waits until only endless calls are left, just before the process exits.
+    pub async fn all_answered(&self) {
+        self.await_delivery().all_answered().await;
+    }
+
     /// Waits for the signal.
     pub async fn wait(mut self) {
         // An error means that the sender was dropped, which counts as the signal.

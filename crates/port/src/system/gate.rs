@@ -23,6 +23,15 @@ pub enum Access {
     Starting,
     /// Their connections close.
     Down,
+    /// Like `Down`, but a new gRPC connection waits. Each closed one would lengthen the client's
+    /// pause before its next attempt: after a stall of 40 s, an API server stayed out for 20 s more.
+    Stalled,
+}
+
+impl Access {
+    pub(crate) fn is_down(self) -> bool {
+        matches!(self, Self::Down | Self::Stalled)
+    }
 }
 
 /// The [`Access`] of all serving threads. It is open by default.
@@ -45,7 +54,7 @@ impl Gate {
 
     /// Returns the access.
     pub fn access(&self) -> Access {
-        [Access::Open, Access::Starting, Access::Down]
+        [Access::Open, Access::Starting, Access::Down, Access::Stalled]
             [usize::from(self.access.load(Ordering::SeqCst))]
     }
 
@@ -69,7 +78,7 @@ impl Gate {
     /// Returns the access of a request for `path`.
     pub(crate) fn access_to(&self, path: &str) -> Access {
         match self.access() {
-            Access::Starting | Access::Down if is_diagnosis(path) => Access::Open,
+            access if access == Access::Open || is_diagnosis(path) => Access::Open,
             access => access,
         }
     }
@@ -85,10 +94,13 @@ impl Gate {
         }
     }
 
-    /// Waits until a new connection's `request` has arrived, or the gate is open. Fails if the connection is to be closed.
+    /// Waits until a new connection's `request` has arrived, or the gate is open.
+    ///
+    /// Fails after [`REQUEST_WAIT`] under an access that `closes` such a connection.
     pub(crate) async fn admit(
         &self,
         request: impl Future<Output = io::Result<()>>,
+        closes: fn(Access) -> bool,
     ) -> io::Result<()> {
         let mut request = pin!(request);
         loop {
@@ -100,7 +112,7 @@ impl Gate {
                 biased;
                 arrived = &mut request => return arrived,
                 () = self.leaves(access) => {}
-                () = tokio::time::sleep(REQUEST_WAIT), if access == Access::Down => return Err(down()),
+                () = tokio::time::sleep(REQUEST_WAIT), if closes(access) => return Err(down()),
             }
         }
     }

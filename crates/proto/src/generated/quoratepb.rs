@@ -235,6 +235,16 @@ pub struct InfoResponse {
     pub certificates: ::prost::alloc::vec::Vec<CertificateFile>,
     #[prost(uint64, tag = "11")]
     pub backup_interval_ms: u64,
+    /// The other members that repair themselves. Their own client ports may be closed.
+    #[prost(message, repeated, tag = "12")]
+    pub repairs: ::prost::alloc::vec::Vec<PeerRepair>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PeerRepair {
+    #[prost(uint64, tag = "1")]
+    pub member_id: u64,
+    #[prost(string, tag = "2")]
+    pub activity: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CertificateFile {

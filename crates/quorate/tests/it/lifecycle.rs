@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use lab::testing::client::{Client, in_time, is_lost};
+use lab::testing::http1;
 use lab::testing::server::{Server, Setup, eventually, run_to_end};
 use lab::testing::watch::open_watch;
 use proto::etcdserverpb::{
@@ -171,6 +172,9 @@ async fn a_stop_refuses_connections_and_serves_watches_but_does_not_wait_for_the
     let answer = in_time("progress", stream.message()).await.expect("open").expect("open");
     assert!(answer.events.is_empty() && answer.header.is_some());
     drop(request);
+    let response = http1::read(&mut http).await.expect("a response");
+    let lines = response.unchunked().expect("the body has an end");
+    assert!(lines.contains(r#"{"error":{"code":14,"#), "{lines}");
     server.wait();
     assert!(!server.log().contains("clients did not finish in time"));
 }

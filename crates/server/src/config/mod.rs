@@ -152,6 +152,7 @@ pub struct Cluster {
     pub strict_reconfig_check: bool,
     /// What the member repairs by itself.
     pub auto_repair: node::AutoRepair,
+    pub repair_client_port: RepairClientPort,
     /// The maximum number of learners.
     pub learners_max: usize,
     /// Remove all other members at the start.
@@ -304,6 +305,15 @@ pub struct Http {
     pub host_whitelist: AllowList,
     /// Set `SO_REUSEPORT` on listeners.
     pub reuse_port: bool,
+}
+
+/// Whether the client port takes connections while the member repairs itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RepairClientPort {
+    /// Open only where a liveness probe may depend on the port.
+    Auto,
+    Closed,
+    Open,
 }
 
 /// Users' tokens and passwords.

@@ -15,7 +15,7 @@ use super::exit::Exit;
 use super::values::Values;
 use super::{
     Auth, AutoCompaction, Cluster, ClusterState, Config, Discovery, DiscoverySrv, Http, Limits,
-    Memory, Monitoring, Raft, SERVING_THREADS_MAX, Store, TokenKind, Urls,
+    Memory, Monitoring, Raft, RepairClientPort, SERVING_THREADS_MAX, Store, TokenKind, Urls,
 };
 
 const DEFAULT_NAME: &str = "default";
@@ -225,6 +225,11 @@ fn cluster(values: &Values, initial: String) -> Cluster {
             "off" => node::AutoRepair::Off,
             "full" => node::AutoRepair::Full,
             _ => node::AutoRepair::Data,
+        },
+        repair_client_port: match values.text("repair-client-port").as_str() {
+            "closed" => RepairClientPort::Closed,
+            "open" => RepairClientPort::Open,
+            _ => RepairClientPort::Auto,
         },
         learners_max: usize::try_from(values.signed("max-learners")).unwrap_or(0),
         force_new: values.bool("force-new-cluster"),

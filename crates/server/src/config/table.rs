@@ -366,6 +366,9 @@ const MEMORY: &[Flag] = flags! {
     "disk-stall-exit": Period = "1m", Top, "Time after which a stalled member exits, 0 for never.";
     "auto-repair": Mode(&["off", "data", "full"]) = "data", Top,
         "What the member gets from its peers by itself: off; data, for a damaged database; full, also after the loss of its log or disk, under a new ID.";
+    "repair-client-port": Mode(&["auto", "closed", "open"]) = "auto", Top,
+        "The client port during a repair: closed, so that balancers choose another member; open, \
+         for a liveness probe there; auto, open only in a pod without --listen-metrics-urls.";
     "scrub-interval": Period = "24h", Top, "Interval of checks of all database pages, 0 for none.";
     "write-behind-bytes": Size = "16777216", Top, "Bytes that may be applied but not committed.";
     "catchup-memory-bytes": Size = "33554432", Top,

@@ -295,7 +295,12 @@ async fn streaming(
                 serving.services.bidi_stream(method, &caller, documents, &mut out).await
             }
         };
-        let result = serving.grpc_metrics().count(method, call).await;
+        let result = tokio::select! {
+            biased;
+            result = serving.grpc_metrics().count(method, call) => result,
+            // Without an end, the body of a stopped member looks like that of a crashed one.
+            () = serving.draining.all_answered() => Err(errors::STOPPED),
+        };
         if let Some(mut span) = span {
             span.end(result.as_ref().err().map_or(Code::Ok, |status| status.code));
         }

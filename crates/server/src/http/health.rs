@@ -1,21 +1,27 @@
 //! `/health`, `/livez` and `/readyz` (`docs/reference/http-api.md` §3).
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Response, StatusCode};
+use node::{HealthStatus, Shedding};
 use port::http::body::ResponseBody;
 use port::http::health::report;
 use port::http::text;
 use proto::etcdserverpb::{AlarmType, RangeRequest};
-use rpc::api::status::Status;
+use rpc::api::errors;
 
 use super::serving::Serving;
+
+const DISK_POLL: Duration = Duration::from_millis(20);
 
 /// One health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Check {
     DataCorruption,
+    /// The member can read its store, whether or not it serves clients.
+    Alive,
     SerializableRead,
     LinearizableRead,
     NonLearner,
@@ -23,7 +29,7 @@ enum Check {
 
 /// The endpoints and their checks.
 const ENDPOINTS: [(&str, &[Check]); 2] = [
-    ("livez", &[Check::SerializableRead]),
+    ("livez", &[Check::Alive]),
     (
         "readyz",
         &[
@@ -39,7 +45,7 @@ impl Check {
     fn name(self) -> &'static str {
         match self {
             Self::DataCorruption => "data_corruption",
-            Self::SerializableRead => "serializable_read",
+            Self::Alive | Self::SerializableRead => "serializable_read",
             Self::LinearizableRead => "linearizable_read",
             Self::NonLearner => "non_learner",
         }
@@ -53,7 +59,10 @@ impl Check {
                 Err("not supported for learner".into())
             }
             Self::DataCorruption | Self::NonLearner => Ok(()),
-            Self::SerializableRead => probe(serving, true).await,
+            Self::SerializableRead if gate.shedding() == Some(Shedding::Stalled) => {
+                Err(errors::DISK_STALLED.message.into_owned())
+            }
+            Self::Alive | Self::SerializableRead => probe(serving, true).await,
             Self::LinearizableRead => probe(serving, false).await,
         }
     }
@@ -64,7 +73,7 @@ async fn probe(serving: &Serving, serializable: bool) -> Result<(), String> {
     check_alive(serving)?;
     let status = serving.services.status();
     if !serializable && !status.is_announced() {
-        return Err(rpc::api::errors::CATCHING_UP.message.into_owned());
+        return Err(errors::CATCHING_UP.message.into_owned());
     }
     let request = RangeRequest {
         key: Bytes::from_static(b"\0"),
@@ -74,10 +83,27 @@ async fn probe(serving: &Serving, serializable: bool) -> Result<(), String> {
         serializable,
         ..RangeRequest::default()
     };
-    match serving.services.range(request).await {
-        Ok(_payload) => Ok(()),
-        Err(Status { message, .. }) => Err(message.into_owned()),
+    serving.services.range(request).await.map_err(|status| status.message.into_owned())?;
+    if serializable { Ok(()) } else { wait_for_disk(serving).await }
+}
+
+/// A leader reads without its disk, so a read alone would call a single member ready while no
+/// write works. etcd's read waits for the disk, and so does the probe.
+async fn wait_for_disk(serving: &Serving) -> Result<(), String> {
+    loop {
+        let health = serving.services.status().health();
+        if !health.awaits_disk {
+            return Ok(());
+        }
+        if health.oldest_job >= serving.services.options().request_timeout {
+            return Err(stalled(&health));
+        }
+        tokio::time::sleep(DISK_POLL).await;
     }
+}
+
+fn stalled(health: &HealthStatus) -> String {
+    format!("the disk has been stalled for {} s", health.oldest_job.as_secs())
 }
 
 /// Fails if only a restart can help. The node may be blocked by a read while it applies an entry, and cannot exit then.
@@ -86,7 +112,7 @@ fn check_alive(serving: &Serving) -> Result<(), String> {
     let has_ticked = !health.at.0.is_zero();
     let silence = serving.services.now().since(health.at);
     if health.must_exit() {
-        Err(format!("the disk has been stalled for {} s", health.oldest_job.as_secs()))
+        Err(stalled(&health))
     } else if has_ticked && health.config.stall_exit.is_some_and(|exit| silence >= exit) {
         Err(format!("raft has not run for {} s", silence.as_secs()))
     } else {

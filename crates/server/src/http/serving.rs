@@ -13,6 +13,7 @@ use port::http::handler::Handler;
 use port::http::limits::Limits;
 use port::metrics::GrpcMetrics;
 use port::spans::Spans;
+use port::system::drain::Draining;
 use port::system::gate::Gate;
 use rpc::Caller;
 use rpc::api::method::Method;
@@ -37,6 +38,8 @@ pub struct Serving {
     pub spans: Option<Spans>,
     /// Whether clients are served.
     pub gate: Arc<Gate>,
+    /// Begins when the member stops.
+    pub draining: Draining,
 }
 
 impl Handler for Serving {

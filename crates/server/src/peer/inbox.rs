@@ -87,6 +87,11 @@ impl NodeInbox {
         }
     }
 
+    /// Records what a peer says about its repair.
+    pub fn set_repair(&self, peer: u64, activity: Option<&str>) {
+        self.activity.set_repair(peer, activity);
+    }
+
     /// Sends a peer's health report to the node. Waits until there is room.
     pub async fn report(&self, peer: u64, report: Box<raftpb::HealthReport>) {
         self.activity.reported(peer);

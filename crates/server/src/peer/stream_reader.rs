@@ -16,6 +16,7 @@ use node::Event;
 use port::http::header_value;
 use port::system::stall_timer::StallTimer;
 use port::tls::CHECK_INTERVAL;
+use rpc::api::errors::REPAIRING_PREFIX;
 
 use super::codec::{Decoder, Kind, Malformed};
 use super::connect;
@@ -101,8 +102,15 @@ impl Ended {
     fn kind(&self) -> String {
         match self {
             Self::Connection(_) | Self::Silence | Self::Closed => String::new(),
+            Self::Refused { status: StatusCode::SERVICE_UNAVAILABLE, .. } => "no data".to_owned(),
             Self::Malformed(_) | Self::Refused { .. } | Self::NoUrl => self.to_string(),
         }
+    }
+
+    /// Returns what the peer is doing, if it repairs itself.
+    fn repair(&self) -> Option<&str> {
+        let Self::Refused { text, .. } = self else { return None };
+        text.strip_prefix(REPAIRING_PREFIX)
     }
 
     /// Returns whether nothing listens at the peer's address.
@@ -154,6 +162,7 @@ impl StreamReader {
                 None => Ended::NoUrl,
             };
             let lived = up_since.map(|since| since.elapsed());
+            self.node_inbox.set_repair(self.peer, ended.repair());
             if lived.is_some() {
                 logged.clear();
             }
@@ -210,6 +219,7 @@ impl StreamReader {
             Ok(body) => {
                 *up_since = Some(Instant::now());
                 self.node_inbox.up(self.peer);
+                self.node_inbox.set_repair(self.peer, None);
                 tracing::info!(
                     peer = format!("{:x}", self.peer),
                     stream = self.kind.path(),

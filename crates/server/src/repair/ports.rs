@@ -37,6 +37,7 @@ use tokio::sync::mpsc;
 
 use super::Shared;
 use crate::availability::QUIET_START;
+use crate::client_port::ClientPort;
 use crate::config::Config;
 use crate::http::health;
 use crate::listeners::{Bound, Listeners};
@@ -50,7 +51,7 @@ use crate::peer::survey::SHORT_LOG;
 const CONNECTIONS_MAX: usize = 256;
 /// Time for the only request on a connection of a peer.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
-const POLL: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(5);
 
 /// Serves the listeners until it is dropped, which closes its connections.
 #[derive(Debug)]
@@ -85,15 +86,8 @@ impl Ports {
 
     pub(super) async fn serve(&self, listeners: &Listeners) -> Infallible {
         let (peers, mut sockets) = Acceptor::new(1, Connections::new(CONNECTIONS_MAX));
-        let clients = async {
-            let began = Instant::now();
-            while self.shared.gate.access() == Access::Starting && began.elapsed() < QUIET_START {
-                tokio::time::sleep(POLL).await;
-            }
-            self.accept(&self.clients, &listeners.clients).await;
-        };
         tokio::join!(
-            clients,
+            self.serve_clients(&listeners.clients),
             self.accept(&self.clients, &listeners.metrics),
             self.accept(&peers, &listeners.peers),
             self.serve_peers(sockets.remove(0)),
@@ -101,9 +95,25 @@ impl Ports {
         pending().await
     }
 
+    async fn serve_clients(&self, port: &ClientPort) {
+        // Clients of an ordinary start wait in the kernel's backlog, where the member finds them.
+        // A connection that is accepted here ends with this phase of the start.
+        let began = Instant::now();
+        let are_probes_due = || port.serves_probes && began.elapsed() >= QUIET_START;
+        while self.shared.gate.access() == Access::Starting && !are_probes_due() {
+            tokio::time::sleep(POLL).await;
+        }
+        if port.serves_probes {
+            let listeners = port.open().expect("such a port is never closed");
+            self.accept(&self.clients, &listeners).await;
+        } else {
+            port.close();
+        }
+    }
+
     async fn accept(&self, acceptor: &Acceptor, listeners: &[Bound]) {
         let accepting = listeners.iter().map(|Bound { listener, protocols, .. }| {
-            acceptor.clone().accept(listener, protocols.clone(), self.draining.clone())
+            acceptor.clone().accept(Arc::clone(listener), protocols.clone(), self.draining.clone())
         });
         join_all(accepting).await;
     }
@@ -152,7 +162,8 @@ fn answer_peer(request: &Request<Incoming>, shared: &Shared) -> Response<Respons
         return text(if is_own { StatusCode::NO_CONTENT } else { StatusCode::FORBIDDEN }, "");
     }
     shared.callers.add(request.headers());
-    let mut response = text(StatusCode::SERVICE_UNAVAILABLE, "this member has no data yet\n");
+    // `doctor` finds the client port closed, and learns this text from the other members.
+    let mut response = text(StatusCode::SERVICE_UNAVAILABLE, explanation(shared) + "\n");
     let headers = response.headers_mut();
     match &shared.state.lock().answer {
         Some(Surveyed::Empty) => headers.insert(FIRST_START, HeaderValue::from_static("true")),
@@ -160,6 +171,12 @@ fn answer_peer(request: &Request<Incoming>, shared: &Shared) -> Response<Respons
         Some(Surveyed::Member(_)) | None => None,
     };
     response
+}
+
+fn explanation(shared: &Shared) -> String {
+    let is_repairing = shared.gate.access() == Access::Down;
+    let state = if is_repairing { errors::REPAIRING_PREFIX } else { "the member waits to start: " };
+    format!("{state}{}", shared.describe())
 }
 
 /// Answers the requests that pass the gate.
@@ -172,11 +189,7 @@ struct Unavailable {
 
 impl Unavailable {
     fn status(&self) -> Status {
-        let activity = self.shared.describe();
-        let is_repairing = self.shared.gate.access() == Access::Down;
-        let state =
-            if is_repairing { errors::REPAIRING_PREFIX } else { "the member waits to start: " };
-        Status::new(Code::Unavailable, format!("quorate: {state}{activity}"))
+        Status::new(Code::Unavailable, format!("quorate: {}", explanation(&self.shared)))
     }
 
     /// Calls about this member learn why. All others get the text after which etcd's Go client tries another member.

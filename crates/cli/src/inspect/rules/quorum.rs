@@ -11,6 +11,9 @@ use crate::text::time;
 
 /// A rolling restart of three members causes up to three.
 const LEADER_CHANGES_MAX: f64 = 3.0;
+const CUT_OFF: &str = "Has no leader, although the others have one";
+const CUT_OFF_REMEDY: &str = "Check the network and the certificates between its peer URL and the \
+                              others'. Its log names the cause.";
 const NO_LEADER_REMEDY: &str = "Start a majority of the voters, and let them reach each other's peer URLs. If the others are lost for good, start one voter with --force-new-cluster.";
 const STANDBY_REMEDY: &str = "Start a majority of the voters, and let the replicas reach their peer URLs. If the voters are lost for good, run `quorate ctl standby promote` with all replicas as endpoints.";
 
@@ -25,6 +28,8 @@ pub(super) fn members_down(moment: Moment<'_>) -> impl Iterator<Item = Finding> 
             warning("repairing", format!("Repairs itself: {activity}"), remedy)
         } else if why.contains(&*errors::CATCHING_UP.message) {
             warning("repairing", "Runs, and waits for the leader's data", "Wait while it copies. Without a leader, start the other voters.")
+        } else if member.is_leaderless() && moment.now.has_leader() {
+            warning("cut-off", CUT_OFF, CUT_OFF_REMEDY)
         } else if member.is_leaderless() {
             warning(
                 "no-leader",
@@ -75,10 +80,9 @@ pub(super) fn cut_links(moment: Moment<'_>) -> impl Iterator<Item = Finding> {
 
 fn is_cut(survey: &Survey, ids: [u64; 2]) -> bool {
     let [Some(one), Some(other)] = ids.map(|id| survey.reading(id)) else { return false };
-    [(one, other), (other, one)].into_iter().any(|(from, to)| {
-        let mut peers = from.metrics.active(metrics::ACTIVE_PEERS, "Remote");
-        !from.metrics.is_empty() && !peers.any(|peer| peer == format!("{:x}", to.id()))
-    })
+    [(one, other), (other, one)]
+        .into_iter()
+        .any(|(from, to)| !from.metrics.is_empty() && !from.reaches(to.id()))
 }
 
 pub(super) fn no_leader(case: &Case<'_>) -> Option<Finding> {
@@ -112,12 +116,13 @@ pub(super) fn cut_off(Case { moment, reading, .. }: &Case<'_>) -> Option<Finding
     let text = if reading.shedding() == Some("cut_off") {
         "Does not reach the leader, and sends its clients to other members"
     } else if reading.status.leader == 0 && moment.now.has_leader() && !reading.is_stalled() {
-        "Has no leader, although the others have one"
+        CUT_OFF
+    } else if reading.status.errors.iter().any(|error| *error == errors::CUT_OFF.message) {
+        "Does not reach the leader"
     } else {
         return None;
     };
-    let remedy = "Check the network and the certificates between its peer URL and the others'. Its log names the cause.";
-    Some(warning("cut-off", text, remedy).critical_if(!reading.status.is_learner))
+    Some(warning("cut-off", text, CUT_OFF_REMEDY).critical_if(!reading.status.is_learner))
 }
 
 pub(super) fn even_voters(case: &Case<'_>) -> Option<Finding> {

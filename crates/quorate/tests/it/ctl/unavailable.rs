@@ -1,7 +1,9 @@
 //! Members that serve no clients look down or let them wait, and still explain themselves.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
+use lab::ports::free_address;
 use lab::testing::client::in_time;
 use lab::testing::cluster::{Cluster, Timers};
 use lab::testing::ctl::Ctl;
@@ -58,12 +60,12 @@ async fn a_member_that_starts_without_a_quorum_reports_its_state_and_lets_client
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_repairs_itself_closes_connections_and_says_why() {
+async fn a_repair_in_a_pod_keeps_the_client_port_open_for_probes() {
     let mut cluster = Cluster::start_with(2, Timers::Default).await;
     (0..2).for_each(|number| cluster.stop(number));
     std::fs::write(cluster.data(0).join("member/snap/db"), vec![7; 1 << 16]).expect("ours");
-    cluster.run(0, &cluster.list(2), "new");
-    let server = member(&cluster, 0);
+    let setup = cluster.setup(0, &cluster.list(2), "new");
+    let server = &setup.variable("KUBERNETES_SERVICE_HOST", "unused").spawn();
     server.wait_for_line("this member does not serve yet");
     for request in [HANDSHAKE, PUT, b"GET /version HTTP/1.1\r\n\r\n", b""] {
         let mut stream = send(server, request).await;
@@ -81,4 +83,49 @@ async fn a_member_that_repairs_itself_closes_connections_and_says_why() {
     for ctl in [ctl.with("--user=root:secret"), ctl] {
         doctor_reports(&ctl, "the member repairs itself");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_repairs_itself_refuses_connections_and_its_peers_say_why() {
+    let mut cluster = Cluster::start_with(3, Timers::Default).await;
+    let ctl = Ctl::at(&cluster.places[1].client);
+    // The repair waits for the place of this learner.
+    let add = format!("member add other --learner --peer-urls=http://{}", free_address());
+    eventually("a learner", || ctl.start(&add).wait().out.contains("added"));
+    cluster.stop(0);
+    std::fs::remove_dir_all(cluster.data(0)).expect("ours");
+    let probes = free_address();
+    let flags = ["--auto-repair=full".to_owned(), format!("--listen-metrics-urls=http://{probes}")];
+    cluster.places[0].flags.extend(flags);
+    cluster.run(0, &cluster.list(3), "new");
+    let server = member(&cluster, 0);
+    server.wait_for_line("the client port is closed");
+    let refusal = TcpStream::connect(server.address()).await.expect_err("the port is closed");
+    assert_eq!(refusal.kind(), ErrorKind::ConnectionRefused);
+    assert_eq!(http1::get(probes, "/livez").await.status, 200);
+    assert_eq!(http1::get(probes, "/readyz").await.status, 503);
+    doctor_reports(&ctl, "Repairs itself: ");
+    doctor_reports(&Ctl::at(server.url()), "it is stopped or repairs itself");
+
+    let members = cluster.members(1).await;
+    let learner = members.iter().find(|it| it.is_learner).expect("it was added");
+    ctl.ok(&format!("member remove {:x}", learner.id));
+    eventually("the open port", || std::net::TcpStream::connect(server.address()).is_ok());
+    let mut first = send(server, PUT).await;
+    assert_eq!(http1::read(&mut first).await.expect("an open port serves").status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_outwaits_a_slow_first_start() {
+    let mut cluster = Cluster::planned_with(2, Timers::Default);
+    let flags = ["--auto-repair=full", "--repair-client-port=closed"];
+    cluster.places[0].flags.extend(flags.map(str::to_owned));
+    cluster.run(0, &cluster.list(2), "new");
+    let server = member(&cluster, 0);
+    server.wait_for_line("this member does not serve yet");
+    let mut put = send(server, PUT).await;
+    // By the second warning, the time of an ordinary start is over.
+    eventually("a long wait", || server.log().matches("does not serve yet").count() >= 2);
+    cluster.run(1, &cluster.list(2), "new");
+    assert_eq!(http1::read(&mut put).await.expect("a response").status, 200);
 }

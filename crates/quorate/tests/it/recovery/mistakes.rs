@@ -7,7 +7,7 @@ use rustix::process::Signal;
 
 use super::directory::check;
 use super::repair::{
-    FULL, change, enable_authentication, filled, launch, new_voter, page, server, wipe,
+    FULL, OPEN_PORT, change, enable_authentication, filled, launch, new_voter, page, server, wipe,
 };
 
 /// Grows a cluster from its first member, as kubeadm does.
@@ -84,7 +84,7 @@ async fn a_member_is_not_ready_before_it_votes_and_returns_when_its_volume_comes
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_whose_files_are_moved_away_found_nothing_and_resume_when_they_are_back() {
-    let cluster = filled(Cluster::planned_with(3, Timers::Default), &[]).await;
+    let cluster = filled(Cluster::planned_with(3, Timers::Default), &[OPEN_PORT]).await;
     let paths = [0, 1, 2]
         .map(|it| (cluster.data(it).join("member"), cluster.data(it).with_extension("moved")));
     for (number, (member, moved)) in paths.iter().enumerate() {

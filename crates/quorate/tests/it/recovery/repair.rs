@@ -18,6 +18,7 @@ use rustix::process::Signal;
 use super::directory::stamp;
 
 pub(super) const FULL: &str = "--auto-repair=full";
+pub(super) const OPEN_PORT: &str = "--repair-client-port=open";
 const COLD: &str = "a value that no client reads";
 
 /// Starts `cluster` with `flags`, and writes so much that its log does not begin with the first entry.
@@ -146,7 +147,7 @@ async fn damage_that_the_scrub_finds_at_the_leader_stays_local_and_is_repaired()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_two_voters_waits_for_the_other_without_changing_a_file_and_refills_without_a_quorum()
  {
-    let mut cluster = filled(Cluster::planned_with(2, Timers::Default), &[]).await;
+    let mut cluster = filled(Cluster::planned_with(2, Timers::Default), &[OPEN_PORT]).await;
     (0..2).for_each(|number| cluster.stop(number));
     damage_database(&cluster, 0);
     let before = stamp(&cluster.data(0));
