@@ -44,7 +44,8 @@ impl Node {
 
     /// Writes the hard state again if the disk is to be tested. Without a write, a sync would not reach the device.
     pub(super) fn probe_disk(&mut self, effects: &mut Effects) {
-        if self.health.take_sync()
+        // etcd reaches that failpoint with each heartbeat, and its tests rely on that.
+        if (self.health.take_sync() || gofail::take_newly_set("raftBeforeSave"))
             && let Some(state) = self.consensus.hard_state()
         {
             let job = WalJob { hard_state: Some(state), must_sync: true, ..WalJob::default() };

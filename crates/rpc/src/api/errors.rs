@@ -178,7 +178,7 @@ table! {
     /// A deposed leader was asked to renew a lease.
     NOT_PRIMARY_LESSOR = Unknown, "not a primary lessor";
     /// A rewrite of the backend's file that the disk did not allow. etcd sends the disk's error, also with code Unknown.
-    DEFRAGMENT_GIVEN_UP = Unknown, "etcdserver: defragmentation failed; the log of the member tells why";
+    DEFRAGMENT_GIVEN_UP = Unknown, "etcdserver: defragmentation failed";
     /// The caller's deadline passed inside a handler.
     DEADLINE_EXCEEDED = DeadlineExceeded, "context deadline exceeded";
     /// The caller went away.
