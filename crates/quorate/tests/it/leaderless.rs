@@ -170,9 +170,10 @@ async fn requests_that_require_a_leader_fail_without_one() {
     let mut renewed = renewed.into_inner();
     assert_eq!(renewed.message().await.expect("it serves").expect("one").ttl, 600);
 
+    // Before the kills, which wait for the exits.
+    let killed = Instant::now();
     cluster.kill(leader);
     cluster.kill(other);
-    let killed = Instant::now();
     let is_leaderless = |status: &Status| {
         assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: no leader"));
     };

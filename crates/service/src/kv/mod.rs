@@ -213,13 +213,11 @@ fn propose_call(
     permit: &Permit<'_>,
     request: InternalRaftRequest,
 ) -> impl Future<Output = Result<Payload, Status>> {
-    let pin = context.reader().pin_for_reply(&request);
     // Encoded immediately, so that the waiting future is small.
     let entry = Entry::new(context, Some(permit), request);
     async move {
         let entry = entry?;
         let mut applied = entry.apply(context, Some(permit)).await;
-        drop(pin);
         let held = applied.as_mut().ok().and_then(|(.., held)| held.take());
         let answer = applied.as_ref().map(|(revision, reply, _)| {
             let request = || InternalRaftRequest::decode(entry.data.clone()).unwrap_or_default();
@@ -257,9 +255,7 @@ async fn delete_parts(
 ) -> Result<Payload, Status> {
     let success = parts.map(|part| op(request_op::Request::RequestDeleteRange(part))).into();
     let txn = TxnRequest { success, ..TxnRequest::default() };
-    let request = request_of(txn);
-    let _pin = context.reader().pin_for_reply(&request);
-    let (revision, reply) = propose(context, Some(permit), request).await?;
+    let (revision, reply) = propose(context, Some(permit), request_of(txn)).await?;
     noted::applied(context, permit, (revision, &reply), || log_request!(delete_range, whole));
     let Reply::Txn(txn) = reply else {
         unreachable!("a transaction is answered by one, not {reply:?}")

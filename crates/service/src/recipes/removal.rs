@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use machine::{AuthRefusal, Outcome, Refusal, Reply};
+use node::Shedding;
 use proto::etcdserverpb::compare::{CompareResult, TargetUnion};
 use proto::etcdserverpb::{
     Compare, InternalRaftRequest, LeaseRevokeRequest, RangeRequest, TxnRequest, request_op,
@@ -140,8 +141,11 @@ async fn outcome_of_all(
                 ..
             }) => {}
             Ok(outcome) => return Some(outcome),
-            // A member that sheds its clients would not learn that an etcd has joined.
+            // A member that is stalled or cut off would not learn that an etcd has joined.
             Err(_failure) if context.status().shedding().is_some() => break,
+            Err(_failure) if context.status().health().impairment == Some(Shedding::CutOff) => {
+                break;
+            }
             Err(_failure) if may_have_etcd_peer(context) => break,
             Err(_failure) => context.sleep(RETRY_PAUSE).await,
         }

@@ -1,6 +1,6 @@
 //! Proposes the transactions of the v2 API.
 
-use machine::{Outcome, Pin, Reply, quota};
+use machine::{Outcome, Reply, quota};
 use proto::etcdserverpb::TxnRequest;
 use rpc::api::errors;
 use rpc::api::status::Status;
@@ -19,8 +19,6 @@ pub(super) struct Applied {
     pub(super) revision: i64,
     /// It may lack records.
     pub(super) reply: Reply,
-    /// Keeps those records readable.
-    _pin: Option<Pin>,
 }
 
 /// Proposes a transaction. Returns `None` if it had no effect, and has to be composed again.
@@ -37,14 +35,12 @@ pub(super) async fn transact(
     {
         return Err(errors::PERMISSION_DENIED);
     }
-    let request = request_of(txn);
-    let pin = context.reader().pin_for_reply(&request);
-    let entry = Entry::new(context, permit, request)?;
+    let entry = Entry::new(context, permit, request_of(txn))?;
     let Outcome { revision, result } =
         entry.outcome(context, permit).await.map_err(IntoStatus::into_status)?;
     match result.map_err(IntoStatus::into_status) {
         Ok(Reply::Txn(txn)) if !txn.succeeded => Ok(None),
-        Ok(reply) => Ok(Some(Applied { entry, revision, reply, _pin: pin })),
+        Ok(reply) => Ok(Some(Applied { entry, revision, reply })),
         // The users of v3 have changed since the member named its `root` in the entry.
         Err(status)
             if permit.is_some()

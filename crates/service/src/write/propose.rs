@@ -1,7 +1,7 @@
 //! Proposes requests and waits until they are applied.
 
 use bytes::Bytes;
-use machine::{Author, Outcome, ReadError, Reply, RequestKind};
+use machine::{Author, Outcome, Pin, ReadError, Reply, RequestKind};
 use node::{Failure, Now};
 use prost::Message;
 use proto::etcdserverpb::{InternalRaftRequest, RequestHeader, TxnRequest, request_op};
@@ -60,6 +60,8 @@ pub(crate) struct Entry {
     reads_v2: bool,
     /// Operations of its transaction.
     ops: u32,
+    /// Keeps the records of the reply readable.
+    _pin: Option<Pin>,
 }
 
 impl Entry {
@@ -121,7 +123,8 @@ impl Entry {
         let ops = request.txn.as_ref().map_or(0, ops);
         let mut data = Vec::with_capacity(bytes);
         request.encode_raw(&mut data);
-        Ok(Self { kind: kind(&request), id, data: data.into(), reads_v2, ops })
+        let pin = context.reader().pin_for_reply(&request);
+        Ok(Self { kind: kind(&request), id, data: data.into(), reads_v2, ops, _pin: pin })
     }
 
     /// Waits until the entry is applied here. Returns the revision, the reply, and the memory that is reserved for it.

@@ -132,7 +132,7 @@ const LAYERS: [Crate; 7] = [
             &["audit", "metrics"],
             &["runtime"],
             &["http"],
-            &["availability", "listeners", "shared"],
+            &["availability", "client_port", "listeners", "shared"],
             &["peer"],
             &["cluster"],
             &["inspection", "node_options", "startup", "repair", "server", "settings_check"],
