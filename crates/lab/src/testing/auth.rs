@@ -33,7 +33,7 @@ pub fn signed<T>(token: &Token, message: T) -> Request<T> {
 
 impl Place {
     pub async fn start() -> Self {
-        Self::enable(cheap_hashes().start()).await
+        Self::enable(Setup::new().start()).await
     }
 
     /// Enables authentication at a member without users.
@@ -72,11 +72,6 @@ impl Place {
             auth.role_grant_permission(signed(&self.root, grant)).await.expect("a valid range");
         }
     }
-}
-
-/// A member that hashes passwords fast.
-pub fn cheap_hashes() -> Setup {
-    Setup::new().flag("--bcrypt-cost=4")
 }
 
 pub fn user(name: &str) -> AuthUserAddRequest {

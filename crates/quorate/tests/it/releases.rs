@@ -35,7 +35,7 @@ const NO_COMMITS: &str = "--backend-batch-interval=1h";
 const PASSWORD: &str = "secret";
 
 fn setup(data: &Path) -> Setup {
-    Setup::new().data_dir(data).flag("--enable-v2").flag("--bcrypt-cost=4")
+    Setup::new().data_dir(data).flag("--enable-v2")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

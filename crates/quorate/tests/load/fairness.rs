@@ -35,7 +35,7 @@ async fn tokens(client: &Client, names: [&str; 2]) -> Vec<String> {
 async fn a_full_log_refuses_only_its_busiest_user_whom_the_metrics_do_not_name() {
     let mut cluster = Cluster::planned_with(2, Timers::Default);
     // 20 writes in the log and 40 in its queue. The leader outlasts the pause of its follower.
-    let flags = ["--proposals-in-flight-max=40", "--election-timeout=5000", "--bcrypt-cost=4"];
+    let flags = ["--proposals-in-flight-max=40", "--election-timeout=5000"];
     for place in &mut cluster.places {
         place.flags = flags.map(str::to_owned).into();
     }

@@ -18,7 +18,7 @@ const BUDGET_BYTES: u64 = 64 << 20;
 
 fn start() -> Server {
     let budget = format!("--answer-memory-bytes={BUDGET_BYTES}");
-    Setup::new().flag(V2).flag("--bcrypt-cost=4").flag(budget).start()
+    Setup::new().flag(V2).flag(budget).start()
 }
 
 /// Sends a request, and reads nothing.

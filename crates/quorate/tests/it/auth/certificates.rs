@@ -17,7 +17,7 @@ fn put(key: &'static str) -> PutRequest {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_certificate_names_its_user_unless_there_is_a_token() {
     let authority = Authority::new();
-    let server = authority.setup(true).flag("--bcrypt-cost=4").start();
+    let server = authority.setup(true).start();
     let address = server.address();
     let [root, ann, unknown] =
         ["root", "ann", "unknown"].map(|name| authority.sign(name, ClientAuth));
@@ -55,7 +55,7 @@ async fn a_certificate_names_its_user_unless_there_is_a_token() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn puts_and_watches_by_certificate_continue_when_authentication_is_enabled() {
     let authority = Authority::new();
-    let server = authority.setup(true).flag("--bcrypt-cost=4").start();
+    let server = authority.setup(true).start();
     let root = authority.sign("root", ClientAuth);
     let stream = authority.connect(server.address(), Some(&root), &["h2"]).await;
     let client = Client::over_tls(stream.expect("a handshake")).await;

@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use lab::testing::auth::{
-    Place, Token, assert_refused, authenticate, cheap_hashes, role, signed, token, user,
-};
+use lab::testing::auth::{Place, Token, assert_refused, authenticate, role, signed, token, user};
 use lab::testing::authority::Authority;
 use lab::testing::client::{Client, in_time, within};
 use lab::testing::cluster::{Cluster, PAUSE};
 use lab::testing::http1;
-use lab::testing::server::TIMEOUT;
+use lab::testing::server::{Setup, TIMEOUT};
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{
     AlarmRequest, AuthEnableRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest,
@@ -30,7 +28,7 @@ async fn with_signed_tokens() -> (Place, TempDir) {
     let key = directory.path().join("key");
     std::fs::write(&key, "0123456789abcdef0123456789abcdef").expect("written");
     let flag = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", key.display());
-    (Place::enable(cheap_hashes().flag(flag).start()).await, directory)
+    (Place::enable(Setup::new().flag(flag).start()).await, directory)
 }
 
 fn new_password(name: &str) -> AuthUserChangePasswordRequest {
@@ -85,7 +83,7 @@ async fn keep_alives_outlast_their_token_but_not_the_password() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_takes_new_watches_after_its_token_but_not_after_the_password() {
-    let place = Place::enable(cheap_hashes().flag("--auth-token-ttl=2").start()).await;
+    let place = Place::enable(Setup::new().flag("--auth-token-ttl=2").start()).await;
     let ann = place.add_user("ann", &[(Type::Read, "a", "")]).await;
     let (requests, stream) = mpsc::channel(1);
     let create = async || {
@@ -126,7 +124,7 @@ async fn wait_until_expired(client: &Client, token: &Token) {
 async fn the_certificate_of_a_deleted_user_is_no_user() {
     const DENIED: &str = "permission denied";
     let authority = Authority::new();
-    let server = authority.setup(true).flag("--bcrypt-cost=4").start();
+    let server = authority.setup(true).start();
     let connect = async |name| {
         let pair = authority.sign(name, ClientAuth);
         let stream = authority.connect(server.address(), Some(&pair), &["h2"]).await;
@@ -177,7 +175,7 @@ async fn waiting_locks_and_observers_end_with_the_role() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_anonymous_waiter_keeps_its_position_when_authentication_is_enabled() {
-    let server = cheap_hashes().start();
+    let server = Setup::new().start();
     let client = Client::connect(&server).await;
     client.put("l/holder", "").await.expect("anyone may");
     client.lease().lease_grant(LeaseGrantRequest { id: 7, ttl: 600 }).await.expect("it is new");
@@ -220,7 +218,7 @@ async fn a_watcher_gets_no_event_from_after_the_revocation() {
 async fn a_member_that_was_down_does_not_revive_tokens() {
     let mut cluster = Cluster::planned(3);
     for place in &mut cluster.places {
-        place.flags = vec!["--bcrypt-cost=4".to_owned(), "--auth-token-ttl=2".to_owned()];
+        place.flags = vec!["--auth-token-ttl=2".to_owned()];
     }
     cluster.run_all();
     cluster.wait_for_leader().await;
@@ -247,7 +245,7 @@ async fn failed_logins_are_logged_with_the_address() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pages_in_a_browser_need_a_listed_origin_and_do_not_get_the_certificate() {
     let authority = Authority::new();
-    let setup = authority.setup(true).flag("--bcrypt-cost=4");
+    let setup = authority.setup(true);
     let server = setup.flag("--cors=https://listed.example:8443").start();
     let root = authority.sign("root", ClientAuth);
     let connect = async |protocol| {

@@ -1,12 +1,13 @@
 //! What clients without a password, or with few rights, can use up. etcd has none of these bounds.
 
-use lab::testing::auth::{Place, assert_refused, cheap_hashes, signed, user};
+use lab::testing::auth::{Place, assert_refused, signed, user};
+use lab::testing::server::Setup;
 use proto::etcdserverpb::{PutRequest, StatusRequest};
 use proto::v3lockpb::LockRequest;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn callers_without_a_user_add_nothing_to_the_log() {
-    let place = Place::enable(cheap_hashes().flag("--quota-backend-bytes=500000").start()).await;
+    let place = Place::enable(Setup::new().flag("--quota-backend-bytes=500000").start()).await;
     let index = async || {
         let put = PutRequest { key: "a".into(), ..PutRequest::default() };
         place.client.kv().put(signed(&place.root, put)).await.expect("there is no alarm");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lab::testing::auth::{
-    PASSWORD, Place, Token, assert_refused, authenticate, cheap_hashes, role, signed, token, user,
+    PASSWORD, Place, Token, assert_refused, authenticate, role, signed, token, user,
 };
 use lab::testing::client::{Client, in_time};
 use lab::testing::cluster::Cluster;
@@ -81,7 +81,7 @@ async fn a_forged_token_of_the_future_is_refused_at_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_member_still_authenticates() {
     let data = tempfile::tempdir().expect("a directory");
-    let setup = cheap_hashes().data_dir(data.path());
+    let setup = Setup::new().data_dir(data.path());
     let mut place = Place::enable(setup.start()).await;
     place.client.kv().put(signed(&place.root, put("a"))).await.expect("root may write");
     place.server.kill();
@@ -154,7 +154,7 @@ async fn a_token_is_valid_at_all_members() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_has_no_password_and_no_token() {
-    let setup: Setup = cheap_hashes()
+    let setup: Setup = Setup::new()
         .flag("--warning-unary-request-duration=1ns")
         .flag("--warning-apply-duration=1ns")
         .flag("--log-level=debug");
@@ -177,7 +177,7 @@ const CHANGED: &str = "the permissions of this stream have changed";
 /// Unlike in an etcd, where it continues.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_anonymous_watch_stream_ends_when_authentication_is_enabled() {
-    let server = cheap_hashes().start();
+    let server = Setup::new().start();
     let mut anyone = Watch::start(&Client::connect(&server).await, None, &["a"]).await;
     let place = Place::enable(server).await;
     place.client.kv().put(signed(&place.root, put("a"))).await.expect("root may write");
@@ -286,7 +286,7 @@ async fn the_wait_for_a_lock_outlasts_its_token() {
 /// Unlike in an etcd.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_observer_without_a_user_learns_of_no_leader_once_users_are_needed() {
-    let server = cheap_hashes().start();
+    let server = Setup::new().start();
     let mut election = Client::connect(&server).await.election();
     let observed = tokio::spawn(async move {
         election.observe(LeaderRequest { name: "a".into() }).await?.into_inner().message().await

@@ -1,15 +1,16 @@
 //! Behind a proxy, only the member decides about permissions.
 
-use lab::testing::auth::{Place, assert_refused, cheap_hashes, signed, token, user};
+use lab::testing::auth::{Place, assert_refused, signed, token, user};
 use lab::testing::authority::Authority;
 use lab::testing::proxy::{SHARED, from, next, proxy, shared_streams};
+use lab::testing::server::Setup;
 use lab::testing::watch::{open_watch, open_watch_with};
 use proto::etcdserverpb::{MemberListRequest, RangeRequest};
 use tonic::Code;
 
 #[tokio::test]
 async fn users_share_neither_watches_nor_gets() {
-    let server = cheap_hashes().start();
+    let server = Setup::new().start();
     let (proxy, client) = proxy(server.url(), &[SHARED]).await;
     let mut anonymous = open_watch(&client, from(0)).await;
     assert_eq!(shared_streams(&proxy).await, 1);
@@ -38,7 +39,7 @@ async fn users_share_neither_watches_nor_gets() {
 #[tokio::test]
 async fn the_certificate_of_a_proxy_gives_its_clients_no_permissions() {
     let authority = Authority::new();
-    let server = authority.setup(true).flag("--bcrypt-cost=4").start();
+    let server = authority.setup(true).start();
     authority.sign_member("root", &[], 2);
     let [cert, key, ca] =
         ["root.pem", "root.key", "ca.pem"].map(|name| authority.path(name).display().to_string());

@@ -290,7 +290,7 @@ async fn every_method_is_served_to_those_who_may_call_it() {
     let authority = Authority::new();
     let secure = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let plain = format!("http://127.0.0.1:{}", free_port());
-    let setup = authority.setup(true).client_url(&plain).flag("--bcrypt-cost=4");
+    let setup = authority.setup(true).client_url(&plain);
     let setup = setup.flag(format!("--listen-client-urls={plain},https://{secure}"));
     let place = Place::enable(setup.start()).await;
     let poor = place.add_user("poor", &[]).await;

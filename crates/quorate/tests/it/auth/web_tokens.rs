@@ -24,7 +24,7 @@ async fn a_signed_token_is_valid_everywhere_until_users_or_roles_change() {
     let mut cluster = Cluster::planned(3);
     for (place, key) in cluster.places.iter_mut().zip([&private, &private, &public]) {
         let token = format!("--auth-token=jwt,sign-method=ES256,{key}");
-        place.flags = vec!["--bcrypt-cost=4".to_owned(), token];
+        place.flags = vec![token];
     }
     cluster.run_all();
     let server = cluster.places[0].server.take().expect("it runs");

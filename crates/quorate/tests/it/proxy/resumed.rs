@@ -1,6 +1,6 @@
 //! Relayed streams that go on after the proxy has lost its connection to the member.
 
-use lab::testing::auth::{Place, cheap_hashes, signed};
+use lab::testing::auth::{Place, signed};
 use lab::testing::client::{Client, in_time};
 use lab::testing::proxy::{expect_revisions, from, grant, metric, next, proxy, start, until};
 use lab::testing::server::{Server, Setup};
@@ -166,7 +166,7 @@ async fn a_response_that_breaks_off_arrives_whole_and_once() {
 
 #[tokio::test]
 async fn streams_resume_while_their_token_is_valid_and_end_visibly_afterwards() {
-    let member = cheap_hashes().start();
+    let member = Setup::new().start();
     let id = grant(&Client::connect(&member).await, 600).await;
     let Place { server, client, root } = Place::enable(member).await;
     let mut path = Path::to(&server, &[]).await;
@@ -208,7 +208,7 @@ async fn streams_resume_while_their_token_is_valid_and_end_visibly_afterwards() 
 #[tokio::test]
 async fn a_stream_without_a_token_ends_when_authentication_is_enabled() {
     for is_connected in [true, false] {
-        let member = cheap_hashes().start();
+        let member = Setup::new().start();
         let mut path = Path::to(&member, &[]).await;
         let mut watch = open_watch(&path.client, from(0)).await;
         if !is_connected {

@@ -108,11 +108,7 @@ async fn members_whose_files_are_moved_away_found_nothing_and_resume_when_they_a
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replaced_member_returns_without_repairs_and_with_authentication() {
-    let cluster = filled(
-        Cluster::planned_with(3, Timers::Default),
-        &["--auto-repair=off", "--bcrypt-cost=4"],
-    )
-    .await;
+    let cluster = filled(Cluster::planned_with(3, Timers::Default), &["--auto-repair=off"]).await;
     enable_authentication(&cluster.client(0).await).await;
     change(
         &cluster,

@@ -26,7 +26,7 @@ async fn history(client: &Client, last: i64) -> Option<Vec<Bytes>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_proxy_shows_the_history_that_the_member_shows_at_that_moment() {
-    let member = Setup::new().flag(V2).flag("--bcrypt-cost=4").start();
+    let member = Setup::new().flag(V2).start();
     let ((proxy, through), direct) =
         (proxy(member.url(), &[SHARED]).await, Client::connect(&member).await);
     let change = async |method, path, body| {

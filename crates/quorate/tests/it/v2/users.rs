@@ -19,7 +19,7 @@ pub(super) const USER: &str = "dTpx";
 
 /// Starts a member whose nodes only `root` and `u` may use.
 pub(super) async fn with_users(setup: Setup) -> Server {
-    let server = setup.flag(V2).flag("--bcrypt-cost=4").start();
+    let server = setup.flag(V2).start();
     for (method, path, body) in [
         ("PUT", "/auth/users/root", r#"{"user":"root","password":"p"}"#),
         (
@@ -73,7 +73,7 @@ fn op(request: request_op::Request) -> RequestOp {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_caller_is_served_while_only_v3_has_authentication() {
-    let server = Setup::new().flag(V2).flag("--bcrypt-cost=4").start();
+    let server = Setup::new().flag(V2).start();
     let address = server.address();
     assert_eq!(http1::get(address, "/v2/members").await.status, 200);
     enable_v3(&Client::connect(&server).await, "").await;
@@ -92,7 +92,7 @@ async fn no_caller_is_served_while_only_v3_has_authentication() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_of_the_v2_api_need_roles() {
-    let server = Setup::new().flag(V2).flag("--bcrypt-cost=4").start();
+    let server = Setup::new().flag(V2).start();
     let address = server.address();
     assert_eq!(send(address, "PUT", "/a/b", "value=1").await.0, 201);
     let waiting_guest = tokio::spawn(send(address, "GET", "/a/b?wait=true", ""));

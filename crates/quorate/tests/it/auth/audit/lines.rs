@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use lab::testing::auth::{Place, authenticate, cheap_hashes, signed};
+use lab::testing::auth::{Place, authenticate, signed};
 use lab::testing::client::{Client, op};
 use lab::testing::cluster::{Cluster, Timers};
 use lab::testing::http1;
 use lab::testing::proxy::{proxy, until};
+use lab::testing::server::Setup;
 use lab::testing::watch::open_watch;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::compare::CompareResult;
@@ -24,7 +25,7 @@ use super::{VALUE, expect, flag, history, is_harmless, put, read};
 
 async fn start() -> (NamedTempFile, Place) {
     let file = NamedTempFile::new().expect("a file");
-    let setup = cheap_hashes()
+    let setup = Setup::new()
         .flag(flag(file.path()))
         .flag("--audit-read-prefixes=/vault/")
         .flag("--cors=http://a:1");

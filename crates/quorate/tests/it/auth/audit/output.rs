@@ -3,8 +3,9 @@
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
 
-use lab::testing::auth::{Place, cheap_hashes, signed};
+use lab::testing::auth::{Place, signed};
 use lab::testing::http1;
+use lab::testing::server::Setup;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -19,7 +20,7 @@ async fn a_flood_of_denied_calls_costs_neither_memory_nor_the_lines_of_writes() 
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("pipe");
     mkfifoat(CWD, &path, Mode::RWXU).unwrap();
-    let setup = cheap_hashes().flag(flag(&path)).flag("--memory-limit-bytes=256MiB");
+    let setup = Setup::new().flag(flag(&path)).flag("--memory-limit-bytes=256MiB");
     let Place { server, client, root } = Place::enable(setup.start()).await;
     let before = server.kilobytes("RssAnon");
     let mut flood = JoinSet::new();
