@@ -1,8 +1,8 @@
 //! The listeners for clients, which close while the member repairs itself.
 //!
 //! Balancers and resolvers choose a member by a successful connect. A member that accepted
-//! connections and then dropped their requests would keep its share of the calls: behind HAProxy,
-//! Patroni then demotes a healthy primary. So the port refuses, as that of an etcd that has exited.
+//! connections and then dropped their requests would keep its share of the calls: Patroni then
+//! demotes a healthy primary. So the port refuses, as that of an etcd that has exited.
 
 use std::cell::RefCell;
 use std::path::Path;

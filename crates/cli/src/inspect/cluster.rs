@@ -240,6 +240,9 @@ impl Cluster {
                 Err(Problem(why)) if why.to_lowercase().contains("connection refused") => format!(
                     "{why} (it is stopped or repairs itself; add other members to --endpoints)"
                 ),
+                Err(Problem(why)) if why.contains("no answer to a new connection") => {
+                    format!("{why} (if it waits for other members to start, its log names them)")
+                }
                 Err(cause) => cause.0.clone(),
             };
             let causes: Vec<_> = probed

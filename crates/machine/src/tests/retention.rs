@@ -157,7 +157,9 @@ proptest! {
             reads.truncate(reads_kept);
             let hash = reader.hash_kv(0).unwrap();
             let mut hashing = (reads_kept == 3).then(|| reader.begin_hash_kv(0));
-            hashing.iter_mut().for_each(|hashing| assert!(hashing.step().unwrap().is_none()));
+            if let Some(hashing) = &mut hashing {
+                assert!(hashing.step().unwrap().is_none());
+            }
             for lab in [&mut plain, &mut pinned] {
                 put(lab, first..first + puts);
                 lab.apply(lab::delete(pb::DeleteRangeRequest {

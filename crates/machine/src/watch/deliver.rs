@@ -148,6 +148,7 @@ impl Hub {
             events = Some(Events::with(events, event));
         }
         if let Some(events) = events {
+            self.watchers[slot as usize].start = occasion.revision;
             self.push_events(slot, occasion.revision, events);
         }
     }

@@ -246,6 +246,22 @@ impl Hub {
         watcher.state = State::Paused;
     }
 
+    /// Pauses all watchers of a stream that is about to end, so that its client can resume them.
+    ///
+    /// A client resumes after its last response. The watcher of a quiet key may have had none since
+    /// revision 5, and would be canceled after a compaction to 9, although it has missed nothing.
+    /// Only such a watcher gets a progress response, because its program may expect none.
+    pub fn prepare_end(&mut self, stream: StreamId, history: &impl History) {
+        for watch_id in self.active(stream) {
+            self.pause(stream, watch_id);
+            let slot = self.streams[stream.0 as usize].watchers[&watch_id];
+            let Watcher { start, next, .. } = self.watchers[slot as usize];
+            if start < history.compacted() && history.compacted() <= next {
+                self.push(stream, watch_id, next - 1, Body::Progress);
+            }
+        }
+    }
+
     /// Lets an active watcher continue with the first event that it has missed, if it is paused.
     pub fn resume(&mut self, stream: StreamId, watch_id: i64) {
         let slot = self.streams[stream.0 as usize].watchers[&watch_id];

@@ -98,7 +98,7 @@ pub(super) struct Watcher {
     pub(super) serial: u64,
     pub(super) span: Span,
     /// Progress below this revision is not reported: the requested revision, or the current one at
-    /// creation.
+    /// creation, and later that of the last event from a batch. No client resumes below it.
     pub(super) start: i64,
     /// The first revision whose events may be missing; that of a synced watcher may be below the
     /// hub's revision.

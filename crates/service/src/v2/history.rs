@@ -63,7 +63,7 @@ pub(crate) async fn run(context: &Context) {
 
 /// Waits until a write of `cost` fits beside those in flight, or no compaction can make room for it.
 pub(super) async fn make_room(context: &Context, cost: u64) -> Result<Option<Room<'_>>, Status> {
-    let Some(bound @ HistoryBound { quota, floor, in_flight, .. }) =
+    let Some(bound @ HistoryBound { quota, floor, in_flight }) =
         context.options.v2_history.as_deref().filter(|_| !context.status().is_learner())
     else {
         return Ok(None);

@@ -195,10 +195,11 @@ pub(crate) async fn serve(
             let (mut message, mut gone) = (pin!(requests.message()), pin!(out.gone()));
             poll_fn(|task| {
                 // After a turn of sending all else goes first, or a stream that always has responses would see nothing else.
-                if !has_sent && stream.poll_answers(task).is_ready() {
+                let is_ending = stream.has_lost_permission();
+                if (is_ending || !has_sent) && stream.poll_answers(task).is_ready() {
                     return Poll::Ready(Turn::Send);
                 }
-                if stream.has_lost_permission() {
+                if is_ending {
                     return Poll::Ready(Turn::End(errors::PERMISSIONS_CHANGED));
                 }
                 if let Some(Poll::Ready(message)) =
@@ -343,9 +344,9 @@ impl OpenStream {
                 // A client that is about to log in and resume must not get a refusal first.
                 if subscriber.is_err() {
                     recheck(&self.context);
-                    if self.has_lost_permission() {
-                        return Err(errors::PERMISSIONS_CHANGED);
-                    }
+                }
+                if self.has_lost_permission() {
+                    return Ok(None);
                 }
                 permit.trail.watcher(&create, subscriber.as_ref().err());
                 let measured = Measured {

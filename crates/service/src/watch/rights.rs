@@ -99,10 +99,14 @@ pub(crate) fn recheck_paused(context: &Rc<Context>) {
 
 fn check_all(context: &Rc<Context>) {
     let mut watches = context.watches.borrow_mut();
-    let Watches { hub, rights, ready, .. } = &mut *watches;
+    let Watches { hub, rights, ready, reader, .. } = &mut *watches;
     rights.checked = context.reader().auth().status();
     rights.has_suspended = false;
     for (&stream, subscribers) in &mut rights.streams {
+        // A stream that is blocked in sending ends late. No grant may revive it meanwhile.
+        if rights.lost.contains(&stream) {
+            continue;
+        }
         let active = hub.active(stream);
         subscribers.retain(|watcher, _| active.binary_search(watcher).is_ok());
         for watcher in active {
@@ -112,16 +116,15 @@ fn check_all(context: &Rc<Context>) {
                 None => Some(Permission::Held),
             };
             match permission {
-                // A stream that is blocked in sending ends late. No grant may revive it meanwhile.
-                Some(_) if rights.lost.contains(&stream) => hub.pause(stream, watcher),
                 Some(Permission::Held) => hub.resume(stream, watcher),
                 Some(Permission::Suspended { .. }) => {
                     hub.pause(stream, watcher);
                     rights.has_suspended = true;
                 }
                 None => {
-                    hub.pause(stream, watcher);
+                    hub.prepare_end(stream, reader);
                     rights.lost.insert(stream);
+                    break;
                 }
             }
         }

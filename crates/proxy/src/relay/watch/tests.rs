@@ -19,7 +19,7 @@ fn cancel(watch_id: i64) -> RequestUnion {
 }
 
 fn progress(watch_id: i64, revision: i64) -> Summary {
-    Summary { watch_id, revision, ..Summary::default() }
+    Summary { revision, watch_id, ..Summary::default() }
 }
 
 fn created(watch_id: i64, revision: i64) -> Summary {

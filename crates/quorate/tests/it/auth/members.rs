@@ -12,8 +12,8 @@ use lab::testing::server::Setup;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{
     AuthDisableRequest, AuthStatusRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest,
-    AuthUserRevokeRoleRequest, LeaseGrantRequest, PutRequest, RangeRequest, WatchCreateRequest,
-    WatchRequest, WatchResponse, watch_request,
+    AuthUserRevokeRoleRequest, CompactionRequest, LeaseGrantRequest, PutRequest, RangeRequest,
+    WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
 };
 use proto::v3electionpb::{CampaignRequest, LeaderRequest};
 use proto::v3lockpb::{LockRequest, UnlockRequest};
@@ -182,6 +182,23 @@ async fn an_anonymous_watch_stream_ends_when_authentication_is_enabled() {
     let place = Place::enable(server).await;
     place.client.kv().put(signed(&place.root, put("a"))).await.expect("root may write");
     assert_refused(in_time("its end", anyone.answers.message()).await, CHANGED);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_watcher_that_would_resume_below_a_compaction_gets_progress_before_the_end() {
+    let server = Setup::new().start();
+    let client = Client::connect(&server).await;
+    let mut watch = Watch::start(&client, None, &["quiet", "busy"]).await;
+    for _ in 0..3 {
+        client.put("busy", "").await.expect("acknowledged");
+        in_time("an event", watch.answers.message()).await.expect("it is open");
+    }
+    let compaction = CompactionRequest { revision: 4, physical: true };
+    client.kv().compact(compaction).await.expect("the current revision");
+    let _place = Place::enable(server).await;
+    let progress = in_time("progress", watch.answers.message()).await.unwrap().unwrap();
+    assert_eq!((progress.watch_id, progress.header.unwrap().revision), (0, 4));
+    assert_refused(in_time("its end", watch.answers.message()).await, CHANGED);
 }
 
 /// Unlike in an etcd, where it gets events all the time.

@@ -152,12 +152,11 @@ async fn a_response_that_breaks_off_arrives_whole_and_once() {
             let all = DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
             direct.kv().delete_range(all).await.unwrap();
             let mut deleted = Vec::new();
-            loop {
+            let mut has_more = true;
+            while has_more {
                 let part = next(&mut watch).await.unwrap();
                 deleted.extend(part.events.into_iter().map(|event| event.prev_kv.unwrap().key));
-                if !part.fragment {
-                    break;
-                }
+                has_more = part.fragment;
             }
             assert_eq!(deleted, keys);
         }
