@@ -95,6 +95,10 @@ impl Config {
             .with("disk-stall-timeout", go(health.stall_timeout.unwrap_or_default()))
             .with("disk-stall-exit", go(health.stall_exit.unwrap_or_default()))
             .with("auto-repair", format!("{:?}", self.cluster.auto_repair).to_lowercase())
+            .with(
+                "repair-client-port",
+                format!("{:?}", self.cluster.repair_client_port).to_lowercase(),
+            )
             .with("scrub-interval", go(self.store.scrub_interval.unwrap_or_default()))
             .with("value-compression", self.store.compresses_values)
     }

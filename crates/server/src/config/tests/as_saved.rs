@@ -165,6 +165,7 @@ fn every_flag_changes_the_configuration_or_gets_a_warning() {
             "full",
             "extensive",
             "gone",
+            "open",
             "exit",
             "debug",
             "AllAlpha=true",
