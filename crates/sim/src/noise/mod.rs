@@ -215,9 +215,13 @@ impl Sender {
         };
         self.open = None;
         let Self { request, is_noisy, .. } = &*self;
+        let refusal = match request {
+            Request::KeepAlive(_) => errors::resumable(errors::TOO_MANY_REQUESTS),
+            _ => errors::TOO_MANY_REQUESTS,
+        };
         match answer {
             Ok(_) if *is_noisy => counts.noisy += 1,
-            Err(status) if *is_noisy && status == errors::TOO_MANY_REQUESTS => counts.refused += 1,
+            Err(status) if *is_noisy && status == refusal => counts.refused += 1,
             Err(status) => {
                 return Err(Violation(format!("beside noise, {request:?} fails: {status}")));
             }
