@@ -67,15 +67,27 @@ impl WriteBatch {
     pub fn thinning(ops: Vec<(TableId, Op)>) -> Self {
         Self { ops, is_thinning: true }
     }
+}
 
-    /// Groups the changes by table, keeping their order.
-    pub(super) fn by_table(&self, tables: usize) -> Vec<Vec<&Op>> {
-        let mut sorted = vec![Vec::new(); tables];
-        for (table, op) in &self.ops {
-            sorted[usize::from(table.0)].push(op);
-        }
-        sorted
+/// Removes the first changes from `ops`, up to the one with which they reach `bytes`.
+pub(super) fn take_part<'a>(ops: &mut &'a [(TableId, Op)], bytes: u64) -> &'a [(TableId, Op)] {
+    let (mut count, mut taken) = (0, 0);
+    while count < ops.len() && taken < bytes.max(1) {
+        taken += ops[count].1.bytes();
+        count += 1;
     }
+    let (part, rest) = ops.split_at(count);
+    *ops = rest;
+    part
+}
+
+/// Groups changes by table, keeping their order.
+pub(super) fn by_table(ops: &[(TableId, Op)], tables: usize) -> Vec<Vec<&Op>> {
+    let mut sorted = vec![Vec::new(); tables];
+    for (table, op) in ops {
+        sorted[usize::from(table.0)].push(op);
+    }
+    sorted
 }
 
 /// Applies `ops` to `table`. For `is_thinning` see [`WriteBatch`].

@@ -7,13 +7,13 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
 use super::header::Header;
-use super::pages::Link;
 use super::saved_sums::SavedSums;
 use super::write_buffer::{BLOCK_BYTES, WriteBuffer};
 use crate::disk::{Disk, File};
@@ -45,7 +45,7 @@ pub(super) struct CheckedFile {
     buffer: WriteBuffer,
     /// The first block and the length of each page that was written since the last sync.
     ///
-    /// Its lock makes a thread the writing one. The engine's readers write too, when they need room in its cache.
+    /// Its lock makes a thread the writing one.
     unsynced: Mutex<BTreeSet<(usize, usize)>>,
     len: AtomicU64,
     /// One checksum per block. Only the writing thread locks it for writing, so no thread waits while that one saves it.
@@ -71,13 +71,13 @@ impl CheckedFile {
         Ok(checked)
     }
 
-    pub(super) fn header(&self) -> io::Result<Header> {
+    fn header(&self) -> io::Result<Header> {
         Header::read(&*self.file)
     }
 
-    /// Returns the root of the list of tables at the last commit, if the header is in the page cache.
-    pub(super) fn resident_root(&self) -> Option<Link> {
-        Header::read_resident(&*self.file)?.slots()[0].root()
+    /// Returns whether a block at `place` has not reached the file.
+    pub(super) fn is_buffered(&self, place: Range<u64>) -> bool {
+        self.buffer.overlaps(length(place.start) / BLOCK_BYTES, length(place.end - place.start))
     }
 
     /// [`File::read_resident`], for a caller who verifies the bytes.
@@ -106,6 +106,10 @@ impl CheckedFile {
             tracing::warn!(%error, "could not mark the database as damaged");
         }
         io::Error::new(io::ErrorKind::InvalidData, ChangedBlock { offset, what })
+    }
+
+    pub(super) fn is_durable(&self) -> bool {
+        self.is_durable.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_durable(&self, is_durable: bool) {
@@ -181,17 +185,13 @@ impl CheckedFile {
     }
 
     /// Passes what was written so far to the file. Another thread may go on writing.
-    pub(super) fn flush(&self) -> io::Result<()> {
-        self.buffer.flush(&*self.file)
-    }
-
-    pub(super) fn start_writeback(&self) {
-        self.file.start_writeback();
+    pub(super) fn write_ahead(&self) -> io::Result<()> {
+        self.buffer.write_ahead(&*self.file)
     }
 
     pub(super) fn sync_data(&self) -> io::Result<()> {
         self.unsynced.lock().clear();
-        if !self.is_durable.load(Ordering::Relaxed) {
+        if !self.is_durable() {
             return Ok(());
         }
         self.buffer.flush(&*self.file)?;

@@ -10,8 +10,8 @@ use super::batch::unordered;
 use super::engine::fault;
 use super::reader::View;
 use super::walk::Walk;
-use super::{Backend, Options, TableId, record};
-use crate::fault::{Fault, OrFault as _};
+use super::{Backend, TableId, record};
+use crate::fault::Fault;
 use crate::length;
 
 /// The version of the stream. It changes with the form of records, and with the list of tables.
@@ -23,13 +23,6 @@ const HEAD_BYTES: usize = 9;
 const END: u8 = u8::MAX;
 /// The longest message between members.
 const RECORD_BYTES_MAX: usize = 512 << 20;
-/// The engine's cache divided by this is the size of a commit. If dirty pages exceed half of the cache, the engine writes
-/// them twice. A commit can reach twice its intended size, and pages can be twice as large as their records.
-const CACHE_PARTS: u64 = 8;
-/// Keeps a very small cache from causing a commit for every few records.
-const COMMIT_BYTES_MIN: u64 = 256 << 10;
-/// Each commit changes a few scattered pages, so a writeback after each would take ten times as many writes of the disk.
-const WRITEBACK_BYTES: usize = 16 << 20;
 
 const REMEDY: &str = "the leader sends it again; if that fails too, check the network";
 
@@ -86,8 +79,6 @@ pub struct CopyWriter {
     heads_sum: u32,
     /// How many records are checked.
     records: u64,
-    /// What has arrived since the last writeback.
-    cached_bytes: usize,
 }
 
 /// Sees the original bytes of each received record.
@@ -105,7 +96,7 @@ struct Received<'a> {
 impl CopyWriter {
     /// Begins to fill a backend of [`Backend::create_beside`].
     pub fn new(backend: Backend) -> Self {
-        Self { backend, rest: Vec::new(), heads_sum: 0, records: 0, cached_bytes: 0 }
+        Self { backend, rest: Vec::new(), heads_sum: 0, records: 0 }
     }
 
     /// Checks the next part of the stream, of any length. The caller stores the results in their order, and may check the
@@ -115,9 +106,7 @@ impl CopyWriter {
         piece: &[u8],
         visit: &mut CopyVisitor<'_>,
     ) -> Result<CheckedRecords, Fault> {
-        let Options { cache_bytes, step_bytes, .. } = self.backend.shared.home.options;
-        let commit_bytes =
-            length((cache_bytes / CACHE_PARTS).max(COMMIT_BYTES_MIN).min(step_bytes));
+        let commit_bytes = length(self.backend.shared.home.options.transaction_bytes());
         let mut commits = Vec::new();
         for part in piece.chunks(commit_bytes) {
             self.rest.extend_from_slice(part);
@@ -125,29 +114,19 @@ impl CopyWriter {
                 commits.extend(self.check_complete(visit)?);
             }
         }
-        // The storing thread limits the speed, and writing its pages to the file would be half of its work.
-        let engine = self.backend.engine();
-        engine.file().flush().or_fault("write", &self.backend.shared.home.path)?;
-        self.cached_bytes += piece.len();
-        if self.cached_bytes >= WRITEBACK_BYTES {
-            self.cached_bytes = 0;
-            engine.file().start_writeback();
-        }
+        self.backend.write_ahead()?;
         Ok(CheckedRecords { commits })
     }
 
     /// Returns the backend if the stream is complete, and all checked records are stored.
     pub fn finish(mut self, visit: &mut CopyVisitor<'_>) -> Result<Backend, Fault> {
         self.check_complete(visit)?.map_or(Ok(()), Commit::store)?;
-        let (engine, home) = (self.backend.engine(), &self.backend.shared.home);
+        let engine = self.backend.engine();
         let stored: u64 = engine.usage.lock().iter().map(|usage| usage.records).sum();
         let sum = u64::from(self.heads_sum).to_le_bytes();
         if stored != self.records || self.rest.split_first() != Some((&END, &sum)) {
             return Err(invalid(&self.backend, "is incomplete or damaged"));
         }
-        // This empty commit saves the allocator's state, which the earlier ones omit.
-        engine.begin(&home.path)?.commit()?;
-        self.backend.replace(View::open(engine, home)?);
         Ok(self.backend)
     }
 
@@ -241,8 +220,7 @@ impl Commit {
     fn store(self) -> Result<(), Fault> {
         let (engine, home) = (self.backend.engine(), &self.backend.shared.home);
         let failed = fault::<redb::Error>("write", &home.path);
-        let (mut write, mut rest) =
-            (engine.begin(&home.path)?.without_quick_repair(), &self.stream[..]);
+        let (mut write, mut rest) = (engine.begin(&home.path)?, &self.stream[..]);
         for run in self.records.chunk_by(|left, right| left.table == right.table) {
             let (mut table, usage) = write.table(run[0].table)?;
             let cursor = table.upper_bound_mut(Bound::<&[u8]>::Unbounded);

@@ -6,6 +6,7 @@
 //! changes are a few pages and the map of free pages.
 
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -22,7 +23,7 @@ pub(super) struct DeferredFile {
     /// In the engine's order, on which its recovery after a crash depends.
     changes: Arc<RwLock<Vec<Change>>>,
     is_released: Arc<AtomicBool>,
-    /// The first damaged block that the engine has met. After it the engine refuses all work, without saying why.
+    /// The first damaged block that a read has met. The backend refuses all work after it.
     pub(super) damage: Arc<OnceLock<ChangedBlock>>,
 }
 
@@ -66,6 +67,23 @@ impl DeferredFile {
         self.is_released.store(false, Ordering::Release);
     }
 
+    /// Returns the same file, except that damage in it does not stop the engine.
+    pub(super) fn for_scrub(&self) -> Self {
+        Self { damage: Arc::default(), ..self.clone() }
+    }
+
+    /// Returns whether the file itself has all pages at `place`, so that one call can read them.
+    pub(super) fn is_stored(&self, place: Range<u64>) -> bool {
+        let is_deferred = self.changes.read().iter().any(|change| match change {
+            Change::Write { offset, data } => {
+                *offset < place.end && place.start < offset + data.len() as u64
+            }
+            Change::SetLen(len) => *len < place.end,
+            Change::Sync => false,
+        });
+        !is_deferred && !self.file.is_buffered(place)
+    }
+
     fn read_stored(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.file.read(offset, out).inspect_err(|error| {
             if let Some(block) = ChangedBlock::within(error) {
@@ -74,7 +92,7 @@ impl DeferredFile {
         })
     }
 
-    pub(super) fn is_released(&self) -> bool {
+    fn is_released(&self) -> bool {
         self.is_released.load(Ordering::Acquire)
     }
 }

@@ -116,7 +116,7 @@ impl Rewrite {
             }
         }
         if self.record_bytes > home.options.step_bytes
-            && let Err(fault) = self.catch_up()
+            && let Err(fault) = self.catch_up(home)
         {
             self.failed = Some(fault);
         }
@@ -137,19 +137,20 @@ impl Rewrite {
         if let Some(fault) = self.failed.take() {
             return Err(fault.into());
         }
-        self.catch_up()?;
+        // A defragmentation must not enlarge a small store that has compressed values.
+        let is_compressed = before.usage().iter().any(|table| table.saved() > 0);
+        let bytes_min = if is_compressed { 0 } else { home.options.plain_bytes_max };
+        self.engine.choose_compression(before.usage(), bytes_min);
+        self.catch_up(home)?;
         // Writers that add more than a step between two steps would otherwise never be overtaken.
         let bytes_max = home.options.step_bytes.max(2 * std::mem::take(&mut self.committed_bytes));
         match &mut self.stage {
             Stage::Copy(walk) => {
                 gofail::check("defragdbFail").or_fault("write", &self.temporary)?;
                 let (batch, has_ended) = read(before, home, walk, bytes_max)?;
-                let write = self.engine.begin(&self.temporary)?.without_quick_repair();
-                self.engine.carry_out_in(write, &batch)?;
+                self.engine.carry_out(&batch, &home.options, &self.temporary)?;
                 if has_ended {
-                    self.engine.file().set_durable(true);
-                    // This empty commit saves the allocator's state, which the earlier ones omit.
-                    self.engine.begin(&self.temporary)?.commit()?;
+                    self.engine.make_durable(&self.temporary)?;
                     self.stage = Stage::Verify(Walk::default());
                 }
             }
@@ -164,13 +165,13 @@ impl Rewrite {
     }
 
     /// Applies the noted changes to the new file.
-    fn catch_up(&mut self) -> Result<(), Fault> {
+    fn catch_up(&mut self, home: &Home) -> Result<(), Fault> {
         let ops = std::mem::take(&mut self.record);
         self.record_bytes = 0;
         if ops.is_empty() {
             return Ok(());
         }
-        self.engine.carry_out(&WriteBatch::new(ops), &self.temporary)
+        self.engine.carry_out(&WriteBatch::new(ops), &home.options, &self.temporary)
     }
 
     fn swap(self, home: &Home) -> Result<View, DefragmentFault> {
@@ -219,9 +220,12 @@ fn read(
 ) -> Result<(WriteBatch, bool), Fault> {
     let mut ops = Vec::new();
     let has_ended = walk.step(before.source(), home.tables, bytes_max, |record| {
-        let Visited { table, key, stored, value } = record;
+        let Visited { table, key, value, .. } = record;
         let table = TableId(table.try_into().expect("each table has an id"));
-        ops.push((table, Op::Put(Bytes::copy_from_slice(key), before.value(table, key, stored)?)));
+        ops.push((
+            table,
+            Op::Put(Bytes::copy_from_slice(key), before.original(table, key, value)?),
+        ));
         Ok(key.len() + value.len())
     })?;
     Ok((WriteBatch::new(ops), has_ended))

@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use redb::{
-    Database, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend as _, Table,
-    TableDefinition, WriteTransaction,
+    Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, Table, TableDefinition,
+    WriteTransaction,
 };
 
 use super::batch::{self, WriteBatch};
 use super::checked::{ChangedBlock, CheckedFile};
 use super::compression::{Compressor, Dictionaries};
+use super::cursor::Source;
 use super::deferred::DeferredFile;
 use super::header::Header;
 use super::pages::Link;
@@ -22,7 +23,7 @@ use super::resident::Branches;
 use super::saved_sums::{self, SavedSums};
 use super::usage::Usage;
 use super::walk::Walk;
-use super::{Home, REMEDY};
+use super::{Home, Options, REMEDY};
 use crate::datadir::open_locked;
 use crate::disk::{Lock, OpenMode};
 use crate::fault::{Fault, OrFault};
@@ -107,9 +108,17 @@ impl Engine {
         &self.deferred.file
     }
 
-    /// Returns the root of the list of tables, if the file has the last commit. No commit may run meanwhile.
-    pub(super) fn resident_root(&self) -> Option<Link> {
-        self.deferred.is_released().then(|| self.file().resident_root())?
+    /// Returns the root of the list of tables at the last commit. No commit may run meanwhile.
+    pub(super) fn tables_root(&self, path: &Path) -> Result<Link, Fault> {
+        let header = Header::of_engine(&self.deferred).map_err(fault("read", path))?;
+        let [current, _] = header.slots();
+        let what = "the engine's header does not match its checksum";
+        current.root().ok_or_else(|| Fault::damaged(path, 0, what, REMEDY))
+    }
+
+    /// Returns the pages of the commit whose list of tables is at `tables`.
+    pub(super) fn source(&self, tables: Link) -> Source<'_> {
+        Source { file: &self.deferred, branches: Some(&self.branches), tables }
     }
 
     /// Saves the checksums with each commit from now on. The file must be at its final path.
@@ -162,7 +171,7 @@ impl Engine {
         Ok(engine)
     }
 
-    /// Returns the damage that makes the engine refuse all work, if it has met any.
+    /// Returns the damage that makes the backend refuse all work, if a read has met any.
     pub(super) fn damage(&self, path: &Path) -> Option<Fault> {
         self.deferred.damage.get().map(|block| changed(*block, path))
     }
@@ -185,7 +194,7 @@ impl Engine {
     }
 
     fn load_dictionaries(&self, path: &Path) -> Result<(), Fault> {
-        let source = (&self.read(path)?, path);
+        let source = (self.source(self.tables_root(path)?), path);
         let loaded = Walk::default().step(source, &[DICTIONARIES], u64::MAX, |record| {
             self.use_dictionary(record.key, record.value, path).map(|()| record.stored_bytes())
         });
@@ -215,46 +224,66 @@ impl Engine {
     }
 
     pub(super) fn begin<'a>(&'a self, path: &'a Path) -> Result<Write<'a>, Fault> {
+        self.damage(path).map_or(Ok(()), Err)?;
         gofail::reach("beforeStartDBTxn");
-        let mut transaction = self.database.begin_write().map_err(fault("write", path))?;
+        let transaction = self.database.begin_write().map_err(fault("write", path))?;
         gofail::reach("afterStartDBTxn");
-        // Costs two syncs instead of one, and writes the allocator's state with each commit. In
-        // return, opening after a crash need not read the whole file to find the free pages.
-        transaction.set_quick_repair(true);
         Ok(Write { engine: self, path, transaction, usage: self.usage.lock().clone() })
     }
 
-    /// Applies `batch` with one durable commit.
-    pub(super) fn carry_out(&self, batch: &WriteBatch, path: &Path) -> Result<(), Fault> {
-        self.carry_out_in(self.begin(path)?, batch)
+    /// Lets the next commits compress values only if a store with `usage` has `bytes_min`.
+    pub(super) fn choose_compression(&self, usage: &[Usage], bytes_min: u64) {
+        let bytes: u64 = usage.iter().map(|table| table.bytes).sum();
+        self.compressor.lock().set_paused(bytes < bytes_min);
     }
 
-    /// Applies `batch` in `write`, and commits that.
-    pub(super) fn carry_out_in(
+    /// Applies `batch` with one commit. After a fault the file stays as it is.
+    ///
+    /// The engine computes checksums when a transaction ends. By then, it has pushed most pages of a
+    /// large transaction out of its cache, and would read and write each of them again. So a large
+    /// batch takes several transactions. All but the last exist in memory only: a crash loses them
+    /// together, and no reader sees them. After a fault, not even closing may save them.
+    pub(super) fn carry_out(
         &self,
-        mut write: Write<'_>,
         batch: &WriteBatch,
+        options: &Options,
+        path: &Path,
     ) -> Result<(), Fault> {
-        let path = write.path;
+        self.carry_out_parts(batch, options.transaction_bytes(), path).inspect_err(|_| self.seal())
+    }
+
+    fn carry_out_parts(&self, batch: &WriteBatch, bytes: u64, path: &Path) -> Result<(), Fault> {
         let trained = self.compressor.lock().train();
         if let Some((number, content)) = trained {
             let added = self.add_dictionary(number, &content);
             added.ok_or_else(|| record::mismatch(path, DICTIONARIES, &[number]))?;
         }
-
-        for (number, ops) in batch.by_table(self.tables.len()).iter().enumerate() {
-            if !ops.is_empty() {
-                let (mut table, usage) = write.table(number)?;
-                batch::apply(
-                    &mut table,
-                    ops,
-                    batch.is_thinning,
-                    (&mut self.compressor.lock(), usage),
-                )
-                .map_err(fault("write", path))?;
+        let (mut write, mut rest) = (self.begin(path)?, &batch.ops[..]);
+        loop {
+            let part = batch::take_part(&mut rest, bytes);
+            for (number, ops) in batch::by_table(part, self.tables.len()).iter().enumerate() {
+                if !ops.is_empty() {
+                    let (mut table, usage) = write.table(number)?;
+                    let compressor = &mut *self.compressor.lock();
+                    batch::apply(&mut table, ops, batch.is_thinning, (compressor, usage))
+                        .map_err(fault("write", path))?;
+                }
             }
+            if rest.is_empty() {
+                return self.commit_with_dictionaries(write);
+            }
+            write = write.end_in_memory()?;
         }
-        self.commit_with_dictionaries(write)
+    }
+
+    /// Makes all commits durable, later ones too.
+    pub(super) fn make_durable(&self, path: &Path) -> Result<(), Fault> {
+        if self.file().is_durable() {
+            return self.file().sync_data().or_fault("sync", path);
+        }
+        self.file().set_durable(true);
+        // This empty commit saves the allocator's state, which the earlier ones omit.
+        self.begin(path)?.commit()
     }
 
     /// Commits `write` with exactly the dictionaries that its records need.
@@ -280,25 +309,22 @@ impl Engine {
 
     /// Verifies the next records of `walk` in the file; returns whether all are verified. No commit may run meanwhile.
     ///
-    /// A second instance of the engine reads them. This one would answer from its cache, and would refuse all work after
-    /// it has met damage.
+    /// No page comes from a cache, and the backend continues to work after damage.
     pub(super) fn verify(&self, walk: &mut Walk, bytes: u64, path: &Path) -> Result<bool, Fault> {
-        let file = DeferredFile::new(Arc::clone(&self.deferred.file), false);
-        let header = self.file().header().or_damage(path, REMEDY)?;
-        file.write(0, &header.into_closed()).or_fault("read", path)?;
-        let second = Database::builder().set_cache_size(0).open_read_only_with_backend(file);
-        let second = second.map_err(fault("read", path))?;
-        let transaction = second.begin_read().map_err(fault("read", path))?;
-        walk.step((&transaction, path), &self.tables, bytes, |record| Ok(record.stored_bytes()))
+        let file = self.deferred.for_scrub();
+        let source = Source { file: &file, branches: None, tables: self.tables_root(path)? };
+        walk.step((source, path), &self.tables, bytes, |record| Ok(record.stored_bytes()))
     }
 }
 
 impl Write<'_> {
-    /// Omits the allocator's state, which grows with the file. Unless a later commit saves it, opening after a crash has
-    /// to read the whole file.
-    pub(super) fn without_quick_repair(mut self) -> Self {
-        self.transaction.set_quick_repair(false);
-        self
+    /// Ends the transaction without saving it, and begins the next one, which will save both.
+    fn end_in_memory(mut self) -> Result<Self, Fault> {
+        let path = self.path;
+        self.transaction.set_durability(Durability::None).map_err(fault("write", path))?;
+        self.transaction.commit().map_err(fault("write", path))?;
+        self.transaction = self.engine.database.begin_write().map_err(fault("write", path))?;
+        Ok(self)
     }
 
     /// Opens one of [`Engine::tables`]. The caller counts its changes.
@@ -351,13 +377,16 @@ impl Write<'_> {
     }
 
     /// Makes the transaction durable.
-    pub(super) fn commit(self) -> Result<(), Fault> {
+    pub(super) fn commit(mut self) -> Result<(), Fault> {
         let before = self.engine.usage.lock().clone();
         for (number, (name, usage)) in self.engine.tables.iter().zip(&self.usage).enumerate() {
             if before.get(number) != Some(usage) {
                 self.put(OWN_TABLE, &usage_key(name), &usage.encode())?;
             }
         }
+        // Costs two syncs instead of one, and writes the allocator's state, which grows with the
+        // file. In return, opening after a crash need not read the whole file to find the free pages.
+        self.transaction.set_quick_repair(self.engine.file().is_durable());
         gofail::reach("beforeCommit");
         self.transaction.commit().map_err(fault("commit", self.path))?;
         gofail::reach("afterCommit");

@@ -4,8 +4,10 @@ use std::io;
 use std::path::Path;
 
 use bytes::Buf as _;
+use redb::StorageBackend as _;
 
 use super::REMEDY;
+use super::deferred::DeferredFile;
 use super::pages::{self, Link};
 use crate::bolt;
 use crate::disk::File;
@@ -62,10 +64,11 @@ impl Header {
         Ok(Self(bytes))
     }
 
-    /// Reads the header if that needs no disk.
-    pub(super) fn read_resident(file: &dyn File) -> Option<Self> {
+    /// Reads the header as the engine sees it.
+    pub(super) fn of_engine(file: &DeferredFile) -> io::Result<Self> {
         let mut bytes = [0; BYTES];
-        file.read_resident(0, &mut bytes).then_some(Self(bytes))
+        file.read(0, &mut bytes)?;
+        Ok(Self(bytes))
     }
 
     /// Reads the header. Refuses a bbolt file of etcd with a clear message, and a file with an unexpected page layout:

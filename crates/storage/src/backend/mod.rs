@@ -11,6 +11,7 @@ mod batch;
 mod checked;
 mod compression;
 mod copy;
+mod cursor;
 mod deferred;
 mod defragment;
 mod engine;
@@ -37,7 +38,7 @@ pub use batch::{Op, TableId, WriteBatch};
 pub use copy::{COPY_VERSION, CheckedRecords, CopyReader, CopyVisitor, CopyWriter};
 pub use defragment::DefragmentFault;
 pub use live_copy::copy_live;
-pub use reader::{Range, Reader};
+pub use reader::{Finder, Range, Reader};
 pub use salvage::{Gap, Salvage, SalvageVisitor};
 pub use usage::Usage;
 
@@ -61,6 +62,8 @@ pub struct Options {
     pub verified_bytes_max: u64,
     /// Bytes of values on which a dictionary is trained. With 0, values are written without compression.
     pub training_bytes: usize,
+    /// While all records together are smaller than this, values are written without compression.
+    pub plain_bytes_max: u64,
     /// How many bytes a step of a defragmentation, a copy or a scrub handles, and how many bytes of
     /// concurrent commits are kept in memory between steps.
     pub step_bytes: u64,
@@ -72,10 +75,25 @@ impl Default for Options {
             cache_bytes: 4 << 20,
             verified_bytes_max: u64::MAX,
             training_bytes: 2 << 20,
+            plain_bytes_max: 0,
             step_bytes: 4 << 20,
         }
     }
 }
+
+impl Options {
+    /// Returns the size of the changes for one transaction of the engine.
+    fn transaction_bytes(&self) -> u64 {
+        (self.cache_bytes / CACHE_PARTS).max(TRANSACTION_BYTES_MIN).min(self.step_bytes)
+    }
+}
+
+/// The engine's cache divided by this is the size of a transaction. If dirty pages exceed half of
+/// the cache, the engine writes them twice. A transaction can reach twice its intended size, and pages
+/// can be twice as large as their records.
+const CACHE_PARTS: u64 = 8;
+/// Keeps a very small cache from causing a transaction for every few records.
+const TRANSACTION_BYTES_MIN: u64 = 256 << 10;
 
 /// The file's first page, which is in use even without records.
 const HEADER_BYTES: u64 = 4096;
@@ -233,9 +251,13 @@ impl Backend {
 
     /// Makes all commits to a backend of [`Backend::create_beside`] durable, later ones too.
     pub fn make_durable(&self) -> Result<(), Fault> {
-        let engine = self.engine();
-        engine.file().set_durable(true);
-        engine.file().sync_data().or_fault("sync", &self.shared.home.path)
+        self.engine().make_durable(&self.shared.home.path)
+    }
+
+    /// Passes the pages that another thread has stored so far to the file. That would be half of
+    /// the work of the storing thread, which limits how fast a new backend is filled.
+    pub fn write_ahead(&self) -> Result<(), Fault> {
+        self.engine().file().write_ahead().or_fault("write", &self.shared.home.path)
     }
 
     fn engine(&self) -> Arc<Engine> {
@@ -278,7 +300,7 @@ impl Backend {
     }
 
     /// Applies `batch` atomically: it is durable on return, and without effect after a fault or an
-    /// earlier crash. After a fault the backend may refuse further commits until it is reopened.
+    /// earlier crash. After a fault the backend refuses further commits until it is reopened.
     ///
     /// Puts in ascending order after a table's last key are several times cheaper than others.
     pub fn commit(&self, batch: &WriteBatch) -> Result<(), Fault> {
@@ -294,8 +316,11 @@ impl Backend {
         // changed.
         let rewrite = writer.rewrite.take();
         let engine = self.engine();
-        let committed = engine.carry_out(batch, &home.path);
-        committed.map_err(|fault| engine.damage(&home.path).unwrap_or(fault))?;
+        let usage = engine.usage.lock().clone();
+        engine.choose_compression(&usage, home.options.plain_bytes_max);
+        let committed = engine.carry_out(batch, &home.options, &home.path);
+        let committed = committed.map_err(|fault| engine.damage(&home.path).unwrap_or(fault));
+        committed.inspect_err(|fault| writer.failed = Some(fault.clone()))?;
         self.replace(View::open(engine, home)?);
         writer.rewrite = rewrite;
         if let Some(rewrite) = &mut writer.rewrite {

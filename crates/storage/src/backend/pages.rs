@@ -1,6 +1,5 @@
-//! The engine's pages, by redb's file format 3, for reading a file that the engine refuses, and for reads that must not wait.
-//! Nothing here trusts a byte.
-//! `tests/redb.rs` checks the layout.
+//! The engine's pages, by redb's file format 3. Nothing here trusts a byte. `tests/redb.rs` checks
+//! the layout.
 
 use bytes::Buf as _;
 use twox_hash::XxHash3_128;

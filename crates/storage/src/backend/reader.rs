@@ -1,13 +1,15 @@
 //! A consistent view of all tables.
 
-use std::ops::{ControlFlow, RangeBounds};
+use std::io;
+use std::ops::{Bound, ControlFlow, RangeBounds};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use redb::{ReadOnlyTable, ReadTransaction, ReadableTable};
+use redb::ReadTransaction;
 
-use super::engine::{Engine, Raw, definition, fault};
+use super::cursor::{Cursor, Source, Stored};
+use super::engine::{Engine, fault};
 use super::pages::Link;
 use super::record::{self, Value};
 use super::{CopyReader, Home, TableId, Usage, resident};
@@ -18,13 +20,13 @@ use crate::fault::Fault;
 /// Opened once per commit and shared by all readers until the next, so that creating a reader only
 /// takes a reference.
 pub(super) struct View {
-    // Invariant: dropped before the engine; tables of a closed engine cannot be read.
-    tables: Vec<ReadOnlyTable<Raw, Raw>>,
-    transaction: ReadTransaction,
+    /// Keeps the engine from reusing these pages. Invariant: dropped before the engine.
+    _transaction: ReadTransaction,
     usage: Vec<Usage>,
-    /// The roots of the list of tables and of each table, for [`Reader::get_resident`].
-    root: Option<Link>,
-    table_roots: Vec<OnceLock<Link>>,
+    /// The root of the list of tables.
+    root: Link,
+    /// The root of each table, once it was needed; `None` for an empty table.
+    table_roots: Vec<OnceLock<Option<Link>>>,
     path: PathBuf,
     engine: Arc<Engine>,
     /// Held only to be counted.
@@ -38,20 +40,15 @@ impl std::fmt::Debug for View {
 }
 
 impl View {
+    /// Opens the last commit. No commit may run meanwhile.
     pub(super) fn open(engine: Arc<Engine>, home: &Home) -> Result<Self, Fault> {
-        let Home { path, tables: names, views, .. } = home;
-        let transaction = engine.read(path)?;
-        let tables = names
-            .iter()
-            .map(|name| transaction.open_table(definition(name)).map_err(fault("read", path)));
-        let tables = tables.collect::<Result<_, _>>()?;
+        let Home { path, tables, views, .. } = home;
         let usage = engine.usage.lock().clone();
         Ok(Self {
-            tables,
-            transaction,
+            _transaction: engine.read(path)?,
             usage,
-            root: engine.resident_root(),
-            table_roots: vec![OnceLock::new(); names.len()],
+            root: engine.tables_root(path)?,
+            table_roots: vec![OnceLock::new(); tables.len()],
             path: path.clone(),
             engine,
             _counted: Arc::clone(views),
@@ -68,16 +65,34 @@ impl View {
     }
 
     /// Returns what a [`super::walk::Walk`] reads.
-    pub(super) fn source(&self) -> (&ReadTransaction, &Path) {
-        (&self.transaction, &self.path)
+    pub(super) fn source(&self) -> (Source<'_>, &Path) {
+        (self.pages(), &self.path)
     }
 
-    pub(super) fn fault(&self, error: impl Into<redb::Error>) -> Fault {
+    fn pages(&self) -> Source<'_> {
+        self.engine.source(self.root)
+    }
+
+    fn cursor(&self, table: TableId) -> Result<Cursor, Fault> {
+        self.engine.damage(&self.path).map_or(Ok(()), Err)?;
+        let known = &self.table_roots[usize::from(table.0)];
+        if let Some(root) = known.get() {
+            return Ok(Cursor::new(*root));
+        }
+        let root = self.pages().root_of(self.name(table)).map_err(|error| self.fault(error))?;
+        Ok(Cursor::new(*known.get_or_init(|| root)))
+    }
+
+    fn name(&self, table: TableId) -> &'static str {
+        self.engine.tables[usize::from(table.0)]
+    }
+
+    fn fault(&self, error: io::Error) -> Fault {
         self.engine.damage(&self.path).unwrap_or_else(|| fault("read", &self.path)(error))
     }
 
     fn mismatch(&self, table: TableId, key: &[u8]) -> Fault {
-        record::mismatch(&self.path, self.engine.tables[usize::from(table.0)], key)
+        record::mismatch(&self.path, self.name(table), key)
     }
 
     /// Checks a stored value.
@@ -85,12 +100,19 @@ impl View {
         record::decode(key, stored).ok_or_else(|| self.mismatch(table, key))
     }
 
-    /// Checks a stored value, and returns a copy of its original bytes.
-    pub(super) fn value(&self, table: TableId, key: &[u8], stored: &[u8]) -> Result<Bytes, Fault> {
-        self.original(table, key, self.check(table, key, stored)?)
+    /// Checks a stored record, and returns a copy of its key and its original value.
+    fn pair(&self, table: TableId, record: Stored<'_>) -> Result<(Bytes, Bytes), Fault> {
+        let value = self.original(table, record.key, self.check(table, record.key, record.stored)?);
+        Ok((Bytes::copy_from_slice(record.key), value?))
     }
 
-    fn original(&self, table: TableId, key: &[u8], value: Value<'_>) -> Result<Bytes, Fault> {
+    /// Returns a copy of the original bytes of a checked value.
+    pub(super) fn original(
+        &self,
+        table: TableId,
+        key: &[u8],
+        value: Value<'_>,
+    ) -> Result<Bytes, Fault> {
         let mut buffer = Vec::new();
         if let Value::Plain(value) = value {
             return Ok(Bytes::copy_from_slice(value));
@@ -117,21 +139,24 @@ impl Reader {
 
     /// Returns a copy of the value of `key`.
     pub fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let found = self.table(table).get(key).map_err(|e| self.view.fault(e))?;
-        let Some(stored) = found else { return Ok(None) };
-        self.view.value(table, key, stored.value()).map(Some)
+        self.finder(table)?.get(key)
+    }
+
+    /// Returns a faster way to get many values of a table.
+    pub fn finder(&self, table: TableId) -> Result<Finder, Fault> {
+        Ok(Finder { cursor: self.view.cursor(table)?, table, view: Arc::clone(&self.view) })
     }
 
     /// Like [`Self::get`], without waiting for the disk. `None` says nothing about the key.
     pub fn get_resident(&self, table: TableId, key: &[u8]) -> Option<Bytes> {
         let View { engine, root, table_roots, .. } = &*self.view;
-        let number = usize::from(table.0);
-        let table_root = table_roots[number].get().or_else(|| {
-            let name = engine.tables[number].as_bytes();
-            let found = engine.branches.find(engine.file(), (*root)?, name, Link::of_table)?;
-            Some(table_roots[number].get_or_init(|| found))
+        let known = &table_roots[usize::from(table.0)];
+        let table_root = known.get().or_else(|| {
+            let name = self.view.name(table).as_bytes();
+            let found = engine.branches.find(engine.file(), *root, name, Link::of_table)?;
+            Some(known.get_or_init(|| Some(found)))
         })?;
-        engine.branches.find(engine.file(), *table_root, key, |stored| {
+        engine.branches.find(engine.file(), (*table_root)?, key, |stored| {
             let value = record::decode(key, stored).filter(|it| it.len() <= resident::BYTES_MAX)?;
             self.view.original(table, key, value).ok()
         })
@@ -144,20 +169,19 @@ impl Reader {
 
     /// Returns the pair with the greatest key.
     pub fn last(&self, table: TableId) -> Result<Option<(Bytes, Bytes)>, Fault> {
-        let found = self.table(table).last().map_err(|e| self.view.fault(e))?;
-        let Some((key, stored)) = found else { return Ok(None) };
-        let value = self.view.value(table, key.value(), stored.value())?;
-        Ok(Some((Bytes::copy_from_slice(key.value()), value)))
+        let mut cursor = self.view.cursor(table)?;
+        let found = cursor.last(self.view.pages()).map_err(|error| self.view.fault(error))?;
+        found.map(|record| self.view.pair(table, record)).transpose()
     }
 
     /// Iterates over copies of the pairs in `range`, in key order. Holds the view until it is
     /// dropped. Ends after a fault.
     pub fn range<'k>(&self, table: TableId, range: impl RangeBounds<&'k [u8]>) -> Range {
-        let (state, fault) = match self.table(table).range::<&[u8]>(range) {
-            Ok(state) => (Some(state), None),
-            Err(error) => (None, Some(self.view.fault(error))),
-        };
-        Range { state, fault, table, view: Arc::clone(&self.view) }
+        Range {
+            state: Some(Span::new(&self.view, table, range)),
+            table,
+            view: Arc::clone(&self.view),
+        }
     }
 
     /// Calls `visit` with each pair in `range`, in key order and without copying, until it breaks.
@@ -167,14 +191,11 @@ impl Reader {
         range: impl RangeBounds<&'k [u8]>,
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
-        let mut buffer = Vec::new();
-        let pairs = self.table(table).range::<&[u8]>(range).map_err(|e| self.view.fault(e))?;
-        for pair in pairs {
-            let (key, stored) = pair.map_err(|e| self.view.fault(e))?;
-            let value = self.view.check(table, key.value(), stored.value())?;
+        let (mut span, mut buffer) = (Span::new(&self.view, table, range)?, Vec::new());
+        while let Some(Stored { key, stored }) = span.next(&self.view)? {
+            let value = self.view.check(table, key, stored)?;
             let value = value.original(&self.view.engine.dictionaries, &mut buffer);
-            let value = value.ok_or_else(|| self.view.mismatch(table, key.value()))?;
-            if visit(key.value(), value).is_break() {
+            if visit(key, value.ok_or_else(|| self.view.mismatch(table, key))?).is_break() {
                 break;
             }
         }
@@ -190,42 +211,92 @@ impl Reader {
     pub fn copy(&self) -> CopyReader {
         CopyReader::new(Arc::clone(&self.view))
     }
-
-    fn table(&self, table: TableId) -> &ReadOnlyTable<Raw, Raw> {
-        &self.view.tables[usize::from(table.0)]
-    }
 }
 
-/// Pairs in key order; made by [`Reader::range`].
-pub struct Range {
-    // Invariant: dropped before the view.
-    state: Option<redb::Range<'static, Raw, Raw>>,
-    fault: Option<Fault>,
+/// Gets values of one table; made by [`Reader::finder`]. Ascending keys are fastest.
+#[derive(Debug)]
+pub struct Finder {
+    cursor: Cursor,
     table: TableId,
     view: Arc<View>,
 }
 
-impl std::fmt::Debug for Range {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Range").field("table", &self.table).finish_non_exhaustive()
+impl Finder {
+    /// Returns a copy of the value of `key`.
+    pub fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        let Self { cursor, table, view } = self;
+        let value = Self::find(cursor, view, *table, key)?;
+        value.map(|value| view.original(*table, key, value)).transpose()
     }
+
+    /// Returns the length of the value of `key`, without decompressing the value.
+    pub fn len_of(&mut self, key: &[u8]) -> Result<Option<usize>, Fault> {
+        Ok(Self::find(&mut self.cursor, &self.view, self.table, key)?.map(|value| value.len()))
+    }
+
+    fn find<'a>(
+        cursor: &'a mut Cursor,
+        view: &View,
+        table: TableId,
+        key: &[u8],
+    ) -> Result<Option<Value<'a>>, Fault> {
+        let stored = cursor.find(view.pages(), key).map_err(|error| view.fault(error))?;
+        stored.map(|stored| view.check(table, key, stored)).transpose()
+    }
+}
+
+/// The stored records between two bounds.
+#[derive(Debug)]
+struct Span {
+    cursor: Cursor,
+    end: Bound<Vec<u8>>,
+}
+
+impl Span {
+    fn new<'k>(
+        view: &View,
+        table: TableId,
+        range: impl RangeBounds<&'k [u8]>,
+    ) -> Result<Self, Fault> {
+        let mut cursor = view.cursor(table)?;
+        let start = range.start_bound().cloned();
+        cursor.seek(view.pages(), start).map_err(|error| view.fault(error))?;
+        Ok(Self { cursor, end: range.end_bound().map(|end| end.to_vec()) })
+    }
+
+    fn next(&mut self, view: &View) -> Result<Option<Stored<'_>>, Fault> {
+        let record = self.cursor.next(view.pages()).map_err(|error| view.fault(error))?;
+        Ok(record.filter(|record| match &self.end {
+            Bound::Included(end) => record.key <= &end[..],
+            Bound::Excluded(end) => record.key < &end[..],
+            Bound::Unbounded => true,
+        }))
+    }
+}
+
+/// Pairs in key order; made by [`Reader::range`].
+#[derive(Debug)]
+pub struct Range {
+    /// `None` after the end.
+    state: Option<Result<Span, Fault>>,
+    table: TableId,
+    view: Arc<View>,
 }
 
 impl Iterator for Range {
     type Item = Result<(Bytes, Bytes), Fault>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if let Some(fault) = self.fault.take() {
-            return Some(Err(fault));
-        }
-        let pair = self.state.as_mut()?.next()?;
-        let result = pair.map_err(|e| self.view.fault(e)).and_then(|(key, stored)| {
-            let value = self.view.value(self.table, key.value(), stored.value())?;
-            Ok((Bytes::copy_from_slice(key.value()), value))
-        });
-        if result.is_err() {
+        let pair = match self.state.as_mut()? {
+            Ok(span) => {
+                let record = span.next(&self.view).transpose();
+                record.map(|record| self.view.pair(self.table, record?))
+            }
+            Err(fault) => Some(Err(fault.clone())),
+        };
+        if !matches!(pair, Some(Ok(_))) {
             self.state = None;
         }
-        Some(result)
+        pair
     }
 }

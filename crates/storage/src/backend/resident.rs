@@ -1,8 +1,8 @@
 //! Finds a record without waiting for the disk, if the kernel's page cache has its pages.
 //!
-//! Handing a read to another thread costs more than the read itself. The engine cannot give up on a page: it refuses all work
-//! after a read has failed. So this follows the pages itself. Each must match the checksum in its parent; if anything is missing or
-//! wrong, the caller asks the engine, which reports damage.
+//! Handing a read to another thread costs more than the read itself. Each page must match the
+//! checksum in its parent. If anything is missing or wrong, the caller uses a cursor, which waits
+//! for the disk and reports damage.
 
 use std::sync::Arc;
 
@@ -58,9 +58,8 @@ impl Branches {
     }
 
     fn read(&self, file: &CheckedFile, link: Link) -> Option<Arc<Vec<u8>>> {
-        let slot = &self.0[(link.checksum % BRANCHES as u128) as usize];
-        if let Some(branch) = slot.lock().as_ref().filter(|it| it.checksum == link.checksum) {
-            return Some(Arc::clone(&branch.bytes));
+        if let Some(branch) = self.get(link) {
+            return Some(branch);
         }
         let mut bytes = vec![0; usize::try_from(link.bytes).ok().filter(|it| *it <= BYTES_MAX)?];
         if !file.read_resident(link.offset, &mut bytes) {
@@ -68,9 +67,27 @@ impl Branches {
         }
         let bytes = Arc::new(bytes);
         let page = Page::parse(&bytes).filter(|page| page.checksum() == Some(link.checksum))?;
-        if !page.is_leaf && bytes.len() == BLOCK_BYTES {
-            *slot.lock() = Some(Branch { checksum: link.checksum, bytes: Arc::clone(&bytes) });
+        if !page.is_leaf {
+            self.insert(link, &bytes);
         }
         Some(bytes)
+    }
+
+    /// Returns the branch at `link` if it is in memory.
+    pub(super) fn get(&self, link: Link) -> Option<Arc<Vec<u8>>> {
+        let slot = self.slot(link).lock();
+        slot.as_ref().filter(|it| it.checksum == link.checksum).map(|it| Arc::clone(&it.bytes))
+    }
+
+    /// Offers the verified branch at `link`.
+    pub(super) fn insert(&self, link: Link, bytes: &Arc<Vec<u8>>) {
+        if bytes.len() == BLOCK_BYTES {
+            let branch = Branch { checksum: link.checksum, bytes: Arc::clone(bytes) };
+            *self.slot(link).lock() = Some(branch);
+        }
+    }
+
+    fn slot(&self, link: Link) -> &Mutex<Option<Branch>> {
+        &self.0[(link.checksum % BRANCHES as u128) as usize]
     }
 }

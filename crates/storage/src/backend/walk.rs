@@ -3,9 +3,8 @@
 use std::ops::Bound;
 use std::path::Path;
 
-use redb::ReadTransaction;
-
-use super::engine::{definition, fault};
+use super::cursor::{Cursor, Source, Stored};
+use super::engine::fault;
 use super::record::{self, Value};
 use crate::fault::Fault;
 
@@ -36,19 +35,17 @@ impl Walk {
     /// has ended.
     pub(super) fn step(
         &mut self,
-        (transaction, path): (&ReadTransaction, &Path),
+        (source, path): (Source<'_>, &Path),
         tables: &[&str],
         bytes_max: u64,
         mut visit: impl FnMut(Visited<'_>) -> Result<usize, Fault>,
     ) -> Result<bool, Fault> {
-        let mut bytes = 0;
+        let (mut bytes, failed) = (0, fault::<std::io::Error>("read", path));
         while let Some(name) = tables.get(self.table) {
-            let table = transaction.open_table(definition(name)).map_err(fault("read", path))?;
+            let mut cursor = Cursor::new(source.root_of(name).map_err(&failed)?);
             let start = self.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-            let pairs = table.range::<&[u8]>((start, Bound::Unbounded));
-            for pair in pairs.map_err(fault("read", path))? {
-                let (key, stored) = pair.map_err(fault("read", path))?;
-                let (key, stored) = (key.value(), stored.value());
+            cursor.seek(source, start).map_err(&failed)?;
+            while let Some(Stored { key, stored }) = cursor.next(source).map_err(&failed)? {
                 let value =
                     record::decode(key, stored).ok_or_else(|| record::mismatch(path, name, key))?;
                 bytes += visit(Visited { table: self.table, key, stored, value })? as u64;

@@ -14,6 +14,9 @@ use crate::disk::File;
 /// The engine's smallest page. All others are multiples of it.
 pub(super) const BLOCK_BYTES: usize = 4096;
 const BLOCKS_MAX: usize = 1024;
+/// Each commit changes a few scattered pages, so a writeback after each small commit would take ten
+/// times as many writes of the disk.
+const WRITEBACK_BLOCKS: usize = 4096;
 /// Linux caches a file in units as large as its writes, and a later write of one block costs more in a larger unit.
 const WRITE_BYTES_MAX: usize = 128 << 10;
 
@@ -26,6 +29,8 @@ pub(super) struct WriteBuffer {
     flushing: Mutex<()>,
     /// Blocks since the last flush, also those that went past the buffer.
     written: AtomicUsize,
+    /// Blocks since the last writeback of [`Self::write_ahead`].
+    cached: AtomicUsize,
 }
 
 impl WriteBuffer {
@@ -40,7 +45,8 @@ impl WriteBuffer {
     /// Returns whether the blocks from `first` on are `data` already.
     pub(super) fn has(&self, file: &dyn File, first: usize, data: &[u8]) -> io::Result<bool> {
         // A smaller page may have replaced a part of this one, so buffered blocks are compared one by one.
-        let piece_bytes = if self.overlaps(first, data) { BLOCK_BYTES } else { 8 * BLOCK_BYTES };
+        let piece_bytes =
+            if self.overlaps(first, data.len()) { BLOCK_BYTES } else { 8 * BLOCK_BYTES };
         let mut present = vec![0; piece_bytes.min(data.len())];
         for (number, piece) in
             (first..).step_by(piece_bytes / BLOCK_BYTES).zip(data.chunks(piece_bytes))
@@ -55,13 +61,14 @@ impl WriteBuffer {
         Ok(true)
     }
 
-    fn overlaps(&self, first: usize, data: &[u8]) -> bool {
-        self.blocks.read().range(first..first + data.len() / BLOCK_BYTES).next().is_some()
+    /// Returns whether the buffer has a part of the `bytes` from block `first` on.
+    pub(super) fn overlaps(&self, first: usize, bytes: usize) -> bool {
+        self.blocks.read().range(first..first + bytes / BLOCK_BYTES).next().is_some()
     }
 
     /// Writes the page that begins with block `first`.
     pub(super) fn write(&self, file: &dyn File, first: usize, data: &[u8]) -> io::Result<()> {
-        if data.len() >= WRITE_BYTES_MAX && !self.overlaps(first, data) {
+        if data.len() >= WRITE_BYTES_MAX && !self.overlaps(first, data.len()) {
             // Such a page has nothing to gain from two more copies.
             let offsets = (first * BLOCK_BYTES..).step_by(WRITE_BYTES_MAX);
             for (offset, piece) in offsets.zip(data.chunks(WRITE_BYTES_MAX)) {
@@ -72,8 +79,19 @@ impl WriteBuffer {
             self.blocks.write().extend((first..).zip(data.chunks(BLOCK_BYTES).map(Arc::from)));
         }
         let blocks = data.len() / BLOCK_BYTES;
+        self.cached.fetch_add(blocks, Ordering::Relaxed);
         if self.written.fetch_add(blocks, Ordering::Relaxed) + blocks >= BLOCKS_MAX {
             self.flush(file)?;
+            file.start_writeback();
+        }
+        Ok(())
+    }
+
+    /// Flushes, and from time to time lets the disk begin.
+    pub(super) fn write_ahead(&self, file: &dyn File) -> io::Result<()> {
+        self.flush(file)?;
+        if self.cached.load(Ordering::Relaxed) >= WRITEBACK_BLOCKS {
+            self.cached.store(0, Ordering::Relaxed);
             file.start_writeback();
         }
         Ok(())

@@ -20,7 +20,7 @@ use crate::fault::{Fault, OrFault};
 
 pub use check::{Summary, check_image};
 pub use reader::{Bolt, Bucket};
-pub use writer::{Layout, Planner, Writer};
+pub use writer::{Layout, Planner, UnfinishedImage, Writer};
 
 /// Returns whether the file at `path` says that it is such a database.
 pub fn is_database(disk: &dyn Disk, path: &Path) -> Result<bool, Fault> {

@@ -137,6 +137,20 @@ fn a_snapshot_of_etcd_reads_as_etcd_reads_it() {
 }
 
 #[test]
+fn an_unfinished_file_cannot_be_opened() {
+    for count in [3, 30_000] {
+        let (disk, path) = (MemDisk::new(), Path::new("/db"));
+        let buckets = vec![("key", numbered(count, 100))];
+        let source = |_: &[u8]| buckets[0].1.clone().into_iter().map(Ok);
+        let mut writer = Writer::new(plan(PAGE_BYTES, &buckets), source);
+        let unfinished = writer.write_unfinished(&disk, path, &mut |_, _| {}).unwrap();
+        assert!(Bolt::open(&disk, path).is_err());
+        unfinished.finish(&disk).unwrap();
+        assert_reads_back(&disk.contents(path).unwrap(), &buckets);
+    }
+}
+
+#[test]
 fn images_of_any_size_read_back() {
     for page_size in [4096, 16_384, 65_536] {
         for count in [0, 1, 2, 3, 50, 51, 1000, 30_000] {

@@ -12,7 +12,7 @@
 //! A large bucket can do without the first pass ([`Planner::large_bucket`]). Its leaves are so long that their padding
 //! hardly counts, so its total size gives a close bound for its pages. Those that it does not need stay free.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
@@ -29,6 +29,9 @@ use crate::fault::{Fault, OrFault as _};
 pub const PAGE_BYTES: u32 = 4096;
 /// The minimum length of a piece, except the last one.
 const PIECE_BYTES_MIN: usize = 32 << 10;
+/// The length of a write to a file, and the bytes after which the disk may begin with them.
+const FILE_PIECE_BYTES: usize = 256 << 10;
+const WRITEBACK_BYTES: u64 = 16 << 20;
 /// The transaction id of meta page 0; page 1 has the one before.
 const TXID: u64 = 2;
 /// A bucket is stored inline if its leaf takes at most this part of a page.
@@ -305,6 +308,16 @@ where
         path: &Path,
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<(), Error> {
+        Ok(self.write_unfinished(disk, path, progress)?.finish(disk)?)
+    }
+
+    /// Like [`Self::write_to`], but leaves out the end, without which nothing can read the file.
+    pub fn write_unfinished(
+        &mut self,
+        disk: &dyn Disk,
+        path: &Path,
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<UnfinishedImage, Error> {
         let total = self.image_len();
         let dir = path.parent().unwrap_or_else(|| Path::new("."));
         let available = disk.available_bytes(dir).or_fault("measure", dir)?;
@@ -314,7 +327,7 @@ where
             return Err(Fault::unusable(path, what, "free some space, or use another disk").into());
         }
         let file = disk.open(path, OpenMode::CreateNew).or_fault("create", path)?;
-        self.write_pieces(&*file, path, progress).inspect_err(|_fault| {
+        self.write_pieces(file, path, progress).inspect_err(|_fault| {
             // What went wrong before is what counts.
             drop(disk.remove_file(path));
         })
@@ -322,17 +335,24 @@ where
 
     fn write_pieces(
         &mut self,
-        file: &dyn File,
+        file: Box<dyn File>,
         path: &Path,
         progress: &mut dyn FnMut(u64, u64),
-    ) -> Result<(), Error> {
+    ) -> Result<UnfinishedImage, Error> {
         let (mut piece, mut written, total) = (Vec::new(), 0, self.image_len());
-        while self.next_piece(&mut piece)? {
+        while self.fill_piece(&mut piece, FILE_PIECE_BYTES)? {
+            let end = written + piece.len() as u64;
+            progress(end, total);
+            if end == total {
+                break;
+            }
             file.write_all_at(written, &piece).or_fault("write", path)?;
-            written += piece.len() as u64;
-            progress(written, total);
+            if end / WRITEBACK_BYTES > written / WRITEBACK_BYTES {
+                file.start_writeback();
+            }
+            written = end;
         }
-        Ok(file.sync_data().or_fault("sync", path)?)
+        Ok(UnfinishedImage { file, path: path.to_owned(), offset: written, end: piece })
     }
 
     fn fill(&mut self, bytes_min: usize) -> Result<(), Error> {
@@ -434,6 +454,27 @@ where
         }
         self.pages.flagged_leaf(self.layout.root, BUCKET, &entries);
         Ok(())
+    }
+}
+
+/// A file that lacks the last piece of its image, which has the list of buckets.
+#[derive(Debug)]
+#[must_use = "the file is incomplete"]
+pub struct UnfinishedImage {
+    file: Box<dyn File>,
+    path: PathBuf,
+    offset: u64,
+    end: Vec<u8>,
+}
+
+impl UnfinishedImage {
+    /// Completes and syncs the file, but not its directory. Removes the file after an error.
+    pub fn finish(self, disk: &dyn Disk) -> Result<(), Fault> {
+        let Self { file, path, offset, end } = self;
+        let written = file.write_all_at(offset, &end).or_fault("write", &path);
+        let synced = written.and_then(|()| file.sync_data().or_fault("sync", &path));
+        // What went wrong before is what counts.
+        synced.inspect_err(|_fault| drop(disk.remove_file(&path)))
     }
 }
 

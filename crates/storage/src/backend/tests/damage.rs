@@ -388,6 +388,29 @@ fn a_commit_after_a_damaged_read_names_the_damage() {
 }
 
 #[test]
+fn a_commit_that_fails_after_its_first_transactions_leaves_nothing_of_them() {
+    let disk = MemDisk::new();
+    let model = filled(&disk).1;
+    let options = Options { cache_bytes: 0, step_bytes: 1000, ..Options::default() };
+    let backend = Backend::open(Arc::new(disk.clone()), path(), TABLES, options).unwrap();
+    let file = disk.open(path(), OpenMode::ReadWrite).unwrap();
+    let whole = disk.contents(path()).unwrap();
+    let damaged = with_damaged_value(whole.clone());
+    let changed: Vec<usize> = (0..whole.len()).filter(|at| whole[*at] != damaged[*at]).collect();
+    let mut ops: Vec<_> = (0..20_u8).map(|key| (META, put(vec![key], vec![key; 500]))).collect();
+    ops.push((KEY, Op::Delete(2200_u32.to_be_bytes().to_vec().into())));
+    file.write_all_at(0, &damaged).unwrap();
+    assert!(matches!(backend.commit(&WriteBatch::new(ops)), Err(Fault::Damaged { .. })));
+    assert!(backend.commit(&WriteBatch::new(vec![(META, put("more", "x"))])).is_err());
+    drop(backend);
+    let left = disk.contents(path()).unwrap();
+    for at in changed.into_iter().filter(|at| left[*at] == damaged[*at]) {
+        file.write_all_at(at as u64, &whole[at..=at]).unwrap();
+    }
+    assert_eq!(contents(&open(disk).unwrap()).unwrap(), model);
+}
+
+#[test]
 fn inspecting_writes_nothing_and_respects_the_lock() {
     let disk = MemDisk::new();
     let (running, model) = filled(&disk);

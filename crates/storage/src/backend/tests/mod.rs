@@ -2,6 +2,7 @@
 
 mod compression;
 mod crash;
+mod cursor;
 mod damage;
 mod redb;
 mod resident;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use ::redb::backends::InMemoryBackend;
-use ::redb::{Database, ReadableDatabase as _, ReadableTableMetadata as _, StorageBackend};
+use ::redb::{Database, ReadableDatabase as _, StorageBackend};
 
 use super::super::engine::definition;
 use super::super::header::Header;
@@ -243,25 +243,6 @@ fn a_free_block_is_written_before_it_is_read() {
             Call::SetLen(_) | Call::Sync => {}
         }
     }
-}
-
-#[test]
-fn a_second_instance_reads_a_file_in_use_if_its_header_says_that_it_is_closed() {
-    let (file, _in_use) = worked(3);
-    let mut bytes = file.bytes();
-    let closed = header(&bytes).into_closed();
-    bytes[..closed.len()].copy_from_slice(&closed);
-    let copy = Recorder::with(&bytes);
-    let second = Database::builder().open_read_only_with_backend(copy.clone()).unwrap();
-    assert_eq!(
-        second.begin_read().unwrap().open_table(definition("key")).unwrap().len().unwrap(),
-        400
-    );
-    let calls = copy.take_calls();
-    assert!(
-        calls.len() < 50 && calls.iter().all(|call| matches!(call, Call::Read(..))),
-        "it repairs nothing"
-    );
 }
 
 #[test]
