@@ -1,6 +1,7 @@
 //! Fills a backend beside the current one, from a database in etcd's format or from the copy of another backend. The key
 //! index is built on the way, so that the records need not be read again.
 
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -14,12 +15,12 @@ use crate::membership::Membership;
 use crate::mvcc::history::decode_key;
 use crate::mvcc::key_index::KeyIndex;
 use crate::recover::recover;
-use crate::recovery_pipeline::change;
+use crate::recovery_pipeline::{Pipeline, Sink, change};
 use crate::schema::{self, ConfState};
 use crate::{Label, Machine, Options, Revision};
 
 /// Size of the records in one commit.
-pub(crate) const BATCH_BYTES: usize = 8 << 20;
+pub(crate) const BATCH_BYTES: usize = 1 << 20;
 
 /// A new backend, and the index of its records.
 #[derive(Debug)]
@@ -99,21 +100,44 @@ pub fn import(
     beside: &Path,
     path: &Path,
     options: backend::Options,
+    pipeline: Pipeline<WriteBatch>,
 ) -> Result<Imported, Fault> {
-    let buckets = schema::TABLES;
+    let is_small = image.image_len() < options.plain_bytes_max;
+    let plain_bytes_max = if is_small { options.plain_bytes_max } else { 0 };
+    let (buckets, options) = (schema::TABLES, backend::Options { plain_bytes_max, ..options });
     let backend = Backend::create_beside(Arc::clone(disk), beside, path, buckets, options)?;
-    let mut batch = Batch::default();
-    let (mut index, mut copied) = (KeyIndex::default(), 0);
+    let (mut index, mut read, mut stored) = (KeyIndex::default(), Ok(()), Ok(()));
+    pipeline(&mut |sink| read = read_batches(image, &backend, &mut index, sink), &mut |batch| {
+        stored = backend.commit(&batch);
+        if stored.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    });
+    stored?;
+    read?;
+    backend.make_durable()?;
+    Ok(Imported { backend, index })
+}
+
+/// Adds the pairs of `image` to `index`, and passes them to `sink`, which stores them in `backend`.
+fn read_batches(
+    image: &Bolt,
+    backend: &Backend,
+    index: &mut KeyIndex,
+    sink: &mut Sink<'_, WriteBatch>,
+) -> Result<(), Fault> {
+    let (mut batch, mut copied) = (Batch::default(), 0);
     for (table, name) in schema::tables() {
         let Some(bucket) = image.bucket(name.as_bytes())? else { continue };
         for pair in bucket.pairs() {
             let (key, value) = pair?;
-            add_to_index(&mut index, table, &key, &value)?;
+            add_to_index(index, table, &key, &value)?;
             batch.bytes += key.len() + value.len();
             batch.ops.push((table, Op::Put(key, value)));
             if batch.bytes > BATCH_BYTES {
-                batch.commit(&backend)?;
-                copied += BATCH_BYTES as u64;
+                copied += batch.bytes as u64;
+                if sink(batch.take()).is_break() {
+                    return Ok(());
+                }
+                backend.write_ahead()?;
                 // The file also has pages that are free.
                 let percent = copied * 100 / image.image_len().max(copied);
                 let megabytes = image.image_len() / 1_000_000;
@@ -121,9 +145,8 @@ pub fn import(
             }
         }
     }
-    batch.commit(&backend)?;
-    backend.make_durable()?;
-    Ok(Imported { backend, index })
+    let _is_last = sink(batch.take());
+    Ok(())
 }
 
 /// Commits the members of `membership` and the `applied` entry to a backend that no machine uses yet.
@@ -197,8 +220,11 @@ pub(crate) struct Batch {
 
 impl Batch {
     pub(crate) fn commit(&mut self, backend: &Backend) -> Result<(), storage::Fault> {
-        let Self { ops, .. } = std::mem::take(self);
-        backend.commit(&WriteBatch::new(ops))
+        backend.commit(&self.take())
+    }
+
+    fn take(&mut self) -> WriteBatch {
+        WriteBatch::new(std::mem::take(self).ops)
     }
 }
 
@@ -235,7 +261,8 @@ mod tests {
         disk.open(from, OpenMode::CreateNew).expect("new").write_all_at(0, file).expect("room");
         let (beside, path) = (Path::new("beside"), Path::new("db"));
         let image = Bolt::open(&*disk, from)?;
-        import(&disk, &image, beside, path, Options::default()).map(|it| (memory, it.backend))
+        import(&disk, &image, beside, path, Options::default(), crate::sequential)
+            .map(|it| (memory, it.backend))
     }
 
     #[test]

@@ -78,7 +78,7 @@ pub use nesting::{TXN_LEVELS_MAX, TxnBounds, TxnDecodeError, decode_client_txn, 
 pub use options::{ETCD_VERSION, Options};
 pub use outcome::{AuthRefusal, Outcome, RangeReply, Record, Refusal, Reply, TxnReply};
 pub use reader::{Reader, Sizes};
-pub use recovery_pipeline::{ChangeSink, Changes, RecoveryPipeline, sequential};
+pub use recovery_pipeline::{Changes, Pipeline, Sink, sequential};
 pub use replay::replay_membership;
 pub use request_kind::RequestKind;
 pub use revision::Revision;

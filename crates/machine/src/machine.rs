@@ -5,6 +5,7 @@
 //! durable in one commit. Applying fails only if this member has to stop.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -46,6 +47,9 @@ const COMMIT_SLICES_MAX: usize = 8;
 const JOURNAL_PART_MAX: u64 = 16;
 /// The same for a convenient time.
 const JOURNAL_PART_MIN: u64 = 64;
+
+/// More changes of leases fill enough pages for a commit.
+const WAITING_LEASES_MAX: usize = 256;
 
 /// The replicated state, and its way to the disk.
 #[derive(Debug)]
@@ -298,6 +302,14 @@ impl Machine {
         self.committed != self.applied() || !self.applier.pending.is_empty()
     }
 
+    /// Returns whether only keys and leases have changed, and no reader waits for their commit.
+    pub fn commit_may_wait(&self) -> bool {
+        let pending = &self.applier.pending;
+        pending.len() <= WAITING_LEASES_MAX
+            && pending.iter().all(|(table, _)| *table == schema::LEASE)
+            && !self.shared().is_commit_awaited.load(Ordering::Relaxed)
+    }
+
     /// Takes a commit of everything that was applied wholly; `None` while another one is being done, or if nothing has changed. The caller
     /// decides when: periodically, when the tail has grown, and at once when something waits for durability.
     pub fn take_commit(&mut self) -> Option<BackendJob> {
@@ -305,6 +317,7 @@ impl Machine {
             return None;
         }
         self.is_committing = true;
+        self.shared().is_commit_awaited.store(false, Ordering::Relaxed);
         let applied = self.applied();
         let previous_index = std::mem::replace(&mut self.committed, applied).index;
         let mut ops = std::mem::take(&mut self.applier.pending);
@@ -364,10 +377,11 @@ impl Machine {
     /// Takes a checkpoint of the key index if a start would take long without it. At a time that `is_convenient`, a
     /// smaller gain is enough.
     pub fn take_checkpoint(&mut self, is_convenient: bool) -> Option<BackendJob> {
+        let Options { journal_changes_min, convenient_changes_min, .. } = self.applier.options;
         let backlog_max = if is_convenient {
-            self.records / JOURNAL_PART_MIN
+            (self.records / JOURNAL_PART_MIN).max(convenient_changes_min)
         } else {
-            (self.records / JOURNAL_PART_MAX).max(self.applier.options.journal_changes_min)
+            (self.records / JOURNAL_PART_MAX).max(journal_changes_min)
         };
         let is_worth_it = self.applier.checkpoint.backlog() > backlog_max
             || is_convenient && self.checkpointed_compaction != self.finished_compaction();

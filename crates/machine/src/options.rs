@@ -1,8 +1,10 @@
 //! How a machine is set up.
 
+use storage::backend::WriteBatch;
+
 use crate::lease;
 use crate::membership::Version;
-use crate::recovery_pipeline::{self, RecoveryPipeline};
+use crate::recovery_pipeline::{self, Changes, Pipeline};
 
 /// The release of etcd whose interface this is.
 pub const ETCD_VERSION: &str = "3.7.5";
@@ -27,6 +29,8 @@ pub struct Options {
     pub full_compaction_bytes_max: u64,
     /// Changes that the journal of the checkpoint may always have. That of a large store may have more.
     pub journal_changes_min: u64,
+    /// Changes that the journal may have even when a new base would be convenient.
+    pub convenient_changes_min: u64,
     /// Learners that a cluster may have, for entries that name no limit. Must be equal to that of their proposers.
     pub learners_max: usize,
     /// This release.
@@ -34,7 +38,9 @@ pub struct Options {
     /// Settings of leases; the minimum TTL must be equal on all members.
     pub lease: lease::Options,
     /// How a restart reads the keys and builds their index. The result does not depend on it.
-    pub recovery_pipeline: RecoveryPipeline,
+    pub recovery_pipeline: Pipeline<Changes>,
+    /// How a database in etcd's format is read and stored, likewise.
+    pub import_pipeline: Pipeline<WriteBatch>,
 }
 
 impl Default for Options {
@@ -48,10 +54,12 @@ impl Default for Options {
             compaction_batch: 8192,
             full_compaction_bytes_max: 8 << 20,
             journal_changes_min: 100_000,
+            convenient_changes_min: 0,
             learners_max: 1,
             server_version: ETCD_VERSION.parse().expect("a release"),
             lease: lease::Options::default(),
             recovery_pipeline: recovery_pipeline::sequential,
+            import_pipeline: recovery_pipeline::sequential,
         }
     }
 }

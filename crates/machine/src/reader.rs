@@ -123,6 +123,16 @@ impl Reader {
         self.shared().durable_index()
     }
 
+    /// Returns whether the entry at `index` is durable. If not, its commit will not be put off.
+    pub fn poll_durable(&self, index: u64) -> bool {
+        let shared = self.shared();
+        let is_durable = shared.durable_index() >= index;
+        if !is_durable {
+            shared.is_commit_awaited.store(true, std::sync::atomic::Ordering::Relaxed);
+        }
+        is_durable
+    }
+
     /// Returns the membership as of the last applied entry.
     pub fn membership(&self) -> Arc<Membership> {
         self.shared().membership()
@@ -308,7 +318,7 @@ impl Reader {
 
     /// Opens a snapshot of everything durable, which is the state after the entry
     /// [`Snapshot::index`]. To get one that includes a certain entry, wait for
-    /// [`Reader::durable_index`] first.
+    /// [`Reader::poll_durable`] first.
     pub fn snapshot(&self) -> Result<Snapshot, ReadError> {
         Snapshot::open(&self.shared().backend)
     }

@@ -3,7 +3,7 @@
 //! Leases are read first, because keys are attached to them. Then the key bucket is read once, in
 //! revision order, into the key index; with a checkpoint of the index (`checkpoint/`), only the
 //! records that it lacks are. Reading and building take most of a start, in equal parts, so a
-//! [`RecoveryPipeline`] may run them in parallel. Revisions never go down: the current one is the
+//! [`Pipeline`] may run them in parallel. Revisions never go down: the current one is the
 //! highest revision of all records and of the compactions, which may have removed the newest
 //! records.
 
@@ -26,7 +26,7 @@ use crate::mvcc::shared::{SharedStore, State};
 use crate::mvcc::store::Store;
 use crate::options::Options;
 use crate::quota::Quota;
-use crate::recovery_pipeline::{ChangeSink, Changes, RecoveryPipeline};
+use crate::recovery_pipeline::{Changes, Pipeline, Sink};
 use crate::revision::Revision;
 use crate::schema::{self, Buckets as _};
 
@@ -155,7 +155,7 @@ impl Stored<'_> {
         &self,
         loaded: Option<Loaded>,
         lessor: &mut Lessor,
-        pipeline: RecoveryPipeline,
+        pipeline: Pipeline<Changes>,
     ) -> Result<Records, Fault> {
         let mut records = Records::default();
         if let Some(Loaded { base, leased, changes, revision, journal, .. }) = loaded {
@@ -179,7 +179,7 @@ impl Stored<'_> {
     }
 
     /// Passes the key bucket from main revision `from` on to `sink`, until it breaks.
-    fn scan(&self, from: i64, sink: &mut ChangeSink<'_>) -> Result<(), Fault> {
+    fn scan(&self, from: i64, sink: &mut Sink<'_, Changes>) -> Result<(), Fault> {
         let mut changes = Changes::default();
         let mut fault = None;
         let mut go_on = ControlFlow::Continue(());

@@ -11,18 +11,19 @@ use crate::mvcc::range::decode;
 use crate::mvcc::record::KeyValue;
 use crate::revision::Revision;
 
-/// Runs the two halves of reading the key bucket. The first gets a sink for its pieces; the second must be called with
-/// each of them, in order, until either returns `Break`. [`sequential`] does it on one thread.
-pub type RecoveryPipeline =
-    fn(&mut dyn FnMut(&mut ChangeSink<'_>), &mut (dyn FnMut(Changes) -> ControlFlow<()> + Send));
+/// Runs the two halves of a long work. The first gets a sink for its pieces; the second must be
+/// called with each of them, in order, until either returns `Break`. [`sequential`] does it on one
+/// thread.
+pub type Pipeline<T> =
+    fn(&mut dyn FnMut(&mut Sink<'_, T>), &mut (dyn FnMut(T) -> ControlFlow<()> + Send));
 
 /// Accepts pieces until it returns `Break`.
-pub type ChangeSink<'a> = dyn FnMut(Changes) -> ControlFlow<()> + 'a;
+pub type Sink<'a, T> = dyn FnMut(T) -> ControlFlow<()> + 'a;
 
-/// The [`RecoveryPipeline`] that does everything on the calling thread.
-pub fn sequential(
-    read: &mut dyn FnMut(&mut ChangeSink<'_>),
-    build: &mut (dyn FnMut(Changes) -> ControlFlow<()> + Send),
+/// The [`Pipeline`] that does everything on the calling thread.
+pub fn sequential<T>(
+    read: &mut dyn FnMut(&mut Sink<'_, T>),
+    build: &mut (dyn FnMut(T) -> ControlFlow<()> + Send),
 ) {
     read(build);
 }

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use storage::Disk;
 use storage::backend::TableId;
 use storage::bolt::writer::PAGE_BYTES;
-use storage::bolt::{Planner, Writer};
+use storage::bolt::{Planner, UnfinishedImage, Writer};
 
 use crate::database::Database;
 use crate::schema::{Buckets as _, Pair, Pairs};
-use crate::snapshot::ImageError;
+use crate::snapshot::{ImageError, PLANNED_BYTES_MAX};
 use crate::{Revision, schema};
 
 /// A database, and the changes of its copy.
@@ -61,16 +61,44 @@ impl Rewrite {
         path: &Path,
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<(), ImageError> {
+        Ok(self.write_unfinished(disk, path, progress)?.finish(disk)?)
+    }
+
+    /// Like [`Self::write`], but leaves out the end, without which nothing can read the file.
+    pub fn write_unfinished(
+        &self,
+        disk: &dyn Disk,
+        path: &Path,
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<UnfinishedImage, ImageError> {
         let mut planner = Planner::new(PAGE_BYTES)?;
         for name in schema::BUCKETS {
-            planner.bucket(name.as_bytes())?;
-            for pair in self.changed(name.as_bytes()) {
-                let (key, value) = pair?;
-                planner.pair(key.len(), value.len())?;
-            }
+            self.plan(name.as_bytes(), &mut planner)?;
         }
         let source = |name: &[u8]| self.changed(name);
-        Writer::new(planner.finish(), source).write_to(disk, path, progress)
+        Writer::new(planner.finish(), source).write_unfinished(disk, path, progress)
+    }
+
+    /// Adds a bucket to the plan. Many records get long leaves, which leave less space unused.
+    fn plan(&self, name: &[u8], planner: &mut Planner) -> Result<(), ImageError> {
+        if name == schema::name(schema::KEY).as_bytes() {
+            let (mut records, mut bytes, mut key_bytes_max) = (0, 0, 0);
+            for pair in self.changed(name) {
+                let (key, value) = pair?;
+                records += 1;
+                bytes += (key.len() + value.len()) as u64;
+                key_bytes_max = key.len().max(key_bytes_max);
+            }
+            if bytes > PLANNED_BYTES_MAX {
+                return planner.large_bucket(name, (records, bytes), key_bytes_max);
+            }
+        }
+        planner.bucket(name)?;
+        for pair in self.changed(name) {
+            let (key, value) = pair?;
+            planner.pair(key.len(), value.len())?;
+        }
+        Ok(())
     }
 
     fn changed(&self, name: &[u8]) -> Pairs {

@@ -14,7 +14,7 @@ use crate::membership::Membership;
 use crate::schema::{self, ConfState};
 
 /// Records of up to this size are read twice, for an image with pages like those of etcd.
-const PLANNED_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const PLANNED_BYTES_MAX: u64 = 16 << 20;
 
 /// A consistent view of all buckets. Space that is freed later stays in use while it exists, so
 /// drop it soon.

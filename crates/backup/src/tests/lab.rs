@@ -207,6 +207,7 @@ pub(super) async fn restore(mut backup: Backup, target: Target) -> Result<Machin
         Path::new("new"),
         Path::new("db"),
         backend::Options::default(),
+        machine::sequential,
     );
     Ok(imported.unwrap().recover(machine::Options::default()).unwrap())
 }

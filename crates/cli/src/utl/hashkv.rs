@@ -64,10 +64,16 @@ fn hash(database: Database, revision: i64) -> Result<KeyValueHash, Box<dyn std::
     let (backend, machine) = match database {
         Database::Ours(backend) => (backend.clone(), Machine::recover(backend, options)),
         Database::Etcd(image) => {
-            let imported =
-                machine::import(&disk, &image, &temporary, &temporary, Options::default())
-                    // Removes an incomplete copy. The error of the conversion is the one to report.
-                    .inspect_err(|_fault| drop(disk.remove_file(&temporary)))?;
+            let imported = machine::import(
+                &disk,
+                &image,
+                &temporary,
+                &temporary,
+                Options::default(),
+                machine::sequential,
+            )
+            // Removes an incomplete copy. The error of the conversion is the one to report.
+            .inspect_err(|_fault| drop(disk.remove_file(&temporary)))?;
             (imported.backend.clone(), imported.recover(options))
         }
     };

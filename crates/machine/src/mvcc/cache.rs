@@ -63,6 +63,10 @@ type RevisionHashes = BuildHasherDefault<RevisionHasher>;
 /// The part of the cache that is reserved for records that were written and not read.
 const WRITTEN_PART: u64 = 8;
 
+/// More empty slots are removed once they outnumber the others. With a few keys that change often,
+/// they would fill the cache.
+const EMPTY_SLOTS_MAX: usize = 1024;
+
 /// Caches records that were read recently, newer records of the same keys, and the last ones
 /// written.
 ///
@@ -78,15 +82,24 @@ pub(crate) struct ValueCache {
 /// Records that were not read since they were written.
 #[derive(Default)]
 struct Written {
-    /// In order. One that was read leaves an empty slot.
+    /// In order. One that was read or replaced leaves an empty slot.
     records: VecDeque<(Revision, Option<Record>)>,
+    /// The number of empty slots.
+    empty: usize,
     bytes: u64,
 }
 
 impl Written {
     fn remove(&mut self, revision: Revision) -> Option<Record> {
         let at = position(&self.records, revision, |(revision, _)| *revision)?;
-        self.records[at].1.take().inspect(|record| self.bytes -= record.len() as u64)
+        let record = self.records[at].1.take()?;
+        self.bytes -= record.len() as u64;
+        self.empty += 1;
+        if self.empty > (self.records.len() / 2).max(EMPTY_SLOTS_MAX) {
+            self.records.retain(|(_, record)| record.is_some());
+            self.bytes -= ENTRY_BYTES * std::mem::take(&mut self.empty) as u64;
+        }
+        Some(record)
     }
 
     fn shrink_to(&mut self, bytes_max: u64) {
@@ -98,6 +111,7 @@ impl Written {
             self.records.shrink_to_fit();
             return false;
         };
+        self.empty -= usize::from(record.is_none());
         self.bytes -= ENTRY_BYTES + record.map_or(0, |record| record.len() as u64);
         true
     }
@@ -227,6 +241,19 @@ mod tests {
         cache.insert_committed((2..=2000).map(|main| entry(main, Some(main - 1))).collect());
         assert!(cache.contains(Revision::new(2000, 0)));
         assert!(cache.bytes() < 2048, "{}", cache.bytes());
+    }
+
+    #[test]
+    fn old_versions_of_a_key_that_is_only_written_do_not_fill_the_cache() {
+        let cache = ValueCache::new(8 << 20);
+        cache.insert_committed(vec![entry(1, None), entry(2, None)]);
+        cache.insert_committed((3..=50_000).map(|main| entry(main, Some(main - 1))).collect());
+        assert!(cache.bytes() < 128 << 10, "{}", cache.bytes());
+        for main in [1, 50_000] {
+            assert!(cache.get(Revision::new(main, 0)).is_some());
+        }
+        cache.forget_written(usize::MAX);
+        assert_eq!(cache.written.lock().bytes, 0);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use proto::etcdserverpb::RangeRequest;
 
-use super::range::{Item, Query, Room, Sorted, decode, sorted, successor};
+use super::range::{Item, Query, Room, Sorted, sorted};
 use super::retention::Pin;
 use super::shared::{CHUNK_KEYS, SharedStore};
 use super::view::{Chunk, Hidden, View, item};
@@ -55,7 +55,9 @@ enum Source {
 /// The position in the index.
 #[derive(Debug)]
 struct Walk {
-    /// The beginning of the next piece; `None` at the end.
+    /// Keys that were collected, and for which their piece had no room. They begin the next one.
+    deferred: Vec<Item>,
+    /// The first key that is not collected yet; `None` at the end.
     from: Option<Vec<u8>>,
     /// Number of keys that may still be answered.
     left: usize,
@@ -72,7 +74,7 @@ struct Listing {
 /// The keys of a piece.
 #[derive(Debug)]
 pub struct Collected {
-    items: Vec<Item>,
+    pub(crate) items: Vec<Item>,
     /// The next key in the index, with which the next piece begins.
     is_cut: bool,
     is_resident: bool,
@@ -87,9 +89,9 @@ impl Collected {
 
 /// A piece of a range.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Page {
-    /// Records in the requested order. May be empty although more follow.
-    pub kvs: Vec<Record>,
+pub struct Page<T = Record> {
+    /// Records in the requested order, or their lengths. May be empty although more follow.
+    pub kvs: Vec<T>,
     /// Set in the last piece: whether there are keys beyond the limit, and the number of all keys.
     pub end: Option<(bool, i64)>,
 }
@@ -98,7 +100,7 @@ impl Walk {
     fn new(request: &RangeRequest) -> Self {
         let query = Query::new(request);
         let from = (!query.is_count_only()).then(|| request.key.to_vec());
-        Self { from, left: query.limit(), answered: 0 }
+        Self { deferred: Vec::new(), from, left: query.limit(), answered: 0 }
     }
 }
 
@@ -198,9 +200,14 @@ impl RangePager {
         let keys_max = keys_max.clamp(1, CHUNK_KEYS);
         let mut collected = match &mut self.source {
             Source::Index(walk) => {
-                let (query, mut items, mut is_cut) = (Query::new(&self.request), Vec::new(), false);
-                for _ in 0..self.chunks {
-                    is_cut = walk.collect(&view, &query, keys_max, &mut items)?;
+                let (query, mut is_cut) = (Query::new(&self.request), false);
+                let mut items = std::mem::take(&mut walk.deferred);
+                if !items.is_empty() {
+                    view.fill_from_tail(&mut items);
+                }
+                for chunk in 1..=self.chunks {
+                    let room = (chunk * keys_max).saturating_sub(items.len()).min(keys_max);
+                    is_cut = walk.collect(&view, &query, room, &mut items)?;
                 }
                 Collected { items, is_cut, is_resident: false }
             }
@@ -227,9 +234,35 @@ impl RangePager {
         true
     }
 
-    /// Reads the records of the collected keys, up to about a mebibyte. Keys beyond that are
-    /// collected again.
+    /// Reads the records of the collected keys, up to about a mebibyte. Keys beyond that
+    /// begin the next piece.
     pub fn read(&mut self, collected: Collected) -> Result<Page, ReadError> {
+        let keeps = self.bytes < CACHED_BYTES_MAX || self.shared.cache.has_room(PAGE_BYTES);
+        self.page(collected, |view, query, item| {
+            let record = if keeps { view.record_of(item)? } else { view.record_once(item)? };
+            Ok((record.len(), query.answered(record)?))
+        })
+    }
+
+    /// Like [`Self::read`], but returns only the length of each record, which takes neither a copy
+    /// nor decompression.
+    pub fn measure(&mut self, collected: Collected) -> Result<Page<usize>, ReadError> {
+        let keys_only = self.request.keys_only;
+        self.page(collected, |view, query, item| {
+            if keys_only {
+                let record = view.record_once(item)?;
+                return Ok((record.len(), query.answered(record)?.len()));
+            }
+            view.len_of(&item).map(|len| (len, len))
+        })
+    }
+
+    /// Makes a page with `answer`, which also returns the length of the stored record.
+    fn page<T>(
+        &mut self,
+        collected: Collected,
+        answer: impl Fn(&mut View<'_>, &Query<'_>, Item) -> Result<(usize, T), ReadError>,
+    ) -> Result<Page<T>, ReadError> {
         let shared = Arc::clone(&self.shared);
         let mut view = View::new(&shared, self.at).hiding(self.hidden);
         let query = Query::new(&self.request);
@@ -237,13 +270,12 @@ impl RangePager {
         let mut items = items.into_iter();
         let mut kvs = Vec::with_capacity(items.len());
         let mut bytes = 0;
-        let keeps = self.bytes < CACHED_BYTES_MAX || shared.cache.has_room(PAGE_BYTES);
         while bytes < PAGE_BYTES
             && let Some(item) = items.next()
         {
-            let record = if keeps { view.record_of(item)? } else { view.record_once(item)? };
-            bytes += record.len();
-            kvs.push(query.answered(record)?);
+            let (len, answered) = answer(&mut view, &query, item)?;
+            bytes += len;
+            kvs.push(answered);
         }
         self.bytes += bytes;
         self.chunks = if is_resident || self.bytes < CACHED_BYTES_MAX {
@@ -251,9 +283,12 @@ impl RangePager {
         } else {
             (kvs.len() * PAGE_BYTES / bytes.max(1) / CHUNK_KEYS).clamp(1, CHUNKS_MAX)
         };
-        let is_whole = items.len() == 0;
         let end = match &mut self.source {
-            Source::Index(walk) => walk.advance(&kvs, is_whole, is_cut, (&view, &query))?,
+            Source::Index(walk) => {
+                // The list may wait for long, and must not keep records that others have dropped.
+                walk.deferred = items.map(|item| Item { record: None, ..item }).collect();
+                walk.advance(kvs.len(), is_cut, (&view, &query))?
+            }
             Source::Sorted(listing) => listing.advance(kvs.len()),
         };
         Ok(Page { kvs, end })
@@ -290,16 +325,22 @@ impl Walk {
         let is_index_only = query.is_index_only();
         // 0 if only the question is left whether there are more keys.
         let items_max = (items.len() + keys_max).min(self.left);
+        // Records that are made of the index have a copy of the key, so they end the piece here.
+        let made_bytes =
+            |item: &Item| item.record.as_ref().filter(|_| is_index_only).map_or(0, Record::len);
+        let mut bytes: usize = items.iter().map(made_bytes).sum();
         let mut next = None;
         let chunk = view.scan_chunk(query.keys, &from, &mut |key, found, record| {
             if !query.admits(&found) {
                 return ControlFlow::Continue(());
             }
-            if items.len() == items_max {
+            if items.len() == items_max || bytes >= PAGE_BYTES {
                 next = Some(key.to_vec());
                 return ControlFlow::Break(());
             }
-            items.push(item(key, found, record, is_index_only));
+            let item = item(key, found, record, is_index_only);
+            bytes += made_bytes(&item);
+            items.push(item);
             ControlFlow::Continue(())
         })?;
         let is_cut = match chunk {
@@ -314,18 +355,16 @@ impl Walk {
         Ok(is_cut)
     }
 
-    /// Counts the answered records; returns the end of the range if this was the last piece.
+    /// Counts the `answered` records; returns the end of the range if this was the last piece.
     fn advance(
         &mut self,
-        kvs: &[Record],
-        is_whole: bool,
+        answered: usize,
         is_cut: bool,
         (view, query): (&View<'_>, &Query<'_>),
     ) -> Result<Option<(bool, i64)>, ReadError> {
-        self.left -= kvs.len();
-        self.answered += i64::try_from(kvs.len()).expect("a page's length fits");
-        if !is_whole && let Some(last) = kvs.last() {
-            self.from = Some(successor(decode(last)?.key));
+        self.left -= answered;
+        self.answered += i64::try_from(answered).expect("a page's length fits");
+        if !self.deferred.is_empty() {
             return Ok(None);
         }
         let more = is_cut && self.left == 0;

@@ -7,10 +7,10 @@
 //! sees a complete index.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
-use storage::backend::{self, Backend};
+use storage::backend::{Backend, Finder};
 
 use super::cache::ValueCache;
 use super::hash::StoredHashes;
@@ -49,6 +49,8 @@ pub(crate) struct SharedStore {
     /// The part of them that is not in the key bucket.
     bytes_beside_keys: AtomicU64,
     durable_index: AtomicU64,
+    /// Whether a reader has waited for a commit since the last one was taken.
+    pub(crate) is_commit_awaited: AtomicBool,
     /// The newest finished and durable compaction, or −1.
     finished_compaction: AtomicI64,
     /// Changed by the write side only.
@@ -70,6 +72,7 @@ impl SharedStore {
             live_bytes: AtomicU64::new(0),
             bytes_beside_keys: AtomicU64::new(0),
             durable_index: AtomicU64::new(0),
+            is_commit_awaited: AtomicBool::new(false),
             finished_compaction: AtomicI64::new(-1),
             alarms: RwLock::default(),
             membership: RwLock::default(),
@@ -200,7 +203,7 @@ pub(crate) fn position(current: Revision, revision: i64) -> Result<Revision, Ref
 #[derive(Debug)]
 pub(crate) struct Values<'a> {
     shared: &'a SharedStore,
-    engine: Option<backend::Reader>,
+    engine: Option<Finder>,
 }
 
 impl<'a> Values<'a> {
@@ -226,19 +229,33 @@ impl<'a> Values<'a> {
         revision: Revision,
         at: Revision,
     ) -> Result<Record, ReadError> {
+        self.find(revision, at, Finder::get)
+    }
+
+    /// Returns the length of the record that [`Self::fetch_once`] would return.
+    pub(crate) fn len_of(&mut self, revision: Revision, at: Revision) -> Result<usize, ReadError> {
+        self.find(revision, at, Finder::len_of)
+    }
+
+    fn find<T>(
+        &mut self,
+        revision: Revision,
+        at: Revision,
+        read: impl Fn(&mut Finder, &[u8]) -> Result<Option<T>, storage::Fault>,
+    ) -> Result<T, ReadError> {
         let key = schema::revision_bytes(revision);
-        let mut found = match &self.engine {
-            Some(engine) => engine.get(schema::KEY, &key)?,
+        let mut found = match &mut self.engine {
+            Some(engine) => read(engine, &key)?,
             None => None,
         };
         if found.is_none() {
-            let engine = self.engine.insert(self.shared.backend.reader()?);
-            found = engine.get(schema::KEY, &key)?;
+            let engine = self.shared.backend.reader()?.finder(schema::KEY)?;
+            found = read(self.engine.insert(engine), &key)?;
         }
         if found.is_none()
             && let Some(retained) = self.shared.retention.view_after(at)
         {
-            found = retained.engine.get(schema::KEY, &key)?;
+            found = read(&mut retained.engine.finder(schema::KEY)?, &key)?;
         }
         let Some(record) = found else {
             // Either a compaction has removed the record during this read, or it is lost.

@@ -134,6 +134,14 @@ impl<'a> View<'a> {
         }
     }
 
+    /// Returns the length of the record of a key found before.
+    pub(crate) fn len_of(&mut self, item: &Item) -> Result<usize, ReadError> {
+        match &item.record {
+            Some(record) => Ok(record.len()),
+            None => self.values.len_of(item.found.modified, self.at),
+        }
+    }
+
     /// Counts the selected keys.
     pub(crate) fn count(&self, keys: Keys<'_>) -> Result<i64, Refusal> {
         let mut from = keys.start().to_vec();

@@ -121,6 +121,70 @@ fn a_long_list_from_the_disk_has_larger_pages_and_keeps_its_limit() {
 }
 
 #[test]
+fn a_list_is_measured_as_it_is_read_from_the_disk_and_from_the_tail() {
+    let mut lab = Lab::new(uncached());
+    for number in 0..900 {
+        let bytes = if number % 30 == 0 { 300_000 } else { number };
+        lab.apply(put(&format!("k{:03}", number * 7 % 900), &"v".repeat(bytes)));
+        if number == 600 {
+            lab.commit();
+        }
+    }
+    for (limit, keys_only) in [(0, false), (700, false), (0, true)] {
+        let (key, range_end) = ("k".into(), "l".into());
+        let range = pb::RangeRequest { key, range_end, limit, keys_only, ..Default::default() };
+        let whole = lab.machine.reader().range(&range).unwrap().1;
+        let mut pager = lab.machine.reader().pager(&range).unwrap();
+        let (mut lengths, mut end) = (vec![], None);
+        while end.is_none() {
+            let collected = pager.collect(256).unwrap();
+            let page = pager.measure(collected).unwrap();
+            lengths.extend(page.kvs);
+            end = page.end;
+        }
+        assert!(lengths.into_iter().eq(whole.kvs.iter().map(Bytes::len)), "{range:?}");
+        assert_eq!(end, Some((whole.more, whole.count)));
+        pager.rewind();
+        let mut records = vec![];
+        while records.len() < whole.kvs.len() {
+            let collected = pager.collect(256).unwrap();
+            records.extend(pager.read(collected).unwrap().kvs);
+        }
+        assert!(records == whole.kvs, "{range:?}");
+    }
+}
+
+#[test]
+fn a_list_of_long_keys_collects_no_more_than_a_page_of_them() {
+    let mut lab = Lab::new(uncached());
+    let key = |number: usize| format!("k{number:02}{}", "x".repeat(100_000));
+    for number in 0..40 {
+        lab.apply(put(&key(number), "v"));
+    }
+    for (limit, listed) in [(0, 40), (33, 33), (35, 35)] {
+        let (start, range_end) = ("k".into(), "l".into());
+        let range = pb::RangeRequest {
+            key: start,
+            range_end,
+            limit,
+            keys_only: true,
+            ..Default::default()
+        };
+        let mut pager = lab.machine.reader().pager(&range).unwrap();
+        let (mut keys, mut end) = (vec![], None);
+        while end.is_none() {
+            let collected = pager.collect(256).unwrap();
+            assert!(collected.items.len() <= 11, "{}", collected.items.len());
+            let page = pager.read(collected).unwrap();
+            keys.extend(page.kvs.iter().map(|kv| KeyValue::decode(kv).unwrap().key.to_vec()));
+            end = page.end;
+        }
+        assert!(keys.into_iter().eq((0..listed).map(|number| key(number).into_bytes())));
+        assert_eq!(end, Some((listed < 40, 40)));
+    }
+}
+
+#[test]
 fn reads_stop_where_their_room_ends() {
     let mut lab = Lab::new(uncached());
     for number in 0..20 {

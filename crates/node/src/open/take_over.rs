@@ -99,7 +99,8 @@ pub(super) fn convert(
     config: &Config,
 ) -> Result<(Backend, Machine), machine::Fault> {
     let (converted, database) = (converted_path(data_dir), data_dir.database());
-    let imported = machine::import(disk, image, &converted, &database, config.backend.options);
+    let (options, pipeline) = (config.backend.options, config.machine.import_pipeline);
+    let imported = machine::import(disk, image, &converted, &database, options, pipeline);
     let recovered = imported.and_then(|imported| {
         machine::set_members(&imported.backend, membership, applied)?;
         Ok((imported.backend.clone(), imported.recover(config.machine_options())?))

@@ -69,7 +69,8 @@ fn import(
     let LogPosition { index, term } = source.applied()?;
     let applied =
         LogPosition { index, term: if term == 0 { snapshot.metadata.term } else { term } };
-    let imported = machine::import(disk, &image, beside, database, backend_options)?;
+    let pipeline = machine_options.import_pipeline;
+    let imported = machine::import(disk, &image, beside, database, backend_options, pipeline)?;
     machine::set_members(&imported.backend, &membership, applied)?;
     recover(imported, label, machine_options)
 }

@@ -1,23 +1,24 @@
-//! Uses a second thread during recovery: one reads the backend, the other builds the key index.
+//! Uses a second thread during recovery: one reads a database, the other builds the key index or
+//! a new database.
 
 use std::ops::ControlFlow;
 use std::sync::mpsc;
 use std::thread;
 
-use machine::{ChangeSink, Changes};
+use machine::Sink;
 
-/// Pieces, of a few hundred KiB at most, that may wait for the second thread.
+/// Pieces, of about a mebibyte at most, that may wait for the second thread.
 const PIECES_MAX: usize = 4;
 
-/// Reads on the calling thread and builds on another ([`machine::RecoveryPipeline`]). If no thread can be started, does both on
-/// this one.
-pub(crate) fn in_parallel(
-    read: &mut dyn FnMut(&mut ChangeSink<'_>),
-    build: &mut (dyn FnMut(Changes) -> ControlFlow<()> + Send),
+/// Reads on the calling thread and builds on another ([`machine::Pipeline`]). If no thread can be
+/// started, does both on this one.
+pub(crate) fn in_parallel<T: Send>(
+    read: &mut dyn FnMut(&mut Sink<'_, T>),
+    build: &mut (dyn FnMut(T) -> ControlFlow<()> + Send),
 ) {
-    let (sender, receiver) = mpsc::sync_channel::<Changes>(PIECES_MAX);
+    let (sender, receiver) = mpsc::sync_channel::<T>(PIECES_MAX);
     let ran = thread::scope(|scope| {
-        let builder = thread::Builder::new().name("key-index".to_owned());
+        let builder = thread::Builder::new().name("recovery".to_owned());
         let spawned = builder.spawn_scoped(scope, || {
             // Ends after the last piece, or when `build` stops; dropping the receiver then stops the reader.
             let _end = receiver.into_iter().try_for_each(&mut *build);
@@ -32,7 +33,7 @@ pub(crate) fn in_parallel(
         spawned.map(drop)
     });
     if let Err(error) = ran {
-        tracing::debug!(%error, "no thread to build the key index on");
+        tracing::debug!(%error, "no second thread for the recovery");
         machine::sequential(read, build);
     }
 }
@@ -42,18 +43,18 @@ mod tests {
     use super::*;
 
     /// Reads `pieces` pieces, of which `taken` are accepted. Returns how many were read and how many built.
-    fn run(pipeline: machine::RecoveryPipeline, pieces: usize, taken: usize) -> (usize, usize) {
+    fn run(pipeline: machine::Pipeline<()>, pieces: usize, taken: usize) -> (usize, usize) {
         let (mut put, mut built) = (0, 0);
         pipeline(
             &mut |accept| {
                 for _ in 0..pieces {
                     put += 1;
-                    if accept(Changes::default()).is_break() {
+                    if accept(()).is_break() {
                         break;
                     }
                 }
             },
-            &mut |_| {
+            &mut |()| {
                 built += 1;
                 if built < taken { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             },

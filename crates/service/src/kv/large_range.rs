@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
-use machine::{Page, RangePager, RangeReply, Reader, Record};
+use machine::{Collected, Page, RangePager, RangeReply, ReadError, Reader, Record};
 use proto::etcdserverpb::{RangeRequest, ResponseHeader};
 use rpc::api::errors;
 use rpc::api::payload::{NextPiece, PIECE_BYTES, Payload, Pieces, field_len};
@@ -58,27 +58,32 @@ pub(crate) async fn read(
     let mut pages = PageReader::new(pager, context, permit);
     let mut kvs = Vec::new();
     let (mut records, mut records_len) = (0, 0);
-    let mut is_held = true;
-    loop {
+    let mut end = loop {
         let Page { kvs: page, end } = pages.next().await?;
         records += page.len();
         let page_len = page.iter().map(|record| field_len(2, record.len())).sum::<usize>();
         records_len += page_len;
-        if is_held && records_len <= HELD_BYTES_MAX && account.take(page_len) {
-            kvs.extend(page);
-        } else {
-            is_held = false;
-            // Nothing is reserved for it, and the list may have to wait before it is sent.
-            drop(page);
-            kvs = Vec::new();
-            account.shrink_to(pager_bytes);
+        if records_len > HELD_BYTES_MAX || !account.take(page_len) {
+            break end;
         }
-        let Some((more, count)) = end else { continue };
-        if is_held {
+        kvs.extend(page);
+        if let Some((more, count)) = end {
             account.shrink_to(records_len);
             let reply = RangeReply { kvs, more, count };
             return Ok(kv::ranged(context, header_revision, reply, account.close()));
         }
+    };
+    // Nothing is reserved for the records, and the list may have to wait before it is sent.
+    drop(kvs);
+    account.shrink_to(pager_bytes);
+    loop {
+        let Some((more, count)) = end else {
+            let lengths = pages.next_with(RangePager::measure).await?;
+            records += lengths.kvs.len();
+            records_len += lengths.kvs.iter().map(|len| field_len(2, *len)).sum::<usize>();
+            end = lengths.end;
+            continue;
+        };
         pages.rewind();
         let end = RangeEnd { more, count };
         let measure = Measure { records_len, end, pages, held: account.close() };
@@ -164,6 +169,13 @@ impl PageReader {
 
     /// Reads the next page. The pager's pin may have expired, and the disk may fail.
     pub(crate) async fn next(&mut self) -> Result<Page, Status> {
+        self.next_with(RangePager::read).await
+    }
+
+    async fn next_with<T: Send + 'static>(
+        &mut self,
+        read: fn(&mut RangePager, Collected) -> Result<Page<T>, ReadError>,
+    ) -> Result<Page<T>, Status> {
         self.context.runtime.yield_now().await;
         if let Some(permit) = &self.permit {
             wait_for_page(&self.context, permit).await;
@@ -171,11 +183,11 @@ impl PageReader {
         let mut pager = self.pager.take().ok_or(errors::STOPPED)?;
         let collected = pager.collect(PAGE_KEYS).map_err(IntoStatus::into_status)?;
         let (pager, page) = if collected.is_resident() {
-            let page = pager.read(collected);
+            let page = read(&mut pager, collected);
             (pager, page)
         } else {
             let read = move || {
-                let page = pager.read(collected);
+                let page = read(&mut pager, collected);
                 (pager, page)
             };
             self.workers().run(read).await?

@@ -150,9 +150,16 @@ impl Member {
         let backend = match &origin.image {
             Some(image) => {
                 let image = Bolt::open(&**image, Path::new("restored")).unwrap();
-                machine::import(&disk, &image, Path::new("new"), path, Options::default())
-                    .unwrap()
-                    .backend
+                machine::import(
+                    &disk,
+                    &image,
+                    Path::new("new"),
+                    path,
+                    Options::default(),
+                    machine::sequential,
+                )
+                .unwrap()
+                .backend
             }
             None => Backend::open(disk, path, schema::TABLES, Options::default()).unwrap(),
         };

@@ -87,7 +87,8 @@ impl Source {
             }
             return Ok((self.store, backend, 0));
         };
-        let imported = machine::import(&self.disk, database, &beside, &path, options)?;
+        let imported =
+            machine::import(&self.disk, database, &beside, &path, options, machine::sequential)?;
         let backend = imported.backend.clone();
         let mut machine = imported.recover(machine::Options::default())?;
         self.replay(|entry| apply(&mut machine, entry))?;
