@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use machine::{BackendJob, Defragmentation, Machine};
 
+use crate::commit_timer::{CommitTimer, SMALL_COMMIT_BYTES, Urgency};
 use crate::config::BackendConfig;
 use crate::scrub::ScrubSchedule;
 use crate::{Answer, Completion, Failure, Now, Token};
@@ -27,7 +28,7 @@ const UNREAD_KEPT: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct BackendScheduler {
     config: BackendConfig,
-    last_commit: Now,
+    commits: CommitTimer,
     last_checkpoint: Now,
     is_commit_requested: bool,
     pub(crate) scrub: ScrubSchedule,
@@ -72,17 +73,9 @@ impl BackendScheduler {
     /// Returns the jobs that are due.
     pub(crate) fn jobs(&mut self, machine: &mut Machine, now: Now) -> Vec<BackendJob> {
         let mut jobs = Vec::new();
-        let is_due = self.is_commit_requested
-            || now.since(self.last_commit) >= self.config.commit_interval
-            || machine.tail_bytes() >= self.config.commit_bytes.max(machine.commit_bytes_min())
-            || machine.tail_is_full();
-        if is_due && let Some(commit) = machine.take_commit() {
-            self.last_commit = now;
-            self.is_commit_requested = false;
-            jobs.push(commit);
-        }
-        let is_idle = now.since(self.last_commit) >= IDLE;
-        if now.since(self.last_commit) >= UNREAD_KEPT {
+        jobs.extend(self.commit(machine, now));
+        let is_idle = self.commits.elapsed(now) >= IDLE;
+        if self.commits.elapsed(now) >= UNREAD_KEPT {
             machine.forget_written();
         }
         let is_convenient =
@@ -110,6 +103,26 @@ impl BackendScheduler {
             jobs.push(machine.take_defragment_step());
         }
         jobs
+    }
+
+    /// Takes a commit if one is due.
+    fn commit(&mut self, machine: &mut Machine, now: Now) -> Option<BackendJob> {
+        let bytes = machine.tail_bytes();
+        let is_immediate = self.is_commit_requested
+            || bytes >= self.config.commit_bytes.max(machine.commit_bytes_min())
+            || machine.tail_is_full();
+        if !is_immediate && self.commits.elapsed(now) < self.config.commit_interval {
+            return None;
+        }
+        let may_wait = !is_immediate && bytes < SMALL_COMMIT_BYTES && machine.commit_may_wait();
+        if may_wait && !self.commits.allows_small_commit(&self.config, now) {
+            return None;
+        }
+        let commit = machine.take_commit()?;
+        let urgency = if may_wait { Urgency::Low } else { Urgency::Normal };
+        self.commits.committed(&self.config, urgency, now);
+        self.is_commit_requested = false;
+        Some(commit)
     }
 
     /// Begins the pause after a step of a compaction.
@@ -193,5 +206,98 @@ impl TokenBucket {
         }
         let kept = self.left.saturating_add(self.per_tick);
         self.left = kept.min(self.per_tick.max(STEPS_KEPT_MAX));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use prost::Message as _;
+    use proto::etcdserverpb as pb;
+    use storage::LogPosition;
+    use storage::backend::Backend;
+    use storage::mem::MemDisk;
+
+    use super::*;
+
+    const TICK: Duration = Duration::from_millis(100);
+
+    struct Member {
+        scheduler: BackendScheduler,
+        machine: Machine,
+        now: Now,
+    }
+
+    impl Member {
+        /// Returns a member that has had a small write in each tick of a minute, and has just committed.
+        fn after_trickle() -> Self {
+            let config = BackendConfig::default();
+            let (disk, tables) = (Arc::new(MemDisk::new()), machine::schema::TABLES);
+            let backend = Backend::open(disk, Path::new("/db"), tables, config.options).unwrap();
+            let machine = Machine::recover(backend, machine::Options::default()).unwrap();
+            let scheduler = BackendScheduler::new(config, TICK, Now::default());
+            let mut member = Self { scheduler, machine, now: Now::default() };
+            for _ in 0..600 {
+                member.put(100);
+                member.tick();
+            }
+            member.put(100);
+            member.ticks_until_durable();
+            member
+        }
+
+        fn apply(&mut self, request: pb::InternalRaftRequest) {
+            let header = Some(pb::RequestHeader { id: 1, ..Default::default() });
+            let data = pb::InternalRaftRequest { header, ..request }.encode_to_vec().into();
+            let at = LogPosition { index: self.machine.applied().index + 1, term: 1 };
+            let mut slice = self.machine.new_slice();
+            self.machine.apply(at, &data, &mut slice).unwrap();
+        }
+
+        fn put(&mut self, bytes: usize) {
+            let (key, value) = ("key".into(), vec![0; bytes].into());
+            let put = Some(pb::PutRequest { key, value, ..Default::default() });
+            self.apply(pb::InternalRaftRequest { put, ..Default::default() });
+        }
+
+        fn tick(&mut self) {
+            self.now = self.now + TICK;
+            for job in self.scheduler.jobs(&mut self.machine, self.now) {
+                self.machine.backend_done(job.run()).unwrap();
+            }
+        }
+
+        fn ticks_until_durable(&mut self) -> u32 {
+            let mut ticks = 0;
+            while self.machine.reader().durable_index() < self.machine.applied().index {
+                self.tick();
+                ticks += 1;
+            }
+            ticks
+        }
+    }
+
+    #[test]
+    fn a_trickle_waits_for_ten_seconds_at_most() {
+        let mut member = Member::after_trickle();
+        member.put(100);
+        assert_eq!(member.ticks_until_durable(), 100);
+    }
+
+    #[test]
+    fn a_reader_much_data_and_a_new_role_end_the_wait() {
+        let mut member = Member::after_trickle();
+        member.put(100);
+        assert!(!member.machine.reader().poll_durable(member.machine.applied().index));
+        assert_eq!(member.ticks_until_durable(), 5);
+        member.put(SMALL_COMMIT_BYTES);
+        assert_eq!(member.ticks_until_durable(), 5);
+        let auth_role_add = Some(pb::AuthRoleAddRequest { name: "role".into() });
+        member.apply(pb::InternalRaftRequest { auth_role_add, ..Default::default() });
+        assert_eq!(member.ticks_until_durable(), 5);
+        member.put(100);
+        assert_eq!(member.ticks_until_durable(), 85, "the trickle goes on");
     }
 }

@@ -175,8 +175,10 @@ impl Default for RaftConfig {
 pub struct BackendConfig {
     /// Settings of the storage engine.
     pub options: storage::backend::Options,
-    /// The maximum time until applied entries are committed to the engine.
+    /// The maximum time until applied entries are committed to the engine, except for a trickle.
     pub commit_interval: Duration,
+    /// The time between the commits of a steady trickle of small writes; `None` for no exception.
+    pub trickle_interval: Option<Duration>,
     /// The size of the write-behind tail from which on a commit does not wait for the interval.
     pub commit_bytes: usize,
     /// The time between checkpoints of the key index, if it has changed enough.
@@ -198,6 +200,7 @@ impl Default for BackendConfig {
         Self {
             options: storage::backend::Options::default(),
             commit_interval: Duration::from_millis(500),
+            trickle_interval: Some(Duration::from_secs(10)),
             commit_bytes: 4 << 20,
             checkpoint_interval: Duration::from_mins(1),
             scrub_interval: None,

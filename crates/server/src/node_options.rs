@@ -30,6 +30,11 @@ const LOG_UNITS: usize = 512;
 const PROPOSALS_PER_LOG_UNIT: usize = 128;
 /// A start verifies all of a database of up to this size, which takes a fraction of a second.
 const VERIFIED_BYTES_MAX: u64 = 64 << 20;
+/// In a smaller store, compression would cost a tenth of the CPU time to save a few megabytes.
+const PLAIN_BYTES_MAX: u64 = 32 << 20;
+/// A start replays so many changes in a few milliseconds. Without a minimum, an idle member with a
+/// small store would rewrite its checkpoint every few seconds.
+const CONVENIENT_CHANGES_MIN: u64 = 4096;
 /// Enough for an operator to type the grant that follows a revocation.
 const REGRANT_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -272,6 +277,7 @@ pub fn machine(config: &Config) -> machine::Options {
         tail_growth_max: config.memory.write_behind_growth_max,
         quota_bytes: quota(config),
         compaction_batch: config.store.compaction_batch_limit,
+        convenient_changes_min: CONVENIENT_CHANGES_MIN,
         learners_max: config.cluster.learners_max,
         lease: lease::Options {
             ttl_min: i64::try_from(ttl_min).unwrap_or(i64::MAX),
@@ -283,6 +289,7 @@ pub fn machine(config: &Config) -> machine::Options {
             ..lease::Options::default()
         },
         recovery_pipeline: parallel_recovery::in_parallel,
+        import_pipeline: parallel_recovery::in_parallel,
         ..defaults
     }
 }
@@ -294,6 +301,7 @@ pub fn backend(config: &Config) -> node::BackendConfig {
         options: storage::backend::Options {
             cache_bytes: config.memory.engine_cache_bytes as u64,
             verified_bytes_max: VERIFIED_BYTES_MAX,
+            plain_bytes_max: PLAIN_BYTES_MAX,
             training_bytes: if config.store.compresses_values {
                 defaults.options.training_bytes
             } else {
@@ -302,6 +310,10 @@ pub fn backend(config: &Config) -> node::BackendConfig {
             ..defaults.options
         },
         commit_interval: config.store.batch_interval.unwrap_or(defaults.commit_interval),
+        // A backup ships commits, and tells times apart only as finely as they follow each other.
+        trickle_interval: defaults
+            .trickle_interval
+            .filter(|_| config.store.batch_interval.is_none() && config.backup.is_none()),
         commit_bytes: defaults.commit_bytes.min(config.memory.write_behind_bytes / 2),
         checkpoint_interval: defaults.checkpoint_interval,
         scrub_interval: config.store.scrub_interval,

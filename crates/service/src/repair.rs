@@ -77,7 +77,7 @@ pub(crate) async fn offer_copy(
         .any(|it| it.member_id == status.member() && it.alarm() == AlarmType::Corrupt)
     {
         "it has the alarm CORRUPT"
-    } else if context.reader().durable_index() < request.index_min {
+    } else if !context.reader().poll_durable(request.index_min) {
         "its database is older than this member's log"
     } else {
         let confirmation = context.within(context.options.election_timeout, context.read_index());

@@ -179,7 +179,9 @@ const MEMBER: &[Flag] = flags! {
          docs/concepts/storage.md.";
     "backend-bbolt-freelist-type": Text = "", Top,
         "No effect: Quorate's engine has no freelist to choose.";
-    "backend-batch-interval": Duration = "0s", Top, "Longest time before a commit; 0 for 500ms.";
+    "backend-batch-interval": Duration = "0s", Top,
+        "Longest time until a write is in the database, too. 0 means 500ms, and 10s for a steady \
+         trickle of small writes at a member without a backup. See docs/concepts/storage.md.";
     "backend-batch-limit": Int = "0", Top, "No effect: commits are bounded by time and bytes.";
     "max-txn-ops": Uint = "128", Top, "Most operations in one transaction.";
     "max-request-bytes": Uint = "1572864", Top,
@@ -405,10 +407,11 @@ const MEMORY: &[Flag] = flags! {
          the disk. Raise it if clients often list more than fits. The default shrinks with less \
          than 2 GiB of memory.";
     "engine-cache-bytes": Size = "4194304", Top,
-        "Cache of database pages. The kernel caches the file too, so it rarely needs a change. The \
-         default shrinks with less than 2 GiB of memory.";
+        "Cache of database pages for writes; reads use the kernel's cache. It rarely needs a \
+         change. The default shrinks with less than 2 GiB of memory.";
     "value-compression": Bool = "true", Top,
-        "Compress new values in the database. Members may differ. See docs/concepts/storage.md.";
+        "Compress new values in a database of 32 MiB or more. Members may differ. See \
+         docs/concepts/storage.md.";
     "write-behind-bytes": Size = "16777216", Top,
         "Writes that are in the log and applied, but not yet in the database. Raise it to absorb \
          longer bursts. The default shrinks with less than 2 GiB of memory. For a large database, \

@@ -185,7 +185,7 @@ impl SnapshotSender {
     ) -> io::Result<SnapshotFile> {
         let offered = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
         let durable = async {
-            while self.reader.durable_index() < offered {
+            while !self.reader.poll_durable(offered) {
                 tokio::time::sleep(DURABLE_POLL).await;
             }
         };

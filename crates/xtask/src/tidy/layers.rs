@@ -66,7 +66,7 @@ const LAYERS: [Crate; 7] = [
                 "snapshot",
                 "wal_jobs",
             ],
-            &["health", "scrub"],
+            &["commit_timer", "health", "scrub"],
             &["backend_scheduler"],
             &["node", "open"],
             &["repair"],

@@ -1,0 +1,99 @@
+//! Decides when applied changes have waited long enough for their commit.
+//!
+//! A commit writes about twenty pages, however little has changed. An idle Kubernetes cluster
+//! renews a few leases per second, so nearly all its disk writes would be that overhead, which
+//! wears out flash. The log already makes the changes durable, so such a trickle is committed less
+//! often. Occasional writes are still committed soon: a script that puts a key and then copies the
+//! database file expects to find the key in the copy.
+
+use std::time::Duration;
+
+use crate::Now;
+use crate::config::BackendConfig;
+
+/// A commit of fewer bytes writes more overhead than records.
+pub(crate) const SMALL_COMMIT_BYTES: usize = 64 << 10;
+
+/// Small commits that may follow each other at the short interval, after a quiet time.
+const SMALL_COMMITS_BURST: u32 = 6;
+
+/// How soon changes have to be committed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Urgency {
+    /// A few changes of keys and leases, for which nothing waits.
+    Low,
+    /// All other changes.
+    Normal,
+}
+
+/// The times of past commits.
+#[derive(Debug, Default)]
+pub(crate) struct CommitTimer {
+    last: Now,
+    /// When the small commits so far would have ended, had each taken a trickle interval.
+    trickle_end: Now,
+}
+
+impl CommitTimer {
+    /// Returns the time since the last commit.
+    pub(crate) fn elapsed(&self, now: Now) -> Duration {
+        now.since(self.last)
+    }
+
+    /// Returns whether changes of low urgency may be committed.
+    pub(crate) fn allows_small_commit(&self, config: &BackendConfig, now: Now) -> bool {
+        config
+            .trickle_interval
+            .is_none_or(|interval| self.trickle_end.since(now) <= interval * SMALL_COMMITS_BURST)
+    }
+
+    /// Notes a commit.
+    pub(crate) fn committed(&mut self, config: &BackendConfig, urgency: Urgency, now: Now) {
+        self.last = now;
+        if let Some(interval) = config.trickle_interval
+            && urgency == Urgency::Low
+            && self.allows_small_commit(config, now)
+        {
+            self.trickle_end = self.trickle_end.max(now) + interval;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the seconds at which a member commits that gets a small write in each of `seconds`.
+    fn commits(config: &BackendConfig, seconds: impl Iterator<Item = u64>) -> Vec<u64> {
+        let (mut timer, mut commits) = (CommitTimer::default(), Vec::new());
+        for second in seconds {
+            let now = Now(Duration::from_secs(second));
+            if timer.allows_small_commit(config, now) {
+                timer.committed(config, Urgency::Low, now);
+                commits.push(second);
+            }
+        }
+        commits
+    }
+
+    #[test]
+    fn a_trickle_is_committed_every_ten_seconds_and_a_burst_after_a_quiet_minute_at_once() {
+        let commits = commits(&BackendConfig::default(), (0..31).chain(200..204));
+        assert_eq!(commits, [0, 1, 2, 3, 4, 5, 6, 10, 20, 30, 200, 201, 202, 203]);
+    }
+
+    #[test]
+    fn without_a_trickle_interval_no_commit_waits() {
+        let config = BackendConfig { trickle_interval: None, ..BackendConfig::default() };
+        assert_eq!(commits(&config, 0..100).len(), 100);
+    }
+
+    #[test]
+    fn commits_for_other_reasons_do_not_prolong_the_wait() {
+        let (config, mut timer) = (BackendConfig::default(), CommitTimer::default());
+        for _ in 0..1000 {
+            timer.committed(&config, Urgency::Low, Now::default());
+        }
+        assert!(timer.allows_small_commit(&config, Now(Duration::from_secs(10))));
+    }
+}
