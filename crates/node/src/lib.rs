@@ -16,6 +16,7 @@ pub mod startup;
 mod apply_queue;
 mod backend_scheduler;
 mod clock;
+mod commit_timer;
 mod consensus;
 mod health;
 mod health_status;
@@ -57,7 +58,9 @@ pub use open::inspect::{
     DatabaseFindings, Findings, Inspection, LogFindings, Plan, Purpose, inspect,
 };
 pub use open::log::Log;
-pub use open::restore::{Restore, RestoreError, create_member, restore};
+pub use open::restore::{
+    Restore, RestoreError, RestoredDatabase, create_member, restore, restore_database,
+};
 pub use open::{StartError, Started, check_command, shell_word};
 pub use promotion::promote;
 pub use request_id::RequestIds;

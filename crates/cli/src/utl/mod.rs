@@ -5,6 +5,7 @@ mod backup;
 mod check;
 mod convert;
 pub(crate) mod defrag;
+mod digest;
 pub(crate) mod duplicate;
 mod files;
 mod hashkv;

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use client::{Checksum, Verdict};
 use machine::Database;
-use node::{Bootstrap, InitialMember, Purpose, Restore};
+use node::{Bootstrap, InitialMember, Purpose, Restore, RestoredDatabase};
 use server::config::BootstrapError;
 use storage::{Disk, OsDisk};
 
+use super::digest::DigestCheck;
 use super::files::open_file;
 use super::owner::Owner;
 use super::packed::with_unpacked;
@@ -106,12 +106,16 @@ pub(crate) fn run(invocation: &Invocation) -> Result<(), Failure> {
     let snapshot = Path::new(snapshot);
     check_new(&data_dir, wal_dir.as_deref())?;
     check_exists("open", snapshot)?;
-    let database = with_unpacked(snapshot, |snapshot| {
+    let mut digest = None;
+    let database = with_unpacked(snapshot, |unpacked| {
         if !values.bool(&SKIP_HASH_CHECK) {
-            check_digest(snapshot)?;
+            digest = Some(DigestCheck::begin(unpacked, snapshot)?);
         }
-        open_file(invocation, snapshot)
-    })?;
+        open_file(invocation, unpacked)
+    });
+    // A wrong digest explains any other failure, so it is the one to report.
+    let mut check_digest = || digest.take().map_or(Ok(()), DigestCheck::finish);
+    let database = database.or_else(|failure| check_digest().and(Err(failure)))?;
     check_has_state(snapshot, &database)?;
     warn_of_later_entries(snapshot);
     let shown = data_dir.display().to_string();
@@ -129,12 +133,11 @@ pub(crate) fn run(invocation: &Invocation) -> Result<(), Failure> {
     let new = [Some(&member), wal_dir.as_ref()].into_iter().flatten();
     let new: Vec<PathBuf> = new.filter_map(|path| outermost_missing(path)).collect();
     let _owner = Owner::of(&data_dir, &[&member, wal_dir.as_ref().unwrap_or(&member)]);
-    node::restore(&disk, &request, &mut progress("restoring")).map_err(|error| {
-        for dir in &new {
-            remove(dir);
-        }
-        Failure::new(ERROR, error)
-    })?;
+    let restored = node::restore_database(&disk, &request, &mut progress("restoring"));
+    let finished = check_digest().and_then(|()| {
+        restored.and_then(RestoredDatabase::finish).map_err(|error| Failure::new(ERROR, error))
+    });
+    finished.inspect_err(|_failure| new.iter().for_each(|dir| remove(dir)))?;
     tracing::info!(path = %snapshot.display(), "data-dir" = shown, "restored snapshot");
     if is_for_people() {
         tracing::info!("start it with: quorate --name {name} --data-dir {shown}");
@@ -244,32 +247,4 @@ pub(super) fn remove(dir: &Path) {
     {
         tracing::warn!(path = %dir.display(), %error, "cannot remove what is left of the restore");
     }
-}
-
-/// Checks the digest at the end of a snapshot.
-fn check_digest(path: &Path) -> Result<(), Failure> {
-    let failed = |error: std::io::Error| Failure::new(ERROR, go::system_text("read", path, &error));
-    let mut file = std::fs::File::open(path).map_err(failed)?;
-    let total = file.metadata().map_err(failed)?.len();
-    let (mut checksum, mut piece) = (Checksum::default(), vec![0; 1 << 20]);
-    let mut progress = progress("checking");
-    loop {
-        match std::io::Read::read(&mut file, &mut piece) {
-            Ok(0) => break,
-            Ok(length) => checksum.update(&piece[..length]),
-            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(failed(error)),
-        }
-        progress(checksum.size(), total);
-    }
-    let text = match checksum.finish() {
-        Verdict::Whole => return Ok(()),
-        Verdict::Missing => "snapshot missing hash but --skip-hash-check=false".to_owned(),
-        Verdict::Wrong => format!(
-            "expected sha256 sums to match, but the sha256 of {} is not the one at its end: \
-             it is damaged or incomplete; use another snapshot",
-            path.display()
-        ),
-    };
-    Err(Failure::new(ERROR, text))
 }

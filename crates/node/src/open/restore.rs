@@ -10,6 +10,7 @@ use machine::{Database, ImageError, Rewrite, schema};
 use proto::etcdserverpb::Metadata;
 use proto::raftpb;
 use storage::backend::Backend;
+use storage::bolt::UnfinishedImage;
 use storage::datadir::DataDir;
 use storage::wal::{self, Wal};
 use storage::{Disk, LogPosition, OrFault as _};
@@ -54,14 +55,49 @@ impl From<storage::Fault> for RestoreError {
 }
 
 /// Creates the data directory. `progress` is called with the number of bytes written and their total.
-///
-/// The database is written first and the log last, so that a server refuses a directory that a crash has left
-/// incomplete.
 pub fn restore(
     disk: &Arc<dyn Disk>,
     request: &Restore<'_>,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<(), RestoreError> {
+    restore_database(disk, request, progress)?.finish()
+}
+
+/// A restored data directory that still lacks the end of its database, and its log. Servers and
+/// tools refuse it.
+#[derive(Debug)]
+#[must_use = "the restore is incomplete"]
+pub struct RestoredDatabase {
+    disk: Arc<dyn Disk>,
+    data_dir: DataDir,
+    image: UnfinishedImage,
+    new: NewCluster,
+}
+
+impl RestoredDatabase {
+    /// Completes the data directory.
+    pub fn finish(self) -> Result<(), RestoreError> {
+        let Self { disk, data_dir, image, new } = self;
+        image.finish(&*disk)?;
+        disk.sync_dir(data_dir.snap()).or_fault("sync", data_dir.snap())?;
+        for member in &new.members {
+            tracing::info!(
+                "cluster-id" = format!("{:x}", new.identity.cluster),
+                "added-peer-id" = format!("{:x}", member.id),
+                "added-peer-peer-urls" = member.peer_urls.join(","),
+                "added member"
+            );
+        }
+        write_log(&disk, &data_dir, new)
+    }
+}
+
+/// The first and long part of [`restore`]. The caller may verify the snapshot meanwhile.
+pub fn restore_database(
+    disk: &Arc<dyn Disk>,
+    request: &Restore<'_>,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<RestoredDatabase, RestoreError> {
     let bump = request.revision_bump;
     let new = new_cluster(request.snapshot, (request.name, request.cluster), bump)?;
     let applied = new.entries.len() as u64;
@@ -92,17 +128,8 @@ pub fn restore(
     }
 
     let data_dir = DataDir::open(&**disk, request.data_dir, request.wal_dir)?;
-    rewrite.write(&**disk, &data_dir.database(), progress)?;
-    disk.sync_dir(data_dir.snap()).or_fault("sync", data_dir.snap())?;
-    for member in &new.members {
-        tracing::info!(
-            "cluster-id" = format!("{:x}", new.identity.cluster),
-            "added-peer-id" = format!("{:x}", member.id),
-            "added-peer-peer-urls" = member.peer_urls.join(","),
-            "added member"
-        );
-    }
-    write_log(disk, &data_dir, new)
+    let image = rewrite.write_unfinished(&**disk, &data_dir.database(), progress)?;
+    Ok(RestoredDatabase { disk: Arc::clone(disk), data_dir, image, new })
 }
 
 /// Derives the new cluster as etcd does, unless that gives one of the ids in `source`: a member that returns with its old
