@@ -17,8 +17,9 @@ use crate::admission::{self, Permit};
 use crate::context::Context;
 use crate::maintenance::storage_version;
 
-/// Bytes of the image per message; etcd's.
-const BLOB_BYTES: usize = 32 << 10;
+/// Bytes of the image per message, a page less than in etcd. For a message of more than 32 KiB,
+/// grpc-go clears a buffer of 1 MiB, which takes a third of the CPU time of `etcdctl`.
+const BLOB_BYTES: usize = 28 << 10;
 /// How often a snapshot checks whether what was applied when it was requested is durable.
 const DURABLE_POLL: Duration = Duration::from_millis(2);
 /// Time a client has to take one message; etcd waits without end. An open snapshot holds a read transaction, and pages of the
@@ -75,7 +76,7 @@ async fn run_step<T: Send + 'static>(
 /// Waits until the backend holds everything that is applied now.
 pub(crate) async fn wait_until_durable(context: &Context) -> Result<(), Status> {
     let applied = context.status().applied_index();
-    while context.reader().durable_index() < applied {
+    while !context.reader().poll_durable(applied) {
         if context.node.has_ended() {
             return Err(errors::STOPPED);
         }

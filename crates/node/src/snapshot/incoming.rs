@@ -17,8 +17,9 @@ const FREE_BYTES_MIN: u64 = 1 << 30;
 /// On a small disk, one part in this many of the free space is left instead, if that is less.
 const FREE_PART_MIN: u64 = 8;
 
-/// How much of a copy can have arrived without being on the disk: the pieces that are checked and stored, and a commit.
-const UNSTORED_BYTES_MAX: u64 = 4 << 20;
+/// How much of a copy can have arrived without being on the disk: the pieces that are checked,
+/// wait or are stored, and a commit.
+const UNSTORED_BYTES_MAX: u64 = 10 << 20;
 
 /// The name of an incomplete file of etcd's format. The next start removes it.
 const TEMPORARY: &str = "tmp.snap.db";

@@ -8,8 +8,6 @@
 //!
 //! No privileges are needed. This only improves latency, so failures are only logged.
 
-use std::time::Duration;
-
 use sys::filter::Optional;
 
 /// For the backend thread. Writes wait for it only when the write-behind tail is full, so it may be delayed, but it has
@@ -52,25 +50,6 @@ pub fn background() {
     ask_for(LONG_TURN_NS);
 }
 
-/// Processor time of the calling thread; zero where the system does not report it.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct ProcessorTime {
-    /// Time on a processor.
-    pub ran: Duration,
-    /// Time spent waiting for one.
-    pub waited: Duration,
-}
-
-impl ProcessorTime {
-    /// Returns the times of the calling thread.
-    pub fn now() -> Self {
-        let text = sys::read_kernel_file("/proc/thread-self/schedstat").unwrap_or_default();
-        let mut nanoseconds = text.split(' ').map(|number| number.parse().unwrap_or(0));
-        let mut next = || Duration::from_nanos(nanoseconds.next().unwrap_or(0));
-        Self { ran: next(), waited: next() }
-    }
-}
-
 fn ask_for(turn_ns: u64) {
     if let Err(error) = sys::process::set_time_slice(turn_ns) {
         tracing::debug!(%error, turn_ns, "cannot ask for a length of turns on a processor");
@@ -79,40 +58,7 @@ fn ask_for(turn_ns: u64) {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering};
-    use std::time::Instant;
-
     use super::*;
-
-    fn keep_busy(time: Duration) {
-        let began = Instant::now();
-        while began.elapsed() < time {
-            std::hint::spin_loop();
-        }
-    }
-
-    /// With twice as many threads as processors, some have to wait.
-    #[test]
-    fn the_time_spent_waiting_for_a_processor_is_measured() {
-        let processors = std::thread::available_parallelism().expect("a number").get();
-        let start = std::sync::Barrier::new(processors * 2);
-        let all_ns = AtomicU64::new(0);
-        std::thread::scope(|scope| {
-            for _ in 0..processors * 2 {
-                scope.spawn(|| {
-                    start.wait();
-                    keep_busy(Duration::from_millis(100));
-                    let waited_ns = u64::try_from(ProcessorTime::now().waited.as_nanos())
-                        .expect("milliseconds");
-                    all_ns.fetch_add(waited_ns, Ordering::Relaxed);
-                });
-            }
-        });
-        let all = Duration::from_nanos(all_ns.into_inner());
-        assert!(all > Duration::from_millis(20), "{all:?}");
-        let own = std::thread::spawn(ProcessorTime::now).join().expect("no panic").waited;
-        assert!(own < all, "each thread has its own: {own:?}");
-    }
 
     #[test]
     fn the_length_of_turns_needs_no_privilege_and_keeps_the_priority() {

@@ -22,7 +22,7 @@ use service::IntoStatus as _;
 use service::Services;
 use storage::Disk;
 use storage::backend::{self, CheckedRecords};
-use tokio::sync::{Mutex, MutexGuard, Notify};
+use tokio::sync::{Mutex, MutexGuard, Notify, mpsc};
 
 use super::bounded_decode;
 use super::handshake::Refused;
@@ -34,6 +34,9 @@ const MESSAGE_BYTES_MAX: u64 = 64 << 20;
 
 /// Bytes that are collected before they are written.
 const PIECE_BYTES: usize = 1 << 20;
+
+/// Pieces between two stages. Without a queue, each piece would take as long as its slowest stage.
+const PIECES_WAITING_MAX: usize = 4;
 
 /// Time in which the sender has to send its message, and then each [`PIECE_BYTES`]; it may be busy producing the file.
 /// A slower sender would block others.
@@ -210,40 +213,57 @@ impl Receiver {
         })
     }
 
-    /// Writes the database to `target`, and also returns its length. One piece arrives while a thread checks the one before,
-    /// and another thread stores the records of the one before that.
+    /// Writes the database to `target`, and also returns its length. Pieces arrive, are checked and
+    /// are stored at the same time. Each stage ends when the one before or after it has ended.
     async fn store(
         &self,
         mut target: IncomingSnapshot,
         (mut body, replaced): (Pieces, &Notify),
         stats: &PeerStats,
     ) -> Result<(IncomingSnapshot, u64), Refused> {
-        let (mut next, mut records, mut bytes) = (Some(Bytes::new()), CheckedRecords::default(), 0);
-        while let Some(piece) = next {
-            bytes += piece.len() as u64;
-            stats.received(piece.len());
-            let arrival = async {
-                tokio::select! {
+        let (arrived, mut unchecked) = mpsc::channel::<Bytes>(PIECES_WAITING_MAX);
+        let (checked, mut unstored) = mpsc::channel::<CheckedRecords>(PIECES_WAITING_MAX);
+        let mut bytes = 0;
+        let receive = async {
+            let arrived = arrived;
+            loop {
+                let piece = tokio::select! {
                     biased;
                     () = replaced.notified() => Err(Refused::failed("a newer snapshot has come")),
+                    () = arrived.closed() => Ok(None),
                     piece = in_time(body.piece(PIECE_BYTES)) => piece,
+                };
+                let Some(piece) = piece? else { return Ok::<_, Refused>(()) };
+                bytes += piece.len() as u64;
+                stats.received(piece.len());
+                let _has_failed = arrived.send(piece).await;
+            }
+        };
+        let check = async move {
+            while let Some(piece) = unchecked.recv().await {
+                let records;
+                (records, target) =
+                    self.blocking(move || Ok((target.receive(&piece)?, target))).await?;
+                if checked.send(records).await.is_err() {
+                    break;
                 }
-            };
-            let store = self.blocking(move || Ok(records.store()?));
-            let check = self.blocking(move || target.receive(&piece).map(|new| (target, new)));
-            let (stored, checked, arrived) = tokio::join!(store, check, arrival);
-            (target, records) = checked?;
-            next = match stored.and(arrived) {
-                Ok(next) => next,
-                Err(refused) => {
-                    tracing::warn!(bytes, reason = %refused.text, "discarding an incomplete snapshot");
-                    // Removing a large file takes too long for this thread.
-                    drop(self.services.workers().short.run(move || drop((records, target))).await);
-                    return Err(refused);
-                }
-            };
+            }
+            Ok::<_, Refused>(target)
+        };
+        let store = async move {
+            while let Some(records) = unstored.recv().await {
+                self.blocking(move || Ok(records.store()?)).await?;
+            }
+            Ok::<_, Refused>(())
+        };
+        let (received, target, stored) = tokio::join!(receive, check, store);
+        let target = target?;
+        if let Err(refused) = stored.and(received) {
+            tracing::warn!(bytes, reason = %refused.text, "discarding an incomplete snapshot");
+            // Removing a large file takes too long for this thread.
+            drop(self.services.workers().short.run(move || drop(target)).await);
+            return Err(refused);
         }
-        let target = self.blocking(move || Ok(records.store().map(|()| target)?)).await?;
         Ok((target, bytes))
     }
 }

@@ -15,7 +15,7 @@ use service::{MemberHandles, Options, Services};
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::inbox::{Inbox, Rejected};
-use super::long_threads::{self, LongHandle};
+use super::long_threads::LongHandle;
 use super::mailbox::Mailbox;
 
 /// Sends a request to the member with this ID, which has to answer by then.
@@ -86,14 +86,15 @@ impl Runtime for TokioRuntime {
     }
 
     fn run_blocking(&self, pool: Pool, thread: Reservation, job: Box<dyn FnOnce() + Send>) {
-        match pool {
-            Pool::Short => drop(tokio::task::spawn_blocking(move || {
-                job();
-                drop(thread);
-            })),
-            Pool::Long => long_threads::run(&self.long_threads.steps, job, || drop(thread)),
-            Pool::Password => long_threads::run(&self.long_threads.passwords, job, || drop(thread)),
-        }
+        let job = move || {
+            job();
+            drop(thread);
+        };
+        drop(match pool {
+            Pool::Short => tokio::task::spawn_blocking(job),
+            Pool::Long => self.long_threads.steps.spawn_blocking(job),
+            Pool::Password => self.long_threads.passwords.spawn_blocking(job),
+        });
     }
 
     fn ask_member(
