@@ -9,7 +9,7 @@ mod stream;
 mod tests;
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
@@ -40,6 +40,11 @@ const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// clients that arrive during it would burden the member.
 const RELAYED_IN_OUTAGE_MAX: i64 = 256;
 
+/// Streams that are woken at a time. A stream's task encodes its events, and the connection's task
+/// writes them later. If one change woke all streams, each would hold its copy until the last one
+/// had run: a gigabyte for half a million clients.
+const WOKEN_STREAMS_MAX: usize = 256;
+
 /// The shared streams of one thread in one epoch of the feed.
 #[derive(Debug)]
 pub(crate) struct Watches {
@@ -48,6 +53,10 @@ pub(crate) struct Watches {
     hub: RefCell<Hub>,
     /// Open streams, with a waker if the stream waits for the hub.
     streams: RefCell<BTreeMap<StreamId, Option<Waker>>>,
+    /// The tasks of streams that have answers, until it is their turn.
+    unwoken: RefCell<VecDeque<Waker>>,
+    /// Notified when there are such tasks.
+    has_unwoken: Notify,
     /// Streams that have to end, because they need a revision that is too large.
     evicted: RefCell<BTreeSet<StreamId>>,
     /// The member's IDs and term.
@@ -134,6 +143,8 @@ impl Watches {
             epoch: position.epoch,
             hub: RefCell::new(Hub::new(hub_options(), position.header.revision)),
             streams: RefCell::default(),
+            unwoken: RefCell::default(),
+            has_unwoken: Notify::new(),
             evicted: RefCell::default(),
             header: Cell::new(position.header),
             lagging: Notify::new(),
@@ -147,6 +158,7 @@ impl Watches {
             tokio::select! {
                 () = own.follow_feed(ticks) => {}
                 () = own.read_history(&upstream) => {}
+                () = own.wake_in_turns() => {}
             }
             own.has_ended.set(true);
             own.wake_all();
@@ -244,7 +256,15 @@ impl Watches {
         let result = change(hub);
         hub.take_ready(&mut ready);
         let mut streams = self.streams.borrow_mut();
-        ready.iter().filter_map(|stream| streams.get_mut(stream)?.take()).for_each(Waker::wake);
+        let mut wakers = ready.iter().filter_map(|stream| streams.get_mut(stream)?.take());
+        let mut unwoken = self.unwoken.borrow_mut();
+        if unwoken.is_empty() {
+            wakers.by_ref().take(WOKEN_STREAMS_MAX).for_each(Waker::wake);
+        }
+        unwoken.extend(wakers);
+        if !unwoken.is_empty() {
+            self.has_unwoken.notify_one();
+        }
         let stats = hub.stats();
         if stats.slow_watchers > 0 {
             self.lagging.notify_waiters();
@@ -256,7 +276,21 @@ impl Watches {
         result
     }
 
+    /// Wakes the tasks for which [`Self::change`] had no room, after those that it has woken have run.
+    async fn wake_in_turns(&self) {
+        loop {
+            if self.unwoken.borrow().is_empty() {
+                self.has_unwoken.notified().await;
+            }
+            yield_now().await;
+            let mut unwoken = self.unwoken.borrow_mut();
+            let count = unwoken.len().min(WOKEN_STREAMS_MAX);
+            unwoken.drain(..count).for_each(Waker::wake);
+        }
+    }
+
     fn wake_all(&self) {
+        self.unwoken.take().into_iter().for_each(Waker::wake);
         self.streams.borrow_mut().values_mut().filter_map(Option::take).for_each(Waker::wake);
     }
 }

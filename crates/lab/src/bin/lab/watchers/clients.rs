@@ -5,9 +5,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::pin::Pin;
 use std::rc::Rc;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -18,7 +21,7 @@ use lab::workspace;
 use prost::Message as _;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead as _, AsyncWriteExt as _, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinSet, LocalSet};
@@ -170,7 +173,7 @@ impl Stream {
             bytes.extend_from_slice(payload);
         }
         socket.write_all(&bytes).await?;
-        Ok(Self { socket, frames: Vec::with_capacity(1024), messages: Vec::new() })
+        Ok(Self { socket, frames: Vec::new(), messages: Vec::new() })
     }
 
     /// Returns the next response. The end of the stream is an I/O error, whatever its status is.
@@ -193,9 +196,24 @@ impl Stream {
                     _ => {}
                 }
                 self.frames.drain(..9 + payload.len());
-            } else if self.socket.read_buf(&mut self.frames).await? == 0 {
+            } else if self.read().await? == 0 {
                 bail!(ended());
             }
         }
+    }
+
+    /// Adds what arrives to the frames. A waiting client has no buffer: a million of them would keep
+    /// gigabytes after one burst of events.
+    async fn read(&mut self) -> io::Result<usize> {
+        self.frames.shrink_to_fit();
+        self.messages.shrink_to_fit();
+        poll_fn(|context| {
+            let mut bytes = [0; 4096];
+            let mut buffer = ReadBuf::new(&mut bytes);
+            ready!(Pin::new(&mut self.socket).poll_read(context, &mut buffer))?;
+            self.frames.extend_from_slice(buffer.filled());
+            Poll::Ready(Ok(buffer.filled().len()))
+        })
+        .await
     }
 }

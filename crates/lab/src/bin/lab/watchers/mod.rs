@@ -5,9 +5,11 @@
 
 mod clients;
 
+use std::cell::Cell;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
@@ -43,6 +45,7 @@ const CHANGES: usize = 5;
 const CHANGE_PAUSE: Duration = Duration::from_millis(300);
 /// For metrics to be current, and freed memory to go back to the system.
 const SETTLES: Duration = Duration::from_secs(2);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_mins(15);
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -80,6 +83,8 @@ async fn check(server: &Path, connections: u32, directory: &Path) -> Result<()> 
     let gib = (available_mib - machine_available_mib()?) / 1024.0;
     say(&format!("with the clients and the kernel's sockets: {gib:.1} GiB"));
 
+    let lowest_mib = Rc::new(Cell::new(available_mib));
+    tokio::task::spawn_local(sample_memory(Rc::clone(&lowest_mib)));
     // Proxies choose their member at random, and the loss of an unused one would show little.
     run.cluster.lead(busiest).await?;
     run.change().await?;
@@ -100,8 +105,20 @@ async fn check(server: &Path, connections: u32, directory: &Path) -> Result<()> 
     ));
     run.time_changes().await?;
     run.check_members().await?;
+    say(&format!(
+        "peak since the failover: {:.1} GiB",
+        (available_mib - lowest_mib.get()) / 1024.0
+    ));
     say(&format!("every client got all {} events once and in order", run.clients[0].version));
     Ok(())
+}
+
+/// Keeps the least memory that the machine has had available.
+async fn sample_memory(lowest_mib: Rc<Cell<f64>>) {
+    while let Ok(available_mib) = machine_available_mib() {
+        lowest_mib.set(lowest_mib.get().min(available_mib));
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+    }
 }
 
 fn machine_available_mib() -> Result<f64> {
