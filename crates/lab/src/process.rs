@@ -65,13 +65,6 @@ pub fn switches(pid: u32) -> Result<f64> {
     Ok(sum)
 }
 
-/// Returns the bytes of the pages that a process has given to disks.
-pub fn written_bytes(pid: u32) -> Result<f64> {
-    read(pid, "io", |io| {
-        io.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse().ok()
-    })
-}
-
 fn read<T>(pid: u32, file: &str, parse: impl Fn(&str) -> Option<T>) -> Result<T> {
     let path = format!("/proc/{pid}/{file}");
     parse(&std::fs::read_to_string(&path)?).with_context(|| format!("reading {path}"))

@@ -1,13 +1,17 @@
 //! Three members with mutual TLS under a real API server: without load, and at the rates of ordinary clusters.
 
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use http::Method;
 use lab::process;
 use lab::random::Random;
 use proto::etcdserverpb::RangeRequest;
+use rustix::fs::{major, minor};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -25,7 +29,9 @@ const WRITES_PER_GET: u32 = 4;
 const IN_FLIGHT_MAX: usize = 64;
 /// The length of each phase, and the time between two compactions, so that each phase has one.
 const PHASE: Duration = Duration::from_secs(30);
-const SETTLES: Duration = Duration::from_secs(5);
+/// After a load, Quorate commits the first few writes of a trickle at once.
+const SETTLES: Duration = Duration::from_secs(15);
+const SECTORS_COLUMN: usize = 6;
 
 pub(super) async fn measure(pair: &Pair) -> Result<Table> {
     let mut table = Table::new(&["figure", ""], pair);
@@ -43,10 +49,13 @@ async fn rows(server: &Server) -> Result<Vec<Row>> {
     tokio::time::sleep(SETTLES).await;
     let mut rows = Vec::new();
     let mut add = |name: &str, figure| rows.push((name.to_owned(), vec![figure]));
+    // What other programs have left in the page cache must not count.
+    rustix::fs::sync();
     let first = Usage::of(server).await?;
     tokio::time::sleep(PHASE).await;
-    let idle_ms = Usage::of(server).await?.cpu_ms - first.cpu_ms;
-    add("without load: CPU, ms per s", idle_ms / PHASE.as_secs_f64());
+    let (idle, seconds) = (Usage::of(server).await?, PHASE.as_secs_f64());
+    add("without load: CPU, ms per s", (idle.cpu_ms - first.cpu_ms) / seconds);
+    add("KB to the disks per s", (idle.written_bytes - first.written_bytes) / 1e3 / seconds);
     for rate in [100, 500] {
         let (before, started) = (Usage::of(server).await?, Instant::now());
         load(&plane.client, rate, &mut random).await?;
@@ -85,9 +94,21 @@ impl Usage {
             revision: server.api(0)?.get("any").await?.header.unwrap_or_default().revision,
             cpu_ms: server.cpu_seconds()? * 1e3,
             switches: server.cluster.pids().map(process::switches).sum::<Result<_>>()?,
-            written_bytes: server.cluster.pids().map(process::written_bytes).sum::<Result<_>>()?,
+            written_bytes: written_bytes(&server.cluster.members[0].data)?,
         })
     }
+}
+
+/// Returns what all processes have written to the device of `path`; not a number if it has none.
+///
+/// The counter of a process lacks the journal of the file system, and counts a whole folio of the
+/// page cache for one changed block.
+fn written_bytes(path: &Path) -> Result<f64> {
+    let device = fs::metadata(path)?.dev();
+    let counters = format!("/sys/dev/block/{}:{}/stat", major(device), minor(device));
+    let Ok(counters) = fs::read_to_string(counters) else { return Ok(f64::NAN) };
+    let sectors = counters.split_whitespace().nth(SECTORS_COLUMN).context("no written sectors")?;
+    Ok(sectors.parse::<f64>()? * 512.0)
 }
 
 async fn load(client: &Client, rate: u32, random: &mut Random) -> Result<()> {

@@ -3,6 +3,7 @@
 //! On a machine that is busy with other things the results mean little.
 
 mod beside;
+mod bulk;
 mod chart;
 mod connections;
 mod control_plane;
