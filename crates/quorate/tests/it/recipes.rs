@@ -253,6 +253,9 @@ async fn wait_for_metric(server: &Server, prefix: &str, at_least: f64) {
 async fn pair() -> (Cluster, usize, usize) {
     let cluster = Cluster::start_with(2, Timers::Default).await;
     let leader = cluster.wait_for_leader().await;
+    // Until then, the leader's own proposal of the version could pass for that of a test.
+    let server = cluster.places[leader].server.as_ref().expect("it runs");
+    wait_for_metric(server, "etcd_cluster_version{", 1.0).await;
     (cluster, leader, 1 - leader)
 }
 
