@@ -112,7 +112,21 @@ async fn join(server: &mut Server, revision: i64) -> Result<Start> {
     let learner = cluster.add(&cluster.members[0].software.clone())?;
     let add = MemberAddRequest { peer_urls: vec![cluster.peer_url(learner)], is_learner: true };
     let id = leader.call(leader.cluster().member_add(add)).await?.member.context("no member")?.id;
-    let start = start(server, &[0, learner], "existing", revision).await?;
+    // After a short transfer, etcd's new member refuses its own announcement until it applies
+    // another entry.
+    let write = async {
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            if let Err(status) = leader.put("bulk", "").await {
+                return status;
+            }
+        }
+    };
+    let members = [0, learner];
+    let start = tokio::select! {
+        start = start(server, &members, "existing", revision) => start?,
+        status = write => return Err(status.into()),
+    };
     remove_last(server).await?;
     leader.call(leader.cluster().member_remove(MemberRemoveRequest { id })).await?;
     Ok(start)
@@ -136,7 +150,7 @@ async fn start(
     cluster.run(number, members, state)?;
     let api = cluster.members[number].api.within(POLL);
     let pid = cluster.pids().last().context("no process")?;
-    while !api.status().await.is_ok_and(|it| it.header.unwrap_or_default().revision == revision) {
+    while !api.status().await.is_ok_and(|it| it.header.unwrap_or_default().revision >= revision) {
         cluster.check_processes()?;
         ensure!(started.elapsed() < SERVING_TIMEOUT, "the member does not get all data");
         peak_mib = peak_mib.max(process::status_mib(pid, "RssAnon:")?);
