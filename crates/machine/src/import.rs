@@ -102,9 +102,7 @@ pub fn import(
     options: backend::Options,
     pipeline: Pipeline<WriteBatch>,
 ) -> Result<Imported, Fault> {
-    let is_small = image.image_len() < options.plain_bytes_max;
-    let plain_bytes_max = if is_small { options.plain_bytes_max } else { 0 };
-    let (buckets, options) = (schema::TABLES, backend::Options { plain_bytes_max, ..options });
+    let buckets = schema::TABLES;
     let backend = Backend::create_beside(Arc::clone(disk), beside, path, buckets, options)?;
     let (mut index, mut read, mut stored) = (KeyIndex::default(), Ok(()), Ok(()));
     pipeline(&mut |sink| read = read_batches(image, &backend, &mut index, sink), &mut |batch| {

@@ -30,8 +30,6 @@ const LOG_UNITS: usize = 512;
 const PROPOSALS_PER_LOG_UNIT: usize = 128;
 /// A start verifies all of a database of up to this size, which takes a fraction of a second.
 const VERIFIED_BYTES_MAX: u64 = 64 << 20;
-/// In a smaller store, compression would cost a tenth of the CPU time to save a few megabytes.
-const PLAIN_BYTES_MAX: u64 = 32 << 20;
 /// A start replays so many changes in a few milliseconds. Without a minimum, an idle member with a
 /// small store would rewrite its checkpoint every few seconds.
 const CONVENIENT_CHANGES_MIN: u64 = 4096;
@@ -301,7 +299,6 @@ pub fn backend(config: &Config) -> node::BackendConfig {
         options: storage::backend::Options {
             cache_bytes: config.memory.engine_cache_bytes as u64,
             verified_bytes_max: VERIFIED_BYTES_MAX,
-            plain_bytes_max: PLAIN_BYTES_MAX,
             training_bytes: if config.store.compresses_values {
                 defaults.options.training_bytes
             } else {

@@ -376,7 +376,6 @@ fn config(seed: u64, rng: &mut Rng) -> Config {
                 cache_bytes: 1 << 20,
                 verified_bytes_max: rng.pick(&[0, 0, 0, u64::MAX]),
                 training_bytes: rng.pick(&[0, 8 << 10, 8 << 10, 2 << 20]),
-                plain_bytes_max: Rng::new(seed).fork(31).pick(&[0, 0, 16 << 10]),
                 step_bytes: rng.pick(&[500, 8 << 10, 4 << 20]),
             },
             commit_interval: Duration::from_millis(rng.pick(&[20, 200, 2_000])),

@@ -410,8 +410,7 @@ const MEMORY: &[Flag] = flags! {
         "Cache of database pages for writes; reads use the kernel's cache. It rarely needs a \
          change. The default shrinks with less than 2 GiB of memory.";
     "value-compression": Bool = "true", Top,
-        "Compress new values in a database of 32 MiB or more. Members may differ. See \
-         docs/concepts/storage.md.";
+        "Compress new values in the database. Members may differ. See docs/concepts/storage.md.";
     "write-behind-bytes": Size = "16777216", Top,
         "Writes that are in the log and applied, but not yet in the database. Raise it to absorb \
          longer bursts. The default shrinks with less than 2 GiB of memory. For a large database, \

@@ -110,8 +110,6 @@ pub(super) struct Compressor {
     sampled_bytes: usize,
     /// Bytes of samples that a training needs; 0 if nothing is compressed.
     training_bytes: usize,
-    /// Whether the store is too small for compression.
-    is_paused: bool,
     /// One of so many values is a sample.
     spacing: usize,
     values: usize,
@@ -136,7 +134,6 @@ impl Compressor {
             samples: Vec::new(),
             sampled_bytes: 0,
             training_bytes,
-            is_paused: false,
             spacing: 1,
             values: 0,
             trained_permille: None,
@@ -150,15 +147,6 @@ impl Compressor {
         Some(())
     }
 
-    /// Stops or resumes compression.
-    pub(super) fn set_paused(&mut self, is_paused: bool) {
-        self.is_paused = is_paused;
-        if is_paused {
-            // They may be of values that are deleted long before the next training.
-            (self.samples, self.sampled_bytes) = (Vec::new(), 0);
-        }
-    }
-
     /// Returns the number and the content of the dictionary in use.
     pub(super) fn dictionary(&self) -> Option<(u8, &[u8])> {
         self.dictionary.as_ref().map(|(_, content)| (self.number, &content[..]))
@@ -166,17 +154,12 @@ impl Compressor {
 
     /// Begins again without a dictionary, and without samples: they are of values that were deleted.
     pub(super) fn drop_dictionary(&mut self) {
-        *self = Self {
-            number: self.number,
-            is_paused: self.is_paused,
-            ..Self::new(self.training_bytes)
-        };
+        *self = Self { number: self.number, ..Self::new(self.training_bytes) };
     }
 
     /// Appends the compressed form of `value` to `out` if that is worth it, and returns whether it is.
     pub(super) fn compress(&mut self, value: &[u8], out: &mut Vec<u8>) -> bool {
         if self.training_bytes == 0
-            || self.is_paused
             || !(VALUE_BYTES_MIN..=VALUE_BYTES_MAX).contains(&value.len())
             || looks_random(value)
         {

@@ -137,10 +137,6 @@ impl Rewrite {
         if let Some(fault) = self.failed.take() {
             return Err(fault.into());
         }
-        // A defragmentation must not enlarge a small store that has compressed values.
-        let is_compressed = before.usage().iter().any(|table| table.saved() > 0);
-        let bytes_min = if is_compressed { 0 } else { home.options.plain_bytes_max };
-        self.engine.choose_compression(before.usage(), bytes_min);
         self.catch_up(home)?;
         // Writers that add more than a step between two steps would otherwise never be overtaken.
         let bytes_max = home.options.step_bytes.max(2 * std::mem::take(&mut self.committed_bytes));

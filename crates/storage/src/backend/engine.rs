@@ -231,12 +231,6 @@ impl Engine {
         Ok(Write { engine: self, path, transaction, usage: self.usage.lock().clone() })
     }
 
-    /// Lets the next commits compress values only if a store with `usage` has `bytes_min`.
-    pub(super) fn choose_compression(&self, usage: &[Usage], bytes_min: u64) {
-        let bytes: u64 = usage.iter().map(|table| table.bytes).sum();
-        self.compressor.lock().set_paused(bytes < bytes_min);
-    }
-
     /// Applies `batch` with one commit. After a fault the file stays as it is.
     ///
     /// The engine computes checksums when a transaction ends. By then, it has pushed most pages of a

@@ -62,8 +62,6 @@ pub struct Options {
     pub verified_bytes_max: u64,
     /// Bytes of values on which a dictionary is trained. With 0, values are written without compression.
     pub training_bytes: usize,
-    /// While all records together are smaller than this, values are written without compression.
-    pub plain_bytes_max: u64,
     /// How many bytes a step of a defragmentation, a copy or a scrub handles, and how many bytes of
     /// concurrent commits are kept in memory between steps.
     pub step_bytes: u64,
@@ -75,7 +73,6 @@ impl Default for Options {
             cache_bytes: 4 << 20,
             verified_bytes_max: u64::MAX,
             training_bytes: 2 << 20,
-            plain_bytes_max: 0,
             step_bytes: 4 << 20,
         }
     }
@@ -316,8 +313,6 @@ impl Backend {
         // changed.
         let rewrite = writer.rewrite.take();
         let engine = self.engine();
-        let usage = engine.usage.lock().clone();
-        engine.choose_compression(&usage, home.options.plain_bytes_max);
         let committed = engine.carry_out(batch, &home.options, &home.path);
         let committed = committed.map_err(|fault| engine.damage(&home.path).unwrap_or(fault));
         committed.inspect_err(|fault| writer.failed = Some(fault.clone()))?;

@@ -10,7 +10,6 @@ const OPTIONS: Options = Options {
     cache_bytes: 1 << 20,
     verified_bytes_max: 0,
     training_bytes: 100_000,
-    plain_bytes_max: 0,
     step_bytes: 50_000,
 };
 
@@ -76,24 +75,6 @@ fn a_defragmentation_compresses_old_values_and_keeps_nothing_of_deleted_ones() {
     assert!(!has_part_of(&disk, secret));
     assert!(backend.usage(KEY).saved() > backend.usage(KEY).bytes / 2);
     assert_eq!(contents(&backend).unwrap(), kept);
-}
-
-#[test]
-fn a_small_store_is_not_compressed_until_it_has_grown() {
-    let (disk, mut model) = (MemDisk::new(), Model::new());
-    let backend = open(&disk, Options { plain_bytes_max: 200_000, ..OPTIONS });
-    fill(&backend, &mut model, "pod", 19);
-    backend.defragment().unwrap();
-    assert_eq!(backend.usage(KEY).saved(), 0);
-    assert!(fill(&backend, &mut model, "node", 2) > 3000);
-    backend.defragment().unwrap();
-    let saved = backend.usage(KEY).saved();
-    assert!(saved > 21 * 3000, "the first values are compressed, too: {saved}");
-    let pods = model.split_off(&(KEY, "pod".into()));
-    commit(&backend, pods.into_keys().map(|(table, key)| (table, Op::Delete(key))).collect());
-    backend.defragment().unwrap();
-    assert!(backend.usage(KEY).saved() > 6000, "a store that has shrunk stays compressed");
-    assert_eq!(contents(&backend).unwrap(), model);
 }
 
 fn stream(backend: &Backend) -> Vec<u8> {
