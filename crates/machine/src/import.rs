@@ -135,7 +135,7 @@ fn read_batches(
                 if sink(batch.take()).is_break() {
                     return Ok(());
                 }
-                backend.write_ahead()?;
+                backend.flush_pages()?;
                 // The file also has pages that are free.
                 let percent = copied * 100 / image.image_len().max(copied);
                 let megabytes = image.image_len() / 1_000_000;

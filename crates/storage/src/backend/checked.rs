@@ -185,8 +185,8 @@ impl CheckedFile {
     }
 
     /// Passes what was written so far to the file. Another thread may go on writing.
-    pub(super) fn write_ahead(&self) -> io::Result<()> {
-        self.buffer.write_ahead(&*self.file)
+    pub(super) fn flush_pages(&self) -> io::Result<()> {
+        self.buffer.flush_pages(&*self.file)
     }
 
     pub(super) fn sync_data(&self) -> io::Result<()> {

@@ -114,7 +114,7 @@ impl CopyWriter {
                 commits.extend(self.check_complete(visit)?);
             }
         }
-        self.backend.write_ahead()?;
+        self.backend.flush_pages()?;
         Ok(CheckedRecords { commits })
     }
 

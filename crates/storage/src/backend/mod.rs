@@ -253,8 +253,8 @@ impl Backend {
 
     /// Passes the pages that another thread has stored so far to the file. That would be half of
     /// the work of the storing thread, which limits how fast a new backend is filled.
-    pub fn write_ahead(&self) -> Result<(), Fault> {
-        self.engine().file().write_ahead().or_fault("write", &self.shared.home.path)
+    pub fn flush_pages(&self) -> Result<(), Fault> {
+        self.engine().file().flush_pages().or_fault("write", &self.shared.home.path)
     }
 
     fn engine(&self) -> Arc<Engine> {

@@ -29,7 +29,7 @@ pub(super) struct WriteBuffer {
     flushing: Mutex<()>,
     /// Blocks since the last flush, also those that went past the buffer.
     written: AtomicUsize,
-    /// Blocks since the last writeback of [`Self::write_ahead`].
+    /// Blocks since the last writeback of [`Self::flush_pages`].
     cached: AtomicUsize,
 }
 
@@ -88,7 +88,7 @@ impl WriteBuffer {
     }
 
     /// Flushes, and from time to time lets the disk begin.
-    pub(super) fn write_ahead(&self, file: &dyn File) -> io::Result<()> {
+    pub(super) fn flush_pages(&self, file: &dyn File) -> io::Result<()> {
         self.flush(file)?;
         if self.cached.load(Ordering::Relaxed) >= WRITEBACK_BLOCKS {
             self.cached.store(0, Ordering::Relaxed);
