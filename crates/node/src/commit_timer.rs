@@ -1,7 +1,7 @@
 //! Decides when applied changes have waited long enough for their commit.
 //!
 //! A commit writes about twenty pages, however little has changed. An idle Kubernetes cluster
-//! renews a few leases per second, so nearly all its disk writes would be that overhead, which
+//! renews a lease every other second, so nearly all its disk writes would be that overhead, which
 //! wears out flash. The log already makes the changes durable, so such a trickle is committed less
 //! often. Occasional writes are still committed soon: a script that puts a key and then copies the
 //! database file expects to find the key in the copy.
@@ -30,7 +30,8 @@ pub(crate) enum Urgency {
 #[derive(Debug, Default)]
 pub(crate) struct CommitTimer {
     last: Now,
-    /// When the small commits so far would have ended, had each taken a trickle interval.
+    /// A leaky bucket, as the time at which it is empty. Each small commit adds a trickle interval,
+    /// and the next one waits while the bucket holds more than a burst.
     trickle_end: Now,
 }
 

@@ -325,7 +325,7 @@ impl Walk {
         let is_index_only = query.is_index_only();
         // 0 if only the question is left whether there are more keys.
         let items_max = (items.len() + keys_max).min(self.left);
-        // Records that are made of the index have a copy of the key, so they end the piece here.
+        // A keys-only record is a copy of its key, so long keys would take much memory.
         let made_bytes =
             |item: &Item| item.record.as_ref().filter(|_| is_index_only).map_or(0, Record::len);
         let mut bytes: usize = items.iter().map(made_bytes).sum();
