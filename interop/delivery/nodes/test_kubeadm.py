@@ -1,5 +1,6 @@
 """The commands of docs/guides/kubeadm.md on three control plane nodes."""
 
+import contextlib
 import json
 import re
 import ssl
@@ -58,14 +59,27 @@ def settle(nodes, writer, tag):
 
 
 def restart_all(nodes, emptied):
-    """Kills all members, and lets the kubelets start them at the same time, as after a power cut."""
+    """Kills all members, as a power cut does. The emptied node returns so early that its API server writes to an empty store."""
     for node in nodes:
         node.sh("pkill -STOP -x etcd; mv /etc/kubernetes/manifests/{etcd,kube-apiserver}.yaml /etc/kubernetes; pkill -KILL -x kube-apiserver")
     for node in nodes:
         node.wait_for("pkill -KILL -x etcd || true; sleep 3; ! pgrep -x etcd")
-    emptied.sh("rm -rf /var/lib/etcd/*")
+    start = "mv /etc/kubernetes/{etcd,kube-apiserver}.yaml /etc/kubernetes/manifests"
+    emptied.sh(f"rm -rf /var/lib/etcd/*; {start}")
+    emptied.wait_for(f"curl -fsk -m 5 https://{emptied.address}:6443/readyz")
     for node in nodes:
-        node.sh("mv /etc/kubernetes/{etcd,kube-apiserver}.yaml /etc/kubernetes/manifests")
+        if node is not emptied:
+            node.sh(start)
+
+
+@contextlib.contextmanager
+def logs_kept(nodes):
+    """Puts the logs of the members and the kubelets where the report of a failure finds them."""
+    try:
+        yield
+    finally:
+        for node in nodes:
+            node.attempt(f"cp /var/log/kubelet.log {node.files}-kubelet.log; cat /var/log/pods/*etcd*/*/* >{node.files}-etcd.log")
 
 
 def workload(node):
@@ -88,7 +102,7 @@ def test_from_etcd_and_back():
         kubectl create deployment workload --image {images.REGISTRY}/pause:1 --replicas 6
         kubectl rollout status deployment/workload""")
     before = workload(first)
-    with api_writer(nodes) as writer:
+    with logs_kept(nodes), api_writer(nodes) as writer:
         configure(first, BLOCKS["configuration"])
         for node in nodes:
             follow(node, "move")
@@ -108,11 +122,16 @@ def test_from_etcd_and_back():
         # The upgrade has left the second node with such settings too, and they give another cluster ID.
         second = nodes[1]
         second.sh(f"grep -e '--initial-cluster={second.name}=[^,]*$' /etc/kubernetes/manifests/etcd.yaml")
+        assert len(before) == 6 and workload(first) == before
         restart_all(nodes, emptied=second)
-        second.wait_for("grep -rE 'already been bootstrapped|Nothing was deleted' /var/log/pods/*etcd*")
+        second.wait_for("grep -r 'Perhaps it has acknowledged writes.*Nothing was deleted' /var/log/pods/*etcd*")
         assert second.attempt("curl -fs -m 5 127.0.0.1:2381/readyz").returncode
+        follow(second, "stray-store")
         follow(second, "lost-disk")
         settle(nodes, writer, later)
+        # The second kubelet may have stopped its pods, which the empty store did not list.
+        first.wait_for("kubectl rollout status deployment/workload --timeout 10s")
+        before = workload(first)
 
         for node in nodes:
             follow(node, "back")
