@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use node::{SharedStatus, Shedding};
+use port::system::connections::Connections;
 use port::system::gate::{Access, Gate};
 use tokio::time::sleep;
 
@@ -66,21 +67,30 @@ pub(crate) async fn until_ready(
 }
 
 /// Opens the gate of a ready member, and closes it while the member sheds its clients.
-pub(crate) async fn follow(gate: &Gate, status: &SharedStatus) -> Infallible {
+pub(crate) async fn follow(
+    gate: &Gate,
+    connections: &Connections,
+    status: &SharedStatus,
+) -> Infallible {
+    let mut reason: Option<Shedding> = None;
     let mut shed_at: Option<Instant> = None;
     loop {
         let health = status.health();
         let is_lasting = shed_at.is_some_and(|at| at.elapsed() >= REDIAL_TIME);
         gate.set(match health.shedding {
             Some(Shedding::Stalled) if is_lasting => Access::Stalled,
-            Some(Shedding::Stalled) => Access::Down,
+            Some(Shedding::Stalled) => Access::Shedding,
             Some(Shedding::CutOff) | None => Access::Open,
         });
-        if health.shedding.is_none() {
-            shed_at = None;
-        } else if shed_at.is_none() {
-            shed_at = Some(Instant::now());
-            gate.close_connections();
+        if health.shedding != reason {
+            reason = health.shedding;
+            shed_at = reason.map(|_| Instant::now());
+            match reason {
+                Some(Shedding::Stalled) => connections.shed(),
+                // Without the leader, no lease can be renewed here.
+                Some(Shedding::CutOff) => gate.close_connections(),
+                None => {}
+            }
         }
         sleep(if health.impairment.is_some() { SICK_POLL } else { HEALTHY_POLL }).await;
     }

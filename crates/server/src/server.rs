@@ -388,8 +388,9 @@ impl Member {
                 if config.logging.format == Format::Terminal {
                     greet(config);
                 }
+                let connections = &self.shared.metrics.resources.connections;
                 tokio::select! {
-                    never = availability::follow(gate, &status) => match never {},
+                    never = availability::follow(gate, connections, &status) => match never {},
                     never = notify_ready(&status, notify) => match never {},
                     first = &mut signal => Outcome::Signal(first.ok()),
                     stop = &mut self.ended => Outcome::Ended(stop.ok()),
@@ -398,8 +399,8 @@ impl Member {
             first = &mut signal => Outcome::Signal(first.ok()),
             stop = &mut self.ended => Outcome::Ended(stop.ok()),
         };
-        if gate.access() == Access::Starting {
-            // The stop must not wait for requests that wait for the start.
+        if gate.access() != Access::Open {
+            // The stop must not wait for requests that wait for the start, or for a stalled disk.
             gate.close_connections();
         }
         self.drain.begin();

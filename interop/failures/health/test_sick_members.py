@@ -144,6 +144,40 @@ def test_a_member_with_a_hung_file_system_sheds_its_clients_until_it_recovers():
     cluster.hashes()
 
 
+def test_leases_and_http_watches_outlast_a_long_stall_and_other_waiters_move():
+    cluster, events = new_cluster("leases"), WORK / "http-events"
+    disk, sick = file_system(cluster.dirs[0]), cluster.clients[0]
+    start(cluster)
+    proxy = f"127.0.0.1:{ports(1)[0]}"
+    background(OURS, "gateway", "start", f"--listen-addr={proxy}", f"--endpoints={','.join(cluster.clients)}", stderr=subprocess.DEVNULL)
+    eventually("the gateway", lambda: puts(proxy))
+    # Each waiter has a lease and a watch on one connection. The gateway takes turns, so one of them is at the sick member.
+    outputs = [WORK / f"waiter-{number}" for number in range(3)]
+    for output in outputs:
+        cluster.ctl("put", f"lock/{output.name}/holder", "")
+        background(REFERENCE / "etcdctl", f"--endpoints={proxy}", "lock", f"lock/{output.name}", stdout=output.open("w"))
+        eventually("a waiter", lambda name=output.name: len(cluster.ctl("get", "--prefix", "--keys-only", f"lock/{name}/").split()) == 2)
+    lease = cluster.ctl("lease", "grant", "5").split()[1]
+    renewer = background(REFERENCE / "etcdctl", f"--endpoints={sick}", "lease", "keep-alive", lease, stdout=subprocess.DEVNULL)
+    watch = json.dumps({"create_request": {"key": encoded(b"key")}})
+    background("curl", "-sN", "--noproxy", "*", f"http://{sick}/v3/watch", "-d", watch, stdout=events.open("w"))
+    eventually("the watch", events.read_bytes)
+
+    disk.send_signal(signal.SIGSTOP)
+    puts(cluster.clients[1])
+    eventually("the member is down", lambda: http(sick, "/version")[0] == 0, 20)
+    assert puts(cluster.clients[1], b"during the stall")
+    for output in outputs:
+        cluster.ctl("del", f"lock/{output.name}/holder", members=[1])
+    eventually("all waiters get their locks", lambda: all(output.read_bytes() for output in outputs), 15)
+    # Longer than the lease's TTL.
+    time.sleep(7)
+    assert renewer.poll() is None
+    assert '"TTL":"5"' in http(sick, "/v3/lease/keepalive", {"ID": int(lease, 16)})[1]
+    disk.send_signal(signal.SIGCONT)
+    eventually("the event", lambda: encoded(b"during the stall") in events.read_text())
+
+
 def test_a_single_member_with_a_hung_disk_is_alive_but_not_ready():
     cluster = Cluster("single", 1)
     CLEANUP.callback(cluster.remove)

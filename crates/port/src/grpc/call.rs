@@ -6,6 +6,7 @@
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -30,6 +31,7 @@ use crate::http::handler::Handler;
 use crate::http::timeout;
 use crate::metrics::GrpcMetrics;
 use crate::spans::CallSpan;
+use crate::system::connections::Activity;
 
 static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -46,6 +48,7 @@ pub fn begin(
     request: Request<RecvStream>,
     mut respond: Respond,
     output: Output,
+    activity: &Arc<Activity>,
 ) -> Option<(Method, Work)> {
     let started = Instant::now();
     let (head, body) = request.into_parts();
@@ -69,7 +72,8 @@ pub fn begin(
     handler.grpc_metrics().started(method);
     let open = Open::read(&head.headers, &connection);
     let span = handler.spans().and_then(|spans| spans.begin(method, &head.headers));
-    let mut call = Call { handler, method, respond, output, started, span };
+    let activity = Arc::clone(activity);
+    let mut call = Call { handler, method, respond, output, started, span, activity };
     let Open { encoding, timeout, caller } = match open {
         Ok(open) => open,
         Err(status) => {
@@ -116,6 +120,7 @@ struct Call<H> {
     output: Output,
     started: Instant,
     span: Option<Box<CallSpan>>,
+    activity: Arc<Activity>,
 }
 
 // Futures are pinned where they are created and passed by reference: each move into an `async fn` would double their
@@ -177,7 +182,11 @@ impl<H: Handler> Call<H> {
             unless_reset(&mut self.respond, Box::pin(large.wait_for_turn(caller)).as_mut()).await?;
         }
         let answer = pin!(self.handler.unary(self.method, caller, message));
-        let payload = unless_reset(&mut self.respond, answer).await?;
+        let payload = {
+            // A write may still take effect, so the error must not invite the client to repeat it.
+            let answer = pin!(unless_shed(&self.activity, answer, || errors::TIMEOUT));
+            unless_reset(&mut self.respond, answer).await?
+        };
         drop(large);
         self.handler.grpc_metrics().sent(self.method, payload.message_len());
         let stream = send_headers(&mut self.respond)?;
@@ -202,9 +211,12 @@ impl<H: Handler> Call<H> {
     ) -> Result<Code, Status> {
         let (message, _) = reader.only_message(false).await?;
         self.received(&message);
-        let Self { handler, method, respond, output, .. } = self;
+        let Self { handler, method, respond, output, activity, .. } = self;
         let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
-        let result = handler.server_stream(*method, caller, message, &mut writer).await;
+        let result = {
+            let served = pin!(handler.server_stream(*method, caller, message, &mut writer));
+            unless_shed(activity, served, || errors::DISK_STALLED).await
+        };
         writer.end(result)
     }
 
@@ -213,9 +225,17 @@ impl<H: Handler> Call<H> {
         caller: &Caller,
         reader: &mut MessageReader,
     ) -> Result<Code, Status> {
-        let Self { handler, method, respond, output, .. } = self;
+        let Self { handler, method, respond, output, activity, .. } = self;
         let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
-        let result = handler.bidi_stream(*method, caller, reader, &mut writer).await;
+        let result = {
+            let served = pin!(handler.bidi_stream(*method, caller, reader, &mut writer));
+            if *method == Method::LeaseKeepAlive {
+                activity.set_spared(true);
+                served.await
+            } else {
+                unless_shed(activity, served, || errors::DISK_STALLED).await
+            }
+        };
         writer.end(result)
     }
 }
@@ -244,6 +264,19 @@ async fn unless_reset<T>(
         respond.poll_reset(context).map(|_reason| Err(errors::CANCELED))
     })
     .await
+}
+
+/// Runs `work` until the member sheds its clients. That ends the call even if a lease keeps its connection open.
+async fn unless_shed<T>(
+    connection: &Activity,
+    work: Pin<&mut impl Future<Output = Result<T, Status>>>,
+    error: fn() -> Status,
+) -> Result<T, Status> {
+    tokio::select! {
+        biased;
+        result = work => result,
+        () = connection.shed() => Err(error()),
+    }
 }
 
 /// Creates a writer that sends the response headers with the first message, as grpc-go does. A stream that fails before

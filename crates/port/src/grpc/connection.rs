@@ -28,7 +28,7 @@ use crate::http::connection::Connection;
 use crate::http::handler::Handler;
 use crate::system::connections::{Activity, Slot};
 use crate::system::drain::Draining;
-use crate::system::gate::Access;
+use crate::system::gate::{self, Access};
 
 /// Bytes that a client may send on a connection before calls consume them. Bounds memory per connection.
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
@@ -65,8 +65,7 @@ pub struct Options {
     pub remote: Remote,
 }
 
-/// Serves `io` until the client closes it or violates the protocol, the member drains, or `slot` is needed for another
-/// connection.
+/// Serves `io` until the client closes it or violates the protocol, the member drains, or `slot` has to close.
 pub async fn serve<T>(
     io: T,
     handler: Rc<impl Handler>,
@@ -96,7 +95,7 @@ pub async fn serve<T>(
     let is_stopping = Cell::new(false);
     let mut pings = pin!(pings::run(pings, limits, &flusher, &draining, &is_stopping));
     let (mut is_draining, opened) = (false, Instant::now());
-    let mut makes_room = false;
+    let mut must_close = false;
     let client = limits.connection(options.remote.clone());
     let output = Output::new(answered);
     let mut acceptor = RequestAcceptor::new(output.clone());
@@ -110,8 +109,8 @@ pub async fn serve<T>(
             is_draining = true;
             connection.graceful_shutdown();
         }
-        makes_room = slot.poll_close(context).is_ready();
-        let mut ended = makes_room;
+        must_close = slot.poll_close(context).is_ready();
+        let mut ended = must_close;
         let mut has_requests = false;
         while !ended && let Poll::Ready(accepted) = acceptor.poll_accept(&mut connection, context) {
             match accepted {
@@ -134,8 +133,9 @@ pub async fn serve<T>(
         if ended { Poll::Ready(()) } else { Poll::Pending }
     });
     turns.await;
-    let timeout = match (makes_room, is_draining) {
-        // Another client waits for this slot, so data that cannot be sent immediately is lost.
+    let timeout = match (must_close, is_draining) {
+        // Another client waits for this slot, or this client has to move at once. So data that cannot be sent
+        // immediately is lost.
         (true, _) => Duration::ZERO,
         (false, true) => LAST_RESPONSES_TIMEOUT,
         (false, false) => LAST_FRAMES_TIMEOUT,
@@ -208,6 +208,9 @@ fn dispatch(
         Some(_) if access.is_down() => respond.send_reset(Reason::CANCEL),
         Some(served) => {
             output.answered();
+            if gate::outlasts_stall(request.uri().path()) {
+                activity.set_spared(true);
+            }
             let is_endless = handler.may_wait(request.uri());
             request.extensions_mut().insert(client.clone());
             let (served, output) = (Arc::clone(served), output.clone());
@@ -218,7 +221,7 @@ fn dispatch(
         }
         None => {
             if let Some((method, call)) =
-                call::begin(handler, client.clone(), request, respond, output.clone())
+                call::begin(handler, client.clone(), request, respond, output.clone(), activity)
             {
                 let is_endless = method.kind() == Kind::BidiStream || method.waits_for_clients();
                 start_request(call, activity, (!is_endless).then_some(draining));

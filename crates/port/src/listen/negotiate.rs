@@ -182,7 +182,8 @@ where
             // gRPC's balancers use a member once they have its settings, and send nothing before. Probes and `ctl` do not wait.
             if first.starts_with(PREFACE) {
                 let request = read_until_request(&mut stream, &mut first);
-                handler.gate().admit(request, |access| access == Access::Down).await?;
+                let closes = |access| matches!(access, Access::Down | Access::Shedding);
+                handler.gate().admit(request, closes).await?;
             }
             io::Result::Ok(first.freeze())
         });

@@ -12,13 +12,13 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use slab::Slab;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::{descriptors, memory};
 
@@ -64,6 +64,10 @@ pub struct Activity {
     /// Milliseconds from `started` to the start or end of the last request; 0 if there was none.
     last_request_ms: AtomicU64,
     started: Instant,
+    /// Whether [`Connections::shed`] leaves the connection open.
+    is_spared: AtomicBool,
+    /// Wakes the calls of a spared connection that have to move to another member.
+    shed: Notify,
 }
 
 /// The slot of one connection; dropping it frees the slot.
@@ -129,6 +133,8 @@ impl Connections {
             requests: AtomicU32::new(0),
             last_request_ms: AtomicU64::new(0),
             started: self.started,
+            is_spared: AtomicBool::new(false),
+            shed: Notify::new(),
         });
         let (sender, close) = oneshot::channel();
         let mut state = self.state.lock();
@@ -152,6 +158,17 @@ impl Connections {
             && self.state.lock().open.iter().find_map(Entry::idle).is_none()
     }
 
+    /// Sends the clients to other members. Closes each connection, unless it is [spared](Activity::set_spared).
+    pub fn shed(&self) {
+        for (_key, entry) in &mut self.state.lock().open {
+            if entry.activity.is_spared.load(Relaxed) {
+                entry.activity.shed.notify_waiters();
+            } else {
+                entry.close();
+            }
+        }
+    }
+
     /// Closes the connections that have been idle for longest. Returns false if none is idle.
     fn close_idle(&self) -> bool {
         let mut state = self.state.lock();
@@ -172,16 +189,20 @@ impl Connections {
         }
         idle.select_nth_unstable(count - 1);
         for (_last_request, _number, key) in &idle[..count] {
-            if let Some(close) = state.open[*key].close.take() {
-                // Fails if the connection has closed in the meantime.
-                let _gone = close.send(());
-            }
+            state.open[*key].close();
         }
         true
     }
 }
 
 impl Entry {
+    fn close(&mut self) {
+        if let Some(close) = self.close.take() {
+            // Fails if the connection has closed in the meantime.
+            let _gone = close.send(());
+        }
+    }
+
     /// Returns the sort key of an idle connection, the first to be closed being the lowest, or `None` if the connection
     /// is in use.
     fn idle((key, entry): (usize, &Self)) -> Option<(u64, u64, usize)> {
@@ -196,6 +217,16 @@ impl Activity {
         // Cheaper than an atomic addition, and sufficient because no other thread writes.
         self.requests.store(self.requests.load(Relaxed) + 1, Relaxed);
         OpenRequest(Arc::clone(self))
+    }
+
+    /// Sets whether the connection stays open while the member sheds its clients, because a lease may depend on it.
+    pub(crate) fn set_spared(&self, is_spared: bool) {
+        self.is_spared.store(is_spared, Relaxed);
+    }
+
+    /// Waits until the member sheds its clients, and leaves this connection open.
+    pub(crate) fn shed(&self) -> impl Future<Output = ()> {
+        self.shed.notified()
     }
 
     /// Records that a request started or ended now.
@@ -232,7 +263,7 @@ impl Slot {
         tokio::select! {
             done = work => Ok(done),
             () = poll_fn(|context| self.poll_close(context)) => {
-                Err(io::Error::new(io::ErrorKind::ConnectionAborted, "closed to make room"))
+                Err(io::Error::new(io::ErrorKind::ConnectionAborted, "closed by the server"))
             }
         }
     }

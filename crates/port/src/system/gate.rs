@@ -2,6 +2,9 @@
 //!
 //! Every client handles a member that works and one that is gone, but few handle one that answers and refuses. So a member
 //! that cannot serve closes its connections, and answers only probes and requests for its state.
+//!
+//! A member with a stalled disk still renews leases, as etcd does, because the leader does that work. A client that has no
+//! other member would lose its lease otherwise: Patroni then demotes a healthy primary.
 
 use std::io;
 use std::pin::pin;
@@ -23,14 +26,16 @@ pub enum Access {
     Starting,
     /// Their connections close.
     Down,
-    /// Like `Down`, but a new gRPC connection waits. Each closed one would lengthen the client's
-    /// pause before its next attempt: after a stall of 40 s, an API server stayed out for 20 s more.
+    /// Like `Down`, but leases are renewed.
+    Shedding,
+    /// Like `Shedding`, but a new gRPC connection waits. Each closed one would lengthen the
+    /// client's pause before its next attempt: after a stall of 40 s, an API server stayed out for 20 s more.
     Stalled,
 }
 
 impl Access {
     pub(crate) fn is_down(self) -> bool {
-        matches!(self, Self::Down | Self::Stalled)
+        matches!(self, Self::Down | Self::Shedding | Self::Stalled)
     }
 }
 
@@ -54,7 +59,7 @@ impl Gate {
 
     /// Returns the access.
     pub fn access(&self) -> Access {
-        [Access::Open, Access::Starting, Access::Down, Access::Stalled]
+        [Access::Open, Access::Starting, Access::Down, Access::Shedding, Access::Stalled]
             [usize::from(self.access.load(Ordering::SeqCst))]
     }
 
@@ -79,6 +84,7 @@ impl Gate {
     pub(crate) fn access_to(&self, path: &str) -> Access {
         match self.access() {
             access if access == Access::Open || is_diagnosis(path) => Access::Open,
+            Access::Shedding | Access::Stalled if is_renewal(path) => Access::Open,
             access => access,
         }
     }
@@ -121,6 +127,18 @@ impl Gate {
 /// Returns the error that closes a connection.
 pub(crate) fn down() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, "the member is down for clients")
+}
+
+/// Returns whether an HTTP request for `path` keeps its connection in a stall.
+///
+/// That includes watches, which are then silent as on etcd. Patroni gives up its lease if it cannot
+/// replace a closed watch, and etcd3gw never opens one again.
+pub(crate) fn outlasts_stall(path: &str) -> bool {
+    is_renewal(path) || matches!(path, "/v3/watch" | "/v3beta/watch")
+}
+
+fn is_renewal(path: &str) -> bool {
+    matches!(path, "/v3/lease/keepalive" | "/v3beta/lease/keepalive")
 }
 
 /// `/version` and the member lists of the HTTP APIs are no diagnosis: clients choose their member by them.

@@ -59,6 +59,8 @@ fn refusal(context: &Context, route: Route) -> Option<Status> {
         Route::Rpc(Method::Hash | Method::HashKv | Method::Defragment) => {
             reason == Shedding::CutOff
         }
+        // The leader renews the lease, and this member's disk has no part in that.
+        Route::Rpc(Method::LeaseKeepAlive) => reason == Shedding::Stalled,
         Route::Rpc(method) => method.is_diagnosis() || method.is_inspection(),
     };
     (!is_served).then(|| Failure::Shedding(reason).into_status())
