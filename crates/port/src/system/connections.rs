@@ -158,7 +158,7 @@ impl Connections {
             && self.state.lock().open.iter().find_map(Entry::idle).is_none()
     }
 
-    /// Sends the clients to other members. Closes each connection, unless it is [spared](Activity::set_spared).
+    /// Sends the clients to other members. Closes each connection, unless a lease may depend on it.
     pub fn shed(&self) {
         for (_key, entry) in &mut self.state.lock().open {
             if entry.activity.is_spared.load(Relaxed) {
