@@ -159,6 +159,11 @@ def test_leases_and_http_watches_outlast_a_long_stall_and_other_waiters_move():
         eventually("a waiter", lambda name=output.name: len(cluster.ctl("get", "--prefix", "--keys-only", f"lock/{name}/").split()) == 2)
     lease = cluster.ctl("lease", "grant", "5").split()[1]
     renewer = background(REFERENCE / "etcdctl", f"--endpoints={sick}", "lease", "keep-alive", lease, stdout=subprocess.DEVNULL)
+    # This library opens a stream for each renewal.
+    script = f"import etcd3, time\nlease = etcd3.client(*'{sick}'.split(':')).lease(5)\nwhile lease.refresh()[0].TTL: print(flush=True); time.sleep(1)"
+    python = ["env", "PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python", REFERENCE.parent / "venv/bin/python"]
+    refresher = background(*python, "-c", script, stdout=(WORK / "refreshed").open("w"))
+    eventually("a renewal", (WORK / "refreshed").read_bytes)
     watch = json.dumps({"create_request": {"key": encoded(b"key")}})
     background("curl", "-sN", "--noproxy", "*", f"http://{sick}/v3/watch", "-d", watch, stdout=events.open("w"))
     eventually("the watch", events.read_bytes)
@@ -172,7 +177,8 @@ def test_leases_and_http_watches_outlast_a_long_stall_and_other_waiters_move():
     eventually("all waiters get their locks", lambda: all(output.read_bytes() for output in outputs), 15)
     # Longer than the lease's TTL.
     time.sleep(7)
-    assert renewer.poll() is None
+    assert renewer.poll() is None and refresher.poll() is None
+    assert cluster.ctl("lease", "list", members=[1]).startswith("found 5 leases")
     assert '"TTL":"5"' in http(sick, "/v3/lease/keepalive", {"ID": int(lease, 16)})[1]
     disk.send_signal(signal.SIGCONT)
     eventually("the event", lambda: encoded(b"during the stall") in events.read_text())
@@ -284,6 +290,22 @@ def test_a_leader_that_is_short_of_memory_refuses_only_its_own_clients():
 def locks(address, lease, timeout=20):
     http(address, "/v3/lease/grant", {"ID": lease, "TTL": 300})
     return http(address, "/v3/lock/lock", {"name": encoded(b"lock"), "lease": lease}, timeout)[0] == 200
+
+
+def test_the_key_of_a_shed_waiter_is_removed_after_the_stall():
+    cluster = new_cluster("orphan")
+    disk, (sick, other, _) = file_system(cluster.dirs[0]), cluster.clients
+    start(cluster)
+    assert locks(other, 1)
+    waiter = threading.Thread(target=locks, args=(sick, 2, 60))
+    waiter.start()
+    eventually("the waiter's key", lambda: cluster.ctl("get", "lock/2", members=[0]))
+    disk.send_signal(signal.SIGSTOP)
+    cluster.ctl("del", "lock/1", members=[1])
+    waiter.join(15)
+    assert not waiter.is_alive()
+    disk.send_signal(signal.SIGCONT)
+    assert locks(other, 3)
 
 
 def test_a_shed_waiter_keeps_the_lock_that_it_gets_from_etcd():

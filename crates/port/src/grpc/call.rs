@@ -31,7 +31,7 @@ use crate::http::handler::Handler;
 use crate::http::timeout;
 use crate::metrics::GrpcMetrics;
 use crate::spans::CallSpan;
-use crate::system::connections::Activity;
+use crate::system::connections::{Activity, InStall};
 
 static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -230,8 +230,10 @@ impl<H: Handler> Call<H> {
         let result = {
             let served = pin!(handler.bidi_stream(*method, caller, reader, &mut writer));
             if *method == Method::LeaseKeepAlive {
-                activity.set_spared(true);
-                served.await
+                activity.raise_in_stall(InStall::Drains);
+                let result = served.await;
+                activity.raise_in_stall(InStall::Stays);
+                result
             } else {
                 unless_shed(activity, served, || errors::DISK_STALLED).await
             }

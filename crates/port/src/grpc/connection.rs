@@ -26,7 +26,7 @@ use super::{Work, call, http_fallback, pings};
 use crate::http::HttpOptions;
 use crate::http::connection::Connection;
 use crate::http::handler::Handler;
-use crate::system::connections::{Activity, Slot};
+use crate::system::connections::{Activity, InStall, Slot};
 use crate::system::drain::Draining;
 use crate::system::gate::{self, Access};
 
@@ -104,7 +104,9 @@ pub async fn serve<T>(
             return Poll::Ready(());
         }
         // This runs only when the connection is used, so idle clients do not all connect again at the same time.
-        let is_shed = handler.gate().access().is_down() && opened.elapsed() >= SHED_AGE_MIN;
+        let is_shed = handler.gate().access().is_down()
+            && opened.elapsed() >= SHED_AGE_MIN
+            && slot.activity().in_stall() != InStall::Stays;
         if !is_draining && (is_shed || is_stopping.get()) {
             is_draining = true;
             connection.graceful_shutdown();
@@ -208,9 +210,7 @@ fn dispatch(
         Some(_) if access.is_down() => respond.send_reset(Reason::CANCEL),
         Some(served) => {
             output.answered();
-            if gate::outlasts_stall(request.uri().path()) {
-                activity.set_spared(true);
-            }
+            activity.raise_in_stall(gate::in_stall(request.uri().path()));
             let is_endless = handler.may_wait(request.uri());
             request.extensions_mut().insert(client.clone());
             let (served, output) = (Arc::clone(served), output.clone());

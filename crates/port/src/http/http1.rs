@@ -54,7 +54,7 @@ where
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
         let may_wait = handler.may_wait(request.uri());
         is_endless.set(may_wait);
-        activity.set_spared(gate::outlasts_stall(request.uri().path()));
+        activity.set_in_stall(gate::in_stall(request.uri().path()));
         let upgrade = Rc::clone(&upgrade);
         let client = client.clone();
         let handler = Rc::clone(&handler);

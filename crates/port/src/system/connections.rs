@@ -12,7 +12,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -64,10 +64,20 @@ pub struct Activity {
     /// Milliseconds from `started` to the start or end of the last request; 0 if there was none.
     last_request_ms: AtomicU64,
     started: Instant,
-    /// Whether [`Connections::shed`] leaves the connection open.
-    is_spared: AtomicBool,
-    /// Wakes the calls of a spared connection that have to move to another member.
+    in_stall: AtomicU8,
+    /// Wakes the calls that have to move to another member although their connection stays open.
     shed: Notify,
+}
+
+/// What becomes of a connection when a member with a stalled disk sheds its clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum InStall {
+    /// No lease depends on it.
+    Closes,
+    /// Its keep-alive stream or HTTP watch continues. A GOAWAY sends new calls to a new connection.
+    Drains,
+    /// It takes further requests, because its client needs a new one for each renewal, as python-etcd3 does.
+    Stays,
 }
 
 /// The slot of one connection; dropping it frees the slot.
@@ -133,7 +143,7 @@ impl Connections {
             requests: AtomicU32::new(0),
             last_request_ms: AtomicU64::new(0),
             started: self.started,
-            is_spared: AtomicBool::new(false),
+            in_stall: AtomicU8::new(InStall::Closes as u8),
             shed: Notify::new(),
         });
         let (sender, close) = oneshot::channel();
@@ -161,10 +171,9 @@ impl Connections {
     /// Sends the clients to other members. Closes each connection, unless a lease may depend on it.
     pub fn shed(&self) {
         for (_key, entry) in &mut self.state.lock().open {
-            if entry.activity.is_spared.load(Relaxed) {
-                entry.activity.shed.notify_waiters();
-            } else {
-                entry.close();
+            match entry.activity.in_stall() {
+                InStall::Closes => entry.close(),
+                InStall::Drains | InStall::Stays => entry.activity.shed.notify_waiters(),
             }
         }
     }
@@ -219,9 +228,18 @@ impl Activity {
         OpenRequest(Arc::clone(self))
     }
 
-    /// Sets whether the connection stays open while the member sheds its clients, because a lease may depend on it.
-    pub(crate) fn set_spared(&self, is_spared: bool) {
-        self.is_spared.store(is_spared, Relaxed);
+    pub(crate) fn in_stall(&self) -> InStall {
+        [InStall::Closes, InStall::Drains, InStall::Stays][usize::from(self.in_stall.load(Relaxed))]
+    }
+
+    /// For HTTP/1.1, where only the last request counts.
+    pub(crate) fn set_in_stall(&self, in_stall: InStall) {
+        self.in_stall.store(in_stall as u8, Relaxed);
+    }
+
+    /// For HTTP/2, where the call that needs the connection most counts.
+    pub(crate) fn raise_in_stall(&self, in_stall: InStall) {
+        self.in_stall.fetch_max(in_stall as u8, Relaxed);
     }
 
     /// Waits until the member sheds its clients, and leaves this connection open.

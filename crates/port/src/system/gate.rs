@@ -14,6 +14,8 @@ use std::time::Duration;
 use rpc::api::method::Method;
 use tokio::sync::Notify;
 
+use super::connections::InStall;
+
 /// Time for the first request of a connection to a member that is down. The gateway recognizes such a member by it.
 pub const REQUEST_WAIT: Duration = Duration::from_secs(1);
 
@@ -129,12 +131,16 @@ pub(crate) fn down() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, "the member is down for clients")
 }
 
-/// Returns whether an HTTP request for `path` keeps its connection in a stall.
+/// Returns what a stall does to the connection of an HTTP request for `path`.
 ///
-/// That includes watches, which are then silent as on etcd. Patroni gives up its lease if it cannot
-/// replace a closed watch, and etcd3gw never opens one again.
-pub(crate) fn outlasts_stall(path: &str) -> bool {
-    is_renewal(path) || matches!(path, "/v3/watch" | "/v3beta/watch")
+/// Watches stay too, and are silent as on etcd. Patroni gives up its lease if it cannot replace a
+/// closed watch, and etcd3gw never opens one again.
+pub(crate) fn in_stall(path: &str) -> InStall {
+    match path {
+        "/v3/watch" | "/v3beta/watch" => InStall::Drains,
+        _ if is_renewal(path) => InStall::Stays,
+        _ => InStall::Closes,
+    }
 }
 
 fn is_renewal(path: &str) -> bool {

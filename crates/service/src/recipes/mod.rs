@@ -11,7 +11,7 @@
 //!
 //! A key can stay without a waiting call until its lease ends
 //! * if this member stops before the removal is applied, or if the entry is applied between two attempts to learn its outcome;
-//! * if this member sheds its clients or is cut off, or a peer may be an etcd: see [`removal`];
+//! * if this member is cut off, or a peer may be an etcd: see [`removal`];
 //! * if authentication is enabled while a caller without a user waits, as in etcd;
 //! * if the entry that creates it exceeds the quota: its outcome does not say who has created the key;
 //! * if a call is canceled while it writes the key of another call once more. That one may hold it by now.

@@ -142,16 +142,33 @@ async fn outcome_of_all(
                 ..
             }) => {}
             Ok(outcome) => return Some(outcome),
-            // A member that is stalled or cut off would not learn that an etcd has joined.
-            Err(_failure) if context.status().shedding().is_some() => break,
-            Err(_failure) if context.status().health().impairment == Some(Shedding::CutOff) => {
-                break;
+            Err(_failure) if !may_repeat(context) => break,
+            Err(_failure) if context.status().shedding().is_some() => {
+                if !outlast_stall(context).await {
+                    break;
+                }
             }
-            Err(_failure) if may_have_etcd_peer(context) => break,
             Err(_failure) => context.sleep(RETRY_PAUSE).await,
         }
     }
     None
+}
+
+/// Waits until a stalled member has caught up, and so knows who has joined meanwhile. Returns whether a removal may then be
+/// repeated. The session may renew its lease throughout the stall, so its key would block the queue for ever.
+async fn outlast_stall(context: &Context) -> bool {
+    while !context.node.has_ended() && may_repeat(context) {
+        if context.status().shedding().is_none() && context.read_index().await.is_ok() {
+            return may_repeat(context);
+        }
+        context.sleep(RETRY_PAUSE).await;
+    }
+    false
+}
+
+/// A member that is cut off would not learn that an etcd has joined.
+fn may_repeat(context: &Context) -> bool {
+    context.status().health().impairment != Some(Shedding::CutOff) && !may_have_etcd_peer(context)
 }
 
 fn may_have_etcd_peer(context: &Context) -> bool {
