@@ -292,12 +292,12 @@ def locks(address, lease, timeout=20):
     return http(address, "/v3/lock/lock", {"name": encoded(b"lock"), "lease": lease}, timeout)[0] == 200
 
 
-def test_the_key_of_a_shed_waiter_is_removed_after_the_stall():
+def test_the_key_of_a_waiter_that_gave_up_is_removed_after_the_stall():
     cluster = new_cluster("orphan")
     disk, (sick, other, _) = file_system(cluster.dirs[0]), cluster.clients
     start(cluster)
     assert locks(other, 1)
-    waiter = threading.Thread(target=locks, args=(sick, 2, 60))
+    waiter = threading.Thread(target=locks, args=(sick, 2, 10))
     waiter.start()
     eventually("the waiter's key", lambda: cluster.ctl("get", "lock/2", members=[0]))
     disk.send_signal(signal.SIGSTOP)
@@ -308,14 +308,32 @@ def test_the_key_of_a_shed_waiter_is_removed_after_the_stall():
     assert locks(other, 3)
 
 
-def test_a_shed_waiter_keeps_the_lock_that_it_gets_from_etcd():
+def test_a_waiter_beside_etcd_gets_its_lock_after_the_stall():
+    cluster, results = new_cluster("beside"), []
+    disk, (sick, _, etcd) = file_system(cluster.dirs[0]), cluster.clients
+    cluster.launch([REFERENCE / "etcd"], member=2)
+    cluster.start([OURS], members=[0, 1])
+    eventually("the second member leads", lambda: move_leader(cluster, 1))
+    assert locks(etcd, 1)
+    waiter = threading.Thread(target=lambda: results.append(locks(sick, 2, 60)))
+    waiter.start()
+    eventually("the waiter's key", lambda: cluster.ctl("get", "lock/2", members=[0]))
+    disk.send_signal(signal.SIGSTOP)
+    cluster.ctl("del", "lock/1", members=[2])
+    eventually("the member is down", lambda: http(sick, "/version")[0] == 0, 20)
+    disk.send_signal(signal.SIGCONT)
+    waiter.join()
+    assert results == [True]
+
+
+def test_a_waiter_that_gave_up_keeps_the_lock_that_it_gets_from_etcd():
     cluster = new_cluster("lock")
     disk, (sick, _, etcd) = file_system(cluster.dirs[0]), cluster.clients
     cluster.launch([REFERENCE / "etcd"], member=2)
     cluster.start([OURS], members=[0, 1])
     eventually("the second member leads", lambda: move_leader(cluster, 1))
     assert locks(etcd, 1)
-    waiter = threading.Thread(target=locks, args=(sick, 2, 60))
+    waiter = threading.Thread(target=locks, args=(sick, 2, 10))
     waiter.start()
     eventually("the waiter's key", lambda: cluster.ctl("get", "lock/2", members=[0]))
     disk.send_signal(signal.SIGSTOP)

@@ -182,7 +182,15 @@ impl<H: Handler> Call<H> {
             unless_reset(&mut self.respond, Box::pin(large.wait_for_turn(caller)).as_mut()).await?;
         }
         let answer = pin!(self.handler.unary(self.method, caller, message));
-        let payload = {
+        if self.method == Method::LeaseGrant && caller.api_version().is_none() {
+            // Only Go's clients, which state their version, always begin to renew at once.
+            self.activity.raise_in_stall(InStall::Stays);
+        }
+        let payload = if matches!(self.method, Method::Lock | Method::Campaign) {
+            // Beside an etcd, the key of a call that ended in a stall would stay and block the queue.
+            self.activity.raise_in_stall(InStall::Drains);
+            unless_reset(&mut self.respond, answer).await?
+        } else {
             // A write may still take effect, so the error must not invite the client to repeat it.
             let answer = pin!(unless_shed(&self.activity, answer, || errors::TIMEOUT));
             unless_reset(&mut self.respond, answer).await?

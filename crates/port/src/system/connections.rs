@@ -72,9 +72,9 @@ pub struct Activity {
 /// What becomes of a connection when a member with a stalled disk sheds its clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum InStall {
-    /// No lease depends on it.
+    /// No lease or lock depends on it.
     Closes,
-    /// Its keep-alive stream or HTTP watch continues. A GOAWAY sends new calls to a new connection.
+    /// Its keep-alive streams, waiting locks and HTTP watches continue. A GOAWAY sends new calls to a new connection.
     Drains,
     /// It takes further requests, because its client needs a new one for each renewal, as python-etcd3 does.
     Stays,
@@ -168,7 +168,7 @@ impl Connections {
             && self.state.lock().open.iter().find_map(Entry::idle).is_none()
     }
 
-    /// Sends the clients to other members. Closes each connection, unless a lease may depend on it.
+    /// Sends the clients to other members. Closes each connection, unless a lease or a lock may depend on it.
     pub fn shed(&self) {
         for (_key, entry) in &mut self.state.lock().open {
             match entry.activity.in_stall() {

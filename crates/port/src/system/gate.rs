@@ -86,7 +86,7 @@ impl Gate {
     pub(crate) fn access_to(&self, path: &str) -> Access {
         match self.access() {
             access if access == Access::Open || is_diagnosis(path) => Access::Open,
-            Access::Shedding | Access::Stalled if is_renewal(path) => Access::Open,
+            Access::Shedding | Access::Stalled if in_stall(path) == InStall::Stays => Access::Open,
             access => access,
         }
     }
@@ -133,18 +133,14 @@ pub(crate) fn down() -> io::Error {
 
 /// Returns what a stall does to the connection of an HTTP request for `path`.
 ///
-/// Watches stay too, and are silent as on etcd. Patroni gives up its lease if it cannot replace a
+/// Watches stay, and are silent as on etcd. Patroni gives up its lease if it cannot replace a
 /// closed watch, and etcd3gw never opens one again.
 pub(crate) fn in_stall(path: &str) -> InStall {
-    match path {
-        "/v3/watch" | "/v3beta/watch" => InStall::Drains,
-        _ if is_renewal(path) => InStall::Stays,
+    match path.strip_prefix("/v3beta").or_else(|| path.strip_prefix("/v3")) {
+        Some("/watch" | "/lock/lock" | "/election/campaign") => InStall::Drains,
+        Some("/lease/keepalive") => InStall::Stays,
         _ => InStall::Closes,
     }
-}
-
-fn is_renewal(path: &str) -> bool {
-    matches!(path, "/v3/lease/keepalive" | "/v3beta/lease/keepalive")
 }
 
 /// `/version` and the member lists of the HTTP APIs are no diagnosis: clients choose their member by them.

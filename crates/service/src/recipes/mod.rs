@@ -17,10 +17,12 @@
 //! * if a call is canceled while it writes the key of another call once more. That one may hold it by now.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_channel::oneshot;
 use machine::Reply;
+use node::Shedding;
 use proto::etcdserverpb::{
     InternalRaftRequest, LeaseGrantRequest, PutRequest, RangeRequest, TxnRequest, compare,
     range_request, request_op,
@@ -50,6 +52,8 @@ mod removal;
 
 /// Seconds of a lease that is granted for callers that bring none.
 const DEFAULT_TTL: i64 = 60;
+/// Time between two attempts of a removal, or two checks whether a stall has ended.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The position of a session that is first in its queue.
 #[derive(Debug)]
@@ -252,6 +256,10 @@ async fn wait_until_first(
     };
     let ranges = [own, older].map(|range| op(request_op::Request::RequestRange(range)));
     loop {
+        // The first events after a stall arrive while the member still refuses reads.
+        while context.status().shedding() == Some(Shedding::Stalled) && !context.node.has_ended() {
+            context.sleep(RETRY_PAUSE).await;
+        }
         context.read_index().await.map_err(as_recipe_error)?;
         let reader = context.reader().clone();
         let look = TxnRequest { success: ranges.to_vec(), ..TxnRequest::default() };

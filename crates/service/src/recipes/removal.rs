@@ -7,7 +7,6 @@
 //! by one attempt, for a call that was waiting. Unlike that of etcd, the attempt spares a key that has become the first.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use machine::{AuthRefusal, Outcome, Refusal, Reply};
@@ -17,6 +16,7 @@ use proto::etcdserverpb::{
     Compare, InternalRaftRequest, LeaseRevokeRequest, RangeRequest, TxnRequest, request_op,
 };
 
+use super::RETRY_PAUSE;
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
@@ -26,8 +26,6 @@ use crate::write::{Entry, log_request};
 
 /// Removals of one serving thread that may wait for their outcome. Further keys stay until their leases end.
 const REMOVALS_MAX: usize = 4096;
-/// Time between two attempts of a removal.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The removals of one thread that are in progress: each holds a clone.
 #[derive(Debug, Clone, Default)]
