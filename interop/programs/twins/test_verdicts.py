@@ -13,6 +13,7 @@ CLIENTS = {
     "m": Harm(pause=4.5),
     "p": Harm(pause=9),
     "P": Harm(pause=30),
+    "e": Harm(pause=1, ended=1),
     "l": Harm(pause=1, lost=1),
     "s": Harm(pause=1, is_stuck=True),
     "r": Harm(pause=1, recovery=14),
@@ -68,8 +69,8 @@ class Verdicts(unittest.TestCase):
     def test_a_gain_does_not_hide_harm(self):
         self.expect("worse", "l l l", "P P P")
 
-    def test_a_stall_may_cost_a_single_endpoint_its_lease_but_not_its_recovery(self):
-        for word, ours in [("accepted", "l l l"), ("worse", "r r r"), ("worse", "s s s")]:
+    def test_a_stall_may_cost_a_single_endpoint_its_watch_but_not_its_lease_or_its_recovery(self):
+        for word, ours in [("accepted", "e e e"), ("worse", "l l l"), ("worse", "r r r"), ("worse", "s s s")]:
             self.expect(word, ours, ". . .", "pause-25s@leader", "apiserver/one")
         self.assertEqual(undocumented(), [])
 

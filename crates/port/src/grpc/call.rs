@@ -277,16 +277,20 @@ async fn unless_reset<T>(
 }
 
 /// Runs `work` until the member sheds its clients. That ends the call even if a lease keeps its connection open.
-async fn unless_shed<T>(
+fn unless_shed<T>(
     connection: &Activity,
-    work: Pin<&mut impl Future<Output = Result<T, Status>>>,
+    mut work: Pin<&mut impl Future<Output = Result<T, Status>>>,
     error: fn() -> Status,
-) -> Result<T, Status> {
-    tokio::select! {
-        biased;
-        result = work => result,
-        () = connection.shed() => Err(error()),
-    }
+) -> impl Future<Output = Result<T, Status>> {
+    // Boxed when the call first waits, which keeps the future of a watch within 2 KiB.
+    let mut shed = None;
+    poll_fn(move |context| {
+        if let std::task::Poll::Ready(result) = work.as_mut().poll(context) {
+            return std::task::Poll::Ready(result);
+        }
+        let shed = shed.get_or_insert_with(|| Box::pin(connection.shed()));
+        shed.as_mut().poll(context).map(|()| Err(error()))
+    })
 }
 
 /// Creates a writer that sends the response headers with the first message, as grpc-go does. A stream that fails before
