@@ -84,7 +84,7 @@ async fn begin_and_stop(mut stream: TcpStream) -> bool {
 async fn incomplete_messages_share_a_memory_limit() {
     let place = Place::start(&nowhere()).await;
     // Together four times of what may be held.
-    with_healthy_clients(&place.server, 600 * MIB, async {
+    with_healthy_clients(&place.server, 400 * MIB, async {
         let mut streams = Vec::new();
         for _ in 0..8 {
             let mut stream = TcpStream::connect(place.peer).await.expect("it listens");

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use client::net::{Route, Traffic};
 use client::x509::Refusal;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
@@ -254,16 +254,31 @@ pub async fn collect_shared(
     piece_timeout: Duration,
     reservation: &mut Reservation,
 ) -> io::Result<Bytes> {
-    let mut all = BytesMut::new();
+    let announced = hyper::body::Body::size_hint(&body).exact().and_then(|it| it.try_into().ok());
+    let mut all = Vec::new();
     while let Some(frame) = tokio::time::timeout(piece_timeout, body.frame()).await? {
         let piece = frame.map_err(io::Error::other)?.into_data().unwrap_or_default();
         if all.len() + piece.len() > bytes_max {
             return Err(io::Error::other("the answer is too long"));
         }
-        all.extend_from_slice(&piece);
-        if all.capacity() > FREE_BYTES && !reservation.resize(all.capacity()) {
-            return Err(io::Error::other("too many long answers at a time"));
+        let needed = all.len() + piece.len();
+        if needed > all.capacity() {
+            let capacity = capacity_for(needed, announced).min(bytes_max);
+            if capacity > FREE_BYTES && !reservation.resize(capacity) {
+                return Err(io::Error::other("too many long answers at a time"));
+            }
+            all.reserve_exact(capacity - all.len());
         }
+        all.extend_from_slice(&piece);
     }
-    Ok(all.freeze())
+    Ok(all.into())
+}
+
+/// Each growth leaves a copy behind, which stays resident for a second outside the budget. So the announced length is
+/// believed once a sixteenth of it has arrived. A sender cannot take the budget by its headers alone.
+fn capacity_for(needed: usize, announced: Option<usize>) -> usize {
+    match announced {
+        Some(announced) if (announced / 16..=announced).contains(&needed) => announced,
+        _ => needed.next_power_of_two(),
+    }
 }
