@@ -5,6 +5,7 @@ the server, $WORK a directory of the suite's own; arguments select tests by name
 It needs root, FUSE and `bindfs`. Every call to a file system hangs while its `bindfs` is stopped.
 """
 
+import concurrent.futures
 import contextlib
 import fcntl
 import json
@@ -292,38 +293,35 @@ def locks(address, lease, timeout=20):
     return http(address, "/v3/lock/lock", {"name": encoded(b"lock"), "lease": lease}, timeout)[0] == 200
 
 
-def test_the_key_of_a_waiter_that_gave_up_is_removed_after_the_stall():
-    cluster = new_cluster("orphan")
-    disk, (sick, other, _) = file_system(cluster.dirs[0]), cluster.clients
-    start(cluster)
-    assert locks(other, 1)
-    waiter = threading.Thread(target=locks, args=(sick, 2, 10))
-    waiter.start()
+def release_in_a_stall(cluster, disk, timeout):
+    """Lease 2 waits for the lock at the first member. That member stalls, and lease 1 releases the lock. Returns the waiter's future."""
+    assert locks(cluster.clients[2], 1)
+    waiter = concurrent.futures.ThreadPoolExecutor(1).submit(locks, cluster.clients[0], 2, timeout)
     eventually("the waiter's key", lambda: cluster.ctl("get", "lock/2", members=[0]))
     disk.send_signal(signal.SIGSTOP)
-    cluster.ctl("del", "lock/1", members=[1])
-    waiter.join(15)
-    assert not waiter.is_alive()
+    cluster.ctl("del", "lock/1", members=[2])
+    return waiter
+
+
+def test_the_key_of_a_waiter_that_gave_up_is_removed_after_the_stall():
+    cluster = new_cluster("orphan")
+    disk, other = file_system(cluster.dirs[0]), cluster.clients[1]
+    start(cluster)
+    assert not release_in_a_stall(cluster, disk, timeout=10).result(15)
     disk.send_signal(signal.SIGCONT)
     assert locks(other, 3)
 
 
 def test_a_waiter_beside_etcd_gets_its_lock_after_the_stall():
-    cluster, results = new_cluster("beside"), []
-    disk, (sick, _, etcd) = file_system(cluster.dirs[0]), cluster.clients
+    cluster = new_cluster("beside")
+    disk, sick = file_system(cluster.dirs[0]), cluster.clients[0]
     cluster.launch([REFERENCE / "etcd"], member=2)
     cluster.start([OURS], members=[0, 1])
     eventually("the second member leads", lambda: move_leader(cluster, 1))
-    assert locks(etcd, 1)
-    waiter = threading.Thread(target=lambda: results.append(locks(sick, 2, 60)))
-    waiter.start()
-    eventually("the waiter's key", lambda: cluster.ctl("get", "lock/2", members=[0]))
-    disk.send_signal(signal.SIGSTOP)
-    cluster.ctl("del", "lock/1", members=[2])
+    waiter = release_in_a_stall(cluster, disk, timeout=60)
     eventually("the member is down", lambda: http(sick, "/version")[0] == 0, 20)
     disk.send_signal(signal.SIGCONT)
-    waiter.join()
-    assert results == [True]
+    assert waiter.result()
 
 
 def test_a_waiter_that_gave_up_keeps_the_lock_that_it_gets_from_etcd():
@@ -332,14 +330,8 @@ def test_a_waiter_that_gave_up_keeps_the_lock_that_it_gets_from_etcd():
     cluster.launch([REFERENCE / "etcd"], member=2)
     cluster.start([OURS], members=[0, 1])
     eventually("the second member leads", lambda: move_leader(cluster, 1))
-    assert locks(etcd, 1)
-    waiter = threading.Thread(target=locks, args=(sick, 2, 10))
-    waiter.start()
-    eventually("the waiter's key", lambda: cluster.ctl("get", "lock/2", members=[0]))
-    disk.send_signal(signal.SIGSTOP)
-    cluster.ctl("del", "lock/1", members=[2])
-    waiter.join(15)
-    assert not waiter.is_alive() and locks(etcd, 2)
+    assert not release_in_a_stall(cluster, disk, timeout=10).result(15)
+    assert locks(etcd, 2)
     disk.send_signal(signal.SIGCONT)
     eventually("the member recovers", lambda: puts(sick))
     assert not locks(etcd, 3, 2)
