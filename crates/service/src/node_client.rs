@@ -145,7 +145,7 @@ impl NodeClient {
         }
     }
 
-    /// Withdraws proposal `id` if it waits for a leader. Dropping the future of a proposal has this effect, too.
+    /// Withdraws proposal `id` unless raft has it. Dropping the future of a proposal has this effect, too.
     pub(crate) fn withdraw(&self, id: u64) {
         self.inner.withdraw(id);
     }
@@ -268,14 +268,21 @@ impl NodeClient {
     }
 
     /// Gives `send` all requests, in batches. Those of a batch that it does not take fail.
+    ///
+    /// A proposal that is already withdrawn is not sent, because a node with a leader would give it to raft at once. After a
+    /// pause of the process or the network, one read brings a write and its cancellation, and the write may be minutes old.
     pub(crate) fn send_events(&self, mut send: impl FnMut(Event) -> Result<(), (Event, Failure)>) {
-        let Outgoing { proposals, reads, leases, others, withdrawn } =
+        let Outgoing { mut proposals, reads, leases, others, mut withdrawn } =
             std::mem::take(&mut *self.inner.outgoing.borrow_mut());
         let mut send = |event| {
             if let Err((event, failure)) = send(event) {
                 self.reject(event, failure);
             }
         };
+        withdrawn.sort_unstable();
+        let is_withdrawn = |proposal: &Proposal| withdrawn.binary_search(&proposal.id).is_ok();
+        let unsent = proposals.extract_if(.., |proposal| is_withdrawn(proposal)).collect();
+        self.reject(Event::Propose(unsent), Failure::Withdrawn);
         if !proposals.is_empty() {
             send(Event::Propose(proposals));
         }
@@ -285,7 +292,14 @@ impl NodeClient {
         if !leases.is_empty() {
             send(Event::Lease(leases));
         }
-        others.into_iter().for_each(&mut send);
+        for event in others {
+            match &event {
+                Event::ProposeConfChange { proposal, .. } if is_withdrawn(proposal) => {
+                    self.reject(event, Failure::Withdrawn);
+                }
+                _ => send(event),
+            }
+        }
         if !withdrawn.is_empty() {
             send(Event::Withdraw(withdrawn));
         }

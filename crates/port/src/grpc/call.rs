@@ -7,6 +7,7 @@ use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -183,6 +184,10 @@ impl<H: Handler> Call<H> {
         if let Some(large) = &mut large {
             unless_reset(&mut self.respond, Box::pin(large.wait_for_turn(caller)).as_mut()).await?;
         }
+        // After a pause, a write arrives together with its reset. A proxy could not take it back.
+        if self.method != Method::Range {
+            unless_reset_already(&mut self.respond)?;
+        }
         let answer = pin!(self.handler.unary(self.method, caller, message));
         // A write may still take effect, so the error must not invite the client to repeat it.
         let shed_by = shed_by(&self.activity, self.method, caller);
@@ -243,6 +248,11 @@ fn finish_cut(writer: MessageWriter, method: Method, status: &Status) {
     } else {
         writer.finish(trailers(Some(status)));
     }
+}
+
+fn unless_reset_already(respond: &mut Respond) -> Result<(), Status> {
+    let reset = respond.poll_reset(&mut Context::from_waker(Waker::noop()));
+    if reset.is_ready() { Err(errors::CANCELED) } else { Ok(()) }
 }
 
 /// Runs `work` until the client resets the stream.

@@ -70,13 +70,8 @@ pub trait Handler: 'static {
         false
     }
 
-    /// Returns whether such a request may change something through the log.
-    fn may_write(&self, _method: &http::Method, _uri: &Uri) -> bool {
-        false
-    }
-
-    /// Returns whether writes have to wait for a leader.
-    fn lacks_leader(&self) -> bool {
+    /// Returns whether a request of HTTP/1.1 is a write that the end of the input cancels.
+    fn cancels_write(&self, _head: &Parts, _was_accepted_late: bool) -> bool {
         false
     }
 

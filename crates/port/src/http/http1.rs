@@ -53,7 +53,8 @@ where
     let is_endless = Rc::new(Cell::new(false));
     let last_is_endless = Rc::clone(&is_endless);
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
-        let may_wait = handler.may_wait(request.uri());
+        let (mut head, body) = request.into_parts();
+        let may_wait = handler.may_wait(&head.uri);
         is_endless.set(may_wait);
         activity.raise_in_stall(InStall::Stays);
         let upgrade = Rc::clone(&upgrade);
@@ -61,9 +62,10 @@ where
         let handler = Rc::clone(&handler);
         let options = Arc::clone(&options);
         let activity = Arc::clone(&activity);
-        let waits_for_start = handler.gate().access_to(request.uri().path()) == Access::Starting;
-        let ends_with_input =
-            may_wait || waits_for_start || is_delayed_write(&*handler, &activity, &request);
+        let waits_for_start = handler.gate().access_to(head.uri.path()) == Access::Starting;
+        let ends_with_input = may_wait
+            || waits_for_start
+            || handler.cancels_write(&head, activity.was_accepted_late());
         // Before the future is polled, the end of the input may be read.
         let owed = owing.upgrade().filter(|_| !ends_with_input);
         async move {
@@ -71,11 +73,10 @@ where
             if waits_for_start {
                 Box::pin(handler.gate().leaves(Access::Starting)).await;
             }
-            if handler.gate().access_to(request.uri().path()).is_down() {
+            if handler.gate().access_to(head.uri.path()).is_down() {
                 return Err(gate::down());
             }
             let open_request = (activity.open_request(), owed);
-            let (mut head, body) = request.into_parts();
             head.extensions.insert(client);
             let handshake =
                 asks_for_websocket(&head).then(|| Box::new((head.clone(), Rc::clone(&handler))));
@@ -119,15 +120,6 @@ where
     let Some((head, handler)) = upgraded.take().map(|handshake| *handshake) else { return Ok(()) };
     let (parts, _open) = (connection.into_parts(), own_activity.open_request());
     Box::pin(handler.websocket(parts.io.into_inner(), parts.read_buf, head)).await
-}
-
-/// Returns whether a request may be a write that waits for a leader, or has waited for the start.
-///
-/// The end of the input cancels such a write, as in etcd. A client that has given up looks like one
-/// that has only stopped sending, and may have written a newer value at another member since.
-fn is_delayed_write<B>(handler: &impl Handler, activity: &Activity, request: &Request<B>) -> bool {
-    (handler.lacks_leader() || activity.was_accepted_late())
-        && handler.may_write(request.method(), request.uri())
 }
 
 /// Gives a watch the time to send its end, which follows the last response of the process.

@@ -27,6 +27,7 @@ mod downgrade;
 mod durability;
 mod hosts;
 mod interfaces;
+mod late_writes;
 mod leaderless;
 mod lifecycle;
 mod listeners;

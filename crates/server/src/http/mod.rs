@@ -2,8 +2,9 @@
 
 use std::rc::Rc;
 
-use ::http::header::LOCATION;
-use ::http::{Method, Response, StatusCode};
+use ::http::header::{ACCEPT, ACCEPT_ENCODING, CONNECTION, LOCATION, USER_AGENT};
+use ::http::request::Parts;
+use ::http::{HeaderMap, Method, Response, StatusCode};
 use bytes::Bytes;
 use port::http::body::{RequestBody, ResponseBody};
 use port::http::{
@@ -36,16 +37,35 @@ fn may_wait(uri: &::http::Uri) -> bool {
     }
 }
 
-/// Returns whether a request may change something through the log.
-fn may_write(method: &Method, path: &str) -> bool {
-    !method.is_safe() && gateway::below(path).is_none_or(gateway::may_write)
+/// Returns whether a request is a write that the end of the input cancels. `is_delayed` says that
+/// the request waits for a leader, or has waited for the start.
+///
+/// A client that has given up may have written a newer value at another member since, so its write
+/// must not be applied. But that client looks like a script that has only stopped sending
+/// (`nc -N`), and waits for the response. etcd serves such scripts in the v2 API alone; Quorate
+/// serves them in both APIs.
+fn cancels_write(head: &Parts, is_delayed: bool) -> bool {
+    if head.method.is_safe() {
+        return false;
+    }
+    let Some(path) = gateway::below(head.uri.path()) else { return is_delayed };
+    gateway::may_write(path) && (is_delayed || is_from_library(&head.headers))
+}
+
+/// Guesses whether an HTTP library has made a request. Libraries stop sending only to give up.
+///
+/// A script that copies these headers gets what etcd gives it: no response. A library without them
+/// risks a late write after a pause.
+fn is_from_library(headers: &HeaderMap) -> bool {
+    [USER_AGENT, ACCEPT, ACCEPT_ENCODING].iter().any(|name| headers.contains_key(name))
+        || headers.get(CONNECTION).is_some_and(|value| value == "keep-alive")
 }
 
 /// Answers one request.
 pub async fn respond(
     serving: Rc<Serving>,
     options: &HttpOptions,
-    head: ::http::request::Parts,
+    head: Parts,
     body: RequestBody,
 ) -> Response<ResponseBody> {
     if options.metrics_only {
@@ -73,7 +93,7 @@ pub async fn respond(
 }
 
 /// Records a request that is denied before it reaches the services.
-fn audit_denial(serving: &Serving, head: &::http::request::Parts, reason: &'static str) {
+fn audit_denial(serving: &Serving, head: &Parts, reason: &'static str) {
     serving
         .services
         .audit_http(&v2::caller(head), head.method.as_str(), head.uri.path())
@@ -88,7 +108,7 @@ fn is_api(path: &str) -> bool {
 async fn routed(
     serving: Rc<Serving>,
     options: &HttpOptions,
-    head: &::http::request::Parts,
+    head: &Parts,
     body: RequestBody,
 ) -> Response<ResponseBody> {
     let path = head.uri.path();
@@ -122,11 +142,7 @@ fn redirect_to_gateway(query: Option<&str>) -> Response<ResponseBody> {
     response
 }
 
-async fn page(
-    serving: &Serving,
-    head: &::http::request::Parts,
-    metrics_only: bool,
-) -> Response<ResponseBody> {
+async fn page(serving: &Serving, head: &Parts, metrics_only: bool) -> Response<ResponseBody> {
     let path = head.uri.path();
     let query = head.uri.query().unwrap_or_default();
     if path == "/metrics" {

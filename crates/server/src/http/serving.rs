@@ -92,12 +92,8 @@ impl Handler for Serving {
         super::may_wait(uri)
     }
 
-    fn may_write(&self, method: &::http::Method, uri: &Uri) -> bool {
-        super::may_write(method, uri.path())
-    }
-
-    fn lacks_leader(&self) -> bool {
-        self.services.status().leader() == 0
+    fn cancels_write(&self, head: &Parts, was_accepted_late: bool) -> bool {
+        super::cancels_write(head, was_accepted_late || self.services.status().leader() == 0)
     }
 
     fn respond(
