@@ -34,6 +34,7 @@ use crate::metrics::GrpcMetrics;
 use crate::spans::CallSpan;
 use crate::system::connections::Activity;
 use crate::system::in_stall::InStall;
+use crate::system::pauses;
 
 static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -184,9 +185,14 @@ impl<H: Handler> Call<H> {
         if let Some(large) = &mut large {
             unless_reset(&mut self.respond, Box::pin(large.wait_for_turn(caller)).as_mut()).await?;
         }
-        // After a pause, a write arrives together with its reset. A proxy could not take it back.
         if self.method != Method::Range {
-            unless_reset_already(&mut self.respond)?;
+            if let Some(until) = pauses::catches_up_until() {
+                Box::pin(tokio::time::sleep_until(until.into())).await;
+            }
+            // A write that has begun cannot be taken back.
+            if self.respond.poll_reset(&mut Context::from_waker(Waker::noop())).is_ready() {
+                return Err(errors::CANCELED);
+            }
         }
         let answer = pin!(self.handler.unary(self.method, caller, message));
         // A write may still take effect, so the error must not invite the client to repeat it.
@@ -248,11 +254,6 @@ fn finish_cut(writer: MessageWriter, method: Method, status: &Status) {
     } else {
         writer.finish(trailers(Some(status)));
     }
-}
-
-fn unless_reset_already(respond: &mut Respond) -> Result<(), Status> {
-    let reset = respond.poll_reset(&mut Context::from_waker(Waker::noop()));
-    if reset.is_ready() { Err(errors::CANCELED) } else { Ok(()) }
 }
 
 /// Runs `work` until the client resets the stream.

@@ -15,7 +15,7 @@ use super::negotiate;
 use crate::http::handler::Handler;
 use crate::system::connections::Connections;
 use crate::system::drain::Draining;
-use crate::system::{local_tasks, scheduling};
+use crate::system::{local_tasks, pauses, scheduling};
 
 /// Threads in one serving thread's pool for work that may touch the disk.
 pub const BLOCKING_THREADS_MAX: usize = 8;
@@ -28,6 +28,7 @@ pub fn spawn<H: Handler>(
     draining: &Draining,
     handler: impl FnOnce(u8) -> H + Clone + Send + 'static,
 ) -> io::Result<(Acceptor, Vec<JoinHandle<()>>)> {
+    pauses::watch()?;
     let (acceptor, receivers) = Acceptor::new(count, connections);
     let mut threads = Vec::new();
     for (number, sockets) in receivers.into_iter().enumerate() {

@@ -7,6 +7,7 @@ pub mod gate;
 pub(crate) mod in_stall;
 pub mod local_tasks;
 pub mod memory;
+pub(crate) mod pauses;
 pub mod process;
 pub mod scheduling;
 pub mod shutdown;

@@ -7,6 +7,7 @@ use ::http::request::Parts;
 use ::http::{HeaderMap, Method, Response, StatusCode};
 use bytes::Bytes;
 use port::http::body::{RequestBody, ResponseBody};
+use port::http::handler::Delay;
 use port::http::{
     HttpOptions, JSON, access, answer, asks_for_websocket, header_value, method_not_allowed,
     metrics, text,
@@ -37,25 +38,28 @@ fn may_wait(uri: &::http::Uri) -> bool {
     }
 }
 
-/// Returns whether a request is a write that the end of the input cancels. `is_delayed` says that
-/// the request waits for a leader, or has waited for the start.
+/// Returns whether a request is a write that the end of the input cancels.
 ///
 /// A client that has given up may have written a newer value at another member since, so its write
 /// must not be applied. But that client looks like a script that has only stopped sending
 /// (`nc -N`), and waits for the response. etcd serves such scripts in the v2 API alone; Quorate
 /// serves them in both APIs.
-fn cancels_write(head: &Parts, is_delayed: bool) -> bool {
+fn cancels_write(head: &Parts, delay: Delay) -> bool {
     if head.method.is_safe() {
         return false;
     }
-    let Some(path) = gateway::below(head.uri.path()) else { return is_delayed };
-    gateway::may_write(path) && (is_delayed || is_from_library(&head.headers))
+    let Some(path) = gateway::below(head.uri.path()) else { return delay == Delay::Known };
+    match delay {
+        Delay::Unlikely => false,
+        Delay::Possible => gateway::may_write(path) && is_from_library(&head.headers),
+        Delay::Known => gateway::may_write(path),
+    }
 }
 
 /// Guesses whether an HTTP library has made a request. Libraries stop sending only to give up.
 ///
-/// A script that copies these headers gets what etcd gives it: no response. A library without them
-/// risks a late write after a pause.
+/// A script that copies these headers may lose its last write, as on etcd. A library without them
+/// risks a late write after an outage of the network.
 fn is_from_library(headers: &HeaderMap) -> bool {
     [USER_AGENT, ACCEPT, ACCEPT_ENCODING].iter().any(|name| headers.contains_key(name))
         || headers.get(CONNECTION).is_some_and(|value| value == "keep-alive")

@@ -9,7 +9,7 @@ use http::request::Parts;
 use http::{Response, Uri};
 use port::http::HttpOptions;
 use port::http::body::{RequestBody, ResponseBody};
-use port::http::handler::Handler;
+use port::http::handler::{Delay, Handler};
 use port::http::limits::Limits;
 use port::metrics::GrpcMetrics;
 use port::spans::Spans;
@@ -92,8 +92,9 @@ impl Handler for Serving {
         super::may_wait(uri)
     }
 
-    fn cancels_write(&self, head: &Parts, was_accepted_late: bool) -> bool {
-        super::cancels_write(head, was_accepted_late || self.services.status().leader() == 0)
+    fn cancels_write(&self, head: &Parts, delay: Delay) -> bool {
+        let lacks_leader = self.services.status().leader() == 0;
+        super::cancels_write(head, if lacks_leader { Delay::Known } else { delay })
     }
 
     fn respond(
