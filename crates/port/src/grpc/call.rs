@@ -185,7 +185,7 @@ impl<H: Handler> Call<H> {
         if let Some(large) = &mut large {
             unless_reset(&mut self.respond, Box::pin(large.wait_for_turn(caller)).as_mut()).await?;
         }
-        if self.method != Method::Range {
+        if self.method.may_write() {
             if let Some(until) = pauses::catches_up_until() {
                 Box::pin(tokio::time::sleep_until(until.into())).await;
             }

@@ -70,8 +70,9 @@ pub trait Handler: 'static {
         false
     }
 
-    /// Returns whether a request of HTTP/1.1 is a write that the end of the input cancels.
-    fn cancels_write(&self, _head: &Parts, _delay: Delay) -> bool {
+    /// Returns whether a request of HTTP/1.1 is a write that the end of the input cancels. `is_late`
+    /// says that the request has waited for the start of the process, or for the end of a pause.
+    fn cancels_write(&self, _head: &Parts, _is_late: bool) -> bool {
         false
     }
 
@@ -93,15 +94,4 @@ pub trait Handler: 'static {
         drop((io, received, head));
         std::future::ready(Err(io::ErrorKind::Unsupported.into()))
     }
-}
-
-/// Whether a request has waited before the port read it, so that its client may have given up.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Delay {
-    /// The client has just completed the handshake of a new connection.
-    Unlikely,
-    /// On a reused connection, the network may have held the request back.
-    Possible,
-    /// The request has waited for the start of the process, or for the end of a pause.
-    Known,
 }

@@ -19,7 +19,7 @@ use rpc::Remote;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::body::RequestBody;
-use super::handler::{Delay, Handler};
+use super::handler::Handler;
 use super::transport::{Owed, Transport};
 use super::{HttpOptions, text};
 use crate::system::connections::Activity;
@@ -53,7 +53,6 @@ where
     let upgraded = Rc::clone(&upgrade);
     let is_endless = Rc::new(Cell::new(false));
     let last_is_endless = Rc::clone(&is_endless);
-    let is_reused = Cell::new(false);
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
         let (mut head, body) = request.into_parts();
         let may_wait = handler.may_wait(&head.uri);
@@ -65,8 +64,8 @@ where
         let options = Arc::clone(&options);
         let activity = Arc::clone(&activity);
         let waits_for_start = handler.gate().access_to(head.uri.path()) == Access::Starting;
-        let delay = delay(&activity, is_reused.replace(true));
-        let ends_with_input = may_wait || waits_for_start || handler.cancels_write(&head, delay);
+        let is_late = activity.was_accepted_late() || pauses::catches_up_until().is_some();
+        let ends_with_input = may_wait || waits_for_start || handler.cancels_write(&head, is_late);
         // Before the future is polled, the end of the input may be read.
         let owed = owing.upgrade().filter(|_| !ends_with_input);
         async move {
@@ -121,16 +120,6 @@ where
     let Some((head, handler)) = upgraded.take().map(|handshake| *handshake) else { return Ok(()) };
     let (parts, _open) = (connection.into_parts(), own_activity.open_request());
     Box::pin(handler.websocket(parts.io.into_inner(), parts.read_buf, head)).await
-}
-
-fn delay(activity: &Activity, is_reused: bool) -> Delay {
-    if pauses::catches_up_until().is_some() || activity.was_accepted_late() {
-        Delay::Known
-    } else if is_reused {
-        Delay::Possible
-    } else {
-        Delay::Unlikely
-    }
 }
 
 /// Gives a watch the time to send its end, which follows the last response of the process.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use lab::frames::{DATA, END_HEADERS, END_STREAM, HEADERS, RST_STREAM, call, frame, message};
-use lab::testing::client::{Client, in_time};
+use lab::testing::client::Client;
 use lab::testing::http1;
 use lab::testing::http2::{Connection, assert_open};
 use lab::testing::proxy::proxy;
@@ -12,7 +12,7 @@ use lab::testing::server::{Server, Setup};
 use prost::Message as _;
 use proto::etcdserverpb::{MemberListRequest, PutRequest};
 use rustix::process::Signal;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
 /// Long enough for a process to notice it.
@@ -68,8 +68,9 @@ async fn grpc_writes_that_arrive_with_their_resets_are_not_applied() {
 }
 
 /// Sends a request and the end of the input while the server is stopped, and expects no response.
-async fn abandon(server: &Server, mut stream: TcpStream, head: &str, body: &str, pause: Duration) {
+async fn abandon(server: &Server, head: &str, body: &str, pause: Duration) {
     let request = format!("{head}\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let mut stream = TcpStream::connect(server.address()).await.expect("it listens");
     server.signal(Signal::STOP);
     stream.write_all(request.as_bytes()).await.expect("it has room");
     stream.shutdown().await.expect("it is open");
@@ -89,8 +90,7 @@ async fn http_writes_that_are_abandoned_during_a_pause_are_not_applied() {
         ("POST /v3/cluster/member/add HTTP/1.1", learner),
         ("PUT /v2/keys/a HTTP/1.1", ""),
     ] {
-        let stream = TcpStream::connect(server.address()).await.expect("it listens");
-        abandon(&server, stream, head, body, PAUSE).await;
+        abandon(&server, head, body, PAUSE).await;
     }
     assert_unchanged(&client, revision).await;
     let members = client.cluster().member_list(MemberListRequest::default()).await;
@@ -99,18 +99,15 @@ async fn http_writes_that_are_abandoned_during_a_pause_are_not_applied() {
 
 /// The server is stopped too briefly to notice it, so the delay looks like one of the network.
 #[tokio::test]
-async fn a_late_write_on_the_reused_connection_of_a_library_is_not_applied() {
+async fn a_late_write_of_an_http_library_is_not_applied() {
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     let revision = client.put("k", "old").await.expect("it serves");
     for header in
         ["User-Agent: Patroni", "Accept: */*", "Accept-Encoding: gzip", "Connection: keep-alive"]
     {
-        let mut stream = TcpStream::connect(server.address()).await.expect("it listens");
-        stream.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n").await.expect("it has room");
-        while in_time("the version", stream.read_u8()).await.expect("it is open") != b'}' {}
         let head = format!("POST /v3/kv/put HTTP/1.1\r\n{header}");
-        abandon(&server, stream, &head, KEY, Duration::ZERO).await;
+        abandon(&server, &head, KEY, Duration::ZERO).await;
     }
     assert_unchanged(&client, revision).await;
 }

@@ -251,6 +251,24 @@ impl Method {
         matches!(self, Self::Lock | Self::Campaign | Self::Observe | Self::HealthWatch)
     }
 
+    /// Returns whether it may change something through the log.
+    pub const fn may_write(self) -> bool {
+        self.changes_cluster()
+            || matches!(
+                self,
+                Self::Put
+                    | Self::DeleteRange
+                    | Self::Txn
+                    | Self::LeaseGrant
+                    | Self::LeaseRevoke
+                    | Self::Lock
+                    | Self::Unlock
+                    | Self::Campaign
+                    | Self::Proclaim
+                    | Self::Resign
+            )
+    }
+
     /// Returns whether it may change members, users, alarms, the history or the cluster's version.
     pub const fn changes_cluster(self) -> bool {
         matches!(

@@ -111,22 +111,7 @@ pub(super) fn has_many_requests(path: &str) -> bool {
 
 /// Returns whether the method of a path may change something through the log.
 pub(super) fn may_write(path: &str) -> bool {
-    route(path).is_some_and(|method| {
-        method.changes_cluster()
-            || matches!(
-                method,
-                Method::Put
-                    | Method::DeleteRange
-                    | Method::Txn
-                    | Method::LeaseGrant
-                    | Method::LeaseRevoke
-                    | Method::Lock
-                    | Method::Unlock
-                    | Method::Campaign
-                    | Method::Proclaim
-                    | Method::Resign
-            )
-    })
+    route(path).is_some_and(Method::may_write)
 }
 
 /// Answers a request below `/v3`; `path` is the rest.

@@ -7,7 +7,6 @@ use ::http::request::Parts;
 use ::http::{HeaderMap, Method, Response, StatusCode};
 use bytes::Bytes;
 use port::http::body::{RequestBody, ResponseBody};
-use port::http::handler::Delay;
 use port::http::{
     HttpOptions, JSON, access, answer, asks_for_websocket, header_value, method_not_allowed,
     metrics, text,
@@ -44,24 +43,23 @@ fn may_wait(uri: &::http::Uri) -> bool {
 /// must not be applied. But that client looks like a script that has only stopped sending
 /// (`nc -N`), and waits for the response. etcd serves such scripts in the v2 API alone; Quorate
 /// serves them in both APIs.
-fn cancels_write(head: &Parts, delay: Delay) -> bool {
+fn cancels_write(head: &Parts, is_late: bool) -> bool {
     if head.method.is_safe() {
         return false;
     }
-    let Some(path) = gateway::below(head.uri.path()) else { return delay == Delay::Known };
-    match delay {
-        Delay::Unlikely => false,
-        Delay::Possible => gateway::may_write(path) && is_from_library(&head.headers),
-        Delay::Known => gateway::may_write(path),
-    }
+    let Some(path) = gateway::below(head.uri.path()) else { return is_late };
+    gateway::may_write(path) && (is_late || is_from_library(&head.headers))
 }
 
 /// Guesses whether an HTTP library has made a request. Libraries stop sending only to give up.
 ///
-/// A script that copies these headers may lose its last write, as on etcd. A library without them
-/// risks a late write after an outage of the network.
+/// The member cannot notice that the network or a TCP proxy has delayed a request. A library
+/// without these headers risks such a late write. A script that copies them may lose its write, as
+/// on etcd.
 fn is_from_library(headers: &HeaderMap) -> bool {
-    [USER_AGENT, ACCEPT, ACCEPT_ENCODING].iter().any(|name| headers.contains_key(name))
+    headers.contains_key(USER_AGENT)
+        || headers.contains_key(ACCEPT_ENCODING)
+        || headers.get(ACCEPT).is_some_and(|value| value == "*/*")
         || headers.get(CONNECTION).is_some_and(|value| value == "keep-alive")
 }
 

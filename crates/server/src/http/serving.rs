@@ -9,7 +9,7 @@ use http::request::Parts;
 use http::{Response, Uri};
 use port::http::HttpOptions;
 use port::http::body::{RequestBody, ResponseBody};
-use port::http::handler::{Delay, Handler};
+use port::http::handler::Handler;
 use port::http::limits::Limits;
 use port::metrics::GrpcMetrics;
 use port::spans::Spans;
@@ -92,9 +92,8 @@ impl Handler for Serving {
         super::may_wait(uri)
     }
 
-    fn cancels_write(&self, head: &Parts, delay: Delay) -> bool {
-        let lacks_leader = self.services.status().leader() == 0;
-        super::cancels_write(head, if lacks_leader { Delay::Known } else { delay })
+    fn cancels_write(&self, head: &Parts, is_late: bool) -> bool {
+        super::cancels_write(head, is_late || self.services.status().leader() == 0)
     }
 
     fn respond(
