@@ -61,10 +61,14 @@ fn a_killed_demo_leaves_no_member_and_its_directory_serves_the_next_one() {
     let tool = Ctl::tool("demo").with(&format!("--dir={}/demo", parent.path().display()));
     let mut demo = tool.start("--members=1 --empty");
     let endpoints = printed(&mut demo, "export ETCDCTL_ENDPOINTS=");
-    Ctl::at(&endpoints).ok("put a kept");
+    let ctl = Ctl::at(&endpoints);
+    ctl.ok("put a kept");
+    let member = ctl.ok("member list");
+    let peer_url = member.split(", ").nth(3).unwrap();
     tool.fails("--empty", "another demo runs there");
     demo.signal(Signal::KILL);
-    eventually("the member ends", || is_down(&endpoints));
+    // A member that stops closes its peer port last.
+    eventually("the member ends", || is_down(&endpoints) && is_down(peer_url));
 
     let script = "\"$1\" ctl get '' --prefix; exit 7";
     let ended =

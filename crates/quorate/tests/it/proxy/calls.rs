@@ -1,5 +1,7 @@
 //! Relayed and merged calls.
 
+use std::time::{Duration, Instant};
+
 use lab::testing::client::Client;
 use lab::testing::proxy::{grant, keep_alive, metric, proxy, until, waiting_calls};
 use lab::testing::server::Setup;
@@ -41,15 +43,21 @@ async fn few_logins_are_at_the_member_even_if_their_callers_go_away_and_the_othe
     };
     assert_eq!(log_in(client.clone()).await.unwrap_err().code(), Code::FailedPrecondition);
     member.signal(Signal::STOP);
-    for waiting in [46, 50] {
+    let began = Instant::now();
+    for _ in 0..5 {
         let logins: JoinSet<_> = vec![client.clone(); 50].into_iter().map(log_in).collect();
-        until("they wait", async || waiting_calls(&proxy, "logins").await == waiting).await;
+        until("they wait", async || waiting_calls(&proxy, "logins").await >= 46).await;
         drop(logins);
         until("they are gone", async || waiting_calls(&proxy, "logins").await == 0).await;
     }
+    // Each of the four slots is free again 300 ms after its login was sent.
+    let abandoned_max = 4 * (1 + began.elapsed().as_millis() / 300);
     // Longer than calls wait in a member's queues.
     let login = tokio::spawn(log_in(client));
-    tokio::time::sleep(std::time::Duration::from_secs(6)).await;
+    tokio::time::sleep(Duration::from_secs(6)).await;
     member.signal(Signal::CONT);
     assert_eq!(login.await.unwrap().unwrap_err().code(), Code::FailedPrecondition);
+    let series = "grpc_server_started_total{grpc_method=\"Authenticate\"";
+    let abandoned = metric(&member, "/metrics", series).await - 2;
+    assert!(abandoned as u128 <= abandoned_max, "{abandoned} > {abandoned_max}");
 }
