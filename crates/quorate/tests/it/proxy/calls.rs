@@ -46,7 +46,7 @@ async fn few_logins_are_at_the_member_even_if_their_callers_go_away_and_the_othe
     let began = Instant::now();
     for _ in 0..5 {
         let logins: JoinSet<_> = vec![client.clone(); 50].into_iter().map(log_in).collect();
-        until("they wait", async || waiting_calls(&proxy, "logins").await >= 46).await;
+        until("they wait", async || waiting_calls(&proxy, "logins").await == 46).await;
         drop(logins);
         until("they are gone", async || waiting_calls(&proxy, "logins").await == 0).await;
     }
