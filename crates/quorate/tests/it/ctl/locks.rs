@@ -147,11 +147,16 @@ fn the_job_of_a_killed_holder_ends_before_a_short_lease_expires() {
 /// Prints its ID, and reports SIGTERM without obeying.
 const STUBBORN: &str = "trap 'echo term >&2' TERM; echo $$; while :; do sleep 0.1; done";
 
+/// Reads `/proc`, because the `getsid` of rustix panics at the session ID 0, which a process may
+/// inherit from init or from an outer PID namespace.
 fn parent_leads_a_session(pid: &str) -> bool {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", pid.trim())).expect("it runs");
-    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:")).expect("a parent");
-    let parent = Pid::from_raw(parent.trim().parse().expect("a number"));
-    rustix::process::getsid(parent).ok() == parent
+    let field = |pid: &str, name: &str| {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
+        let mut words = status.split_whitespace().skip_while(|word| *word != name);
+        words.nth(1).expect("the field has a value").to_owned()
+    };
+    let parent = field(pid.trim(), "PPid:");
+    field(&parent, "NSsid:") == parent
 }
 
 /// Takes the lock, and fails if the process `former` exists at that moment.
