@@ -104,15 +104,24 @@ def test_revoke_then_grant(path: str) -> None:
 
 @ours_only
 def test_revoke_for_good() -> None:
-    """Go's barrier and queue are left out: they ignore every error of a watch, also of etcd."""
+    """Go's barrier and queue are left out: they ignore every error of a watch, also of etcd.
+
+    One watcher on Go's stream keeps its permission, and has to continue. Without that watcher,
+    Go's client can deadlock when the last two watchers of the stream are refused, also by etcd.
+    """
     trial = with_users(has_tls=True)
+    trial.ctl("role grant-permission app read /locks/go-permitted/key")
     trial.ctl("auth enable")
     trial.connect(PASSWORD="pw", CERTIFICATES=certificates("nobody"))
-    trial.block(ALL - {"go-barrier", "go-queue"})
+    revoked = ALL - {"go-barrier", "go-queue"}
+    trial.block(revoked | {"go-permitted"})
     trial.ctl(REVOKE)
-    trial.txn(f"put /locks/{name}/key next" for name in trial.started)
-    expect(trial.started, "error")
-    assert not [name for name in trial.started if "done" in reports(name)]
+    trial.txn(f"put /locks/{name}/key next" for name in revoked)
+    expect(revoked, "error")
+    assert not reports("go-permitted")
+    trial.ctl("put /locks/go-permitted/key next")
+    expect({"go-permitted"}, "done")
+    assert not [name for name in revoked if "done" in reports(name)]
 
 
 def set_memory(trial: Trial, percent_used: int, level: int) -> None:

@@ -74,7 +74,7 @@ func run(session *concurrency.Session, recipe string) error {
 			}
 		}
 		return errors.New("closed")
-	case "watch":
+	case "watch", "permitted":
 		response := <-client.Watch(ctx, name+"/key", clientv3.WithRev(1))
 		return response.Err()
 	case "session":
