@@ -57,7 +57,9 @@ def test_commands(server):
         return shell.paste(page.pop(name), expected, statuses)
 
     def shows(file, text):
-        eventually(f"{file} has {text}", lambda: text in (WORK / file).read_text())
+        # A background job may not have created the file yet.
+        path = WORK / file
+        eventually(f"{file} has {text}", lambda: path.exists() and text in path.read_text())
 
     paste("demo", "^OK\n$")
     paste("curl", encoded("hello"))
