@@ -44,6 +44,11 @@ def use_cached_packages():
     )
 
 
+def wait_for_text(path: pathlib.Path, pattern: str) -> None:
+    """Waits for the output of a background job, which may not have created its file yet."""
+    eventually(f"{path} has {pattern}", lambda: path.exists() and re.search(pattern, path.read_text(), re.DOTALL))
+
+
 class Process:
     """Its children end with the namespace of the test."""
 

@@ -5,7 +5,7 @@ import re
 import shutil
 
 from clusters import OURS, WORK, eventually, run
-from reader import ROOT, SERVERS, VENV, Process, Shell, blocks, serve, use_cached_packages
+from reader import ROOT, SERVERS, VENV, Process, Shell, blocks, serve, use_cached_packages, wait_for_text
 
 VALUES = {"server": list(SERVERS), "language": ["go", "python"]}
 TIMED_OUT, CURL_TIMED_OUT = 124, 28
@@ -56,11 +56,6 @@ def test_commands(server):
     def paste(name, expected="", *statuses):
         return shell.paste(page.pop(name), expected, statuses)
 
-    def shows(file, text):
-        # A background job may not have created the file yet.
-        path = WORK / file
-        eventually(f"{file} has {text}", lambda: path.exists() and text in path.read_text())
-
     paste("demo", "^OK\n$")
     paste("curl", encoded("hello"))
     shell.paste(page["transaction with curl"], '"succeeded":true')
@@ -78,11 +73,11 @@ def test_commands(server):
     paste("job", "^working\n$")
     shell.paste("quorate ctl lock /locks/nightly -- sh -c 'exit 7'", statuses=[7])
     paste("election")
-    shows("leaders.out", "host-a")
+    wait_for_text(WORK / "leaders.out", "host-a")
     paste("leader", "\nhost-a\n$")
     paste("leader with curl", encoded("host-a"))
     paste("resign")
-    shows("leaders.out", "host-b")
+    wait_for_text(WORK / "leaders.out", "host-b")
     paste("leaders", "host-a.*host-b")
     paste("preview", r"\+info.*Nothing was written")
     paste("import", "Wrote 1 change")

@@ -3,7 +3,7 @@
 import re
 
 from clusters import ETCD, WORK, Cluster, eventually
-from reader import SERVERS, Process, Shell, blocks, use_cached_packages
+from reader import SERVERS, Process, Shell, blocks, use_cached_packages, wait_for_text
 
 VALUES = {"language": ["go", "python"], "server": list(SERVERS)}
 MARKS = {"go": r" in Go$|\.go\b", "python": r" in Python$|\.py\b"}
@@ -70,8 +70,7 @@ class Reader:
 
 
 def logs(name, pattern):
-    path = FOLDER / f"{name}.log"
-    eventually(f"{path} has {pattern}", lambda: path.exists() and re.search(pattern, path.read_text(), re.DOTALL))
+    wait_for_text(FOLDER / f"{name}.log", pattern)
 
 
 def published(name):

@@ -75,6 +75,7 @@ func run(session *concurrency.Session, recipe string) error {
 		}
 		return errors.New("closed")
 	case "watch", "permitted":
+		// The second name has its own key, so that a test can revoke the permission for only one.
 		response := <-client.Watch(ctx, name+"/key", clientv3.WithRev(1))
 		return response.Err()
 	case "session":
