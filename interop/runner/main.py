@@ -53,6 +53,7 @@ class Run:
             "BIN": str(CACHE / "bin"),
             "CARGO_TARGET_DIR": str(TARGET),
             "LAB": str(TARGET / "debug/lab"),
+            "LATEST": (INTEROP / "reference/latest-release").read_text().strip(),
             "SEED": os.environ.get("SEED") or str(checkout.seed()),
             # Go compiles a package again for other settings, so all prerequisites have those of the reference.
             "CGO_ENABLED": "0",

@@ -1,6 +1,7 @@
 """The commands of the manual's Helm pages, with Helm, a kubelet, and the packaged chart and image."""
 
 import json
+import os
 import pathlib
 import re
 import shlex
@@ -296,20 +297,12 @@ def test_move_from_bitnami():
         release.refuses(f"{client} get /app/key", "user name is empty")
 
 
-def install_former(release, options=""):
+def install_former(release):
     """The chart of the last release, with its binary if $FORMER names it."""
-    release.sh(f"""mkdir former; git -c 'safe.directory=*' -C {ROOT} archive 739f2178:packaging/chart/quorate | tar -x -C former
+    chart = f"{os.environ['LATEST']}:packaging/chart/quorate"
+    release.sh(f"""mkdir former; git -c 'safe.directory=*' -C {ROOT} archive {chart} | tar -x -C former
         {LOWER_REQUESTS} former/values.yaml
-        helm install kv former --wait --set image.repository={REGISTRY}/quorate,image.tag=former {options}""")
-
-
-def test_upgrade_of_one_forced_member():
-    with Release() as release:
-        install_former(release, "--set 'replicas=1,extraArgs={--force-new-cluster}'")
-        release.ctl("put key value")
-        release.follow("upgrade")
-        assert release.ctl("get key") == "key\nvalue\n"
-        release.refuses(f"{UPGRADE} --set replicas=3", "a cluster of its own")
+        helm install kv former --wait --set image.repository={REGISTRY}/quorate,image.tag=former""")
 
 
 def test_upgrade_and_rollbacks():

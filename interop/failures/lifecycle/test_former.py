@@ -119,18 +119,3 @@ def test_rejoin(direction: str, moment: str, loss: str, helpers: str) -> None:
     cluster.check()
     assert cluster.listed()[2]["ID"] == approved["new"]
     cluster.restart_all()
-
-
-def test_files_move_into_member() -> None:
-    """The former release leaves its journal and the damaged files beside `member`."""
-    cluster = before_switch("former")
-    for _ in range(2):
-        damage(cluster, 2, "database")
-        cluster.programs[2] = [FORMER, FULL]
-        cluster.resume(2)
-        cluster.check()
-        assert sorted(os.listdir(cluster.dirs[2])) == ["member", "member.damaged", "repair"]
-        switch(cluster, 2)
-        cluster.check()
-        assert os.listdir(cluster.dirs[2]) == ["member"]
-        assert (cluster.dirs[2] / "member/member.damaged/snap/db").exists()

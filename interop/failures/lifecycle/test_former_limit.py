@@ -1,7 +1,9 @@
-"""A defect of release 0.9.0 that this build has to cope with."""
+"""What release 0.9.0 has left behind, and this build has to cope with."""
+
+import os
 
 from operated import STANDBY, Operated
-from test_former import FORMER, switch
+from test_former import FORMER, FULL, before_switch, damage, switch
 
 
 def test_skipped_learner() -> None:
@@ -19,3 +21,18 @@ def test_skipped_learner() -> None:
     for member in (1, 2):
         switch(cluster, member, *STANDBY)
     assert "the data of m1" in cluster.promote()
+
+
+def test_files_move_into_member() -> None:
+    """The former release leaves its journal and the damaged files beside `member`."""
+    cluster = before_switch("former")
+    for _ in range(2):
+        damage(cluster, 2, "database")
+        cluster.programs[2] = [FORMER, FULL]
+        cluster.resume(2)
+        cluster.check()
+        assert sorted(os.listdir(cluster.dirs[2])) == ["member", "member.damaged", "repair"]
+        switch(cluster, 2)
+        cluster.check()
+        assert os.listdir(cluster.dirs[2]) == ["member"]
+        assert (cluster.dirs[2] / "member/member.damaged/snap/db").exists()

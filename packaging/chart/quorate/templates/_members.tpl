@@ -47,11 +47,8 @@ a network policy. Replicas have another name, not a further label: the voters' s
   {{- if not (has .zoneSpread (list "preferred" "required" "off")) }}
     {{- fail (printf "zoneSpread is %v: set it to preferred, required or off" .zoneSpread) }}
   {{- end }}
-  {{- /* A single member that runs with the flag keeps its values. */}}
-  {{- $running := lookup "apps/v1" "StatefulSet" $.Release.Namespace .name | dig "spec" dict }}
-  {{- $keepsFlag := and (eq (int .count) 1) (eq (dig "replicas" 0 $running | int) 1) (not (hasKey $running "ordinals")) (contains "-force-new-cluster" (toJson $running)) }}
   {{- range .extraArgs }}
-    {{- if and (not $keepsFlag) (regexMatch "^--?force-new-cluster(=[1tT].*)?$" (toString .)) }}
+    {{- if regexMatch "^--?force-new-cluster(=[1tT].*)?$" (toString .) }}
       {{- fail "--force-new-cluster in extraArgs would make each pod a cluster of its own: follow docs/helm/lost-quorum.md" }}
     {{- end }}
   {{- end }}
