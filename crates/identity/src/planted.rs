@@ -8,7 +8,7 @@ use crate::{AutoRepair, Decision, Facts, Files, FirstStart, Force, Peers, Reason
 /// A rule, or a part of one, that is left out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Planted {
-    /// A first start forms the cluster although another initial member is silent.
+    /// A first start forms the cluster without the answers that its mode needs.
     SilentPeerIgnored,
     /// A member founds a cluster although its journal shows that it has run.
     FoundingAsFallback,
@@ -30,6 +30,12 @@ pub enum Planted {
     ForceAtEveryStart,
     /// An added voter waits for the quorum that needs it.
     AddedVoterNeedsQuorum,
+    /// A founder ignores a named peer that does not list it.
+    NamedPeerIgnored,
+    /// A member takes the ID of a plain `member add` before its operator is ready.
+    JoinsUnasked,
+    /// A restored member starts like one that has run.
+    RestoreAsksNobody,
     /// Rule 1: a cluster from etcd adopts no history.
     MigratedHasNoHistory,
     /// Rule 1: a member exits when a leaderless peer of another history reports its removal.
@@ -52,7 +58,7 @@ pub enum Planted {
     NoPauseAtClaim,
     /// Rule 5: a lone voter goes on serving beside an unknown leader.
     NoPauseAtRival,
-    /// Rule 5: a lone founder does not note a claim.
+    /// Rule 5: a founder does not note a claim.
     ClaimForgotten,
     /// Rule 6: lost entries keep a member out for good.
     LostEntriesNeverLapse,
@@ -84,9 +90,12 @@ pub(crate) fn decision(facts: Facts) -> Option<Decision> {
         (Files::Unchecked, _) if facts.force == Force::Repeated => {
             (Planted::ForceAtEveryStart, Decision::Force)
         }
-        (Files::Empty, Peers::Silent) if forms => (Planted::SilentPeerIgnored, Decision::Bootstrap),
+        (Files::Empty, Peers::MostNew | Peers::FewNew | Peers::Silent) if forms => {
+            (Planted::SilentPeerIgnored, Decision::Bootstrap)
+        }
         (Files::Emptied, _) if forms => (Planted::FoundingAsFallback, Decision::Bootstrap),
-        (Files::Empty, Peers::Added) if forms => {
+        (Files::Restored, _) => (Planted::RestoreAsksNobody, Decision::Resume),
+        (Files::Empty, Peers::Added | Peers::Reserved) if forms => {
             (Planted::RestoredPeerIgnored, Decision::Bootstrap)
         }
         (Files::Removed, Peers::KnownToQuorum) => (Planted::LateVolumeStaysOut, Decision::Exit),

@@ -11,6 +11,10 @@ pub enum Reason {
     HasRun,
     /// It is to found a cluster that exists.
     NotNew,
+    /// An operator has added it, and has yet to empty its directory.
+    Unprepared,
+    /// It was restored, but the cluster of that restore has run without this data.
+    RestoredAgain,
     /// It is to force a new cluster of nothing.
     ForcedWithoutData,
     /// It is a new replica, and was added as a voter.
@@ -68,6 +72,8 @@ impl Reason {
             Self::Files
             | Self::Emptied
             | Self::HasRun
+            | Self::Unprepared
+            | Self::RestoredAgain
             | Self::ReplicaVotes
             | Self::NoMember
             | Self::OtherHistory

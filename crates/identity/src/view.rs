@@ -31,8 +31,8 @@ pub type Answers = BTreeMap<String, Option<Surveyed>>;
 /// What the process at a URL says.
 #[derive(Debug, Clone)]
 pub enum Surveyed {
-    /// It has never run, and knows no cluster.
-    Empty,
+    /// It has never run on its directory.
+    Unstarted(Unstarted),
     /// It waits for the other voters, because its log has lost entries.
     ShortLog(ShortLog),
     /// It is a running member.
@@ -44,6 +44,15 @@ impl Surveyed {
     pub fn view(&self) -> Option<&View> {
         if let Self::Member(view) = self { Some(view) } else { None }
     }
+}
+
+/// A member that has never run. By default, it is empty and has met no cluster.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Unstarted {
+    /// Whether it has restored data.
+    pub is_restored: bool,
+    /// Whether it has noted a claim.
+    pub was_claimed: bool,
 }
 
 /// What is left of a log that has lost entries.

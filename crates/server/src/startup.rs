@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use identity::{Surveyed, Unstarted};
 use node::startup::{Launch, Request, Startup, Step};
 use node::{Node, Now, Started};
 use port::http::partial_request::PARTIAL_REQUEST_BYTES_MAX;
@@ -103,7 +104,7 @@ impl Starter<'_> {
                 Step::Restore(started) => {
                     let is_restored = self.restore(&config, &started)?;
                     self.audit_if(is_restored, "RestoreFromBackup");
-                    startup.restored(is_restored);
+                    startup.restored(is_restored).map_err(start_failed)?;
                     unused_point = None;
                 }
                 Step::Ask(request) => {
@@ -177,10 +178,11 @@ pub(crate) fn rehearse(config: &Config, disk: &Arc<dyn Disk>) -> Result<(), Exit
                     startup.set_bootstrap(checked_bootstrap(config)?);
                 }
             }
-            // Silent peers let a founder go on, to the checks that follow the survey.
+            // Empty peers let a founder go on, to the checks that follow the survey.
             Ok(Step::Ask(Request::Survey(urls))) if startup.problem().is_none() => {
-                let silence = urls.into_iter().map(|url| (url, None)).collect();
-                startup.surveyed(&silence, Duration::MAX).map_err(start_failed)?;
+                let empty = Some(Surveyed::Unstarted(Unstarted::default()));
+                let answers = urls.into_iter().map(|url| (url, empty.clone())).collect();
+                startup.surveyed(&answers, Duration::MAX).map_err(start_failed)?;
             }
             Ok(Step::LookUp) if config.bootstrap_members().is_ok_and(|all| all.len() == 1) => {
                 return Err(start_failed(

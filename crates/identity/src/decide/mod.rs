@@ -25,27 +25,21 @@ pub struct Facts {
     pub peers: Peers,
     /// What they say about [`Files::EntriesLost`].
     pub recheck: Recheck,
-    /// Whether an earlier survey of this process has shown that a cluster claims the member.
+    /// Whether the directory has the note of [`notes_claim`].
     pub was_claimed: bool,
     /// Whether `--restore-from-backup` has found nothing to restore.
     pub is_backup_empty: bool,
 }
 
-impl Facts {
-    fn bootstraps_alone(self) -> bool {
-        self.is_alone && self.first_start != FirstStart::Joins
-    }
-}
-
 /// Whether `--force-new-cluster` is set.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Force {
     /// It is not.
     #[default]
     No,
     /// It is, and was not at the previous start.
     Ordered,
-    /// The previous start had it too, so it may have been left in.
+    /// The previous start had it too. It may have been left in, and so has no effect.
     Repeated,
 }
 
@@ -55,6 +49,8 @@ pub enum Files {
     /// No note speaks against them. An attempt to resume checks them before it changes anything.
     #[default]
     Unchecked,
+    /// A restore, on which no election has taken place.
+    Restored,
     /// A whole log, and a database that was just copied from a peer.
     Refilled,
     /// A replica's data, with the order for its promotion.
@@ -95,12 +91,18 @@ pub enum Peers {
     /// They have not been asked, or not for long enough.
     #[default]
     Unasked,
-    /// All are empty, or wait for this member in the cluster that it would found.
+    /// All have never run, or wait for this member in the cluster that it would found.
     New,
-    /// The same, except for some that do not answer.
+    /// The same for a majority of the initial members, which no cluster has claimed.
+    MostNew,
+    /// The same for some.
+    FewNew,
+    /// The same for none, and no cluster answers.
     Silent,
-    /// They list an id that has never started.
+    /// They list an id that has never started, from a plain `member add`.
     Added,
+    /// The same, from a rejoin, `member replace`, `--promote` or a restore, or for a replica.
+    Reserved,
     /// The same, but it has a vote, and this member has `--replica`.
     AddedAsVoter,
     /// A majority works, and lists an id that has run.
@@ -162,18 +164,16 @@ pub fn decide(facts: Facts) -> Decision {
     if let Some(decision) = planted::decision(facts) {
         return decision;
     }
+    let bootstraps_alone = facts.is_alone && facts.first_start != FirstStart::Joins;
     match (facts.files, facts.force, facts.mode) {
         (Files::PromotionOrdered, _, _) => Decision::Promote,
-        (Files::Unchecked, No, _)
-        | (Files::IdAssigned, No | Repeated, _)
-        | (Files::Refilled, _, _) => Decision::Resume,
-        (Files::Unchecked, Repeated, _) => forced_again(facts.peers),
-        (Files::Unchecked | Files::Removed | Files::Replaced | Files::LeftBehind, Ordered, _) => {
-            Decision::Force
+        (Files::Unchecked | Files::IdAssigned, No | Repeated, _) | (Files::Refilled, _, _) => {
+            Decision::Resume
         }
-        (Files::Empty | Files::Emptied, Ordered, _) if facts.bootstraps_alone() => {
-            without_data(facts, Off)
-        }
+        (Files::Restored, No | Repeated, _) => after_restore(facts),
+        (Files::Unchecked | Files::Restored, Ordered, _)
+        | (Files::Removed | Files::Replaced | Files::LeftBehind, Ordered, _) => Decision::Force,
+        (Files::Empty | Files::Emptied, Ordered, _) if bootstraps_alone => without_data(facts, Off),
         (Files::Empty | Files::Emptied | Files::IdAssigned, Ordered, _) => {
             Decision::Refuse(Reason::ForcedWithoutData)
         }
@@ -197,15 +197,15 @@ pub fn decide(facts: Facts) -> Decision {
     }
 }
 
-/// Rule 5: returns whether an empty member stores that a cluster claims it.
+/// Rule 5: returns whether a member that has never run stores that it has met a cluster.
 ///
-/// Only a member that would bootstrap alone needs the note, because it has nobody to ask. For
-/// example, the first member of a grown cluster loses its disk, and refuses to start because the
-/// others call it. The operator removes it, so the calls end, and its supervisor starts it again.
+/// That cluster may be down at the next start. For example, two of three members lose their disks,
+/// and refuse to start beside the third. The third restarts, and so does the supervisor of the two.
+/// The note lapses when all initial members answer that they have never run, unless there is only one.
 pub fn notes_claim(facts: Facts) -> bool {
-    facts.files == Files::Empty
-        && facts.peers.is_claim()
-        && facts.bootstraps_alone()
+    matches!(facts.files, Files::Empty | Files::Restored)
+        && !facts.peers.has_no_cluster()
+        && matches!(decide(facts), Decision::Wait(_) | Decision::Refuse(_) | Decision::Rejoin)
         && !is_planted(Planted::ClaimForgotten)
 }
 
@@ -216,9 +216,9 @@ pub fn voids_note(token: &str, noted: Marks) -> bool {
 }
 
 impl Peers {
-    /// Returns whether a cluster says that a member has run at these URLs.
-    pub fn is_claim(self) -> bool {
-        matches!(self, Self::KnownToQuorum | Self::KnownWithoutQuorum | Self::OtherCluster)
+    /// Returns whether the answers show no cluster that has run without this member.
+    pub fn has_no_cluster(self) -> bool {
+        matches!(self, Self::Unasked | Self::New | Self::MostNew | Self::FewNew | Self::Silent)
     }
 }
 
@@ -228,7 +228,7 @@ fn after_vanishing(facts: Facts) -> Decision {
         (Peers::Unasked, _) => Decision::Ask,
         (Peers::Unlisted, _) => Decision::Exit,
         (Peers::KnownToQuorum, AutoRepair::Full) => Decision::Rejoin,
-        (Peers::Added, AutoRepair::Full) => Decision::Join,
+        (Peers::Reserved, AutoRepair::Full) => Decision::Join,
         _ => Decision::Wait(Reason::Vanished),
     }
 }
@@ -244,43 +244,50 @@ fn with_lost_entries(facts: Facts) -> Decision {
     }
 }
 
-/// The flag is for a cluster that has lost its majority.
-fn forced_again(peers: Peers) -> Decision {
-    match peers {
+/// A restored member is a founder too. For example, a start script restores a snapshot whenever the
+/// volume is empty, and a member that has run loses its volume. It must not vote under its old id.
+/// It never rejoins either, because an operator may be restoring one member after the other.
+fn after_restore(facts: Facts) -> Decision {
+    match facts.peers {
         Peers::Unasked => Decision::Ask,
-        Peers::KnownToQuorum | Peers::Added | Peers::AddedAsVoter | Peers::Unlisted => {
-            Decision::Resume
+        Peers::New if !(facts.was_claimed && facts.is_alone) => Decision::Resume,
+        peers if facts.was_claimed || !peers.has_no_cluster() => {
+            Decision::Wait(Reason::RestoredAgain)
         }
-        Peers::New
-        | Peers::Silent
-        | Peers::KnownWithoutQuorum
-        | Peers::Unsure
-        | Peers::OtherCluster => Decision::Force,
+        Peers::MostNew => Decision::Resume,
+        _ => Decision::Wait(Reason::Silent),
     }
 }
 
 /// Decides for a member that is new, or has lost all its data. A forced start allows no `repairs`.
 fn without_data(facts: Facts, repairs: AutoRepair) -> Decision {
     use AutoRepair::{Data, Full, Off};
-    use FirstStart::{Forms, Joins, Restores};
+    use FirstStart::{Joins, Restores};
+    use Peers::{FewNew, KnownToQuorum, KnownWithoutQuorum, MostNew, New};
     match (facts.peers, repairs, facts.first_start) {
         (Peers::Unasked, _, _) => Decision::Ask,
         (Peers::AddedAsVoter, _, _) => Decision::Refuse(Reason::ReplicaVotes),
-        (Peers::KnownToQuorum, Full, _) => Decision::Rejoin,
-        (Peers::KnownToQuorum, Off | Data, _) => Decision::Refuse(Reason::HasRun),
+        (KnownToQuorum, Full, _) => Decision::Rejoin,
+        (KnownToQuorum, Off | Data, _) | (KnownWithoutQuorum, Off | Data, Joins) => {
+            Decision::Refuse(Reason::HasRun)
+        }
+        // A founder with `new` may be waiting for this member's answer.
+        (New | MostNew | FewNew, _, Joins) if repairs == Full || !facts.is_alone => {
+            Decision::Wait(Reason::NoCluster)
+        }
         // The URL may still match by its addresses.
         (_, Off | Data, Joins) | (Peers::Unlisted, Full, Joins) => Decision::LookUp,
-        (Peers::Added, Full, _) => Decision::Join,
-        (Peers::Added, Off | Data, _) => Decision::Refuse(Reason::NotNew),
-        (Peers::New, _, Forms | Restores) | (Peers::Silent, Off | Data, _) => bootstrap(facts),
-        (Peers::New, Full, Joins) => Decision::Wait(Reason::NoCluster),
-        (Peers::Silent, Full, _) => Decision::Wait(Reason::Silent),
-        (Peers::KnownWithoutQuorum | Peers::Unsure, Full, _) => Decision::Wait(Reason::NoQuorum),
+        // After a plain `member add`, the operator may have yet to empty the directory.
+        (Peers::Reserved, Full, _) | (Peers::Added, Full, Joins) => Decision::Join,
+        (Peers::Added | Peers::Reserved, _, _) => Decision::Refuse(Reason::NotNew),
+        (New, _, _) | (MostNew, Off | Data, _) => bootstrap(facts),
+        (KnownWithoutQuorum | Peers::Unsure, Full, _) => Decision::Wait(Reason::NoQuorum),
         (Peers::OtherCluster, Full, _) => Decision::Wait(Reason::OtherCluster),
         // Several members restore only a point that an operator has named, and the remains
-        // of the old cluster must not stop them.
-        (_, Off | Data, Restores) if !facts.is_alone => bootstrap(facts),
-        (Peers::KnownWithoutQuorum, Off | Data, _) => Decision::Refuse(Reason::HasRun),
+        // of the old cluster must not stop them. They ask again afterward.
+        (_, Off | Data, Restores) if !facts.is_alone && !facts.is_backup_empty => bootstrap(facts),
+        (MostNew | FewNew | Peers::Silent, _, _) => Decision::Wait(Reason::Silent),
+        (KnownWithoutQuorum, Off | Data, _) => Decision::Refuse(Reason::HasRun),
         (Peers::Unsure, Off | Data, _) => Decision::Refuse(Reason::NotNew),
         (Peers::OtherCluster, Off | Data, _) => Decision::Refuse(Reason::OtherCluster),
         (Peers::Unlisted, _, _) => Decision::Refuse(Reason::NoMember),
@@ -288,8 +295,10 @@ fn without_data(facts: Facts, repairs: AutoRepair) -> Decision {
 }
 
 fn bootstrap(facts: Facts) -> Decision {
-    if facts.files == Files::Emptied || facts.was_claimed {
+    if facts.files == Files::Emptied || (facts.was_claimed && facts.is_alone) {
         Decision::Refuse(Reason::Emptied)
+    } else if facts.was_claimed && facts.peers != Peers::New {
+        Decision::Wait(Reason::Silent)
     } else if facts.first_start == FirstStart::Restores && !facts.is_backup_empty {
         Decision::Restore
     } else {
@@ -302,19 +311,16 @@ fn without_id(facts: Facts) -> Decision {
     let was_removed = matches!(facts.files, Files::Removed | Files::Replaced);
     match facts.peers {
         Peers::Unasked => Decision::Ask,
-        Peers::Added => Decision::Join,
+        Peers::Reserved => Decision::Join,
+        Peers::Added => Decision::Refuse(Reason::Unprepared),
         Peers::AddedAsVoter => Decision::Refuse(Reason::ReplicaVotes),
         Peers::KnownToQuorum if facts.mode == AutoRepair::Full => Decision::Rejoin,
         Peers::KnownToQuorum => Decision::Refuse(Reason::Superseded),
         Peers::KnownWithoutQuorum if was_removed => Decision::Wait(Reason::Superseded),
         Peers::Unlisted if was_removed => Decision::Exit,
         Peers::Unlisted => Decision::Refuse(Reason::NoMember),
-        Peers::New | Peers::Silent | Peers::Unsure if was_removed => {
-            Decision::Refuse(Reason::RemovalUnexplained)
-        }
-        Peers::New | Peers::Silent | Peers::Unsure | Peers::KnownWithoutQuorum => {
-            Decision::Wait(Reason::NoQuorum)
-        }
         Peers::OtherCluster => Decision::Refuse(Reason::OtherHistory),
+        _ if was_removed => Decision::Refuse(Reason::RemovalUnexplained),
+        _ => Decision::Wait(Reason::NoQuorum),
     }
 }

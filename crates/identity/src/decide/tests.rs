@@ -4,7 +4,8 @@ use super::*;
 use crate::AutoRepair::{Data, Full, Off};
 use crate::FirstStart::{Forms, Joins, Restores};
 
-const FILES: [Files; 17] = [
+const FILES: [Files; 18] = [
+    Files::Restored,
     Files::Exchanged,
     Files::Refilled,
     Files::Vanished,
@@ -23,7 +24,10 @@ const FILES: [Files; 17] = [
     Files::LeftBehind,
     Files::Unusable,
 ];
-const PEERS: [Peers; 10] = [
+const PEERS: [Peers; 13] = [
+    Peers::MostNew,
+    Peers::FewNew,
+    Peers::Reserved,
     Peers::Unasked,
     Peers::New,
     Peers::Silent,
@@ -70,7 +74,7 @@ fn only_if(decision: Decision, condition: impl Fn(Facts) -> bool) {
 #[test]
 fn founding_needs_a_reason() {
     let is_new = |it: Facts| {
-        it.peers == Peers::New || (it.peers == Peers::Silent && (it.mode != Full || it.is_alone))
+        it.peers == Peers::New || (it.peers == Peers::MostNew && (it.mode != Full || it.is_alone))
     };
     only_if(Decision::Bootstrap, |it| {
         it.files == Files::Empty && it.first_start == Forms && is_new(it)
@@ -85,7 +89,9 @@ fn founding_needs_a_reason() {
 #[test]
 fn a_claim_is_remembered_when_the_peers_fall_silent() {
     for facts in all().map(|it| Facts { was_claimed: true, ..it }) {
-        assert!(!matches!(decide(facts), Decision::Bootstrap | Decision::Restore), "{facts:?}");
+        let founds = matches!(decide(facts), Decision::Bootstrap | Decision::Restore)
+            || (facts.files == Files::Restored && decide(facts) == Decision::Resume);
+        assert!(!founds || (facts.peers == Peers::New && !facts.is_alone), "{facts:?}");
     }
 }
 
@@ -102,13 +108,9 @@ fn a_process_without_its_files_gives_its_supervisor_no_reason_for_a_restart() {
 fn only_an_operator_overrides_a_verdict() {
     only_if(Decision::Resume, |it| {
         matches!(it.files, Files::Unchecked | Files::IdAssigned | Files::Refilled)
+            || (it.files == Files::Restored && matches!(it.peers, Peers::New | Peers::MostNew))
     });
-    only_if(Decision::Force, |it| {
-        it.force == Force::Ordered
-            || (it.force == Force::Repeated
-                && it.files == Files::Unchecked
-                && it.peers != Peers::KnownToQuorum)
-    });
+    only_if(Decision::Force, |it| it.force == Force::Ordered);
     for facts in all().filter(|it| it.files == Files::LeftBehind && it.force != Force::Ordered) {
         assert_eq!(decide(facts), Decision::Refuse(Reason::LeftBehind));
     }
@@ -119,7 +121,9 @@ fn a_repair_needs_its_mode_and_the_right_cluster() {
     only_if(Decision::Refill, |it| it.mode != Off && it.files == Files::DatabaseLost);
     only_if(Decision::Rejoin, |it| it.mode == Full && it.peers == Peers::KnownToQuorum);
     only_if(Decision::Join, |it| {
-        it.peers == Peers::Added && (it.mode == Full || it.files == Files::Replaced)
+        let is_asked = it.peers == Peers::Added && it.first_start == Joins;
+        (it.peers == Peers::Reserved || is_asked)
+            && (it.mode == Full || it.files == Files::Replaced)
     });
     only_if(Decision::LookUp, |it| {
         it.first_start == Joins && matches!(it.files, Files::Empty | Files::Emptied)
@@ -146,13 +150,12 @@ fn the_procedures_of_etcd_work_in_every_mode() {
         let expected: &[Decision] = match (facts.files, facts.force, facts.first_start, facts.peers)
         {
             (Files::Unchecked, Force::No, _, _) => &[Decision::Resume],
-            (Files::Unchecked, Force::Ordered, _, _)
-            | (Files::Unchecked, Force::Repeated, _, Peers::Silent) => &[Decision::Force],
+            (Files::Unchecked | Files::Restored, Force::Ordered, _, _) => &[Decision::Force],
             (Files::Empty | Files::Emptied, Force::No, Joins, Peers::Added) => {
                 &[Decision::Join, Decision::LookUp]
             }
             (Files::Empty, Force::No, Forms, Peers::New) => &[Decision::Bootstrap],
-            (Files::Empty, Force::No, Forms, Peers::Silent) if facts.mode != Full => {
+            (Files::Empty, Force::No, Forms, Peers::MostNew) if facts.mode != Full => {
                 &[Decision::Bootstrap]
             }
             _ => continue,

@@ -1,5 +1,6 @@
 //! Sequences with a known right ending. Together they need every part of every rule.
 
+use super::checks::Fault;
 use super::questions::plant;
 use super::setups::SETUPS;
 use super::steps::Step;
@@ -10,8 +11,7 @@ use crate::planted::Planted;
 /// A sequence, the clusters that serve in the end, and a fault that changes the ending.
 type Case = (&'static str, &'static str, Planted);
 
-/// Release 0.10.0 gets these wrong.
-const REGRESSIONS: [Case; 13] = [
+const CASES: &[Case] = &[
     ("kubeadm/Data: Stop 3, Wipe 2", "13", Planted::ClaimNeedsClusterId),
     ("kubeadm/Data: Cut 2, Wipe 2", "13", Planted::LateCallersIgnored),
     ("idle-pair/Data: Cut 1, Wipe 1", "", Planted::NoPauseAtClaim),
@@ -25,9 +25,6 @@ const REGRESSIONS: [Case; 13] = [
     ("static/Data: PutBack 3, PutBack 12", "123", Planted::LostEntriesNeverLapse),
     ("static/Data: Add 2, Stop 3, Restore 12", "12", Planted::RemovalOfAnyHistory),
     ("kubeadm/Data: Stop 1, Add 4, Remove 3, Force 1, Add 3", "13", Planted::OldLeaderUndoesForce),
-];
-
-const OTHERS: [Case; 11] = [
     ("static/Data: Wipe 1, Restore 12, PutBack 1", "13", Planted::RestoreClaimsAnyMember),
     ("static/Data: RestoreAlone 1", "1 23", Planted::OldMembersStopRestore),
     ("grown/Data: Cut 1, PutBack 1, Force 1", "1 23", Planted::OldMembersStopForce),
@@ -42,43 +39,36 @@ const OTHERS: [Case; 11] = [
 ];
 
 /// Returns how a sequence ends, unless the `expected` clusters serve and nothing was harmed.
-fn deviation(sequence: &str, build: Build, expected: &str) -> Option<String> {
+fn deviation(sequence: &str, expected: &str) -> Option<String> {
     let (head, steps) = sequence.split_once(": ").expect("a setup and steps");
     let (name, mode) = head.split_once('/').expect("a name and a mode");
     let setup = SETUPS.iter().find(|it| it.name == name).expect("a known setup");
-    let mut trio = setup.begin(if mode == "Full" { AutoRepair::Full } else { AutoRepair::Data });
+    let mut pair = setup.begin(if mode == "Full" { AutoRepair::Full } else { AutoRepair::Data });
     for step in Step::parse(steps) {
-        assert!(trio.take(step), "{sequence}: {step} is not possible");
+        assert!(pair.take(step), "{sequence}: {step} is not possible");
     }
-    let world = &mut trio.worlds[build as usize];
+    let world = &mut pair.worlds[Build::Current as usize];
     let ending = world.finish();
     let clusters: Vec<String> = ending.clusters.iter().map(ToString::to_string).collect();
-    let is_unharmed = ending.faults.is_empty() && !world.past.is_order_undone;
+    let is_unharmed =
+        ending.faults.iter().all(|it| *it == Fault::Stale && world.excuse_for(*it).is_some())
+            && !world.past.is_order_undone;
     (clusters.join(" ") != expected || !is_unharmed)
         .then(|| format!("{sequence}: {}; {:?}", world.describe(), ending.faults))
 }
 
 #[test]
 fn each_case_ends_as_expected() {
-    let cases = REGRESSIONS.iter().chain(&OTHERS);
-    let wrong: Vec<_> =
-        cases.filter_map(|(it, end, _)| deviation(it, Build::Current, end)).collect();
+    let wrong: Vec<_> = CASES.iter().filter_map(|(it, end, _)| deviation(it, end)).collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
-}
-
-#[test]
-fn the_model_of_the_former_release_has_its_defects() {
-    for (sequence, expected, _) in REGRESSIONS {
-        assert!(deviation(sequence, Build::Former, expected).is_some(), "{sequence}");
-    }
 }
 
 #[test]
 fn no_rule_can_be_left_out() {
     let mut unnoticed = Vec::new();
-    for (sequence, expected, fault) in REGRESSIONS.into_iter().chain(OTHERS) {
+    for (sequence, expected, fault) in CASES.iter().copied() {
         plant(Some(fault));
-        if deviation(sequence, Build::Current, expected).is_none() {
+        if deviation(sequence, expected).is_none() {
             unnoticed.push(fault);
         }
     }

@@ -3,6 +3,7 @@
 use machine::History;
 
 use super::current;
+use super::evidence::{Blind, Ignored};
 use super::world::{ALL, Build, HOSTS, Host, Hosts, Phase, World};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,20 +16,15 @@ pub(super) enum Fault {
     Stray,
     /// The members never come to rest.
     Restless,
-    /// The remaining ones cannot be decided. Here, neither side lists a member of the other.
-    SplitOfUnrelated,
-    /// Neither side has most voters of the other.
-    SplitWithOwnVoters,
-    /// The listed side was forced or restored, and has another history.
-    SplitOfOrderedCopy,
+    /// A member has started against evidence.
+    Ignored(Ignored),
+    /// A split that the running members cannot decide: neither side lists a member of the other or
+    /// has most of its voters, or the listed side was forced or restored.
+    SplitWithoutProof,
+    /// A cluster has served without a write that a disk still had.
+    Stale,
     LossAfterForgottenLog,
     StrayAfterForgottenLog,
-}
-
-impl Fault {
-    pub(super) fn is_decidable(self) -> bool {
-        self <= Self::Restless
-    }
 }
 
 #[derive(Debug, Default)]
@@ -41,6 +37,11 @@ pub(super) struct Ending {
 }
 
 impl World {
+    /// Returns the start without evidence that explains `fault`.
+    pub(super) fn excuse_for(&self, fault: Fault) -> Option<Blind> {
+        self.past.blind.filter(|_| fault >= Fault::SplitWithoutProof)
+    }
+
     pub(super) fn finish(&mut self) -> Ending {
         self.heal();
         for host in 0..HOSTS {
@@ -70,6 +71,8 @@ impl World {
         ending.faults.extend(past.has_lost_write.then_some(loss));
         ending.faults.extend(past.has_stray_stopped.then_some(stray));
         ending.faults.extend(past.is_restless.then_some(Fault::Restless));
+        ending.faults.extend(past.ignored.map(Fault::Ignored));
+        ending.faults.extend(past.has_served_stale.then_some(Fault::Stale));
         ending.faults.sort_unstable();
         ending.faults.dedup();
         ending.clusters.sort_by_key(|cluster| cluster.first());
@@ -125,16 +128,12 @@ fn split(one: &Host, other: &Host) -> Fault {
             voters.len() == 1 && list.voters.len() > 1 && list.members.has_most_of(voters);
         list.voters.has_most_of(voters) || is_its_learner
     };
-    let is_ordered =
-        |a: &Host| a.disk.forced.is_some() || a.disk.history.origin > History::EMPTY_ORIGIN;
-    if !either(&lists) {
-        Fault::SplitOfUnrelated
-    } else if !either(&covers) {
-        Fault::SplitWithOwnVoters
-    } else if one.disk.history != other.disk.history && either(&|a, b| is_ordered(a) && lists(b, a))
-    {
-        Fault::SplitOfOrderedCopy
-    } else {
+    let is_ordered = |a: &Host| a.disk.was_forced || a.disk.history.origin > History::EMPTY_ORIGIN;
+    let is_ordered_copy =
+        one.disk.history != other.disk.history && either(&|a, b| is_ordered(a) && lists(b, a));
+    if either(&lists) && either(&covers) && !is_ordered_copy {
         Fault::Split
+    } else {
+        Fault::SplitWithoutProof
     }
 }

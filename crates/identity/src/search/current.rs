@@ -5,10 +5,12 @@ use std::sync::LazyLock;
 
 use machine::Marks;
 
+use super::evidence::Ignored;
 use super::questions::{Answer, Asked, Comparison, Decided, Shown};
 use super::world::{ALL, Build, Disk, Host, Hosts, Phase, Token, Verdict, World};
 use crate::{
-    Admission, AfterStop, Decision, Files, Reaction, Reason, Receiver, Sender, StopCause, Stopped,
+    Admission, AfterStop, Decision, Files, Force, Reaction, Reason, Receiver, Sender, StopCause,
+    Stopped, Unstarted,
 };
 
 pub(super) fn marks_of(token: Token) -> Marks {
@@ -88,22 +90,23 @@ pub(super) fn watch(world: &mut World, host: usize, peer: usize) {
 }
 
 pub(super) fn start(world: &mut World, host: usize) {
+    world.notice_evidence(host);
     let own = &mut world.hosts[host];
     let token = own.flags.token;
     let is_void = |noted| noted != token && crate::voids_note(token.text(), marks_of(noted));
-    if own.disk.noted_token.is_some_and(is_void) {
+    if own.disk.id == 0 && own.disk.noted_token.is_some_and(is_void) {
         own.disk = Disk::default();
     }
-    let Decided { decision, peer, is_claim, notes_claim } = decide(world, host);
-    let listed = peer.map(|it| world.hosts[it].disk.list.members).unwrap_or_default();
+    let Decided { decision, peer, notes_claim } = decide(world, host);
+    let listed = peer.map(|it| world.hosts[it].disk.list.members).filter(|it| it.has(host));
     let is_refused = ALL.iter().any(|peer| {
         let (own, other) = (&world.hosts[host], &world.hosts[peer]);
         world.refuses(peer, host)
             && crate::believes_removal(own.history(), other.history(), world.serves(peer))
     });
     let own = &mut world.hosts[host];
-    if notes_claim {
-        (own.disk.noted_token, own.disk.noted_peers) = (Some(token), listed);
+    if notes_claim && own.disk.noted_token.is_none() {
+        (own.disk.noted_token, own.disk.noted_peers) = (Some(token), listed.unwrap_or_default());
     }
     match decision {
         Decision::Resume => world.run(host),
@@ -111,15 +114,30 @@ pub(super) fn start(world: &mut World, host: usize) {
             world.run(host);
             world.hosts[host].process.index_min = limits.log_min.index.try_into().expect("short");
         }
+        Decision::Force => {
+            if own.disk.had_force_flag && own.disk.list.voters.len() > 1 {
+                world.past.ignore(Ignored::OwnFiles);
+            }
+            world.remove_others(host);
+            world.run(host);
+        }
         Decision::Bootstrap => world.bootstrap(host),
         Decision::LookUp => world.look_up(host),
-        Decision::Join => world.join(host, peer.expect("a peer lists the member")),
+        Decision::Join => {
+            let is_asked =
+                own.flags.is_existing && own.disk.id == 0 && own.process.vanished.is_none();
+            let is_replica = own.flags.is_replica;
+            world.join(host, peer.expect("a peer lists the member"));
+            if !is_asked && !is_replica && world.announced.is_some_and(|it| it.host == host) {
+                world.past.ignore(Ignored::OwnSettings);
+            }
+        }
         Decision::Rejoin => world.rejoin(host, peer.expect("a peer lists the member")),
         Decision::Exit => {
             own.disk.verdict = None;
             world.halt(host, Phase::Retired);
         }
-        Decision::Wait(_) => own.process.was_claimed |= is_claim && own.is_new(),
+        Decision::Wait(_) => {}
         // It forgets its verdict, and gets it again for as long as a peer refuses it.
         Decision::Refuse(Reason::RemovalUnexplained) if !is_refused => own.disk.verdict = None,
         Decision::Refuse(_) => world.halt(host, Phase::Starting),
@@ -132,6 +150,9 @@ pub(super) fn decide(world: &World, host: usize) -> Decided {
     let own = &world.hosts[host];
     let files = files(own);
     let mut asked = Asked { host, flags: own.flags, mode: world.mode, files, ..Asked::default() };
+    if own.flags.forces && own.process.vanished.is_none() {
+        asked.force = if own.disk.had_force_flag { Force::Repeated } else { Force::Ordered };
+    }
     if matches!(files, Files::Unchecked | Files::LeftBehind) {
         return asked.decide();
     }
@@ -140,7 +161,10 @@ pub(super) fn decide(world: &World, host: usize) -> Decided {
         (_, Some(Verdict::LeftBehind { cluster, history })) => (own.disk.id, cluster, history),
         _ => (own.disk.id, own.disk.list.cluster, own.history()),
     };
-    asked.was_claimed = own.process.was_claimed;
+    if files == Files::Restored {
+        asked.flags = own.restored_with.expect("a restore has made the files");
+    }
+    asked.was_claimed = own.disk.noted_token.is_some();
     asked.has_silent_witness = world.has_silent_witness(host);
     asked.named = world.named_by(host);
     let callers = ALL.filter(|peer| world.calls(peer, host) && !world.hosts[peer].has_wrong_url);
@@ -160,8 +184,8 @@ fn files(own: &Host) -> Files {
     match own.disk.verdict {
         _ if own.process.vanished.is_some() => Files::Vanished,
         _ if own.process.phase == Phase::Paused => Files::Paused,
+        None if own.disk.is_just_restored() => Files::Restored,
         None if own.disk.id != 0 => Files::Unchecked,
-        None if own.disk.noted_token.is_some() => Files::Emptied,
         None => Files::Empty,
         Some(Verdict::Removed) => Files::Removed,
         Some(Verdict::LostEntries) if !own.disk.is_blank => Files::EntriesLost,
@@ -172,13 +196,14 @@ fn files(own: &Host) -> Files {
 
 fn answer(world: &World, host: usize, peer: usize) -> Answer {
     let other = &world.hosts[peer];
-    let waits = other.process.phase == Phase::Starting && other.build == Build::Current;
+    let waits = other.process.phase == Phase::Starting;
     if world.answers(peer, host) {
         Answer::Member(shown(world, peer))
     } else if !world.is_connected(peer, host) || other.build == Build::Etcd {
         Answer::Silence
-    } else if other.is_new() {
-        Answer::Empty
+    } else if waits && matches!(files(other), Files::Empty | Files::Restored) {
+        let was_claimed = other.disk.noted_token.is_some();
+        Answer::Unstarted(Unstarted { is_restored: other.disk.id != 0, was_claimed })
     } else if waits && files(other) == Files::EntriesLost {
         Answer::ShortLog(shown(world, peer))
     } else {

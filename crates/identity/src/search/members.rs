@@ -2,8 +2,8 @@
 
 use machine::History;
 
-use super::world::{ALL, Build, Disk, Hosts, Log, Phase, Process, Verdict, World};
-use super::{current, former};
+use super::current;
+use super::world::{ALL, Build, Disk, Host, Hosts, Log, Phase, Process, Verdict, World};
 use crate::{AfterStop, StopCause};
 
 impl World {
@@ -11,7 +11,6 @@ impl World {
         match self.hosts[host].build {
             _ if self.hosts[host].process.phase != Phase::Starting => {}
             Build::Etcd => self.start_etcd(host),
-            Build::Former => former::start(self, host),
             Build::Current => current::start(self, host),
         }
     }
@@ -23,6 +22,9 @@ impl World {
             // It crashes for as long as a leader misses entries.
             let misses = |it: usize| self.hosts[it].process.acknowledged[host] > own.disk.log.index;
             if own.disk.verdict.is_none() || !peers.iter().any(misses) {
+                if own.flags.forces {
+                    self.remove_others(host);
+                }
                 self.hosts[host].disk.verdict = None;
                 self.run(host);
             }
@@ -37,14 +39,32 @@ impl World {
     }
 
     pub(super) fn run(&mut self, host: usize) {
+        if self.hosts[host].disk.is_just_restored() {
+            self.judge_founding(host);
+        }
         let own = &mut self.hosts[host];
         own.process = Process { phase: Phase::Running, ..Process::default() };
+        own.disk.had_force_flag = own.flags.forces;
         if own.build == Build::Current {
             own.disk.marks = own.disk.marks.merged(current::marks_of(own.flags.token));
         }
     }
 
+    /// Does what `--force-new-cluster` does to the files.
+    pub(super) fn remove_others(&mut self, host: usize) {
+        let Host { disk, build, order, .. } = &mut self.hosts[host];
+        (disk.was_forced, disk.verdict) = (true, None);
+        if *build == Build::Current {
+            disk.marks = disk.marks.with_force(u64::from(*order).reverse_bits());
+        }
+        ALL.iter().for_each(|other| disk.list.remove(other));
+        disk.list.add(host, disk.id, false);
+        disk.list.started = Hosts::only(host);
+        disk.log.index += 1;
+    }
+
     pub(super) fn bootstrap(&mut self, host: usize) {
+        self.judge_founding(host);
         let own = &mut self.hosts[host];
         own.disk = own.flags.bootstrap(host, History::EMPTY_ORIGIN);
         self.run(host);
@@ -77,7 +97,9 @@ impl World {
         let leader = self.leader_of(peer).expect("a rejoin needs a working majority");
         let own = &self.hosts[leader];
         if own.process.followers.iter().any(|it| self.hosts[it].build != Build::Etcd) {
-            self.add_member(leader, host, !own.disk.list.voters.has(host));
+            let is_learner = !own.disk.list.voters.has(host);
+            let id = self.new_id() - 1;
+            self.add_member(leader, host, id, is_learner);
             self.join(host, leader);
         }
     }
@@ -117,7 +139,6 @@ impl World {
         let is_alike = own.disk.list.ids == other.disk.list.ids && !own.is_foreign_to(other);
         match own.build {
             _ if self.refuses(peer, host) && believes => self.learn_of_removal(host),
-            Build::Former if !is_alike => former::watch(self, host, peer),
             Build::Current if !is_alike => current::watch(self, host, peer),
             _ => {}
         }
@@ -132,12 +153,8 @@ impl World {
     }
 
     pub(super) fn learn_of_removal(&mut self, host: usize) {
-        let restarts = match self.hosts[host].build {
-            Build::Current => {
-                current::after_stop(self, host, StopCause::Removed) != AfterStop::Exit
-            }
-            Build::Etcd | Build::Former => self.rejoins(host),
-        };
+        let restarts = self.hosts[host].build == Build::Current
+            && current::after_stop(self, host, StopCause::Removed) != AfterStop::Exit;
         self.halt(host, if restarts { Phase::Starting } else { Phase::Retired });
         if restarts && self.hosts[host].disk.id != 0 {
             self.hosts[host].disk.verdict = Some(Verdict::Removed);

@@ -1,7 +1,7 @@
 //! Runs the rules on all short sequences of an operator's steps, and on random longer ones.
 //!
-//! Each sequence runs three times: on this crate's real functions, and on models of etcd and of
-//! release 0.10.0. After each step the members act until nothing changes, and clients write
+//! Each sequence runs twice: on this crate's real functions, and on a model of etcd.
+//! After each step the members act until nothing changes, and clients write
 //! wherever they can. `docs/internals/evidence.md` has the results, and what the world lacks.
 
 #![expect(clippy::disallowed_types, reason = "the hash tables are never iterated")]
@@ -9,7 +9,7 @@
 mod cases;
 mod checks;
 mod current;
-mod former;
+mod evidence;
 mod members;
 mod questions;
 mod raft;
@@ -23,7 +23,7 @@ use std::hash::BuildHasher as _;
 
 use hashbrown::{DefaultHashBuilder, HashSet};
 
-use self::setups::{Family, SETUPS, Setup, Trio};
+use self::setups::{Family, Pair, SETUPS, Setup};
 use self::steps::Step;
 use self::world::{Build, World};
 use crate::AutoRepair;
@@ -76,10 +76,8 @@ fn search(run: impl Fn(&mut Search<'_>)) {
         println!("{family:?} {build:?} {kind}: {count} [{example}]");
     }
     assert!(!tallies.keys().any(|(_, _, kind)| kind.starts_with(VIOLATION)));
-    for build in [Build::Etcd, Build::Former] {
-        let splits = (Family::Voters, build, "Split".to_owned());
-        assert!(tallies.contains_key(&splits), "the search misses the known splits of {build:?}");
-    }
+    let splits = (Family::Voters, Build::Etcd, "Split".to_owned());
+    assert!(tallies.contains_key(&splits), "the search misses the known splits of etcd");
 }
 
 impl Search<'_> {
@@ -91,14 +89,14 @@ impl Search<'_> {
             std::collections::VecDeque::from([(self.setup.begin(self.mode), Vec::new())]);
         while let Some((from, path)) = queue.pop_front() {
             for step in &steps {
-                let mut trio = from;
-                if !trio.take(*step) || !seen.insert(hasher.hash_one(trio)) {
+                let mut pair = from;
+                if !pair.take(*step) || !seen.insert(hasher.hash_one(pair)) {
                     continue;
                 }
                 let path = [&path[..], &[*step]].concat();
-                self.check(&trio, &path);
+                self.check(&pair, &path);
                 if path.len() < depth {
-                    queue.push_back((trio, path));
+                    queue.push_back((pair, path));
                 }
             }
         }
@@ -113,44 +111,43 @@ impl Search<'_> {
             .bytes()
             .fold(self.mode as usize, |sum, it| sum.rotate_left(7) ^ usize::from(it));
         for _ in 0..count {
-            let (mut trio, mut path) = (first, Vec::new());
+            let (mut pair, mut path) = (first, Vec::new());
             while path.len() < WALK_STEPS {
                 random ^= random << 13;
                 random ^= random >> 7;
                 random ^= random << 17;
                 let step = steps[random % steps.len()];
-                path.extend(trio.take(step).then_some(step));
+                path.extend(pair.take(step).then_some(step));
             }
-            self.check(&trio, &path);
+            self.check(&pair, &path);
         }
     }
 
-    fn check(&mut self, trio: &Trio, path: &[Step]) {
-        use Build::{Current, Etcd, Former};
-        let mut worlds = trio.worlds;
-        let endings = worlds.each_mut().map(World::finish);
+    fn check(&mut self, pair: &Pair, path: &[Step]) {
+        let mut worlds = pair.worlds;
+        let [of_etcd, ending] = worlds.each_mut().map(World::finish);
+        let [_, world] = &worlds;
         let is_uniform = self.setup.family != Family::Mixed;
-        self.count(Current, "all endings".to_owned(), path);
-        for build in [Etcd, Former, Current] {
-            for fault in &endings[build as usize].faults {
-                self.count(build, format!("{fault:?}"), path);
-                if build == Current && is_uniform && fault.is_decidable() {
-                    self.count(build, format!("{VIOLATION}: {fault:?}"), path);
-                }
-            }
+        self.count(Build::Current, "all endings".to_owned(), path);
+        for fault in &of_etcd.faults {
+            self.count(Build::Etcd, format!("{fault:?}"), path);
         }
-        for (build, other) in [(Former, Etcd), (Current, Etcd), (Current, Former)] {
-            let (world, theirs) = (&worlds[build as usize], &endings[other as usize]);
-            if trio.has_diverged[build as usize] || trio.has_diverged[other as usize] {
-                continue;
-            }
-            let Some(cause) = world.shortfall(&endings[build as usize], theirs) else { continue };
-            self.count(build, format!("worse than {other:?}"), path);
-            if build == Current && is_uniform {
-                self.count(build, format!("worse than {other:?}, {cause}"), path);
-                if !world.has_way_out(theirs.serving) || !world.obeys_new_token() {
-                    self.count(build, format!("{VIOLATION}: no way out, {cause}"), path);
-                }
+        for fault in &ending.faults {
+            let kind = match world.excuse_for(*fault) {
+                Some(start) => format!("{fault:?} after {start:?}"),
+                None if is_uniform => format!("{VIOLATION}: {fault:?}"),
+                None => format!("{fault:?}"),
+            };
+            self.count(Build::Current, kind, path);
+        }
+        if let Some(start) = world.past.blind.filter(|_| !ending.faults.is_empty()) {
+            self.count(Build::Current, format!("any fault after {start:?}"), path);
+        }
+        let shortfall = world.shortfall(&ending, &of_etcd);
+        if let Some(cause) = shortfall.filter(|_| is_uniform && !pair.has_diverged) {
+            self.count(Build::Current, format!("worse than etcd, {cause}"), path);
+            if !world.has_way_out(of_etcd.serving) || !world.obeys_new_token() {
+                self.count(Build::Current, format!("{VIOLATION}: no way out, {cause}"), path);
             }
         }
     }

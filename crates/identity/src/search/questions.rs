@@ -6,14 +6,15 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use hashbrown::HashMap;
-use machine::membership::{Member, Membership, initial_member_id};
+use machine::membership::{Member, Membership, initial_member_id, self_promoting_id};
 use machine::{History, Marks};
 
 use super::world::{ALL, Flags, HOSTS, Hosts, List, Token};
 use crate::planted::{self, Planted};
 use crate::{
-    Answers, AutoRepair, Decision, Facts, Files, FirstStart, Identity, Lineage, LogEnd, LogStatus,
-    Profile, Promotion, Reaction, Running, Settings, ShortLog, Stored, Survey, Surveyed, View,
+    Answers, AutoRepair, Decision, Facts, Files, FirstStart, Force, Identity, Lineage, LogEnd,
+    LogStatus, Profile, Promotion, Reaction, Running, Settings, ShortLog, Stored, Survey, Surveyed,
+    Unstarted, View,
 };
 
 const WRONG_URL: &str = "http://localhost:2380";
@@ -46,7 +47,7 @@ pub(super) struct Shown {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Answer {
     Silence,
-    Empty,
+    Unstarted(Unstarted),
     ShortLog(Shown),
     Member(Shown),
 }
@@ -57,6 +58,7 @@ pub(super) struct Asked {
     pub(super) host: usize,
     pub(super) flags: Flags,
     pub(super) mode: AutoRepair,
+    pub(super) force: Force,
     pub(super) files: Files,
     pub(super) id: u8,
     pub(super) cluster: u8,
@@ -77,7 +79,6 @@ pub(super) struct Decided {
     pub(super) decision: Decision,
     /// The host whose view the member goes by.
     pub(super) peer: Option<usize>,
-    pub(super) is_claim: bool,
     pub(super) notes_claim: bool,
 }
 
@@ -98,6 +99,7 @@ impl Asked {
             mode: self.mode,
             first_start: settings.first_start,
             is_alone: self.flags.initial.len() <= 1,
+            force: self.force,
             files: self.files,
             peers: outcome.peers,
             was_claimed: self.was_claimed,
@@ -113,7 +115,6 @@ impl Asked {
         Decided {
             decision: crate::decide(facts),
             peer: (0..HOSTS).find(|peer| outcome.cluster.get(&url(*peer)).is_some_and(is_chosen)),
-            is_claim: facts.peers.is_claim(),
             notes_claim: crate::notes_claim(facts),
         }
     }
@@ -139,7 +140,7 @@ impl Asked {
             let surveyed = match answer {
                 None => continue,
                 Some(Answer::Silence) => None,
-                Some(Answer::Empty) => Some(Surveyed::Empty),
+                Some(Answer::Unstarted(peer)) => Some(Surveyed::Unstarted(*peer)),
                 Some(Answer::ShortLog(shown)) => {
                     let lineage = shown.view().lineage();
                     Some(Surveyed::ShortLog(ShortLog { lineage, log: self.log_of(peer) }))
@@ -235,5 +236,9 @@ fn real_id(id: u8) -> u64 {
         };
         std::iter::once(0).chain(Token::ALL.into_iter().flat_map(ids)).collect()
     });
-    DERIVED.get(usize::from(id)).copied().unwrap_or_else(|| id.into())
+    match DERIVED.get(usize::from(id)) {
+        Some(derived) => *derived,
+        None if id % 2 == 1 => self_promoting_id(u64::from(id) << 32),
+        None => id.into(),
+    }
 }

@@ -1,8 +1,8 @@
 //! An abstract raft: a majority elects the longest log, and replication is atomic. There are no
 //! terms and no timers.
 
+use super::current;
 use super::world::{Build, HOSTS, Hosts, Phase, Process, Token, Verdict, World};
-use super::{current, former};
 
 /// Members that still act after so many rounds never stop.
 const ROUNDS_MAX: usize = 40;
@@ -16,11 +16,15 @@ impl Process {
 impl World {
     /// Lets the members act until nothing changes. Then clients write.
     pub(super) fn settle(&mut self) {
-        let stored = self.stored_writes();
+        let (before, stored) = (self.hosts, self.stored_writes());
         self.past.is_restless |= (0..ROUNDS_MAX).all(|_| self.act());
         self.past.has_lost_write |= stored & !self.stored_writes() & !self.past.given_up != 0;
         for host in 0..HOSTS {
-            if self.hosts[host].leads() && !self.is_idle {
+            let own = self.hosts[host];
+            if own.leads() && !self.is_idle {
+                let related = before.iter().filter(|it| it.order == own.order);
+                let due = related.fold(0, |writes, it| writes | it.disk.log.writes);
+                self.past.has_served_stale |= due & !own.disk.log.writes & !self.past.given_up != 0;
                 self.write(host);
             }
         }
@@ -56,11 +60,16 @@ impl World {
         self.commit_change(leader, host);
     }
 
+    /// Returns an even ID. The odd one before it is unused too.
+    pub(super) fn new_id(&mut self) -> u8 {
+        self.last_id += 2;
+        self.last_id
+    }
+
     /// A member that is listed at `host` is removed first.
-    pub(super) fn add_member(&mut self, leader: usize, host: usize, is_learner: bool) {
-        self.last_id += 1;
+    pub(super) fn add_member(&mut self, leader: usize, host: usize, id: u8, is_learner: bool) {
         self.hosts[leader].disk.list.remove(host);
-        self.hosts[leader].disk.list.add(host, self.last_id, is_learner);
+        self.hosts[leader].disk.list.add(host, id, is_learner);
         self.commit_change(leader, host);
     }
 
@@ -79,11 +88,7 @@ impl World {
     fn hears(&self, host: usize, leader: usize) -> bool {
         let (own, other) = (&self.hosts[host], &self.hosts[leader]);
         self.is_addressed(host, leader)
-            && match own.build {
-                Build::Etcd => true,
-                Build::Former => former::admits(host, own, other),
-                Build::Current => current::admits(host, own, other),
-            }
+            && (own.build == Build::Etcd || current::admits(host, own, other))
     }
 
     /// Returns whether the messages of `sender` pass the peer port of `host`.
@@ -130,6 +135,7 @@ impl World {
     }
 
     fn lead(&mut self, leader: usize, group: Hosts) {
+        self.judge_election(leader, group);
         for (host, other) in self.hosts.iter_mut().enumerate() {
             other.process.followers = other.process.followers - group;
             if host != leader && group.has(host) {
@@ -144,14 +150,6 @@ impl World {
                 self.past.fulfilled >> own.order & 1 != 0 && own.disk.log.writes == 0;
         }
         self.past.fulfilled |= 1 << own.order;
-        let history = own.disk.history;
-        for host in group.iter().filter(|host| self.hosts[*host].disk.log.index == 0) {
-            let disks = self.hosts.iter().map(|it| &it.disk).filter(|it| it.history == history);
-            let id = self.hosts[host].disk.id;
-            self.past.has_forgotten |=
-                disks.map(|it| it.list).any(|it| it.ids[host] == id && it.started.has(host));
-        }
-        let own = &mut self.hosts[leader];
         own.disk.log.index += u8::from(!(group - own.disk.list.started).is_empty());
         own.disk.list.started = own.disk.list.started | group;
         own.process.followers = group;
@@ -167,7 +165,7 @@ impl World {
             self.past.is_order_undone |= own.order > source.order
                 && (own.disk.log.writes != 0 || own.flags.token == Token::New);
             (own.disk.list, own.disk.log) = (source.disk.list, source.disk.log);
-            (own.disk.is_blank, own.disk.verdict) = (false, None);
+            (own.disk.is_blank, own.disk.verdict, own.disk.noted_token) = (false, None, None);
             (own.process.has_served, own.process.index_min) = (true, 0);
             own.order = source.order;
             if own.disk.history.first_request == 0 && source.disk.history.first_request != 0 {

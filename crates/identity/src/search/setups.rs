@@ -10,7 +10,7 @@ use crate::AutoRepair;
 pub(super) enum Family {
     Voters,
     Learners,
-    /// Hosts 2 and 3 run an older program.
+    /// Hosts 2 and 3 may run etcd.
     Mixed,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct Setup {
     token: Token,
     past: &'static str,
     special: Trait,
-    /// The newest builds that hosts 2 and 3 run.
+    /// The builds that hosts 2 and 3 run.
     peers: [Build; 2],
 }
 
@@ -51,7 +51,7 @@ const PLAIN: Setup = Setup { token: Token::Default, ..GROWN };
 const LEARNERS: Setup = Setup { family: Family::Learners, ..PLAIN };
 const MIXED: Setup = Setup { family: Family::Mixed, ..GROWN };
 
-pub(super) const SETUPS: [Setup; 15] = [
+pub(super) const SETUPS: [Setup; 17] = [
     STATIC,
     GROWN,
     Setup { name: "migrated", special: Trait::Aged, ..STATIC },
@@ -59,6 +59,13 @@ pub(super) const SETUPS: [Setup; 15] = [
     Setup { name: "four", token: Token::Default, past: "Copy, Add 4", ..STATIC },
     Setup { name: "shrunk", token: Token::Default, past: "Copy, Remove 2, Remove 3", ..STATIC },
     Setup { name: "restored", past: "RestoreAlone 1, Copy, Add 2, Add 3", ..GROWN },
+    Setup { name: "single", past: "Copy", ..GROWN },
+    Setup {
+        name: "restored-three",
+        past: "Stop 3, Restore 12, Restore 3, Start 3, Copy",
+        ..STATIC
+    },
+    Setup { name: "flag-left-in", past: "ForceLeftIn 1, Add 2, Copy, Add 3", ..PLAIN },
     Setup { name: "idle-pair", past: "Copy, Add 2", special: Trait::Idle, ..PLAIN },
     Setup { name: "once-forced", past: "Force 1, Copy, Add 2, Add 3", ..PLAIN },
     Setup { name: "learner", past: "Add 3, Copy, Add 4, AddLearner 2", ..LEARNERS },
@@ -68,7 +75,6 @@ pub(super) const SETUPS: [Setup; 15] = [
         past: "AddReplica 2, AddReplica 3, AddReplica 4, Copy, Stop 1, PromoteStandby 234",
         ..LEARNERS
     },
-    Setup { name: "beside-0.10", peers: [Build::Former; 2], ..MIXED },
     Setup {
         name: "beside-etcd",
         family: Family::Mixed,
@@ -84,22 +90,20 @@ pub(super) const SETUPS: [Setup; 15] = [
     },
 ];
 
-/// One sequence on each of the three builds.
+/// One sequence on both builds.
 #[derive(Debug, Clone, Copy, Hash)]
-pub(super) struct Trio {
+pub(super) struct Pair {
     /// By [`Build`].
-    pub(super) worlds: [World; 3],
-    /// Whether a step was possible on that build and not on the current one, or the reverse.
-    pub(super) has_diverged: [bool; 3],
+    pub(super) worlds: [World; 2],
+    /// Whether a step was possible on only one of them.
+    pub(super) has_diverged: bool,
 }
 
-impl Trio {
+impl Pair {
     /// Returns whether the step was possible on any build.
     pub(super) fn take(&mut self, step: Step) -> bool {
         let possible = self.worlds.each_mut().map(|world| world.take(step));
-        for (has_diverged, is_possible) in self.has_diverged.iter_mut().zip(possible) {
-            *has_diverged |= is_possible != possible[Build::Current as usize];
-        }
+        self.has_diverged |= possible[0] != possible[1];
         possible.contains(&true)
     }
 }
@@ -110,14 +114,14 @@ impl Setup {
         Step::all(OF_VOTERS).chain(further).collect()
     }
 
-    pub(super) fn begin(&self, mode: AutoRepair) -> Trio {
-        let worlds = [Build::Etcd, Build::Former, Build::Current].map(|it| self.form(it, mode));
-        let mut trio = Trio { worlds, has_diverged: [false; 3] };
+    pub(super) fn begin(&self, mode: AutoRepair) -> Pair {
+        let worlds = [Build::Etcd, Build::Current].map(|it| self.form(it, mode));
+        let mut pair = Pair { worlds, has_diverged: false };
         for step in Step::parse(self.past) {
-            assert!(trio.take(step), "{}: {step} is not possible", self.name);
+            assert!(pair.take(step), "{}: {step} is not possible", self.name);
         }
-        trio.worlds.iter_mut().for_each(|world| world.past.given_up = 0);
-        trio
+        pair.worlds.iter_mut().for_each(|world| world.past.given_up = 0);
+        pair
     }
 
     fn form(&self, build: Build, mode: AutoRepair) -> World {

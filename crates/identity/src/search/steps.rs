@@ -5,9 +5,10 @@ use std::fmt;
 use machine::History;
 
 use super::current;
+use super::evidence::Blind;
 use super::world::{
-    ALL, BACKUP, Build, Disk, EarlierRun, FIRST_THREE, Flags, Forced, HOSTS, Host, Hosts, List,
-    Log, PROMOTED_ORIGIN, Phase, RESTORED_ORIGIN, Token, World,
+    ALL, Announced, BACKUP, Build, Disk, EarlierRun, FIRST_THREE, Flags, HOSTS, Host, Hosts, List,
+    Log, PROMOTED_ORIGIN, Phase, Process, RESTORED_ORIGIN, Token, World,
 };
 use crate::{AfterStop, StopCause};
 
@@ -21,17 +22,27 @@ pub(super) enum Action {
     Wipe,
     /// `kubeadm reset`, then `kubeadm init`.
     ResetInit,
-    /// Takes snapshots of all machines.
+    /// Takes snapshots of these machines, or of all.
     Copy,
     PutBack,
     Remove,
     /// `member remove`, and at once `rm -r` of the directory.
     RemoveDelete,
     Add,
+    /// Only `member add`: the host goes on with its files and settings.
+    Announce,
+    /// The rest of [`Self::Add`], after a pause.
+    Prepare,
+    /// Starts empty hosts with an `--initial-cluster` of three, without `member add`.
+    Widen,
     /// Restores members of a cluster of the first three hosts, with the old token.
     Restore,
     RestoreAlone,
+    /// A restored member loses its disk, and its start script restores the snapshot again.
+    RestoreAgain,
     Force,
+    /// The same, but the flag stays in the settings.
+    ForceLeftIn,
     /// Forces a new cluster on a copy of the first host's disk.
     ForceClone,
     /// Empties the host, and gives it a new token for a cluster of the first three hosts.
@@ -60,14 +71,19 @@ pub(super) const OF_VOTERS: &Actions = &[
     (Action::Heal, &[0]),
     (Action::Wipe, GROUPS),
     (Action::ResetInit, &[0b1, 0b10]),
-    (Action::Copy, &[0]),
+    (Action::Copy, &[0, 0b1, 0b100]),
     (Action::PutBack, GROUPS),
     (Action::Remove, EACH),
     (Action::RemoveDelete, &[0b1]),
     (Action::Add, &[0b1, 0b10, 0b100, 0b1000]),
+    (Action::Announce, &[0b10]),
+    (Action::Prepare, &[0b10]),
+    (Action::Widen, &[0b110]),
     (Action::Restore, &[0b1, 0b100, 0b11]),
     (Action::RestoreAlone, &[0b1]),
+    (Action::RestoreAgain, &[0b1, 0b10, 0b110]),
     (Action::Force, &[0b1, 0b10]),
+    (Action::ForceLeftIn, &[0b1]),
     (Action::ForceClone, &[0b1000]),
     (Action::NewToken, EACH),
     (Action::NewTokenAlone, &[0b1]),
@@ -109,6 +125,11 @@ impl fmt::Display for Step {
 /// `None` if a step is not possible. The world is then unchanged.
 type Done = Option<()>;
 
+fn restored(flags: Flags, host: usize) -> Disk {
+    let log = Log { writes: BACKUP, index: 1, is_accident: false };
+    Disk { log, ..flags.bootstrap(host, RESTORED_ORIGIN) }
+}
+
 fn require(condition: bool) -> Done {
     condition.then_some(())
 }
@@ -132,19 +153,32 @@ impl World {
             Action::Wipe => self.swap(hosts, |_, own| own.disk = Disk::default()),
             Action::ResetInit => self.reset(host),
             Action::Copy => {
-                self.copies = self.hosts.map(|Host { disk, flags, order, .. }| Host {
-                    disk,
-                    flags,
-                    order,
-                    ..Host::default()
-                });
+                for host in if hosts.is_empty() { ALL } else { hosts }.iter() {
+                    self.copies[host] = Host { process: Process::default(), ..self.hosts[host] };
+                }
             }
             Action::PutBack => self.put_back(hosts)?,
             Action::Remove | Action::RemoveDelete => self.remove(host, action)?,
-            Action::Add | Action::AddLearner | Action::AddReplica => self.add(host, action)?,
+            Action::Add | Action::AddLearner | Action::AddReplica => {
+                self.announce(host, action != Action::Add)?;
+                self.prepare(host, action == Action::AddReplica)?;
+            }
+            Action::Announce => self.announce(host, false)?,
+            Action::Prepare => self.prepare(host, false)?,
+            Action::Widen => {
+                let flags = Flags::new(FIRST_THREE, self.hosts[0].flags.token);
+                let order = self.hosts[0].order;
+                self.swap(hosts, |_, own| {
+                    *own = Host { disk: Disk::default(), flags, order, ..*own }
+                });
+            }
+            Action::RestoreAgain => self.restore_again(hosts)?,
             Action::Restore => self.restore(hosts, FIRST_THREE),
             Action::RestoreAlone => self.restore(hosts, hosts),
-            Action::Force => self.force(host)?,
+            Action::Force | Action::ForceLeftIn => {
+                self.force(host)?;
+                self.hosts[host].flags.forces = action == Action::ForceLeftIn;
+            }
             Action::ForceClone => self.force_clone(host)?,
             Action::NewToken => self.use_new_token(host, FIRST_THREE)?,
             Action::NewTokenAlone => self.use_new_token(host, hosts)?,
@@ -214,7 +248,6 @@ impl World {
 
     pub(super) fn switch_on(&mut self, host: usize) -> Done {
         require(self.hosts[host].process.phase == Phase::Stopped)?;
-        self.hosts[host].disk.had_force_flag = false;
         self.admit(host, |world| world.hosts[host].process.phase = Phase::Starting);
         Some(())
     }
@@ -224,7 +257,6 @@ impl World {
         let Disk { id, list, history, .. } = std::mem::take(&mut self.hosts[host].disk);
         let after = match self.hosts[host].build {
             Build::Etcd => AfterStop::Exit,
-            Build::Former => AfterStop::NoteAndRestart,
             Build::Current => current::after_stop(self, host, StopCause::Fault),
         };
         self.halt(host, Phase::Starting);
@@ -254,10 +286,8 @@ impl World {
         let copies = self.copies;
         require(copies[hosts.first()].disk.id != 0)?;
         self.past.has_forgotten = true;
-        self.swap(hosts, |host, own| {
-            let Host { disk, flags, order, .. } = copies[host];
-            *own = Host { disk, flags, order, ..*own };
-        });
+        self.past.excuse(Blind::OldCopy);
+        self.swap(hosts, |host, own| *own = Host { process: own.process, ..copies[host] });
         Some(())
     }
 
@@ -276,16 +306,37 @@ impl World {
         Some(())
     }
 
-    /// The new member has the settings that `member add` prints, and so the default token.
-    fn add(&mut self, host: usize, action: Action) -> Done {
+    fn announce(&mut self, host: usize, is_learner: bool) -> Done {
         let leader = self.main_leader(host)?;
-        let Host { disk, process, order, .. } = self.hosts[leader];
+        let Host { disk, process, .. } = self.hosts[leader];
         require(process.followers.has_most_of(disk.list.voters.without(host)))?;
-        self.add_member(leader, host, action != Action::Add);
-        let flags = Flags::new(disk.list.members.with(host), Token::Default);
-        let flags = Flags { is_existing: true, is_replica: action == Action::AddReplica, ..flags };
+        let id = self.new_id();
+        self.add_member(leader, host, id, is_learner);
+        self.announced = Some(Announced {
+            host,
+            members: disk.list.members.with(host),
+            order: self.hosts[leader].order,
+        });
+        Some(())
+    }
+
+    /// The new member has the settings that `member add` prints, and so the default token.
+    fn prepare(&mut self, host: usize, is_replica: bool) -> Done {
+        let Announced { members, order, .. } = self.announced.take_if(|it| it.host == host)?;
+        let flags = Flags { is_existing: true, is_replica, ..Flags::new(members, Token::Default) };
         self.halt(host, Phase::Starting);
-        self.hosts[host] = Host { disk: Disk::default(), flags, order, ..self.hosts[host] };
+        let new =
+            Host { disk: Disk::default(), flags, order, restored_with: None, ..self.hosts[host] };
+        self.hosts[host] = new;
+        Some(())
+    }
+
+    /// This is no order: nobody wants the old data back.
+    fn restore_again(&mut self, hosts: Hosts) -> Done {
+        require(hosts.iter().all(|host| self.hosts[host].restored_with.is_some()))?;
+        self.swap(hosts, |host, own| {
+            own.disk = restored(own.restored_with.expect("checked above"), host);
+        });
         Some(())
     }
 
@@ -294,16 +345,15 @@ impl World {
         // The step may continue an earlier restore.
         let earlier =
             (members - hosts).iter().map(|it| self.hosts[it]).find(|Host { disk, .. }| {
-                let is_restored = disk.history.origin == RESTORED_ORIGIN && disk.forced.is_none();
+                let is_restored = disk.history.origin == RESTORED_ORIGIN && !disk.was_forced;
                 is_restored && disk.list.cluster == flags.derived_cluster()
             });
-        match earlier {
-            Some(other) => self.past.has_forgotten |= !(other.disk.list.started & hosts).is_empty(),
-            None => self.order(hosts),
+        if earlier.is_none() {
+            self.order(hosts);
         }
         self.swap(hosts, |host, own| {
-            let log = Log { writes: BACKUP, index: 1, is_accident: false };
-            own.disk = Disk { log, ..flags.bootstrap(host, RESTORED_ORIGIN) };
+            own.disk = restored(flags, host);
+            own.restored_with = Some(flags);
             own.order = earlier.map_or(own.order, |other| other.order);
         });
     }
@@ -312,17 +362,8 @@ impl World {
         require(self.hosts[host].disk.id != 0 && !self.hosts[host].disk.is_blank)?;
         self.order(Hosts::only(host));
         self.halt(host, Phase::Starting);
-        let Host { disk, build, order, .. } = &mut self.hosts[host];
-        let is_alone = disk.list.voters.len() == 1;
-        disk.forced = Some(if is_alone { Forced::Alone } else { Forced::FromOthers });
-        (disk.had_force_flag, disk.verdict) = (true, None);
-        if *build == Build::Current {
-            disk.marks = disk.marks.with_force(u64::from(*order).reverse_bits());
-        }
-        ALL.iter().for_each(|other| disk.list.remove(other));
-        disk.list.add(host, disk.id, false);
-        disk.list.started = Hosts::only(host);
-        disk.log.index += 1;
+        self.remove_others(host);
+        self.hosts[host].disk.had_force_flag = true;
         Some(())
     }
 
@@ -332,14 +373,6 @@ impl World {
         self.swap(hosts, |_, own| {
             (own.disk, own.flags) = (disk, Flags::new(hosts, Token::Default))
         });
-        // Release 0.10.0 takes the flag for a leftover.
-        if self.hosts[host].build == Build::Former
-            && disk.had_force_flag
-            && disk.list.voters.len() > 1
-        {
-            self.order(hosts);
-            return Some(());
-        }
         self.force(host)
     }
 
@@ -371,8 +404,7 @@ impl World {
         self.order(hosts);
         let mut list = List { cluster: u8::MAX - self.last_order, ..List::default() };
         for host in hosts.iter() {
-            self.last_id += 1;
-            list.add(host, self.last_id, false);
+            list.add(host, self.new_id(), false);
         }
         let history = History { origin: PROMOTED_ORIGIN, first_request: 0 };
         let (log, promoted_from) = (source.disk.log, Some(source.disk.list.cluster));

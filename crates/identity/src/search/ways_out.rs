@@ -14,7 +14,7 @@ impl World {
             let out = wanted.iter().filter(|host| !self.serves(*host));
             let Some(host) = out.min_by_key(|it| self.hosts[*it].process.phase == Phase::Running)
             else {
-                return !self.ending().faults.iter().any(|fault| fault.is_decidable());
+                return self.ending().faults.iter().all(|fault| self.excuse_for(*fault).is_some());
             };
             self.follow(host);
         }
@@ -63,6 +63,10 @@ impl World {
                 self.swap(hosts, |_, own| {
                     (own.flags.initial, own.flags.is_existing) = (members, true)
                 });
+                self.settle();
+            }
+            (Remedy::RemoveForce, _) => {
+                self.swap(hosts, |_, own| own.flags.forces = false);
                 self.settle();
             }
             (other, _) => unreachable!("no host has a cause for {other:?}"),

@@ -5,6 +5,7 @@ use std::ops::{BitAnd, BitOr, Sub};
 
 use machine::{History, Marks};
 
+use super::evidence::{Blind, Ignored};
 use crate::AutoRepair;
 
 pub(super) const HOSTS: usize = 4;
@@ -93,8 +94,6 @@ impl fmt::Display for Hosts {
 pub(super) enum Build {
     #[default]
     Etcd,
-    /// Release 0.10.0.
-    Former,
     Current,
 }
 
@@ -123,10 +122,11 @@ pub(super) struct Flags {
     pub(super) token: Token,
     pub(super) is_existing: bool,
     pub(super) is_replica: bool,
+    pub(super) forces: bool,
 }
 
 impl Flags {
-    /// Added members get higher IDs.
+    /// Added members get higher IDs: odd ones by a rejoin, and even ones by `member add`.
     pub(super) const DERIVED_ID_MAX: u8 = 16;
 
     pub(super) fn new(initial: Hosts, token: Token) -> Self {
@@ -209,14 +209,8 @@ pub(super) enum Verdict {
     LeftBehind { cluster: u8, history: History },
 }
 
-/// What `--force-new-cluster` has done to a disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Forced {
-    Alone,
-    FromOthers,
-}
-
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(super) struct Disk {
     /// 0 if there is no data.
     pub(super) id: u8,
@@ -227,12 +221,25 @@ pub(super) struct Disk {
     pub(super) history: History,
     pub(super) marks: Marks,
     pub(super) verdict: Option<Verdict>,
-    /// Set if a note says that this member has run.
+    /// Set if a note says that a cluster has claimed this member.
     pub(super) noted_token: Option<Token>,
     pub(super) noted_peers: Hosts,
     pub(super) had_force_flag: bool,
-    pub(super) forced: Option<Forced>,
+    pub(super) was_forced: bool,
     pub(super) promoted_from: Option<u8>,
+    /// For the checks only: a start on this disk has met a cluster.
+    pub(super) was_contradicted: bool,
+}
+
+impl Disk {
+    /// Returns whether the disk is empty, or is as a bootstrap, a join or a restore has left it.
+    pub(super) fn has_never_run(&self) -> bool {
+        self.is_blank || self.list.started.is_empty()
+    }
+
+    pub(super) fn is_just_restored(&self) -> bool {
+        self.history.origin == RESTORED_ORIGIN && self.has_never_run()
+    }
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -261,7 +268,6 @@ pub(super) struct EarlierRun {
 pub(super) struct Process {
     pub(super) phase: Phase,
     pub(super) has_served: bool,
-    pub(super) was_claimed: bool,
     pub(super) vanished: Option<EarlierRun>,
     /// It votes for no shorter log.
     pub(super) index_min: u8,
@@ -275,6 +281,8 @@ pub(super) struct Process {
 pub(super) struct Host {
     pub(super) disk: Disk,
     pub(super) flags: Flags,
+    /// The flags of the last restore on this host.
+    pub(super) restored_with: Option<Flags>,
     pub(super) process: Process,
     pub(super) build: Build,
     /// Whether those whom it calls cannot ask it.
@@ -306,13 +314,14 @@ impl Host {
     pub(super) fn leads(&self) -> bool {
         !self.process.followers.is_empty()
     }
+}
 
-    /// Returns whether it answers that it has never run.
-    pub(super) fn is_new(&self) -> bool {
-        let Process { phase, was_claimed, vanished, .. } = self.process;
-        let is_empty = self.disk.id == 0 && self.disk.noted_token.is_none();
-        phase == Phase::Starting && is_empty && !was_claimed && vanished.is_none()
-    }
+/// What `member add` has printed for a host that the operator has yet to prepare.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Announced {
+    pub(super) host: usize,
+    pub(super) members: Hosts,
+    pub(super) order: u8,
 }
 
 /// What only the checks know.
@@ -329,6 +338,21 @@ pub(super) struct Past {
     pub(super) is_restless: bool,
     /// A member has kept its ID with an older log, or with none.
     pub(super) has_forgotten: bool,
+    /// A cluster has served without a write that a disk still had.
+    pub(super) has_served_stale: bool,
+    pub(super) ignored: Option<Ignored>,
+    /// The first start without evidence.
+    pub(super) blind: Option<Blind>,
+}
+
+impl Past {
+    pub(super) fn ignore(&mut self, evidence: Ignored) {
+        self.ignored.get_or_insert(evidence);
+    }
+
+    pub(super) fn excuse(&mut self, start: Blind) {
+        self.blind.get_or_insert(start);
+    }
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Hash)]
@@ -338,6 +362,7 @@ pub(super) struct World {
     pub(super) copies: [Host; HOSTS],
     /// The hosts that reach only each other.
     pub(super) cut: Hosts,
+    pub(super) announced: Option<Announced>,
     pub(super) mode: AutoRepair,
     /// Whether no client writes.
     pub(super) is_idle: bool,
@@ -371,10 +396,6 @@ impl World {
             && own.list.members.has(peer)
             && other.list.cluster == own.list.cluster
             && other.list.has_removed(own.id)
-    }
-
-    pub(super) fn rejoins(&self, host: usize) -> bool {
-        self.mode == AutoRepair::Full && self.hosts[host].build != Build::Etcd
     }
 
     pub(super) fn leader_of(&self, host: usize) -> Option<usize> {

@@ -8,13 +8,13 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use machine::membership::Member;
+use machine::membership::{Member, is_self_promoting};
 use machine::{History, Marks};
 
 use crate::planted::{Planted, is_planted};
 use crate::{
     Answers, AutoRepair, Files, FirstStart, Identity, Lineage, Local, Peers, Settings, Surveyed,
-    View,
+    Unstarted, View,
 };
 
 /// One round of answers, and what the member knows without them.
@@ -87,7 +87,7 @@ impl Survey<'_> {
             }
             if self.is_trusted(url, view) {
                 trusted.push((url, view));
-            } else if self.expects_member(view) {
+            } else if self.stored.files != Files::Restored && self.expects_member(view) {
                 others.push((url, view));
             }
         }
@@ -96,8 +96,9 @@ impl Survey<'_> {
             None => Outcome { peers: self.formation(), ..Outcome::default() },
         };
         let has_silent_witness = self.stored.member.is_none()
+            && self.settings.first_start != FirstStart::Joins
             && self.witnesses.iter().any(|url| matches!(self.answers.get(url), Some(None)));
-        let has_no_cluster = matches!(outcome.peers, Peers::New | Peers::Silent);
+        let has_no_cluster = outcome.peers.has_no_cluster();
         if has_no_cluster && !outcome.view.is_confirmed && !others.is_empty() {
             outcome.peers = Peers::OtherCluster;
         } else if has_no_cluster && outcome.cluster.is_empty() && has_silent_witness {
@@ -160,7 +161,9 @@ impl Survey<'_> {
                 && self.listed(view).is_none();
         }
         if lineage.cluster != 0 {
-            return true;
+            // A restore by etcd's tool may have the IDs of the cluster that it replaces.
+            let is_replaced = view.profile.history.origin == History::EMPTY_ORIGIN;
+            return !(self.stored.files == Files::Restored && is_replaced);
         }
         // The first member of a cluster that has grown can only go by its callers.
         if self.named.is_empty() {
@@ -171,11 +174,11 @@ impl Survey<'_> {
                 !other.lineage().contradicts(view.lineage()) || view.supersedes(other.cluster);
             self.named.contains(other_url) && is_related && other.urls().any(|it| it == url)
         });
-        // A peer with a mistake in its settings must not keep the others from bootstrapping.
+        // A peer with a mistake in its list has no quorum, and must not hold up the others.
         let matters = self.settings.first_start == FirstStart::Joins
             || self.settings.derived.cluster == view.cluster
             || view.began_with_data()
-            || (has_run(view) && self.listed(view).is_some());
+            || (has_run(view) && !is_planted(Planted::NamedPeerIgnored));
         matters && (self.named.contains(url) || is_vouched_for)
     }
 
@@ -243,26 +246,32 @@ impl Survey<'_> {
                 .any(|it| it.members.member(own.id).is_some_and(Member::has_started))
             || (matches!(files, Files::LogLost | Files::EntriesLost | Files::Vanished)
                 && member.is_none_or(|id| id == own.id));
+        // Only initial members have a name before their start.
+        let is_reserved = is_self_promoting(own.id)
+            || !own.name.is_empty()
+            || has_approval
+            || files == Files::Replaced
+            || self.settings.is_replica
+            || is_planted(Planted::JoinsUnasked);
         match files {
-            Files::Unchecked => known(view.is_confirmed || makes_majority),
             Files::Removed | Files::Replaced if member == Some(own.id) => Peers::Unsure,
             _ if has_run => known(view.is_confirmed),
             _ if self.awaits_founder(view) && view.is_confirmed => Peers::New,
             _ if self.awaits_founder(view) => self.formation(),
             _ if !own.is_learner && self.settings.is_replica => Peers::AddedAsVoter,
-            _ if view.is_confirmed || makes_majority => Peers::Added,
-            _ => Peers::Unsure,
+            _ if !view.is_confirmed && !makes_majority => Peers::Unsure,
+            _ if is_reserved => Peers::Reserved,
+            _ => Peers::Added,
         }
     }
 
     /// Returns whether `view` waits for this member under the IDs that it would derive.
     fn awaits_founder(&self, view: &View) -> bool {
         let Some(own) = self.listed(view).filter(|it| !it.has_started()) else { return false };
+        let identity = Identity { member: own.id, cluster: view.cluster };
         match self.settings.first_start {
-            FirstStart::Forms => {
-                let identity = Identity { member: own.id, cluster: view.cluster };
-                self.settings.derived == identity && !view.began_with_data()
-            }
+            _ if self.stored.files == Files::Restored => self.settings.derived == identity,
+            FirstStart::Forms => self.settings.derived == identity && !view.began_with_data(),
             // The ids depend on the backup. Only initial members have a name before their start.
             FirstStart::Restores => {
                 !own.name.is_empty() && view.members.members().len() == self.settings.initial.len()
@@ -271,17 +280,31 @@ impl Survey<'_> {
         }
     }
 
-    /// A silent member may be the last one that has the data.
+    /// A silent member may be the last one that has the data. Nothing is served without a majority,
+    /// so a founder loses nothing if it waits for the answers of one.
     fn formation(&self) -> Peers {
-        let is_new = |url: &String| match self.answers.get(url) {
-            Some(Some(Surveyed::Empty)) => true,
-            Some(Some(Surveyed::Member(view))) => self.awaits_founder(view),
-            Some(Some(Surveyed::ShortLog(_)) | None) | None => self.settings.urls.contains(url),
+        let answer = |url: &String| match self.answers.get(url) {
+            Some(Some(Surveyed::Unstarted(peer))) => Some(*peer),
+            Some(Some(Surveyed::Member(view))) if self.awaits_founder(view) => {
+                Some(Unstarted::default())
+            }
+            _ => self.settings.urls.contains(url).then(Unstarted::default),
         };
         let members = &self.settings.initial;
-        let is_initial = |url: &String| members.iter().any(|urls| urls.contains(url));
-        if members.iter().all(|urls| urls.iter().any(is_new)) && self.named.iter().all(is_initial) {
+        let new: Vec<Unstarted> =
+            members.iter().filter_map(|urls| urls.iter().find_map(answer)).collect();
+        let is_accounted_for =
+            |url: &String| answer(url).is_some() || members.iter().any(|urls| urls.contains(url));
+        let founds_empty = self.is_empty() && self.settings.first_start == FirstStart::Forms;
+        if founds_empty && new.iter().any(|it| it.is_restored) {
+            // That member starts first, and its view then decides.
+            Peers::FewNew
+        } else if new.len() == members.len() && self.named.iter().all(is_accounted_for) {
             Peers::New
+        } else if new.iter().filter(|it| !it.was_claimed).count() > members.len() / 2 {
+            Peers::MostNew
+        } else if self.answers.values().flatten().any(|it| matches!(it, Surveyed::Unstarted(_))) {
+            Peers::FewNew
         } else {
             Peers::Silent
         }

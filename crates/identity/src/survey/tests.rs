@@ -105,6 +105,7 @@ fn an_unstarted_id_is_free_only_if_nothing_has_run_under_it() {
         })
     };
     assert_eq!(added(|_| {}), Peers::Added);
+    assert_eq!(added(|case| case.stored.has_approval = true), Peers::Reserved);
     assert_eq!(added(|case| case.settings.is_replica = true), Peers::AddedAsVoter);
     assert_eq!(added(|case| case.views[0].profile.met_learners = vec![9]), Peers::KnownToQuorum);
     let vanished =
@@ -127,7 +128,7 @@ fn an_approval_explains_a_removal() {
 #[test]
 fn a_restored_cluster_waits_only_for_members_that_restore_too() {
     for (first_start, expected) in
-        [(FirstStart::Restores, Peers::New), (FirstStart::Forms, Peers::Added)]
+        [(FirstStart::Restores, Peers::New), (FirstStart::Forms, Peers::Reserved)]
     {
         let found = peers(|case, entry| {
             (case.settings.first_start, case.settings.initial) =

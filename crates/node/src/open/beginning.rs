@@ -10,6 +10,7 @@ use storage::wal::{self, Record};
 use storage::{Disk, LogPosition};
 
 use super::log::is_of_restore;
+use super::new_cluster::BOOTSTRAP_TERM;
 
 /// Returns the label, without ids, of a database that has applied the log in `dir` up to `applied`.
 pub(crate) fn label(disk: &dyn Disk, dir: &Path, applied: u64) -> Label {
@@ -22,6 +23,22 @@ pub(crate) fn label(disk: &dyn Disk, dir: &Path, applied: u64) -> Label {
     let awaits_first_request =
         found.history.first_request == 0 && (applied == 0 || has_applied_no_request);
     Label { awaits_first_request, ..Label::new(0, 0, found.history) }
+}
+
+/// Returns whether the log in `dir` is that of a restore, and has seen no election since.
+pub(crate) fn is_unused_restore(disk: &dyn Disk, dir: &Path) -> bool {
+    let mut is_restore = false;
+    let until_used = |record| match record {
+        Record::Snapshot(record) => {
+            is_restore = is_of_restore(&record);
+            ControlFlow::Continue(())
+        }
+        Record::State(state) if state.term > BOOTSTRAP_TERM => ControlFlow::Break(()),
+        Record::Entry(_) if is_restore => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    };
+    // An attempt to start reports any damage.
+    wal::visit_first_segment(disk, dir, until_used).unwrap_or(false) && is_restore
 }
 
 /// A log as far as it was read.

@@ -228,7 +228,12 @@ impl Journal {
 
     /// Returns whether a member of some cluster has had trouble in this directory.
     pub(crate) fn shows_a_member(&self) -> bool {
-        self.pending.is_some() || !self.finished.is_empty()
+        self.is_repairing() || !self.finished.is_empty()
+    }
+
+    /// Returns whether a start without data has met a cluster ([`identity::notes_claim`]).
+    pub(crate) fn has_claim(&self) -> bool {
+        self.pending.is_some() && !self.is_repairing()
     }
 
     /// Returns whether a running member has found damage in pages that a start does not read.

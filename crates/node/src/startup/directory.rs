@@ -2,6 +2,7 @@
 
 use identity::{Files, Force, LeftBehind, Lineage, ShortLog, Split, Stored};
 use machine::Label;
+use machine::membership::Member;
 use storage::backend::is_missing;
 use storage::datadir::DataDir;
 use storage::{Disk, Fault, OpenMode, wal};
@@ -65,8 +66,26 @@ impl Directory {
         if let Some(verdict) = verdict.filter(|_| !is_ordered) {
             directory.read_evidence(disk)?;
             directory.take_finding(verdict.finding);
+        } else if !is_ordered {
+            directory.look_for_restore(disk)?;
         }
         Ok(directory)
+    }
+
+    /// Notices a restore on which no member has run.
+    pub(super) fn look_for_restore(&mut self, disk: &dyn Disk) -> Result<(), Fault> {
+        if beginning::is_unused_restore(disk, self.data_dir.wal()) {
+            self.read_evidence(disk)?;
+            if self.restored_members().len() > 0 {
+                self.set(Files::Restored, "the data directory is restored, and has not been used");
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the initial members of [`Files::Restored`], which the settings need not name.
+    pub(super) fn restored_members(&self) -> impl ExactSizeIterator<Item = &Member> {
+        self.evidence.memberships[1].members()
     }
 
     pub(super) fn read_evidence(&mut self, disk: &dyn Disk) -> Result<(), Fault> {

@@ -12,7 +12,7 @@ mod survey;
 use std::sync::Arc;
 use std::time::Duration;
 
-use identity::{Decision, Facts, Files, Force, Peers, Reason, Remedy, Surveyed, decide};
+use identity::{Decision, Facts, Files, Force, Peers, Reason, Remedy, Surveyed, Unstarted, decide};
 use machine::History;
 use machine::membership::is_self_promoting;
 use storage::{Disk, wal};
@@ -23,7 +23,7 @@ pub use self::refusal::Refused;
 use self::restart::Ending;
 pub use self::restart::{EarlierRun, after_stop};
 use self::survey::Heard;
-use crate::repair::journal::Finding;
+use crate::repair::journal::{Finding, Journal};
 use crate::repair::{self, Cause, CopyRequest, Joining, PlaceRequest, Progress, Repair};
 use crate::{AutoRepair, Bootstrap, Config, Decided, FirstStart, StartError, promote};
 
@@ -216,9 +216,6 @@ impl Startup {
                     self.directory.files = Files::Unchecked;
                 }
                 Decision::Ask => {
-                    if self.directory.files == Files::Unchecked {
-                        self.directory.read_evidence(&*self.disk)?;
-                    }
                     if self.knows_peers() || !self.config.repair.listen_time.is_zero() {
                         return Ok(Step::Ask(Request::Survey(self.contacts())));
                     }
@@ -262,12 +259,12 @@ impl Startup {
         Facts {
             mode: self.config.repair.mode,
             first_start: self.config.repair.first_start,
-            is_alone: self.config.bootstrap.members.len() <= 1,
+            is_alone: self.initial_members().len() <= 1,
             force: self.force,
             files: self.directory.files,
             peers: self.heard.outcome.peers,
             recheck: self.heard.recheck,
-            was_claimed: self.heard.was_claimed,
+            was_claimed: self.directory.journal.has_claim(),
             is_backup_empty: self.is_backup_empty,
         }
     }
@@ -365,33 +362,38 @@ impl Startup {
     }
 
     /// Reports the end of [`Step::Restore`]. Without a backup, the member founds its cluster empty.
-    pub fn restored(&mut self, has_data: bool) {
+    pub fn restored(&mut self, has_data: bool) -> Result<(), Refused> {
         assert_eq!(self.decision, Decision::Restore);
+        self.is_backup_empty = !has_data;
         if has_data {
             (self.directory.files, self.has_no_log) = (Files::Unchecked, false);
-        } else {
-            self.is_backup_empty = true;
+            self.directory.journal = Journal::load(&*self.disk, &self.config.directories())?;
+            // A lone member has just listened for callers. Several only now know their IDs.
+            if !self.facts().is_alone {
+                self.directory.look_for_restore(&*self.disk)?;
+                self.heard.outcome.peers = Peers::Unasked;
+            }
         }
+        Ok(())
     }
 
-    /// Returns whether the member has never run, as far as it knows.
-    fn is_new(&self) -> bool {
-        self.directory.files == Files::Empty && !self.heard.was_claimed
+    /// Returns what the member is, if it has never run on its directory.
+    fn unstarted(&self) -> Option<Unstarted> {
+        let Directory { files, journal, .. } = &self.directory;
+        let (is_restored, was_claimed) = (*files == Files::Restored, journal.has_claim());
+        (is_restored || *files == Files::Empty).then_some(Unstarted { is_restored, was_claimed })
     }
 
     /// Returns what this process answers to the surveys of other members.
     pub fn answer(&self) -> Option<Surveyed> {
-        if self.is_new() {
-            Some(Surveyed::Empty)
-        } else {
-            self.directory.short_log().map(Surveyed::ShortLog)
-        }
+        let short_log = || self.directory.short_log().map(Surveyed::ShortLog);
+        self.unstarted().map(Surveyed::Unstarted).or_else(short_log)
     }
 
     /// Returns what is wrong with the member, unless this is an ordinary start.
     pub fn problem(&self) -> Option<&str> {
-        (!self.is_new() && self.directory.files != Files::Unchecked)
-            .then_some(&self.directory.problem)
+        let is_founder = self.unstarted().is_some_and(|it| !it.was_claimed);
+        (!is_founder && self.directory.files != Files::Unchecked).then_some(&self.directory.problem)
     }
 
     /// Takes an id that has never started, and sets any files aside.

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use identity::{Decision, Force, Identity, Promotion};
+use identity::{Decision, Force, Identity, Outcome, Promotion};
 use machine::MarkSet;
 use storage::datadir::create_dir_all;
 use storage::{Disk, Fault, OrFault as _};
@@ -18,10 +18,10 @@ impl Startup {
     pub fn started(self, node: &Node) -> Result<(), Fault> {
         assert!(self.decision.starts_node(), "{:?} starts no node", self.decision);
         let (status, data_dir, force) = (node.status(), self.config.directories(), self.force);
-        if force == Force::Repeated && self.decision == Decision::Resume {
+        if force == Force::Repeated {
             tracing::warn!(
-                "ignoring --force-new-cluster, which the previous start had too, because the cluster has a majority; remove \
-                 the flag. To force a new cluster again, stop the other members first"
+                "ignoring --force-new-cluster, because the previous start had it too; remove the flag. To force a new \
+                 cluster again, start once without it"
             );
         }
         let identity = Identity { member: status.member(), cluster: status.cluster() };
@@ -59,10 +59,13 @@ impl Startup {
         Ok(())
     }
 
-    /// Stores that a cluster claims this empty member ([`identity::notes_claim`]).
+    /// Stores that this member, which has never run, has met a cluster ([`identity::notes_claim`]).
     pub(super) fn note_claim(&mut self) -> Result<(), Fault> {
         let new = Pending::new(Cause::Disk, self.directory.problem.clone(), &self.config);
-        let pending = Pending { peers: self.heard.outcome.view.urls().cloned().collect(), ..new };
+        let Outcome { view, listed_id, .. } = &self.heard.outcome;
+        // The members of a cluster that does not list this one are none of its peers.
+        let peers = view.urls().filter(|_| *listed_id != 0).cloned().collect();
+        let pending = Pending { peers, ..new };
         let data_dir = self.config.directories();
         create_dir_all(&*self.disk, &data_dir.member())?;
         self.directory.journal =

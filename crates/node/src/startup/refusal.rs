@@ -11,7 +11,7 @@ use super::survey::VANISHED_TIMEOUTS;
 use crate::{AutoRepair, FirstStart, StartError, check_command, repair};
 
 const NEW_TOKEN: &str = "set a new --initial-cluster-token that no member has run with (with \
-    kubeadm, under etcd.local.extraArgs), after stopping any old members of etcd or Quorate 0.10";
+    kubeadm, under etcd.local.extraArgs), after stopping any old members of etcd";
 
 /// Why a member exits or waits.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -66,7 +66,9 @@ impl Startup {
         let (mut text, remedy) = (self.text(reason), reason.remedy());
         let has_quorum = self.heard.outcome.view.is_confirmed;
         let is_about_settings = matches!(reason, Reason::ForcedWithoutData | Reason::ReplicaVotes);
-        if !has_quorum && !is_about_settings && reason != Reason::Files && self.knows_peers() {
+        let is_founding = self.problem().is_none() && reason == Reason::Silent;
+        let needs_majority = !is_about_settings && !is_founding && reason != Reason::Files;
+        if !has_quorum && needs_majority && self.knows_peers() {
             text = format!("{text}. {}", self.without_majority());
         }
         Refused { text, remedy }
@@ -95,8 +97,8 @@ impl Startup {
                 self.failure.clone().unwrap_or_else(|| self.left_behind())
             }
             Reason::Emptied => format!(
-                "{root} has no data, but this member has run before, so it refuses to bootstrap a \
-                 new cluster. Put `member` back, or mount its volume. If it is lost, {add_again}. \
+                "{root} has no data, but this member has run before or has met a cluster, so it \
+                 refuses to bootstrap a new one. Put `member` back, or mount its volume. If it is lost, {add_again}. \
                  To begin a new cluster, empty the whole directory, and {NEW_TOKEN}"
             ),
             Reason::HasRun if self.config.repair.first_start == FirstStart::Joins => format!(
@@ -110,8 +112,18 @@ impl Startup {
             Reason::NotNew => format!(
                 "this member would bootstrap an empty cluster beside one that exists or has \
                  restored data ({heard}). To join that, set --initial-cluster-state=existing and \
-                 list its members in --initial-cluster; or restore the same snapshot here. To \
+                 list its members in --initial-cluster, after `quorate ctl member add` if it does \
+                 not list this member; or restore the same snapshot here. To \
                  begin a new cluster, {NEW_TOKEN}"
+            ),
+            Reason::Unprepared => format!(
+                "{problem}. `member add` has made the ID {id:x} for this member: empty {files}, and start it with the \
+                 settings that this command has printed"
+            ),
+            Reason::RestoredAgain => format!(
+                "{root} is restored, but a cluster with the IDs of this restore has run without this data ({heard}). If a \
+                 script has restored a lost volume, turn that off, {add_again}. To restore the whole cluster, stop all its \
+                 members first, and then restore each again"
             ),
             Reason::ForcedWithoutData => format!(
                 "--force-new-cluster is set, but {root} has no data. Remove the flag here, and set it only on the one \
@@ -123,16 +135,15 @@ impl Startup {
                  `quorate ctl member add`, and start it with the settings that this prints"
             ),
             Reason::NoCluster => {
-                "no other member has a cluster to join (--initial-cluster-state=existing)"
-                    .to_owned()
+                format!(
+                    "no other member has a cluster to join (--initial-cluster-state=existing): {heard}"
+                )
             }
-            Reason::Silent if self.directory.files == Files::Emptied || self.heard.was_claimed => {
-                format!("{heard}. {}", self.text(Reason::Emptied))
-            }
-            Reason::Silent => format!(
-                "{problem}, and a member may have this cluster's data but did not answer ({heard}); with --auto-repair=full \
-                 a cluster forms only when all its members are up. Start them, or list the current members in --initial-cluster"
+            Reason::Silent if self.problem().is_some() => format!(
+                "{heard}. {}, or start all its members without data",
+                self.text(Reason::Emptied)
             ),
+            Reason::Silent => self.awaiting_founders(),
             Reason::NoQuorum => heard.clone(),
             Reason::Paused | Reason::Vanished | Reason::Exchanged | Reason::LostEntries => {
                 self.staying_up(reason)
@@ -156,6 +167,23 @@ impl Startup {
                  directory or volume since, the newer data is there. Otherwise start it again when the cluster serves"
             ),
         }
+    }
+
+    fn awaiting_founders(&self) -> String {
+        let Startup { directory, heard, config, .. } = self;
+        let needs_all =
+            config.repair.mode == AutoRepair::Full && directory.files != Files::Restored;
+        let rule = if needs_all {
+            "with --auto-repair=full a cluster forms only when all its members are up"
+        } else {
+            "a cluster forms only when a majority of its members is up"
+        };
+        format!(
+            "{}, and too few members have answered that they are new too ({}); {rule}. Start them, or list the current members \
+             in --initial-cluster. A member that serves a cluster is not new: to join it, run `quorate ctl member add`, and use \
+             the settings that this prints, without another --initial-cluster-token",
+            directory.problem, heard.summary
+        )
     }
 
     /// Explains why a member neither serves nor exits.

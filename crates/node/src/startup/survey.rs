@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use identity::{
     Answers, Decision, Files, Identity, Outcome, Peers, Profile, Reaction, Reason, Recheck,
-    Running, Settings, Survey, Surveyed, View, decide,
+    Running, Settings, Survey, Surveyed, Unstarted, View,
 };
 
 use super::restart::Note;
@@ -31,7 +31,6 @@ pub(super) struct Heard {
     witnesses: BTreeSet<String>,
     pub(super) outcome: Outcome,
     pub(super) recheck: Recheck,
-    pub(super) was_claimed: bool,
     /// For how long the process had been asking when it noticed that its files had vanished.
     vanished_at: Option<Duration>,
     /// The last answers, for people.
@@ -99,11 +98,8 @@ impl Startup {
         if facts.files == Files::Paused {
             return self.look_for_proof(answers);
         }
-        if self.is_new() && facts.peers.is_claim() && decide(facts) != Decision::Restore {
-            self.heard.was_claimed = true;
-            if identity::notes_claim(facts) {
-                self.note_claim()?;
-            }
+        if !facts.was_claimed && identity::notes_claim(facts) {
+            self.note_claim()?;
         }
         if facts.files == Files::Vanished {
             // A survey without anybody to ask counts as endless.
@@ -135,14 +131,29 @@ impl Startup {
         }
     }
 
+    /// Returns the peer URLs of each member with which the cluster would begin.
+    pub(super) fn initial_members(&self) -> Vec<Vec<String>> {
+        if self.directory.files == Files::Restored {
+            self.directory.restored_members().map(|it| it.peer_urls.clone()).collect()
+        } else {
+            self.config.bootstrap.members.iter().map(|it| it.peer_urls.clone()).collect()
+        }
+    }
+
     fn settings(&self) -> Settings {
-        let config = &self.config;
+        let (config, stored) = (&self.config, self.directory.stored());
+        let derived = match stored.member {
+            Some(member) if stored.files == Files::Restored => {
+                Identity { member, cluster: stored.lineage.cluster }
+            }
+            _ => config.bootstrap.identity(&config.name).unwrap_or_default(),
+        };
         Settings {
             name: config.name.clone(),
             urls: config.own_urls(),
-            initial: config.bootstrap.members.iter().map(|it| it.peer_urls.clone()).collect(),
+            initial: self.initial_members(),
             token: config.bootstrap.cluster_token.clone(),
-            derived: config.bootstrap.identity(&config.name).unwrap_or_default(),
+            derived,
             first_start: config.repair.first_start,
             mode: config.repair.mode,
             is_replica: config.site.role == MemberRole::Replica,
@@ -154,11 +165,11 @@ impl Startup {
         let (timeout, outcome) = (self.config.raft.election_timeout(), &self.heard.outcome);
         match (self.directory.files, outcome.peers) {
             (Files::Vanished, Peers::KnownToQuorum) => VANISHED_TIMEOUTS * timeout,
-            (_, Peers::Added | Peers::KnownToQuorum) => Duration::ZERO,
+            (_, Peers::Added | Peers::Reserved | Peers::KnownToQuorum) => Duration::ZERO,
             (Files::Removed | Files::Vanished, _) => REMOVED_TIMEOUTS * timeout,
             (Files::Replaced, _) => REPLACED_TIMEOUTS * timeout,
-            (Files::Empty | Files::Emptied, Peers::New | Peers::Silent)
-                if outcome.cluster.is_empty() =>
+            (Files::Empty | Files::Emptied | Files::Restored, peers)
+                if peers.has_no_cluster() && outcome.cluster.is_empty() =>
             {
                 self.config.repair.listen_time
             }
@@ -219,7 +230,11 @@ impl Startup {
 fn summary(answers: &Answers) -> String {
     let lines = answers.iter().map(|(url, answer)| match answer {
         None => format!("{url}: it is down, or lacks its data"),
-        Some(Surveyed::Empty) => format!("{url}: it is empty"),
+        Some(Surveyed::Unstarted(Unstarted { is_restored, was_claimed })) => format!(
+            "{url}: it is {}{}",
+            if *is_restored { "restored" } else { "empty" },
+            if *was_claimed { ", and has met a cluster" } else { "" }
+        ),
         Some(Surveyed::ShortLog(_)) => format!("{url}: its log has lost entries"),
         Some(Surveyed::Member(view)) if view.is_confirmed => {
             format!("{url}: it serves cluster {:x}", view.cluster)

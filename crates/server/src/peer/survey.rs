@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use http::header::HeaderName;
 use http::{HeaderMap, Method};
-use identity::{Answers, Identity, Profile, Surveyed, View};
+use identity::{Answers, Identity, Profile, Surveyed, Unstarted, View};
 use machine::membership::{Member, Membership};
 use node::Event;
 use parking_lot::Mutex;
@@ -29,6 +29,9 @@ use crate::config::Url;
 pub const PROFILE: HeaderName = HeaderName::from_static("x-quorate-profile");
 /// The header with the [`identity::ShortLog`] of a member that waits for the other voters.
 pub const SHORT_LOG: HeaderName = HeaderName::from_static("x-quorate-short-log");
+/// The header with the [`Unstarted`] of a member that is restored or claimed. Release 0.11.0 takes
+/// any [`FIRST_START`] for an empty member, and this header for silence.
+pub const UNSTARTED: HeaderName = HeaderName::from_static("x-quorate-unstarted");
 
 /// The least time for a response. etcd waits as long for each member before it founds a cluster.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -56,6 +59,11 @@ impl Callers {
             }
         }
         self.added.notify_one();
+    }
+
+    /// Waits until a member calls.
+    pub async fn called(&self) {
+        self.added.notified().await;
     }
 
     /// Returns those since the last call. Members keep calling, so none is missed for long.
@@ -90,7 +98,10 @@ async fn ask(connector: &Connector, url: &str, time: Duration) -> io::Result<Sur
     };
     let (head, body) = get("/members").await?;
     if head.headers.contains_key(FIRST_START) {
-        return Ok(Surveyed::Empty);
+        return Ok(Surveyed::Unstarted(Unstarted::default()));
+    }
+    if let Some(peer) = head.headers.get(UNSTARTED) {
+        return Ok(Surveyed::Unstarted(serde_json::from_slice(peer.as_bytes())?));
     }
     if let Some(log) = head.headers.get(SHORT_LOG) {
         return Ok(Surveyed::ShortLog(serde_json::from_slice(log.as_bytes())?));
@@ -175,7 +186,7 @@ pub(super) async fn watch(connector: Connector, services: Services, callers: Rc<
             answers.values().flatten().filter_map(Surveyed::view).cloned().collect();
         services.compare_with(&views).await;
         if is_idle {
-            callers.added.notified().await;
+            callers.called().await;
         } else {
             sleep(election_timeout / 2).await;
         }

@@ -55,7 +55,7 @@ impl Asker {
         startup: &mut Startup,
         mut request: Request,
     ) -> Result<Step, Refused> {
-        let began = Instant::now();
+        let (began, mut was_called) = (Instant::now(), false);
         loop {
             match request {
                 Request::Survey(urls) => {
@@ -74,10 +74,15 @@ impl Asker {
                 }
                 Request::Wait(time, reason) => {
                     let whom = if startup.knows_peers() { " for the other members" } else { "" };
-                    if let Some(reason) = reason {
+                    if let Some(reason) = &reason {
                         self.show(&format!("waiting{whom}: {reason}"));
                     }
-                    sleep(time).await;
+                    // The first call is usually that of another founder, which needs this vote.
+                    if reason.is_some() && !was_called {
+                        was_called = timeout(time, self.shared.callers.called()).await.is_ok();
+                    } else {
+                        sleep(time).await;
+                    }
                     startup.add_callers(self.shared.callers.take());
                 }
             }

@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use identity::Surveyed;
+use identity::{Surveyed, Unstarted};
 use port::http::body::{RequestBody, ResponseBody};
 use port::http::handler::Handler;
 use port::http::limits::Limits;
@@ -45,7 +45,7 @@ use crate::metrics::repair_families;
 use crate::node_options;
 use crate::peer::repair::{CONFIRM_PATH, FIRST_START, SECRET, json};
 use crate::peer::shared_socket::Io;
-use crate::peer::survey::SHORT_LOG;
+use crate::peer::survey::{SHORT_LOG, UNSTARTED};
 
 /// Connections of each kind. The repair itself needs descriptors, too.
 const CONNECTIONS_MAX: usize = 256;
@@ -166,7 +166,10 @@ fn answer_peer(request: &Request<Incoming>, shared: &Shared) -> Response<Respons
     let mut response = text(StatusCode::SERVICE_UNAVAILABLE, explanation(shared) + "\n");
     let headers = response.headers_mut();
     match &shared.state.lock().answer {
-        Some(Surveyed::Empty) => headers.insert(FIRST_START, HeaderValue::from_static("true")),
+        Some(Surveyed::Unstarted(own)) if *own == Unstarted::default() => {
+            headers.insert(FIRST_START, HeaderValue::from_static("true"))
+        }
+        Some(Surveyed::Unstarted(own)) => headers.insert(UNSTARTED, header_value(&json(own))),
         Some(Surveyed::ShortLog(log)) => headers.insert(SHORT_LOG, header_value(&json(log))),
         Some(Surveyed::Member(_)) | None => None,
     };

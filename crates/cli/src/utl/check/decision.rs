@@ -14,7 +14,7 @@ pub(super) fn read(
     let mut directory = Directory::read(disk, data_dir, wal::SEGMENT_BYTES)?;
     match (directory.files, inspected) {
         (Files::Unchecked, Ok(false)) => directory.record_no_data(disk)?,
-        (Files::Unchecked, Err(fault)) => directory.record_fault(disk, fault)?,
+        (Files::Unchecked | Files::Restored, Err(fault)) => directory.record_fault(disk, fault)?,
         _ => {}
     }
     Ok(directory)
