@@ -123,7 +123,7 @@ impl Report {
             (_, Err(fault)) => Verdict::Refused(fault.to_string()),
             (Some(Err(fault)), _) => Verdict::Refused(fault.to_string()),
             (Some(Ok(directory)), Ok(_)) => match directory.files {
-                Files::Unchecked | Files::PromotionOrdered => Verdict::Succeeds,
+                Files::Unchecked | Files::Restored | Files::PromotionOrdered => Verdict::Succeeds,
                 Files::Empty | Files::Emptied => Verdict::New,
                 _ => Verdict::Refused(directory.problem.clone()),
             },
