@@ -15,6 +15,8 @@ pub enum Reason {
     Unprepared,
     /// It was restored, but the cluster of that restore has run without this data.
     RestoredAgain,
+    /// It was restored, and no majority of that restore answers.
+    FewRestored,
     /// It is to force a new cluster of nothing.
     ForcedWithoutData,
     /// It is a new replica, and was added as a voter.
@@ -74,6 +76,7 @@ impl Reason {
             | Self::HasRun
             | Self::Unprepared
             | Self::RestoredAgain
+            | Self::FewRestored
             | Self::ReplicaVotes
             | Self::NoMember
             | Self::OtherHistory

@@ -150,7 +150,8 @@ fn the_procedures_of_etcd_work_in_every_mode() {
         let expected: &[Decision] = match (facts.files, facts.force, facts.first_start, facts.peers)
         {
             (Files::Unchecked, Force::No, _, _) => &[Decision::Resume],
-            (Files::Unchecked | Files::Restored, Force::Ordered, _, _) => &[Decision::Force],
+            (Files::Unchecked, Force::Ordered, _, _)
+            | (Files::Restored, Force::Ordered, _, Peers::Silent) => &[Decision::Force],
             (Files::Empty | Files::Emptied, Force::No, Joins, Peers::Added) => {
                 &[Decision::Join, Decision::LookUp]
             }

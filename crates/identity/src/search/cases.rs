@@ -35,6 +35,12 @@ const CASES: &[Case] = &[
     ("grown/Data: Cut 1, Vanish 1, Remove 1", "23", Planted::BootstrapAfterRun),
     ("grown/Full: Cut 1, Vanish 1", "123", Planted::BootstrapAfterRun),
     ("beside-etcd/Data: NewToken 1, NewToken 2", "12", Planted::TokenIgnored),
+    ("static/Data: Stop 23, Wipe 1", "23", Planted::SilentPeerIgnored),
+    ("single/Data: Widen 23", "1", Planted::NamedPeerIgnored),
+    ("flag-left-in/Data: Stop 1", "123", Planted::ForceAtEveryStart),
+    ("static/Data: Wipe 12, Stop 3", "", Planted::ClaimForgotten),
+    ("static/Full: Announce 2, Prepare 2", "123", Planted::JoinsUnasked),
+    ("restored/Data: RestoreAgain 1", "23", Planted::RestoreAsksNobody),
     ("standby/Data: Stop 1, PromoteStandby 23", "1 23", Planted::LeftOutReplicaServes),
 ];
 

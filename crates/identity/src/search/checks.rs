@@ -18,8 +18,8 @@ pub(super) enum Fault {
     Restless,
     /// A member has started against evidence.
     Ignored(Ignored),
-    /// A split that the running members cannot decide: neither side lists a member of the other or
-    /// has most of its voters, or the listed side was forced or restored.
+    /// A split that the running members cannot decide: neither side both lists a member of the other
+    /// and has most of its voters, or the listed side was forced or restored.
     SplitWithoutProof,
     /// A cluster has served without a write that a disk still had.
     Stale,
@@ -131,7 +131,7 @@ fn split(one: &Host, other: &Host) -> Fault {
     let is_ordered = |a: &Host| a.disk.was_forced || a.disk.history.origin > History::EMPTY_ORIGIN;
     let is_ordered_copy =
         one.disk.history != other.disk.history && either(&|a, b| is_ordered(a) && lists(b, a));
-    if either(&lists) && either(&covers) && !is_ordered_copy {
+    if either(&|a, b| lists(a, b) && covers(a, b)) && !is_ordered_copy {
         Fault::Split
     } else {
         Fault::SplitWithoutProof

@@ -118,6 +118,9 @@ pub(super) fn start(world: &mut World, host: usize) {
             if own.disk.had_force_flag && own.disk.list.voters.len() > 1 {
                 world.past.ignore(Ignored::OwnFiles);
             }
+            if world.hosts[host].disk.is_just_restored() {
+                world.judge_founding(host);
+            }
             world.remove_others(host);
             world.run(host);
         }
@@ -128,7 +131,8 @@ pub(super) fn start(world: &mut World, host: usize) {
                 own.flags.is_existing && own.disk.id == 0 && own.process.vanished.is_none();
             let is_replica = own.flags.is_replica;
             world.join(host, peer.expect("a peer lists the member"));
-            if !is_asked && !is_replica && world.announced.is_some_and(|it| it.host == host) {
+            let is_announced = world.announced.is_some_and(|it| it.id == world.hosts[host].disk.id);
+            if !is_asked && !is_replica && is_announced {
                 world.past.ignore(Ignored::OwnSettings);
             }
         }

@@ -6,7 +6,7 @@
 use machine::History;
 
 use super::current::marks_of;
-use super::world::{ALL, Hosts, RESTORED_ORIGIN, World};
+use super::world::{ALL, Build, Hosts, Phase, RESTORED_ORIGIN, World};
 
 /// Evidence that a member has ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -15,7 +15,7 @@ pub(super) enum Ignored {
     Peer,
     /// It has met such a member at an earlier start on this disk.
     EarlierStart,
-    /// It has lost its log, and has voted for a member that knew that.
+    /// It has lost its log, has not waited for a majority, and has voted for a member that knew.
     Candidate,
     /// Its files show that the force flag was left in, and it has removed voters.
     OwnFiles,
@@ -48,11 +48,17 @@ impl World {
 
     /// Judges a bootstrap, or the first start on restored data.
     pub(super) fn judge_founding(&mut self, host: usize) {
-        let disk = &self.hosts[host].disk;
-        let initial = self.initial_members(host);
+        let (disk, initial) = (self.hosts[host].disk, self.initial_members(host));
+        let is_new = |it: usize| {
+            let other = &self.hosts[it];
+            let is_up = other.process.phase >= Phase::Starting && self.is_connected(it, host);
+            is_up && other.disk.has_never_run()
+        };
+        self.hosts[host].disk.has_met_majority |= initial.filter(is_new).has_most_of(initial);
         let is_data_gone = initial.len() > 1
             && initial.iter().all(|it| self.hosts[it].disk.list.started.is_empty());
-        if ALL.iter().any(|peer| self.awaits(peer, host) && self.serves(peer)) {
+        let is_awaited = ALL.iter().any(|peer| self.awaits(peer, host) && self.serves(peer));
+        if is_awaited || self.hosts[host].build == Build::Etcd {
             return;
         }
         if self.is_contradicted(host) {
@@ -83,10 +89,12 @@ impl World {
                 continue;
             }
             self.past.has_forgotten = true;
-            if own.disk.list.started.has(host) {
-                self.past.ignore(Ignored::Candidate);
-            } else {
+            if !own.disk.list.started.has(host) {
                 self.past.excuse(Blind::StalePeer);
+            } else if self.hosts[host].disk.has_met_majority {
+                self.past.excuse(Blind::EmptyMajority);
+            } else if self.hosts[host].build == Build::Current {
+                self.past.ignore(Ignored::Candidate);
             }
         }
     }
@@ -103,7 +111,7 @@ impl World {
         let new = if own.disk.id == 0 { new } else { own.disk };
         self.answers(peer, host)
             && (other.list.cluster, other.list.ids[host]) == (new.list.cluster, new.id)
-            && other.history.origin == new.history.origin
+            && [0, new.history.origin].contains(&self.hosts[peer].history().origin)
             && !other.list.started.has(host)
     }
 

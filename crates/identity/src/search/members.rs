@@ -66,7 +66,8 @@ impl World {
     pub(super) fn bootstrap(&mut self, host: usize) {
         self.judge_founding(host);
         let own = &mut self.hosts[host];
-        own.disk = own.flags.bootstrap(host, History::EMPTY_ORIGIN);
+        let Disk { has_met_majority, .. } = own.disk;
+        own.disk = Disk { has_met_majority, ..own.flags.bootstrap(host, History::EMPTY_ORIGIN) };
         self.run(host);
     }
 

@@ -23,6 +23,7 @@ use std::hash::BuildHasher as _;
 
 use hashbrown::{DefaultHashBuilder, HashSet};
 
+use self::checks::Fault;
 use self::setups::{Family, Pair, SETUPS, Setup};
 use self::steps::Step;
 use self::world::{Build, World};
@@ -67,7 +68,7 @@ struct Search<'a> {
 fn search(run: impl Fn(&mut Search<'_>)) {
     let mut tallies = BTreeMap::new();
     for setup in SETUPS {
-        for mode in [AutoRepair::Data, AutoRepair::Full] {
+        for mode in [AutoRepair::Off, AutoRepair::Data, AutoRepair::Full] {
             run(&mut Search { setup, mode, tallies: &mut tallies });
             questions::forget();
         }
@@ -135,7 +136,9 @@ impl Search<'_> {
         for fault in &ending.faults {
             let kind = match world.excuse_for(*fault) {
                 Some(start) => format!("{fault:?} after {start:?}"),
-                None if is_uniform => format!("{VIOLATION}: {fault:?}"),
+                None if is_uniform || matches!(fault, Fault::Ignored(_)) => {
+                    format!("{VIOLATION}: {fault:?}")
+                }
                 None => format!("{fault:?}"),
             };
             self.count(Build::Current, kind, path);

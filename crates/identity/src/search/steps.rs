@@ -314,6 +314,7 @@ impl World {
         self.add_member(leader, host, id, is_learner);
         self.announced = Some(Announced {
             host,
+            id,
             members: disk.list.members.with(host),
             order: self.hosts[leader].order,
         });

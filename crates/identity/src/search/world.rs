@@ -229,6 +229,8 @@ pub(super) struct Disk {
     pub(super) promoted_from: Option<u8>,
     /// For the checks only: a start on this disk has met a cluster.
     pub(super) was_contradicted: bool,
+    /// For the checks only: it was founded beside a majority that had never run either.
+    pub(super) has_met_majority: bool,
 }
 
 impl Disk {
@@ -320,6 +322,7 @@ impl Host {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Announced {
     pub(super) host: usize,
+    pub(super) id: u8,
     pub(super) members: Hosts,
     pub(super) order: u8,
 }

@@ -161,9 +161,7 @@ impl Survey<'_> {
                 && self.listed(view).is_none();
         }
         if lineage.cluster != 0 {
-            // A restore by etcd's tool may have the IDs of the cluster that it replaces.
-            let is_replaced = view.profile.history.origin == History::EMPTY_ORIGIN;
-            return !(self.stored.files == Files::Restored && is_replaced);
+            return !self.replaces(view);
         }
         // The first member of a cluster that has grown can only go by its callers.
         if self.named.is_empty() {
@@ -182,6 +180,11 @@ impl Survey<'_> {
         matters && (self.named.contains(url) || is_vouched_for)
     }
 
+    /// A restore by etcd's tool may have the IDs of the cluster that it replaces.
+    fn replaces(&self, view: &View) -> bool {
+        self.stored.files == Files::Restored && view.profile.history.origin == History::EMPTY_ORIGIN
+    }
+
     /// Returns whether a cluster claims this member, or has added it.
     fn expects_member(&self, view: &View) -> bool {
         let local = self.local();
@@ -197,7 +200,7 @@ impl Survey<'_> {
         views().filter(|view| !is_outranked(view)).max_by_key(|view| {
             let own = self.listed(view);
             Rank {
-                lists_member: own.is_some(),
+                lists_member: own.is_some() && (view.is_confirmed || !self.awaits_founder(view)),
                 is_confirmed: view.is_confirmed,
                 is_established: !self.awaits_founder(view),
                 has_other_id: own.map(|it| it.id) != self.stored.member,
@@ -270,7 +273,9 @@ impl Survey<'_> {
         let Some(own) = self.listed(view).filter(|it| !it.has_started()) else { return false };
         let identity = Identity { member: own.id, cluster: view.cluster };
         match self.settings.first_start {
-            _ if self.stored.files == Files::Restored => self.settings.derived == identity,
+            _ if self.stored.files == Files::Restored => {
+                self.settings.derived == identity && !self.replaces(view)
+            }
             FirstStart::Forms => self.settings.derived == identity && !view.began_with_data(),
             // The ids depend on the backup. Only initial members have a name before their start.
             FirstStart::Restores => {
@@ -296,10 +301,15 @@ impl Survey<'_> {
         let is_accounted_for =
             |url: &String| answer(url).is_some() || members.iter().any(|urls| urls.contains(url));
         let founds_empty = self.is_empty() && self.settings.first_start == FirstStart::Forms;
-        if founds_empty && new.iter().any(|it| it.is_restored) {
+        let is_used = |(_, view): (_, &View)| self.awaits_founder(view) && has_run(view);
+        let is_complete = new.len() == members.len() && !self.views().any(is_used);
+        let has_log = |url| matches!(self.answers.get(url), Some(Some(Surveyed::ShortLog(_))));
+        if members.iter().flatten().any(has_log) {
+            Peers::Silent
+        } else if founds_empty && new.iter().any(|it| it.is_restored) {
             // That member starts first, and its view then decides.
             Peers::FewNew
-        } else if new.len() == members.len() && self.named.iter().all(is_accounted_for) {
+        } else if is_complete && self.named.iter().all(is_accounted_for) {
             Peers::New
         } else if new.iter().filter(|it| !it.was_claimed).count() > members.len() / 2 {
             Peers::MostNew

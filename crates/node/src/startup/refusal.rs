@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use identity::{Files, Peers, Reason, Remedy, Split};
+use identity::{Peers, Reason, Remedy, Split};
 use storage::{Fault, OpenMode};
 
 use super::Startup;
@@ -66,7 +66,8 @@ impl Startup {
         let (mut text, remedy) = (self.text(reason), reason.remedy());
         let has_quorum = self.heard.outcome.view.is_confirmed;
         let is_about_settings = matches!(reason, Reason::ForcedWithoutData | Reason::ReplicaVotes);
-        let is_founding = self.problem().is_none() && reason == Reason::Silent;
+        let is_founding =
+            self.problem().is_none() && matches!(reason, Reason::Silent | Reason::FewRestored);
         let needs_majority = !is_about_settings && !is_founding && reason != Reason::Files;
         if !has_quorum && needs_majority && self.knows_peers() {
             text = format!("{text}. {}", self.without_majority());
@@ -125,6 +126,10 @@ impl Startup {
                  script has restored a lost volume, turn that off, {add_again}. To restore the whole cluster, stop all its \
                  members first, and then restore each again"
             ),
+            Reason::FewRestored => format!(
+                "{root} is restored, and too few members of that restore answer ({heard}). Restore the same snapshot on them, \
+                 and start them. If only this member has lost its data, {add_again}"
+            ),
             Reason::ForcedWithoutData => format!(
                 "--force-new-cluster is set, but {root} has no data. Remove the flag here, and set it only on the one \
                  member that has the data"
@@ -171,9 +176,7 @@ impl Startup {
 
     fn awaiting_founders(&self) -> String {
         let Startup { directory, heard, config, .. } = self;
-        let needs_all =
-            config.repair.mode == AutoRepair::Full && directory.files != Files::Restored;
-        let rule = if needs_all {
+        let rule = if config.repair.mode == AutoRepair::Full {
             "with --auto-repair=full a cluster forms only when all its members are up"
         } else {
             "a cluster forms only when a majority of its members is up"
