@@ -5,6 +5,11 @@
 //! member has synced it. But the *only* voter commits an entry only after its own sync. For
 //! example, its log can be read up to entry 10, and further on there is entry 25 with the commit
 //! index 24. Then entry 11 was durable, and the disk has lost it.
+//!
+//! A last record that only ends with zeros, inside a sector, proves nothing either way. A crash
+//! rarely leaves one, and damage to an acknowledged record can. One of several voters cuts it, and
+//! its leader notices if it was acknowledged. The only voter has nobody to ask, so it refuses, as
+//! etcd does.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -17,10 +22,14 @@ use crate::fault::{Fault, OrFault as _};
 use crate::{checksum, length, remedy};
 
 impl Inspected {
-    /// Fails if `voter`, which is the only voter at the end of the log, has committed later
-    /// entries. Reads the rest of the last segment into memory unless that is all zeros.
+    /// Fails if `voter`, which is the only voter at the end of the log, has or may have committed
+    /// later entries. Reads the rest of the last segment into memory unless that is all zeros.
     pub fn check_no_hole(&self, voter: u64) -> Result<(), Fault> {
         let Self { tail, end, last_index, .. } = self;
+        if end.is_torn_inside_sector {
+            let what = "the last record ends with zeros, and may have been acknowledged";
+            return Err(Fault::damaged(&tail.path, end.offset, what, remedy::LOG_END));
+        }
         if tail.is_unused_from(end.offset)? {
             return Ok(());
         }

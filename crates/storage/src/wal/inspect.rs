@@ -131,6 +131,7 @@ pub(super) struct End {
     pub(super) offset: u64,
     pub(super) chain: u32,
     is_torn: bool,
+    pub(super) is_torn_inside_sector: bool,
 }
 
 /// Passes all records to `add`, which says why one is invalid.
@@ -146,7 +147,13 @@ pub(super) fn read(
             Next::Torn => break true,
         }
     };
-    Ok(End { offset: reader.record_offset(), chain: reader.chain(), is_torn })
+    let is_torn_inside_sector = reader.is_torn_inside_sector();
+    Ok(End {
+        offset: reader.record_offset(),
+        chain: reader.chain(),
+        is_torn,
+        is_torn_inside_sector,
+    })
 }
 
 /// What was read so far.

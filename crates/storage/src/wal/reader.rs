@@ -59,13 +59,15 @@ pub(super) struct Reader<'a> {
     chain: u32,
     /// Offset of the record that was read last.
     record_offset: u64,
+    /// Whether the torn record has no zero sector, but only ends with zeros.
+    is_torn_inside_sector: bool,
 }
 
 impl<'a> Reader<'a> {
     /// Reads from the beginning of the first segment; `segments` must not be empty.
     pub(super) fn new(segments: &'a [Segment]) -> Result<Self, Fault> {
         let window = Window::new(&segments[0])?;
-        Ok(Self { segments, window, chain: 0, record_offset: 0 })
+        Ok(Self { segments, window, chain: 0, record_offset: 0, is_torn_inside_sector: false })
     }
 
     /// Reads the next record.
@@ -107,6 +109,11 @@ impl<'a> Reader<'a> {
     /// append.
     pub(super) fn record_offset(&self) -> u64 {
         self.record_offset
+    }
+
+    /// Returns whether the log has ended with a torn record that has no zero sector.
+    pub(super) fn is_torn_inside_sector(&self) -> bool {
+        self.is_torn_inside_sector
     }
 
     /// Returns the running checksum.
@@ -195,19 +202,21 @@ impl<'a> Reader<'a> {
     }
 
     fn torn_or_damaged(
-        &self,
+        &mut self,
         frame: FrameLength,
         bytes: &[u8],
         what: String,
     ) -> Result<Next, Fault> {
         let offset = self.record_offset + WORD;
         let unwritten = offset + frame.body.saturating_sub(UNWRITTEN_BYTES_MIN);
+        let has_zero_sector = has_zero_sector(offset, bytes);
         let is_torn = self.in_last_segment()
-            && (has_zero_sector(offset, bytes) || self.segments[0].is_unused_from(unwritten)?);
+            && (has_zero_sector || self.segments[0].is_unused_from(unwritten)?);
         if !is_torn {
             return Err(self.damaged(what));
         }
         self.check_length(offset, frame.body)?;
+        self.is_torn_inside_sector = !has_zero_sector;
         Ok(Next::Torn)
     }
 

@@ -102,6 +102,27 @@ fn a_write_that_ends_inside_a_sector_is_torn_unless_records_follow() {
 }
 
 #[test]
+fn the_sole_voter_cuts_a_last_record_only_if_it_has_a_zero_sector() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut wal = Wal::create(disk(), dir.path(), IDENTITY, SMALL).unwrap();
+    wal.append(&[entry(1, 1, vec![b'a'; SECTOR])], None).unwrap();
+    wal.sync().unwrap();
+    let path = first_segment(dir.path());
+    let whole = fs::read(&path).unwrap();
+    for (zeros_from, is_cut) in [(SECTOR, true), (SECTOR + 1, false)] {
+        let mut zeroed = whole.clone();
+        zeroed[zeros_from..].fill(0);
+        fs::write(&path, zeroed).unwrap();
+        let (start, applied) = (LogPosition::default(), AppliedEntries::default());
+        let (log, found) =
+            super::super::inspect(&OsDisk, dir.path(), start, applied, crate::OpenMode::Read)
+                .unwrap();
+        assert!(found.entries.is_empty() && found.repaired.is_some());
+        assert_eq!(log.check_no_hole(7).is_ok(), is_cut, "from {zeros_from}");
+    }
+}
+
+#[test]
 fn a_zero_sector_is_a_hole_only_if_the_sole_voter_has_committed_its_entry() {
     const SYNCED: u64 = 6;
     let dir = tempfile::tempdir().unwrap();
