@@ -280,6 +280,16 @@ impl Reader {
         Ok((current, reply))
     }
 
+    /// Refuses a transaction that would execute a range at a revision which the store lacks now.
+    pub fn check_ranges(&self, request: &TxnRequest) -> Result<(), ReadError> {
+        let shared = self.shared();
+        let _pin = shared.pin(0);
+        let (current, compacted) = (shared.current(), shared.compacted());
+        let path = txn::decide(&mut View::new(&shared, Revision::end_of(current)), request)?;
+        let checks = Checks { current, compacted, lessor: None, ranges: RangeChecks::All };
+        Ok(checks.check_ranges(request, &path)?)
+    }
+
     /// Prepares to read the records that the reply to an applied entry lacks.
     pub fn unread_reply(&self, entry: &Bytes, reply: Reply) -> UnreadReply {
         UnreadReply::new(Arc::clone(&self.shared()), entry, reply, self.hidden)

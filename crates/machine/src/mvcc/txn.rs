@@ -285,6 +285,14 @@ impl Checks<'_> {
         if keeps_record { check_kept_records(txn, path) } else { Ok(()) }
     }
 
+    /// Refuses a transaction for its ranges alone.
+    pub(crate) fn check_ranges(&self, txn: &pb::TxnRequest, path: &Path) -> Result<(), Refusal> {
+        visit(txn, &mut path.branches(), true, &mut |op, _is_outermost| match op {
+            Op::RequestRange(range) => self.check_range(range),
+            Op::RequestPut(_) | Op::RequestDeleteRange(_) | Op::RequestTxn(_) => Ok(()),
+        })
+    }
+
     /// The revision is compared as it is: a negative one is below any compacted revision.
     fn check_range(&self, range: &pb::RangeRequest) -> Result<(), Refusal> {
         match range.revision {

@@ -2,12 +2,16 @@
 
 use std::time::Instant;
 
-use lab::testing::client::Client;
+use lab::testing::client::{Client, op, txn};
 use lab::testing::cluster::{Cluster, PAUSE};
 use lab::testing::http1::exchange;
 use lab::testing::server::TIMEOUT;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
-use proto::etcdserverpb::{DowngradeRequest, StatusRequest, StatusResponse};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{
+    CompactionRequest, DowngradeRequest, PutRequest, RangeRequest, StatusRequest, StatusResponse,
+    TxnRequest,
+};
 use tokio::net::TcpStream;
 use tonic::{Code, Status};
 
@@ -34,6 +38,34 @@ async fn peer_page(cluster: &Cluster, number: usize, path: &str) -> String {
     let stream = TcpStream::connect(address).await.expect("it listens");
     let head = format!("GET {path} HTTP/1.1\r\nHost: {address}");
     exchange(stream, &head, "").await.body
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn at_version_3_6_a_transaction_whose_range_is_refused_writes_nothing() {
+    let cluster = Cluster::start(3).await;
+    let client = cluster.client(0).await;
+    goes_to(&client, "3.7.0").await;
+    ask(&client, DowngradeAction::Enable, "3.6").await.expect("it may");
+    goes_to(&client, "3.6.0").await;
+    client.put("other", "1").await.expect("it serves");
+    let revision = client.put("other", "2").await.expect("it serves");
+    client.kv().compact(CompactionRequest { revision, physical: false }).await.expect("it serves");
+    let put = op(Request::RequestPut(PutRequest { key: "key".into(), ..Default::default() }));
+    let range = |revision| {
+        op(Request::RequestRange(RangeRequest {
+            key: "other".into(),
+            revision,
+            ..Default::default()
+        }))
+    };
+    for missing in [revision - 1, revision + 5] {
+        let refused =
+            client.txn(txn([put.clone(), range(missing)])).await.expect_err("no such revision");
+        assert_eq!(refused.code(), Code::OutOfRange);
+        assert_eq!(client.get("key").await.expect("it serves"), None);
+    }
+    let untaken = TxnRequest { failure: vec![range(revision - 1)], ..txn([put, range(revision)]) };
+    client.txn(untaken).await.expect("only the ranges that are executed count");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -27,7 +27,9 @@ use crate::into_status::IntoStatus;
 use crate::kv::encode::Encode as _;
 use crate::slow_log::{self, Content, SlowApply};
 use crate::write::txn::{op, request_of};
-use crate::write::{Entry, check_space, has_members_before_3_7, log_request, propose};
+use crate::write::{
+    Entry, check_space, has_members_before_3_7, is_before_3_7, log_request, propose,
+};
 use crate::{maintenance, redact};
 
 pub(crate) mod disk_gets;
@@ -290,6 +292,9 @@ pub(crate) async fn txn(
         if context.options.v2 && reserved::is_compared_by(&request) {
             Box::pin(check_compares_of_v2(context, permit)).await?;
         }
+        if reads_at_revision(&request) && is_before_3_7(context) {
+            Box::pin(check_ranges(context, permit, &request)).await?;
+        }
         let request = request_of(request);
         return propose_call(context, permit, request).await;
     }
@@ -315,6 +320,29 @@ pub(crate) async fn txn(
         Content::of_txn(&request, succeeded, len)
     });
     answer
+}
+
+fn reads_at_revision(request: &TxnRequest) -> bool {
+    request.success.iter().chain(&request.failure).any(|op| {
+        matches!(&op.request, Some(request_op::Request::RequestRange(range)) if range.revision != 0)
+    })
+}
+
+/// Refuses a transaction that writes, and reads at a compacted or a future revision, before it gets into the log. etcd 3.5
+/// and 3.6 ignore the ranges of an entry that another member has proposed, so all members would apply its writes, although
+/// the client is told that it has failed.
+async fn check_ranges(
+    context: &Context,
+    permit: &Permit<'_>,
+    request: &TxnRequest,
+) -> Result<(), Status> {
+    context.read_index().await?;
+    // The result shows whether the compares hold.
+    let right = ReadRight::to_execute(context, permit, request)?;
+    let (reader, request) = (context.reader().clone(), request.clone());
+    let checked =
+        context.read_blocking_for(permit.client(), move || reader.check_ranges(&request)).await;
+    right.confirm(context).and(checked)
 }
 
 /// Refuses a transaction that writes and compares hidden keys. All members evaluate its compares alike, so its effect would

@@ -230,7 +230,8 @@ pub(crate) fn has_members_before_3_7(context: &Context) -> bool {
     context.reader().auth().is_enabled() && is_before_3_7(context)
 }
 
-fn is_before_3_7(context: &Context) -> bool {
+/// Returns whether the cluster applies entries as etcd 3.6 and earlier releases do.
+pub(crate) fn is_before_3_7(context: &Context) -> bool {
     context.cluster().cluster_version.is_none_or(|version| version.series() < (3, 7))
 }
 
