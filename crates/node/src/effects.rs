@@ -254,8 +254,8 @@ pub enum Stop {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the log of this member ends with entry {last}, but the member has acknowledged entry {acknowledged} to the leader: \
-     its data was lost, or put back to an older copy; remove this member from the cluster and add it again with an empty \
-     data directory"
+     its data was lost, or put back to an older copy, or a second process has run on a clone of its disk; stop any such \
+     process, then remove this member from the cluster and add it again with an empty data directory"
 )]
 pub struct LostEntries {
     /// The last index of the log.
