@@ -333,6 +333,14 @@ impl Reader {
         Snapshot::open(&self.shared().backend)
     }
 
+    /// Fails if the database was removed or replaced by another program.
+    pub fn check_present(&self) -> Result<(), storage::Fault> {
+        let backend = self.shared().backend.clone();
+        let checked = backend.check_present();
+        // A leader's snapshot may have taken its place meanwhile.
+        if self.shared().backend.is(&backend) { checked } else { Ok(()) }
+    }
+
     /// Returns the sizes of the store.
     pub fn sizes(&self) -> Sizes {
         let shared = self.shared();

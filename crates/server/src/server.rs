@@ -13,8 +13,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use backup::ship::{Confirmation, Feed, Settings};
-use machine::BackendJob;
 use machine::membership::is_self_promoting;
+use machine::{BackendJob, Reader};
 use node::startup::EarlierRun;
 use node::{Event, LogRead, Node, SharedStatus, Started, Stop, WalJob};
 use port::http::limits::Limits;
@@ -213,7 +213,7 @@ struct DiskQueues {
 
 fn spawn_disk_threads(
     config: &Config,
-    wal: Wal,
+    (wal, reader): (Wal, Reader),
     (disk, data_dir): (&Arc<dyn Disk>, &DataDir),
     queues: DiskQueues,
     inbox: &Inbox,
@@ -223,7 +223,7 @@ fn spawn_disk_threads(
         wal,
         disk: Arc::clone(disk),
         snap_dir: data_dir.snap().to_owned(),
-        database: data_dir.database(),
+        reader,
         snapshots_max: config.raft.snapshots_max,
         jobs: queues.wal,
         inbox: inbox.clone(),
@@ -308,7 +308,14 @@ impl Member {
         };
         let queues =
             DiskQueues { wal: wal_queue, backend: backend_queue, log_reads: log_read_queue, feed };
-        let disks = spawn_disk_threads(config, wal, (&disk, &data_dir), queues, &inbox, &metrics);
+        let disks = spawn_disk_threads(
+            config,
+            (wal, node.reader()),
+            (&disk, &data_dir),
+            queues,
+            &inbox,
+            &metrics,
+        );
         let (mut disk_threads, progress) = disks.map_err(no_thread)?;
         let node_thread = NodeThread {
             progress,

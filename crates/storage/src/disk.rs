@@ -95,6 +95,10 @@ pub trait File: Send + Sync + Debug {
     fn has_name(&self) -> io::Result<bool> {
         Ok(true)
     }
+    /// Returns whether `path` names this very file. True on a disk that does not know.
+    fn is_at(&self, _path: &Path) -> io::Result<bool> {
+        Ok(true)
+    }
     /// Returns whether another handle of any process may have the file open.
     fn may_be_open_elsewhere(&self) -> bool {
         true

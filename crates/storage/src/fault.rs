@@ -141,6 +141,12 @@ impl Fault {
         Some((text[..text.len() - remedy.len() - "; ".len()].to_owned(), remedy))
     }
 
+    /// Says that `path` no longer names the file that the member has open.
+    pub(crate) fn moved(path: &Path, remedy: &'static str) -> Self {
+        let what = "it was removed while the member was running, or exchanged for another file";
+        Self::unusable(path, what, remedy)
+    }
+
     /// Says that `path` as a whole is of no use.
     pub fn unusable(path: &Path, what: impl Into<String>, remedy: &'static str) -> Self {
         Self::Unusable { path: path.to_owned(), what: what.into(), remedy }

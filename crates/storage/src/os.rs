@@ -6,6 +6,7 @@ use std::fs::{self, DirBuilder, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
+use std::sync::OnceLock;
 use std::thread;
 use std::time::Duration;
 
@@ -44,7 +45,7 @@ impl Disk for OsDisk {
         let file = with_descriptor(|| options.open(path))?;
         // A read that updates the time of access may wait for the file system's journal.
         sys::file::keep_access_time(&file);
-        Ok(Box::new(OsFile { file, is_writable: mode != OpenMode::Read }))
+        Ok(Box::new(OsFile { file, is_writable: mode != OpenMode::Read, inode: OnceLock::new() }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -138,6 +139,8 @@ fn with_descriptor<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> 
 struct OsFile {
     file: fs::File,
     is_writable: bool,
+    /// Its device and inode number, once they were needed.
+    inode: OnceLock<(u64, u64)>,
 }
 
 impl OsFile {
@@ -212,6 +215,20 @@ impl File for OsFile {
 
     fn has_name(&self) -> io::Result<bool> {
         Ok(self.file.metadata()?.nlink() > 0)
+    }
+
+    fn is_at(&self, path: &Path) -> io::Result<bool> {
+        let inode = |file: fs::Metadata| (file.dev(), file.ino());
+        let own = if let Some(own) = self.inode.get() {
+            *own
+        } else {
+            let own = inode(self.file.metadata()?);
+            *self.inode.get_or_init(|| own)
+        };
+        match fs::metadata(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            named => Ok(inode(named?) == own),
+        }
     }
 
     fn may_be_open_elsewhere(&self) -> bool {
@@ -312,6 +329,18 @@ mod tests {
         assert!(file.has_name().unwrap());
         OsDisk.remove_file(&copy).unwrap();
         assert!(!file.has_name().unwrap());
+    }
+
+    #[test]
+    fn a_file_is_not_at_a_path_that_names_another_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, aside) = (dir.path().join("f"), dir.path().join("aside"));
+        let file = OsDisk.open(&path, OpenMode::Create).unwrap();
+        assert!(file.is_at(&path).unwrap());
+        OsDisk.rename(&path, &aside).unwrap();
+        assert!(!file.is_at(&path).unwrap() && file.is_at(&aside).unwrap());
+        OsDisk.open(&path, OpenMode::Create).unwrap();
+        assert!(!file.is_at(&path).unwrap());
     }
 
     #[test]

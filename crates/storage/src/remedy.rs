@@ -25,6 +25,15 @@ pub const DATABASE: &str = "remove this member from the cluster and add it again
 pub const HISTORY: &str = "remove this member from the cluster and add it again with an empty data directory; if \
                            no other member has the data, restore a backup of the history that you want to continue";
 
+/// For data that is intact, but not that of the majority. Either side may be the right one, so no member repairs that by itself.
+pub const DIFFERENT: &str = "nothing was deleted. To continue with the data of the others, move this member's data directory \
+                             aside, remove the member from the cluster and add it again. To continue with this member's \
+                             data, stop the others, and start it once with --force-new-cluster";
+
+/// For a log that has left its place under a running member. The next start judges what is there now.
+pub const MOVED: &str = "the member acknowledges nothing more, because a restart would not find it; put the files back, \
+                         or start the member on the new ones";
+
 /// For a file that may be a backup or the database of a member.
 pub const FILE: &str = "use another backup; if this is the database of a member, remove the member from the cluster \
                         and add it again with an empty data directory";

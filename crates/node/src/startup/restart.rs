@@ -4,7 +4,7 @@ use identity::{AfterStop, StopCause, Stopped};
 use machine::Reader;
 use machine::membership::Membership;
 use serde::{Deserialize, Serialize};
-use storage::{Disk, Fault, wal};
+use storage::{Disk, Fault, remedy, wal};
 
 use crate::repair::Cause;
 use crate::repair::evidence::{MISSED_BY_LEADER, cause_of};
@@ -51,7 +51,8 @@ pub fn after_stop(
     let (membership, member) = (reader.membership(), status.member());
     let others = membership.members().filter(|it| it.id != member);
     let has_log = || wal::exists(disk, config.directories().wal());
-    let had_log = has_log()?;
+    // Another log may be in its place already.
+    let had_log = !has_log_moved(stop) && has_log()?;
     let run = EarlierRun {
         owner: Owner { member, lineage: status.lineage() },
         peers: others.flat_map(|it| it.peer_urls.clone()).collect(),
@@ -95,6 +96,11 @@ fn classify(stop: &Stop, has_successor: bool) -> Option<StopCause> {
         }
         Stop::Fault(_) => StopCause::Fault,
     })
+}
+
+fn has_log_moved(stop: &Stop) -> bool {
+    let Stop::Fault(machine::Fault::Storage(fault)) = stop else { return false };
+    fault.problem_and_remedy().is_some_and(|(_, remedy)| remedy == remedy::MOVED)
 }
 
 /// What the journal is to say about a stop.

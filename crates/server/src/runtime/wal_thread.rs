@@ -13,11 +13,12 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use machine::Reader;
 use node::{Event, WalJob};
 use port::system::scheduling;
 use proto::raftpb;
 use storage::wal::Wal;
-use storage::{Disk, Fault, File, OrFault as _, remedy, snap};
+use storage::{Disk, Fault, File, snap};
 
 use super::inbox::Inbox;
 use super::progress::Progress;
@@ -27,7 +28,7 @@ use crate::metrics::DiskStats;
 /// A sync of the log that takes longer is logged, as in etcd.
 const FSYNC_TIME_EXPECTED: Duration = Duration::from_secs(1);
 
-/// The time between two checks that the member's files still exist.
+/// The time between two checks that the member's files are still in their places.
 const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What [`free_in_steps`] frees in one step, and its pause between them.
@@ -43,8 +44,8 @@ pub struct WalThread {
     pub disk: Arc<dyn Disk>,
     /// Their directory.
     pub snap_dir: PathBuf,
-    /// The backend's file.
-    pub database: PathBuf,
+    /// The store, whose file is checked beside the log.
+    pub reader: Reader,
     /// How many snapshot files are kept, `None` for all (`--max-snapshots`).
     pub snapshots_max: Option<usize>,
     /// Its queue.
@@ -112,14 +113,11 @@ impl WalThread {
         }
     }
 
-    /// Fails if the log or the database was removed. Writes to open files would go on, and be lost.
+    /// Fails if the log or the database was removed or exchanged. Writes to open files would go on, and be lost.
     fn check_present(&self) -> Result<(), Fault> {
-        let path = &self.database;
-        if !self.disk.exists(path).or_fault("look for", path)? {
-            let what = "it was removed while the member was running";
-            return Err(Fault::unusable(path, what, remedy::DATABASE));
-        }
-        self.wal.check_present()
+        let database = self.reader.check_present();
+        // If the whole directory has moved, the log's fault counts: the other one would start a repair.
+        self.wal.check_present().and(database)
     }
 
     fn append(&mut self, job: &WalJob) -> Result<(), Fault> {
@@ -162,6 +160,10 @@ impl WalThread {
                     "slow fdatasync"
                 );
             }
+        }
+        if must_sync {
+            // A restart reads the log that has this name, so nothing in another one may be acknowledged.
+            self.wal.check_present()?;
         }
         let sync_time = must_sync.then(|| started.elapsed());
         self.work.wal_bytes.store(self.wal.stats().written_bytes, Ordering::Relaxed);
@@ -207,7 +209,9 @@ mod tests {
     use std::path::Path;
     use std::sync::mpsc::sync_channel;
 
+    use machine::{Machine, schema};
     use proto::etcdserverpb::Metadata;
+    use storage::backend::{self, Backend};
     use storage::mem::MemDisk;
     use storage::wal::{LogPosition, Options};
 
@@ -235,12 +239,14 @@ mod tests {
         let dir = Path::new("/wal");
         let wal = Wal::create(Arc::clone(&disk), dir, Metadata::default(), Options::default())
             .expect("a new log");
+        let (path, options) = (Path::new("/wal/db"), backend::Options::default());
+        let backend = Backend::open(Arc::clone(&disk), path, schema::TABLES, options).expect("new");
         let (sender, jobs) = sync_channel(QUEUE_JOBS_MAX);
         let thread = WalThread {
             wal,
             disk: Arc::clone(&disk),
             snap_dir: PathBuf::from("/snap"),
-            database: dir.to_owned(),
+            reader: Machine::recover(backend, machine::Options::default()).expect("new").reader(),
             snapshots_max: None,
             jobs,
             inbox: Inbox::default(),

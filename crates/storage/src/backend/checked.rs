@@ -75,6 +75,11 @@ impl CheckedFile {
         Header::read(&*self.file)
     }
 
+    /// [`File::is_at`].
+    pub(super) fn is_at(&self, path: &Path) -> io::Result<bool> {
+        self.file.is_at(path)
+    }
+
     /// Returns whether a block at `place` has not reached the file.
     pub(super) fn is_buffered(&self, place: Range<u64>) -> bool {
         self.buffer.overlaps(length(place.start) / BLOCK_BYTES, length(place.end - place.start))

@@ -285,6 +285,21 @@ impl Backend {
         self.shared.writer.lock().beside.is_none()
     }
 
+    /// Fails if the file was removed or replaced: a start would not find what is committed to it.
+    pub fn check_present(&self) -> Result<(), Fault> {
+        let path = &self.shared.home.path;
+        let is_present = || self.engine().file().is_at(path).or_fault("look for", path);
+        if is_present()? {
+            return Ok(());
+        }
+        // A defragmentation and an installation rename files under this lock.
+        let writer = self.shared.writer.lock();
+        if writer.beside.is_some() || writer.failed.is_some() || is_present()? {
+            return Ok(());
+        }
+        Err(Fault::moved(path, REMEDY))
+    }
+
     /// Returns whether both are the same backend.
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.shared, &other.shared)

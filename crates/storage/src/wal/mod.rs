@@ -292,12 +292,10 @@ impl Wal {
     /// appended to it.
     pub fn check_present(&self) -> Result<(), Fault> {
         let Segment { path, file, .. } = &self.tail;
-        if self.disk.exists(path).or_fault("look for", path)?
-            && file.has_name().or_fault("look at", path)?
-        {
+        if file.is_at(path).or_fault("look for", path)? {
             return Ok(());
         }
-        Err(Fault::unusable(path, "it was removed while the member was running", remedy::LOG))
+        Err(Fault::moved(path, remedy::MOVED))
     }
 
     /// Returns counters and the current position.
@@ -384,6 +382,8 @@ impl Wal {
             return Err(Fault::unusable(&self.tail.path, "its number has no successor", remedy));
         };
         let bytes = self.options.segment_bytes;
+        // A segment in a directory that has taken this one's place would pass all later checks.
+        self.check_present()?;
         let next = self.spare.publish(&*self.disk, &self.dir, bytes, name, head)?;
         // Neither synced nor checked: a log without the trailer is as valid.
         let _ = self.tail.file.write_all_at(used, &segment::TRAILER);
