@@ -24,6 +24,9 @@ pub struct Label {
     pub last_request: Option<EntrySum>,
     /// Whether a leader has shown that the log lacks entries which the member had acknowledged.
     pub has_lost_entries: bool,
+    /// Whether the member has found that its data is not that of the majority.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub differs: bool,
     /// The orders for a new cluster that the member has seen.
     #[serde(default, skip_serializing_if = "Marks::is_empty")]
     pub marks: Marks,
@@ -62,6 +65,7 @@ impl Label {
             awaits_first_request: false,
             last_request: None,
             has_lost_entries: false,
+            differs: false,
             marks: Marks::default(),
         }
     }

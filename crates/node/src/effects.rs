@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use machine::{BackendJob, EventBatch, Outcome};
 use proto::{raftpb, walpb};
-use storage::Fault;
 use storage::wal::Wal;
+use storage::{Fault, remedy};
 
 use crate::{Shedding, Token};
 
@@ -246,6 +246,8 @@ pub enum Stop {
     Fault(machine::Fault),
     /// The member's log has lost entries. The last backend jobs record that for its next start.
     LostEntries(LostEntries),
+    /// The member's data is not that of the majority. The last backend jobs record that for its next start.
+    Differs(Difference),
     /// A job of the disk has made no progress for this long. The process has to exit without touching the disk.
     Stalled(Duration),
 }
@@ -262,6 +264,32 @@ pub struct LostEntries {
     pub last: u64,
     /// The index that the leader knows the member to have had.
     pub acknowledged: u64,
+}
+
+/// How the data of a member differs from that of the majority.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Difference {
+    /// The hashes of their keys differ.
+    #[error(
+        "this member has other keys than the majority (members {}): it was restored from another snapshot or by another \
+         tool, the members were put back to copies of different moments, or they have diverged before; {}",
+        .majority.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(", "),
+        remedy::DIFFERENT
+    )]
+    Keys {
+        /// The voters that agree with each other.
+        majority: Vec<u64>,
+    },
+    /// A leader insists on entries in the place of committed ones.
+    #[error(
+        "the leader {leader:x} lacks entries that this member has committed: the majority was put back to older copies, and \
+         this member has the newer data; {}",
+        remedy::DIFFERENT
+    )]
+    Log {
+        /// The leader.
+        leader: u64,
+    },
 }
 
 #[cfg(test)]

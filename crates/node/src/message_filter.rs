@@ -4,6 +4,8 @@
 //! * A leader may know that this member has acknowledged entries which its log lacks: its disk was
 //!   wiped, or put back to an older copy. Its vote could then elect a leader that lacks committed
 //!   entries. So it votes only for that leader, and stops if the leader insists.
+//! * A leader may lack entries that this member has committed: the majority was put back to older
+//!   copies. Raft never resolves that, so the member stops if the leader insists.
 //! * A later start may let the member catch up, within the limits of a [`CatchUp`].
 //!
 //! A single message may be forged, so only a series of heartbeats stops a member.
@@ -15,8 +17,8 @@ use identity::{Admission, CatchUp, LogEnd, Receiver, Sender};
 use machine::{History, Label, Machine, Marks};
 use proto::raftpb::{self, MessageType};
 
-use crate::consensus::Consensus;
-use crate::{LostEntries, Now};
+use crate::consensus::{Consensus, Status};
+use crate::{Difference, LostEntries, Now};
 
 /// No member has this ID.
 const NOBODY: u64 = 0;
@@ -30,6 +32,7 @@ pub(crate) struct MessageFilter {
     has_reported: bool,
     missing: Option<Missing>,
     rival: Option<Rival>,
+    contradiction: Option<Contradiction>,
     catch_up: Option<CatchUp>,
 }
 
@@ -38,6 +41,15 @@ pub(crate) struct MessageFilter {
 struct Rival {
     leader: u64,
     term: u64,
+    since: Now,
+    last_seen: Now,
+}
+
+/// Messages of one leader that contradict committed entries, while nothing more is committed.
+#[derive(Debug, Clone, Copy)]
+struct Contradiction {
+    leader: u64,
+    commit: u64,
     since: Now,
     last_seen: Now,
 }
@@ -161,6 +173,24 @@ impl MessageFilter {
         self.rival.is_some_and(|it| it.last_seen.since(it.since) >= timeout)
     }
 
+    /// Records that a message of `from` in `term` has contradicted a committed entry. A deposed
+    /// leader may do that by right.
+    pub(crate) fn record_contradiction(&mut self, from: u64, term: u64, own: Status, now: Now) {
+        if (from, term) == (own.leader, own.term) {
+            let is_same = |it: &Contradiction| (it.leader, it.commit) == (from, own.commit);
+            let since = self.contradiction.filter(is_same).map_or(now, |it| it.since);
+            self.contradiction =
+                Some(Contradiction { leader: from, commit: own.commit, since, last_seen: now });
+        }
+    }
+
+    /// Returns the difference once a leader has contradicted committed entries for `timeout`.
+    pub(crate) fn difference(&mut self, now: Now, timeout: Duration) -> Option<Difference> {
+        self.contradiction.take_if(|it| now.since(it.last_seen) > timeout);
+        let lasting = self.contradiction.filter(|it| it.last_seen.since(it.since) >= timeout)?;
+        Some(Difference::Log { leader: lasting.leader })
+    }
+
     /// Records that the member `peer` has the data of another history; `leads` if it acts as a leader.
     pub(crate) fn record_foreign(&mut self, peer: u64, leads: bool, machine: &Machine) {
         if machine.membership().member(peer).is_none() {
@@ -242,7 +272,7 @@ mod tests {
 
     use super::*;
     use crate::tests::world::{config, member};
-    use crate::{Event, Node};
+    use crate::{Event, Node, Stop};
 
     /// One of three voters, whose log ends with entry 3 of term 1.
     struct Voter {
@@ -291,6 +321,38 @@ mod tests {
         assert!(!voter.accepts(MessageType::MsgHeartbeat, 0, 2, 4));
         assert!(!voter.accepts(MessageType::MsgPreVote, 1, 2, 3));
         assert!(voter.accepts(MessageType::MsgPreVote, 0, 2, 3));
+    }
+
+    #[test]
+    fn a_member_stops_only_if_its_leader_keeps_contradicting_committed_entries() {
+        for (messages, stops) in [(3, false), (30, true)] {
+            let mut voter = Voter::new(None);
+            let (to, from) = (voter.node.status().member(), voter.peers[0]);
+            let mut stop = None;
+            for tick in 1..50 {
+                voter.accepts(MessageType::MsgHeartbeat, 0, 2, 0);
+                let r#type = MessageType::MsgApp.into();
+                let append = raftpb::Message {
+                    r#type,
+                    to,
+                    from,
+                    term: 2,
+                    log_term: 2,
+                    index: 3,
+                    ..Default::default()
+                };
+                voter.node.handle(Event::Step(if tick <= messages {
+                    vec![append]
+                } else {
+                    vec![]
+                }));
+                voter.node.handle(Event::Tick { now: Now(tick * Duration::from_millis(100)) });
+                stop = stop.or(voter.node.advance().stop);
+            }
+            let has_stopped = matches!(stop, Some(Stop::Differs(Difference::Log { .. })));
+            let is_marked = voter.node.machine().label().is_some_and(|it| it.differs);
+            assert_eq!((has_stopped, is_marked), (stops, stops), "{stop:?}");
+        }
     }
 
     #[test]

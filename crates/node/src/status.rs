@@ -11,7 +11,9 @@ use machine::{History, Label, Machine};
 use parking_lot::Mutex;
 
 use crate::standby::Standby;
-use crate::{HealthStatus, Identity, Lineage, MemberRole, Now, Shedding, Site, SplitWatch};
+use crate::{
+    Difference, HealthStatus, Identity, Lineage, MemberRole, Now, Shedding, Site, SplitWatch,
+};
 
 /// The status that [`crate::Node::advance`] publishes. Values are written together and read one by one: a reader may
 /// see some of them older than others.
@@ -44,6 +46,8 @@ struct SharedCluster {
     label: Mutex<Option<Label>>,
     log: Mutex<LogStatus>,
     split_watch: OnceLock<SplitWatch>,
+    awaits_hashes: AtomicBool,
+    difference: OnceLock<Difference>,
 }
 
 #[derive(Debug, Default)]
@@ -274,10 +278,36 @@ impl SharedStatus {
     }
 
     /// Returns whether this member's name and client URLs went through the log since the start. Everything that was
-    /// acknowledged before the start is applied here then. A replica also has to have asked the others for a promotion.
-    pub fn is_announced(&self) -> bool {
+    /// acknowledged before the start is applied here then.
+    pub fn has_caught_up(&self) -> bool {
         self.is_announced.load(Ordering::Acquire)
+    }
+
+    /// Returns whether this member has caught up, and awaits no comparison with the others: of its keys, or that of a
+    /// replica, which asks for a promotion.
+    pub fn is_announced(&self) -> bool {
+        self.has_caught_up()
+            && !self.awaits_hashes()
             && !self.split_watch().is_some_and(|it| it.awaits_comparison.load(Ordering::Relaxed))
+    }
+
+    /// Returns whether this member serves only after its keys were compared with those of the others.
+    pub fn awaits_hashes(&self) -> bool {
+        self.cluster.awaits_hashes.load(Ordering::Relaxed)
+    }
+
+    /// Begins or ends that wait.
+    pub fn set_awaits_hashes(&self, is_awaiting: bool) {
+        self.cluster.awaits_hashes.store(is_awaiting, Ordering::Relaxed);
+    }
+
+    /// Makes the node stop at its next tick.
+    pub fn report_difference(&self, difference: Difference) {
+        self.cluster.difference.get_or_init(|| difference);
+    }
+
+    pub(crate) fn difference(&self) -> Option<&Difference> {
+        self.cluster.difference.get()
     }
 
     /// Returns the commit index.

@@ -406,8 +406,10 @@ impl Member {
             first = &mut signal => Outcome::Signal(first.ok()),
             stop = &mut self.ended => Outcome::Ended(stop.ok()),
         };
-        if gate.access() != Access::Open {
-            // The stop must not wait for requests that wait for the start, or for a stalled disk.
+        if gate.access() != Access::Open
+            || matches!(outcome, Outcome::Ended(Some(Stop::Differs(_))))
+        {
+            // The stop must not wait for requests that wait for the start or for a stalled disk, nor answer from wrong data.
             gate.close_connections();
         }
         self.drain.begin();
@@ -530,6 +532,7 @@ impl Member {
             }
             Some(Stop::Fault(fault)) => Err(Exit::member_stopped(fault.to_string())),
             Some(Stop::LostEntries(lost)) => Err(Exit::member_stopped(lost.to_string())),
+            Some(Stop::Differs(difference)) => Err(Exit::member_stopped(difference.to_string())),
             Some(Stop::Stalled(waited)) => Err(stalled(waited)),
             Some(Stop::LeftBehind(other)) => Err(Exit::member_stopped(format!(
                 "the cluster at {} continues without this member",

@@ -128,7 +128,7 @@ impl Plan {
         base.snapshots.count = base.snapshots.count.max(60);
         base.machine.compaction_batch = 1000;
         if let Some(corruption) = &mut scenario.serving.corruption {
-            corruption.all = Some(Duration::from_secs(5));
+            corruption.all = corruption.all.and(Some(Duration::from_secs(5)));
         }
         base.health.stall_exit = self.stall_exit;
         let member = |number| {

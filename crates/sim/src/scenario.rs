@@ -436,7 +436,12 @@ fn serving(rng: &mut Rng, v2: bool, queues: Sizes) -> Settings {
         queues,
         batches_max: rng.pick(&[2, 8, 4096]),
         rejected_permille: rng.pick(&[0, 0, 0, 20]),
-        corruption: rng.chance(20).then_some(corruption),
+        // The comparison after a start needs no setting.
+        corruption: Some(if rng.chance(20) {
+            corruption
+        } else {
+            corruption::Settings { all: None, compactions: None, ..corruption }
+        }),
     }
 }
 

@@ -4,14 +4,17 @@ import base64
 import contextlib
 import http.client
 import json
+import pathlib
 import subprocess
 from typing import Any
 
 from clusters import OURS, REFERENCE, TIMEOUT, Cluster, encoded, eventually
 
+LATEST = (pathlib.Path(__file__).parents[2] / "reference/latest-release").read_text().strip()
 # The runner splits the names of tests at dots.
 PROGRAMS = {
     "ours": OURS,
+    "latest": REFERENCE / f"quorate-{LATEST}",
     "former": REFERENCE / "quorate-739f2178",
     "etcd37": REFERENCE / "etcd",
     "etcd36": REFERENCE / "etcd-3.6",

@@ -24,6 +24,9 @@ pub(crate) enum InvalidMessage {
     /// A number is out of range.
     #[error("{0} is out of range")]
     OutOfRange(&'static str),
+    /// Its sender has another entry in the place of a committed one.
+    #[error("it contradicts a committed entry")]
+    Contradiction,
     /// The message is not for this member.
     #[error("it is for another member")]
     Receiver,

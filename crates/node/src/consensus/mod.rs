@@ -448,10 +448,12 @@ impl Consensus {
     /// restored from an old log, or that is faulty.
     fn check_committed(&self, message: &raftpb::Message) -> Result<(), InvalidMessage> {
         let log = &self.raw.raft.raft_log;
-        let committed = message.entries.iter().take_while(|entry| entry.index <= log.committed);
-        for entry in committed {
-            if log.term(entry.index).is_ok_and(|term| term != 0 && term != entry.term) {
-                return Err(InvalidMessage::OutOfRange("term of a committed entry"));
+        let previous = (message.log_term != 0).then_some((message.index, message.log_term));
+        let entries =
+            previous.into_iter().chain(message.entries.iter().map(|it| (it.index, it.term)));
+        for (index, theirs) in entries.take_while(|(index, _)| *index <= log.committed) {
+            if log.term(index).is_ok_and(|term| term != 0 && term != theirs) {
+                return Err(InvalidMessage::Contradiction);
             }
         }
         Ok(())

@@ -1020,7 +1020,7 @@ fn entries_that_contradict_committed_ones_are_refused() {
         entries: vec![raftpb::Entry { r#type: 0, term: 9, index: 2, data: Bytes::new() }],
         ..raftpb::Message::default()
     };
-    let refused = Err(InvalidMessage::OutOfRange("term of a committed entry"));
+    let refused = Err(InvalidMessage::Contradiction);
     assert_eq!(member.consensus.step(message, 1), refused);
     for (term, index, voters) in [
         (5, 0, vec![1, 2]),

@@ -7,6 +7,7 @@ use machine::{History, Label};
 use proto::raftpb;
 
 use super::Node;
+use crate::consensus::InvalidMessage;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
 use crate::identity_exchange::Peer;
@@ -24,7 +25,7 @@ impl Node {
                 tracing::warn!(from, %reason, "dropped a proposal of a peer that cannot be applied");
                 continue;
             }
-            let marks = std::mem::take(&mut message.marks);
+            let (term, marks) = (message.term, std::mem::take(&mut message.marks));
             match self.consensus.step(message, self.internal.ids.next()) {
                 Ok(()) => {
                     if self.machine.membership().member(from).is_some() {
@@ -34,7 +35,13 @@ impl Node {
                     let sender = Peer { id: from, history, marks: &marks };
                     self.exchange.learn(&sender, &mut self.machine, &self.consensus);
                 }
-                Err(reason) => tracing::warn!(from, %reason, "dropped a message of a peer"),
+                Err(reason) => {
+                    tracing::warn!(from, %reason, "dropped a message of a peer");
+                    if reason == InvalidMessage::Contradiction {
+                        let own = self.consensus.status();
+                        self.filter.record_contradiction(from, term, own, self.clock.now());
+                    }
+                }
             }
         }
     }
@@ -67,10 +74,16 @@ impl Node {
         let timeout = self.config.raft.election_timeout();
         let reaction = self.status.split_watch().and_then(SplitWatch::reaction);
         let lost = self.filter.lost_entries(&self.consensus, timeout);
+        let of_keys = self.status.difference().cloned();
+        let difference = self.filter.difference(self.clock.now(), timeout).or(of_keys);
         let stop = if let Some(Reaction::Stop(other)) = reaction {
             Stop::LeftBehind(other.clone())
         } else if reaction.is_some() || self.filter.has_rival(self.clock.now(), timeout) {
             Stop::Paused
+        } else if let Some(difference) = difference {
+            // After a restart, the member might serve before it has found that again, or be elected.
+            self.set_differs(true);
+            Stop::Differs(difference)
         } else if let Some((lost, &label)) = lost.zip(self.machine.label()) {
             // After a restart, another leader would not know of the loss.
             self.machine.set_label(Label { has_lost_entries: true, ..label });
@@ -79,6 +92,12 @@ impl Node {
             return;
         };
         self.stop_by(stop, Duration::ZERO);
+    }
+
+    pub(super) fn set_differs(&mut self, differs: bool) {
+        if let Some(&label) = self.machine.label() {
+            self.machine.set_label(Label { differs, ..label });
+        }
     }
 
     /// Returns whether a message has to be dropped because a bound is reached. The leader sends its entries again, as

@@ -120,6 +120,16 @@ pub(super) fn check_acknowledged(
     Ok(())
 }
 
+/// Checks that the member has not stopped because its data differs from that of the majority.
+pub(super) fn check_not_different(found: &DatabaseFindings) -> Result<(), Fault> {
+    if found.label.is_some_and(|label| label.differs) {
+        let what = "this member has stopped because its data differs from that of the majority, and \
+                    it may have writes that the others lack";
+        return Err(Fault::unusable(&found.path, what, remedy::DIFFERENT));
+    }
+    Ok(())
+}
+
 /// Checks that what looks like a torn tail hides no acknowledged entries of the only voter. With
 /// more voters, the files cannot show that, and the leader misses the entries instead.
 pub(super) fn check_no_hole(

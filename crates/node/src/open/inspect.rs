@@ -301,6 +301,10 @@ impl Inspector<'_> {
         if self.config().is_none_or(|config| config.repair.decided.catch_up.is_none()) {
             checked = belong::check_acknowledged(data_dir, found).and(checked);
         }
+        // The tools may still read the data.
+        if self.is_for_start() {
+            checked = belong::check_not_different(found).and(checked);
+        }
         match checked {
             Ok(()) => {}
             Err(fault) if fault.is_about_content() => {

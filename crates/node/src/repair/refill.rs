@@ -119,6 +119,7 @@ impl Repair {
             member: own.member,
             cluster: own.cluster,
             has_lost_entries: false,
+            differs: false,
             ..label
         });
         machine.commit()?;

@@ -94,7 +94,8 @@ fn classify(stop: &Stop, has_successor: bool) -> Option<StopCause> {
         Stop::Fault(fault) if matches!(cause_of(fault), Some((Cause::Database, _))) => {
             StopCause::Damage
         }
-        Stop::Fault(_) => StopCause::Fault,
+        // A repair would copy the leader's data, and only a person knows which side is right.
+        Stop::Fault(_) | Stop::Differs(_) => StopCause::Fault,
     })
 }
 
@@ -135,7 +136,11 @@ impl Note {
                     is_hidden.then(|| Finding::Damaged(problem.clone())),
                 )
             }
-            Stop::Requested | Stop::Stalled(_) | Stop::Promotion | Stop::Paused => {
+            Stop::Requested
+            | Stop::Stalled(_)
+            | Stop::Promotion
+            | Stop::Paused
+            | Stop::Differs(_) => {
                 unreachable!("{stop:?} leaves no note")
             }
         }

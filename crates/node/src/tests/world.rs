@@ -242,6 +242,7 @@ impl World {
                 Stop::Promotion => "promotion".to_owned(),
                 Stop::Removed => "removed".to_owned(),
                 Stop::LostEntries(lost) => lost.to_string(),
+                Stop::Differs(difference) => difference.to_string(),
                 Stop::Stalled(_) => "stalled".to_owned(),
                 Stop::Fault(fault) => fault.to_string(),
             };

@@ -63,10 +63,12 @@ features! {
     AllBeta = Beta, false, "Sets all beta gates that are not set by name.";
     CompactHashCheck = Alpha, false,
         "The leader compares the members' hashes after compactions, and raises the alarm CORRUPT \
-         if they differ. Set it on all members.";
+         if they differ. Each compaction then reads the whole store. Set it on all members, or on \
+         none: members compare their keys after each start anyway.";
     FastLeaseKeepAlive = Beta, true, "Lease renewals do not wait for the applied index.";
     InitialCorruptCheck = Alpha, false,
-        "A member compares its data with its peers before it serves.";
+        "A member does not start if any peer has other data. Not needed: members compare their keys \
+         after each start anyway.";
     LeaseCheckpoint = Alpha, false,
         "The leader replicates remaining TTLs, so that an election does not renew long leases.";
     LeaseCheckpointPersist = Alpha, false, "No effect: checkpoints are always stored.";

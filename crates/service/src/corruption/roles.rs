@@ -13,9 +13,9 @@ use machine::RoleOrder;
 use node::Now;
 use proto::etcdserverpb::AlarmType;
 
-use super::{has_keys, hex, raise};
+use super::keys::{self, ask};
+use super::{hex, raise};
 use crate::context::Context;
-use crate::maintenance::hash_for_members;
 use crate::runtime::{MemberRequest, MemberResponse, RolesReported};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -23,7 +23,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const ANSWER_AGE_MAX: Duration = Duration::from_mins(1);
 /// A grant may wait for this long, and its client waits for 5 s by default.
 const TIMEOUT: Duration = Duration::from_secs(2);
-const HASH_TIMEOUT: Duration = Duration::from_mins(5);
 /// Hashes read the whole store, so a comparison is followed by a pause that is this many times as long.
 const PAUSE_FACTOR: u32 = 20;
 
@@ -138,12 +137,9 @@ impl Survey {
 
 /// Raises the alarm if `peer` has other keys. Returns whether they were found equal.
 async fn check_keys(context: &Rc<Context>, peer: u64) -> bool {
-    // Twice: a member that restarts between two answers goes back to an earlier revision.
-    for _attempt in 0..2 {
-        match have_equal_keys(context, peer).await {
-            Some(false) => {}
-            found => return found.is_some(),
-        }
+    let found = keys::is_equal(context, peer).await;
+    if found != Some(false) {
+        return found.is_some();
     }
     tracing::error!(
         remote_peer_id = hex(peer),
@@ -155,35 +151,4 @@ async fn check_keys(context: &Rc<Context>, peer: u64) -> bool {
         raise(context, 0);
     }
     false
-}
-
-/// Returns `None` if that cannot be told now.
-async fn have_equal_keys(context: &Context, peer: u64) -> Option<bool> {
-    let before = context.reader().revision();
-    ask(context, peer, MemberRequest::CatchUp, TIMEOUT).await?;
-    let answer = ask(context, peer, MemberRequest::HashKv { revision: 0 }, HASH_TIMEOUT).await?;
-    let MemberResponse::HashKv(theirs) = answer else {
-        unreachable!("a hash is answered by one, not {answer:?}")
-    };
-    context.read_index().await.ok()?;
-    if !(before..=context.reader().revision()).contains(&theirs.current) {
-        return Some(false);
-    }
-    let theirs = theirs.hash;
-    let ours = hash_for_members(context, theirs.revision).await.ok()?.hash;
-    if ours == theirs {
-        return Some(true);
-    }
-    let is_comparable = ours.compact_revision == theirs.compact_revision;
-    (is_comparable && has_keys(context, theirs.revision).await).then_some(false)
-}
-
-async fn ask(
-    context: &Context,
-    peer: u64,
-    request: MemberRequest,
-    timeout: Duration,
-) -> Option<MemberResponse> {
-    let asked = context.runtime.ask_member(peer, request, Now(context.now().0 + timeout));
-    context.within(timeout, asked).await?.ok()
 }

@@ -379,6 +379,9 @@ impl World {
             Stop::LostEntries(lost) => {
                 return Err(Violation(format!("no disk was put back: {lost}")));
             }
+            Stop::Differs(difference) => {
+                return Err(Violation(format!("a false alarm: {difference}")));
+            }
             Stop::LeftBehind(_) | Stop::Paused => {
                 return Err(Violation::new("there is only one cluster"));
             }

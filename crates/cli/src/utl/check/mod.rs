@@ -290,6 +290,7 @@ pub(super) fn without_remedy(fault: &str) -> &str {
         remedy::NO_LOG,
         remedy::DATABASE,
         remedy::HISTORY,
+        remedy::DIFFERENT,
         remedy::FILE,
     ];
     general.iter().find_map(|it| fault.strip_suffix(it)?.strip_suffix("; ")).unwrap_or(fault)

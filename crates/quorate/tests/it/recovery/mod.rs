@@ -1,5 +1,6 @@
 //! What happens around a running cluster: starts, restores and offline tools on a bad day.
 
+mod copies;
 mod damage;
 mod directory;
 mod earlier_etcds;
