@@ -163,7 +163,37 @@ def undo(lab, release="1.34.3"):
     print(f"  {len(before)} objects have come back and stayed")
 
 
-TESTS = {"kubernetes-undo": in_lab(undo)} | {
+def restore(lab, release="1.34.3"):
+    """The API server keeps running, and has cached what the snapshot lacks."""
+    maps, cluster, snapshot = f"{CORE}/configmaps", lab.cluster, lab.folder / "snapshot.db"
+    start(lab, release, lab.start_cluster(), compaction_interval="5m")
+    change("POST", maps, {"metadata": {"name": "saved"}})
+    eventually("the controllers have published their map", lambda: "kube-root-ca.crt" in names(maps), 60)
+    saved = names(maps)
+    cluster.ctl("snapshot", "save", snapshot, members=[0])
+    change("DELETE", f"{maps}/saved")
+    lost = {f"lost-{number}" for number in range(100)}
+    for name in lost:
+        change("POST", maps, {"metadata": {"name": name}})
+    eventually("the cache has all", lambda: lost <= names(f"{maps}?resourceVersion=0"))
+
+    cluster.remove()
+    cluster.restore([OURS, "utl"], snapshot, [])
+    cluster.start([OURS])
+    change("POST", maps, {"metadata": {"name": "new"}})
+    # This list has to be current, so the first answer counts.
+    listed = eventually("the API server lists", lambda: names(maps), 120)
+    assert listed == saved | {"new"}, listed
+    eventually("the cache equals the store", lambda: names(f"{maps}?resourceVersion=0") == listed, 120)
+    # The controllers learn of this through their watches.
+    labels = {"app": "web"}
+    template = {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "web", "image": "none"}]}}
+    change("POST", DEPLOYMENTS, {"metadata": {"name": "web"}, "spec": {"replicas": 3, "selector": {"matchLabels": labels}, "template": template}})
+    wait_for_pods(3)
+    assert all(process.poll() is None for process in lab.programs.values())
+
+
+TESTS = {"kubernetes-undo": in_lab(undo), "kubernetes-restore": in_lab(restore)} | {
     f"kubernetes-{release}{'-proxy' if has_proxy else ''}": in_lab(control_plane, release=release, has_proxy=has_proxy)
     for release in ["1.22.4", "1.34.3"]
     for has_proxy in [False, True]

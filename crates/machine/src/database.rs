@@ -95,10 +95,31 @@ impl Database {
         Ok(self.pairs(schema::KEY).next().transpose()?.is_some())
     }
 
+    /// Returns the main revision of its newest record, or 0.
+    pub fn last_revision(&self) -> Result<i64, storage::Fault> {
+        let key = match self {
+            Self::Ours(backend) => backend.reader()?.last(schema::KEY)?.map(|(key, _)| key),
+            Self::Etcd(image) => {
+                let bucket = image.bucket(schema::name(schema::KEY).as_bytes())?;
+                bucket.map_or(Ok(None), |bucket| bucket.last_key())?
+            }
+        };
+        Ok(main_revision(key))
+    }
+
+    /// Returns the revision of [`schema::RESTORED_REVISION_MIN`], or 0.
+    pub fn restored_revision_min(&self) -> Result<i64, storage::Fault> {
+        self.get(schema::META, schema::RESTORED_REVISION_MIN).map(main_revision)
+    }
+
     /// Reads the data, and returns the [`crate::History::origin`] of a cluster that begins with it.
     pub fn origin(&self) -> Result<u32, storage::Fault> {
         OriginSum::of(self)
     }
+}
+
+fn main_revision(key: Option<Bytes>) -> i64 {
+    key.and_then(|key| schema::decode_record_key(&key)).map_or(0, |(revision, _)| revision.main)
 }
 
 impl Buckets for Database {

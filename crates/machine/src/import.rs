@@ -179,18 +179,27 @@ pub fn begin_history(
     for pair in backend.reader()?.range(schema::ALARM, ..) {
         ops.push((schema::ALARM, Op::Delete(pair?.0)));
     }
-    ops.push((
-        schema::KEY,
-        Op::Put(schema::record_key(Revision::new(revision, 0), false), Bytes::new()),
-    ));
+    ops.push(empty_record(revision));
     ops.push((schema::LABEL, Op::Put(schema::LABEL_KEY.into(), label.encode())));
     backend.commit(&WriteBatch::new(ops))
 }
 
-/// Returns the revision of the newest record, or 0.
-pub fn last_revision(backend: &Backend) -> Result<i64, Fault> {
-    let last = backend.reader()?.last(schema::KEY)?;
-    last.map_or(Ok(0), |(key, _)| Ok(decode_key(&key)?.0.main))
+/// Like [`set_members`]. The same commit raises the revision, and marks it as compacted.
+pub fn raise_revision(
+    backend: &Backend,
+    membership: &Membership,
+    applied: LogPosition,
+    revision: i64,
+) -> Result<(), storage::Fault> {
+    let mut ops = member_ops(backend, membership, applied)?;
+    let mark = schema::record_key(Revision::new(revision, 0), false);
+    ops.push(empty_record(revision));
+    ops.push((schema::META, Op::Put(schema::SCHEDULED_COMPACT.into(), mark)));
+    backend.commit(&WriteBatch::new(ops))
+}
+
+fn empty_record(revision: i64) -> (TableId, Op) {
+    (schema::KEY, Op::Put(schema::record_key(Revision::new(revision, 0), false), Bytes::new()))
 }
 
 fn member_ops(

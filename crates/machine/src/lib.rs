@@ -65,7 +65,7 @@ pub use command::{Author, granted_lease, legacy_path, revokes_lease};
 pub use committed::Committed;
 pub use database::Database;
 pub use fault::{EntryFault, Fault, ReadError};
-pub use import::{CopyImport, Imported, begin_history, import, last_revision, set_members};
+pub use import::{CopyImport, Imported, begin_history, import, raise_revision, set_members};
 pub use label::{EntrySum, History, Label};
 pub use machine::Machine;
 pub use marks::{MarkSet, Marks};

@@ -44,11 +44,7 @@ impl Rewrite {
     /// Raises the revision by `bump`, as etcd's tools do: by adding an empty record. Returns the
     /// new revision.
     pub fn bump_revision(&mut self, bump: i64) -> Result<Revision, storage::Fault> {
-        let mut last = Revision::default();
-        for pair in self.source.pairs(schema::KEY) {
-            last = schema::decode_record_key(&pair?.0).map_or(last, |(revision, _)| revision);
-        }
-        let bumped = Revision { main: last.main.saturating_add(bump), sub: 0 };
+        let bumped = Revision::new(self.source.last_revision()?.saturating_add(bump), 0);
         self.appended = Some((schema::record_key(bumped, false), Bytes::new()));
         Ok(bumped)
     }

@@ -94,9 +94,6 @@ pub struct RepairConfig {
 pub struct Decided {
     /// The force marks in the journal, and the member that they belong to.
     pub inherited: Option<(Identity, MarkSet)>,
-    /// Whether `--force-new-cluster` may have been left in. It is then an order only if it
-    /// removes a member.
-    pub is_force_repeated: bool,
     /// Lets the member start although its log has lost entries.
     pub catch_up: Option<CatchUp>,
 }

@@ -68,9 +68,6 @@ fn become_only_voter(
         rewrite_database(disk, config, plan)?;
     }
     let (data_dir, database) = open(disk, config)?;
-    let Database::Ours(backend) = &database else {
-        unreachable!("only our databases have a label")
-    };
     set_aside::remove(&**disk, data_dir.wal(), set_aside::is_of_member)?;
     set_aside::remove(&**disk, data_dir.snap(), |name| {
         set_aside::is_of_member(name) && !set_aside::is_of_database(name)
@@ -81,7 +78,7 @@ fn become_only_voter(
     append_record(&**disk, &data_dir, &mut wal, (start, &database.membership()?), hard_state)?;
     // It is applied before any client is served. A mark in the database would make the checkpoint of the key index unusable.
     let header = Some(RequestHeader { id: 1, ..Default::default() });
-    let compaction = encode::compaction(machine::last_revision(backend)?);
+    let compaction = encode::compaction(database.last_revision()?);
     let data = InternalRaftRequest { header, ..compaction }.encode_to_vec().into();
     let entry =
         raftpb::Entry { index: start.index + 1, term: start.term, data, ..Default::default() };

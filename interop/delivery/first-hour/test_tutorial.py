@@ -168,7 +168,7 @@ def backup(reader):
     reader.paste("revert")
     reader.paste("disaster")
     last = published("a")[-1]
-    reader.paste("snapshot", r"--bump-revision[ =]1000000000\b")
+    reader.paste("snapshot", "snapshot restore restored.db --initial-cluster-token")
     reader.paste("restore", HEALTHY)
     (FOLDER / "a.log").write_text("")
     reader.paste("restored", f"/app/reports/{first:06}\nRevenue, by a\n")

@@ -102,7 +102,11 @@ def test_each_restore_of_three_members_raises_the_revision():
         put_all(cluster, ["after"])
         seen = content(cluster)["revision"]
         cluster.remove()
-    assert 2 + restored(url, "--to-revision=2")["bumpRevision"] > seen
+    # The file has the higher raise, so the restore needs no flag.
+    cluster.restore(UTL, restored(url, "--to-revision=2")["output"], [])
+    cluster.start([OURS])
+    assert content(cluster)["revision"] > seen
+    cluster.remove()
     backup("delete", url, f"--history={backup('list', url)['histories'][1]['name']}", "--force")
     backup("verify", url)
 
@@ -122,10 +126,10 @@ def test_a_forced_cluster_continues_its_own_past_only():
     cluster.stop("kill")
     cluster.start([OURS], f"--backup-url={url}", FAST, "--force-new-cluster", members=[0])
     cluster.ctl("del", "key")
-    cluster.ctl("compact", "4")
+    revision = content(cluster)["revision"]
     settle(cluster)
-    assert backup("log", url, "--min-deleted=1")["revision"] == restored(url)["revision"] == 4
-    assert "several timelines" in refusal(url, "--to-revision=4")
+    assert backup("log", url, "--min-deleted=1")["revision"] == restored(url)["revision"] == revision > 23
+    assert restored(url, "--to-revision=4")["history"] != restored(url)["history"]
     revert = ["ctl", f"--endpoints={cluster.clients[0]}", "revert", "key", "--apply", f"--backup-url={url}"]
     assert "that the cluster has left" in refused(*revert, f"--to-time={abandoned}")
     run(OURS, *revert, "--to-revision=2")

@@ -200,7 +200,7 @@ def with_legacy_keys(name, etcd):
         assert contents(cluster.dirs[0]) == before, "something was changed"
         # What the error says helps.
         shutil.rmtree(cluster.dirs[0])
-        cluster.restore(UTL, snapshot, [])
+        cluster.restore(UTL, snapshot, ["--bump-revision=0"])
         cluster.start([OURS])
         assert cluster.hashes() == expected
         cluster.remove()

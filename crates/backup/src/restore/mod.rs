@@ -292,6 +292,11 @@ impl Rebuilt {
         })
     }
 
+    /// Makes `snapshot restore` raise the revision of the file by at least `bump`.
+    pub fn set_revision_bump(&mut self, bump: i64) {
+        self.state.set_restored_revision_min(self.revision().saturating_add(bump));
+    }
+
     /// Writes an etcd snapshot to the new file `path`, and syncs it. Returns its SHA-256 in hexadecimal.
     pub fn write_snapshot(self, path: &Path, progress: &mut Progress<'_>) -> Result<String, Error> {
         let file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path);

@@ -144,6 +144,12 @@ impl State {
         }
     }
 
+    pub(super) fn set_restored_revision_min(&mut self, revision: i64) {
+        let value = schema::record_key(Revision::new(revision, 0), false);
+        let meta = self.small.entry(schema::META).or_default();
+        meta.insert(schema::RESTORED_REVISION_MIN.into(), value[..].into());
+    }
+
     pub(crate) fn bucket(&self, table: TableId) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.small.get(&table).into_iter().flatten().map(|(key, value)| (&**key, &**value))
     }

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use super::check::without_remedy;
 use super::new_directory::NewDirectory;
 use super::owner::Owner;
-use super::restore::{ADVERTISED, NAME};
+use super::restore::{ADVERTISED, NAME, safe_bump};
 use super::running::{Pages, REMEDY};
 use super::salvage::is_foreign;
 use super::v2::{self, Error, Source};
@@ -98,13 +98,14 @@ fn write(from: Directories<'_>, content: Content, to: Directories<'_>) -> Result
         Content::Quorate => {
             create_dir_all(&*disk, to.data)?;
             let scratch = TempDir::with_prefix_in("tmp", to.data).or_fault("write to", to.data)?;
+            let snapshot = &Database::Ours(read_state(&disk, from, scratch.path())?);
             let request = Restore {
-                snapshot: &Database::Ours(read_state(&disk, from, scratch.path())?),
+                snapshot,
                 data_dir: to.data,
                 wal_dir: to.wal,
                 name,
                 cluster: &cluster,
-                revision_bump: 0,
+                revision_bump: safe_bump(snapshot, &cluster)?,
             };
             return Ok(node::restore(&disk, &request, &mut |_, _| {})?);
         }
@@ -113,7 +114,7 @@ fn write(from: Directories<'_>, content: Content, to: Directories<'_>) -> Result
 }
 
 /// Rebuilds the state at the end of the log, in the directory `scratch`.
-fn read_state(
+pub(super) fn read_state(
     disk: &Arc<dyn Disk>,
     from: Directories<'_>,
     scratch: &Path,

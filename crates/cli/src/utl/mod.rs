@@ -2,6 +2,7 @@
 
 mod audit;
 mod backup;
+mod beside_log;
 mod check;
 mod convert;
 pub(crate) mod defrag;

@@ -4,16 +4,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use machine::Database;
-use node::{Bootstrap, InitialMember, Purpose, Restore, RestoredDatabase};
+use node::{Bootstrap, InitialMember, Restore, RestoredDatabase};
 use server::config::BootstrapError;
 use storage::{Disk, Fault, OpenMode, OsDisk, backend};
 
+use super::beside_log::{Scratch, Source};
 use super::digest::DigestCheck;
 use super::files::open_file;
 use super::new_directory::NewDirectory;
 use super::owner::Owner;
 use super::packed::with_unpacked;
-use super::running::Pages;
 use super::status::check_exists;
 use crate::command::{Command, Flag, Invocation, Kind};
 use crate::exit::{ERROR, Failure};
@@ -25,7 +25,8 @@ const BUMP_REVISION: Flag = Flag::with(
     "bump-revision",
     Kind::Uint,
     "0",
-    "How much to increase the latest revision after restore",
+    "How much to increase the latest revision after restore. If not given, it rises by at least 1000000000 and is \
+     marked as compacted; 0 makes an exact copy",
 );
 const DATA_DIR: Flag = Flag::text("data-dir", "Path to the output data directory");
 pub(super) const ADVERTISED: Flag = Flag::with(
@@ -96,7 +97,7 @@ pub(crate) fn run(invocation: &Invocation) -> Result<(), Failure> {
         let text = "--mark-compacted required if --revision-bump > 0";
         return Err(Failure::bad_arguments(text));
     }
-    let revision_bump = i64::try_from(revision_bump)
+    let given_bump = i64::try_from(revision_bump)
         .map_err(|error| Failure::bad_arguments(format!("--bump-revision: {error}")))?;
     let name = values.text(&NAME);
     let data_dir = match values.text(&DATA_DIR) {
@@ -109,24 +110,24 @@ pub(crate) fn run(invocation: &Invocation) -> Result<(), Failure> {
     check_new(&data_dir, wal_dir.as_deref())?;
     check_exists("open", snapshot)?;
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
-    let (mut digest, mut scratch) = (None, None);
+    let (mut digest, mut scratch) = (None, Scratch::default());
     let database = with_unpacked(snapshot, |unpacked| {
         if !values.bool(&SKIP_HASH_CHECK) {
             digest = Some(DigestCheck::begin(unpacked, snapshot)?);
         }
-        if !is_in_use(&disk, unpacked) {
-            return open_file(invocation, unpacked);
-        }
-        let scratch = scratch.insert(tempfile::tempdir()?).path();
-        let pages = Pages::copy(&disk, unpacked, scratch);
-        let copy = pages.and_then(Pages::into_backend);
-        copy.map(Database::Ours).map_err(|error| Failure::new(ERROR, error))
+        let opened = (!is_in_use(&disk, unpacked)).then(|| open_file(invocation, unpacked));
+        let source = Source { disk: &disk, file: unpacked, is_alone: cluster.members.len() == 1 };
+        source.read(opened.transpose()?, &mut scratch).map_err(|error| Failure::new(ERROR, error))
     });
     // A wrong digest explains any other failure, so it is the one to report.
     let mut check_digest = || digest.take().map_or(Ok(()), DigestCheck::finish);
     let database = database.or_else(|failure| check_digest().and(Err(failure)))?;
     check_has_state(snapshot, &database)?;
-    warn_of_later_entries(snapshot);
+    let revision_bump = if values.is_set(BUMP_REVISION.name) {
+        given_bump
+    } else {
+        safe_bump(&database, &cluster).map_err(|fault| Failure::new(ERROR, fault))?
+    };
     let shown = data_dir.display().to_string();
     tracing::info!(path = %snapshot.display(), "data-dir" = shown, "restoring snapshot");
     let request = Restore {
@@ -175,20 +176,10 @@ fn check_has_state(file: &Path, database: &Database) -> Result<(), Failure> {
     Err(Failure::new(ERROR, text))
 }
 
-/// Warns if `file` is the database of a member whose log has writes that it lacks.
-fn warn_of_later_entries(file: &Path) {
-    let Some(root) = file.ancestors().nth(3).filter(|_| file.ends_with("member/snap/db")) else {
-        return;
-    };
-    let disk: Arc<dyn Disk> = Arc::new(OsDisk);
-    let findings = node::inspect(&disk, root, None, Purpose::Read).findings;
-    let Some((database, log)) = findings.database.zip(findings.log) else { return };
-    if log.last > database.applied.index {
-        tracing::warn!(
-            entries = log.last - database.applied.index,
-            "the member's log has later entries, which are not restored; a start with --force-new-cluster keeps them"
-        );
-    }
+/// Returns by how much a restore at this time raises the revision.
+pub(super) fn safe_bump(snapshot: &Database, cluster: &Bootstrap) -> Result<i64, Fault> {
+    let unix_ms = u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0);
+    Restore::safe_bump(snapshot, cluster, unix_ms)
 }
 
 /// Reads the new cluster from the flags, with the checks of a member's first start.

@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use machine::salvage::{self, LostKey, Remains};
-use machine::{Machine, Snapshot, schema};
+use machine::{Database, Machine, Snapshot, schema};
 use sha2::{Digest as _, Sha256};
 use storage::backend::{self, Backend, Gap, Salvage, TableId};
-use storage::datadir::DataDir;
-use storage::{Disk, Fault, LogPosition, OpenMode, OrFault as _, OsDisk, wal};
+use storage::bolt::{self, Bolt};
+use storage::datadir::{DataDir, open_locked};
+use storage::{Disk, Fault, Lock, LogPosition, OpenMode, OrFault as _, OsDisk, wal};
 use tracing::subscriber::{NoSubscriber, with_default};
 
 use super::check::{printable, without_remedy};
@@ -92,42 +93,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
 fn salvage(mut data_dir: DataDir, scratch: &Path, output: &Path) -> Result<Report, Box<dyn Error>> {
     let (disk, database): (Arc<dyn Disk>, _) = (Arc::new(OsDisk), data_dir.database());
     data_dir.lock(&*disk, OpenMode::Read)?;
-    let options = backend::Options::default();
-    let backend =
-        Backend::create_beside(Arc::clone(&disk), scratch, scratch, schema::TABLES, options)?;
-    let (mut report, mut gaps) = (Report::default(), Vec::new());
-    let mut opened = match Salvage::open(&*disk, &database) {
-        Err(fault @ (Fault::Locked { .. } | Fault::Denied { .. })) => return Err(fault.into()),
-        opened => opened,
+    let mut report = Report::default();
+    let (backend, remains, gaps) = if bolt::is_database(&*disk, &database).unwrap_or(false) {
+        read_etcds(&disk, &database, scratch, &mut report)?
+    } else {
+        read_ours(&disk, &data_dir, scratch, &mut report)?
     };
-    let mut remains =
-        opened.as_mut().ok().and_then(|file| Remains::read(file).ok()).unwrap_or_default();
-    let begins = begins_with_first_entry(&*disk, data_dir.wal());
-    match opened {
-        Ok(mut file)
-            if !begins || !has_all_of(&wal::salvage(&*disk, data_dir.wal(), 0), &remains) =>
-        {
-            let (total, mut done, mut show) =
-                (std::fs::metadata(&database)?.len(), 0, progress("reading"));
-            gaps = salvage::copy(&mut file, &backend, &mut |bytes| {
-                done += bytes;
-                show(done, total.max(done));
-            })?;
-            report.found.push(format!(
-                "{} revisions in {}",
-                backend.usage(schema::KEY).records,
-                database.display()
-            ));
-        }
-        Err(fault) if !begins => {
-            return Err(format!(
-                "nothing can be salvaged: the log lacks the first entries, and {}",
-                without_remedy(&fault.to_string())
-            )
-            .into());
-        }
-        _ => remains.applied = Some(LogPosition::default()),
-    }
     // The log lines of the machine would look like those of a running member.
     let machine = with_default(NoSubscriber::new(), || {
         let mut machine = Machine::recover(backend.clone(), machine::Options::default())?;
@@ -138,6 +109,79 @@ fn salvage(mut data_dir: DataDir, scratch: &Path, output: &Path) -> Result<Repor
     report.found.push(format!("a store at revision {}", snapshot.revision()?));
     write_snapshot(&snapshot, output)?;
     Ok(report)
+}
+
+/// A copy of the intact records, what they say of the member, and where records may be missing.
+type Copied = (Backend, Remains, Vec<(TableId, Gap)>);
+
+/// A database of etcd has no checksums that would show which parts are intact, so all of it has to be readable.
+fn read_etcds(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    scratch: &Path,
+    report: &mut Report,
+) -> Result<Copied, Box<dyn Error>> {
+    let image = Bolt::from_file(open_locked(&**disk, path, OpenMode::Read, Lock::Flock)?, path)?;
+    let backend = import(disk, &image, scratch)?;
+    report.found.push(revisions_in(&backend, path));
+    let applied = Some(Database::Etcd(image).applied()?);
+    Ok((backend, Remains { applied, ..Remains::default() }, Vec::new()))
+}
+
+/// Copies a database of etcd to a backend at `scratch`.
+pub(super) fn import(
+    disk: &Arc<dyn Disk>,
+    image: &Bolt,
+    scratch: &Path,
+) -> Result<Backend, machine::Fault> {
+    let options = backend::Options::default();
+    let import = || machine::import(disk, image, scratch, scratch, options, machine::sequential);
+    Ok(with_default(NoSubscriber::new(), import)?.backend)
+}
+
+fn revisions_in(backend: &Backend, database: &Path) -> String {
+    format!("{} revisions in {}", backend.usage(schema::KEY).records, database.display())
+}
+
+fn read_ours(
+    disk: &Arc<dyn Disk>,
+    data_dir: &DataDir,
+    scratch: &Path,
+    report: &mut Report,
+) -> Result<Copied, Box<dyn Error>> {
+    let options = backend::Options::default();
+    let backend =
+        Backend::create_beside(Arc::clone(disk), scratch, scratch, schema::TABLES, options)?;
+    let (disk, database, mut gaps) = (&**disk, data_dir.database(), Vec::new());
+    let mut opened = match Salvage::open(disk, &database) {
+        Err(fault @ (Fault::Locked { .. } | Fault::Denied { .. })) => return Err(fault.into()),
+        opened => opened,
+    };
+    let mut remains =
+        opened.as_mut().ok().and_then(|file| Remains::read(file).ok()).unwrap_or_default();
+    let begins = begins_with_first_entry(disk, data_dir.wal());
+    match opened {
+        Ok(mut file)
+            if !begins || !has_all_of(&wal::salvage(disk, data_dir.wal(), 0), &remains) =>
+        {
+            let (total, mut done, mut show) =
+                (std::fs::metadata(&database)?.len(), 0, progress("reading"));
+            gaps = salvage::copy(&mut file, &backend, &mut |bytes| {
+                done += bytes;
+                show(done, total.max(done));
+            })?;
+            report.found.push(revisions_in(&backend, &database));
+        }
+        Err(fault) if !begins => {
+            return Err(format!(
+                "nothing can be salvaged: the log lacks the first entries, and {}",
+                without_remedy(&fault.to_string())
+            )
+            .into());
+        }
+        _ => remains.applied = Some(LogPosition::default()),
+    }
+    Ok((backend, remains, gaps))
 }
 
 /// Returns whether the database adds nothing to a `log` that was read from its first entry.

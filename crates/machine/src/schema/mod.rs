@@ -73,6 +73,8 @@ pub const STORAGE_VERSION: &[u8] = b"storageVersion";
 pub const SCHEDULED_COMPACT: &[u8] = b"scheduledCompactRev";
 /// Key in [`META`]: the revision of the newest finished compaction.
 pub const FINISHED_COMPACT: &[u8] = b"finishedCompactRev";
+/// Key in [`META`], unknown to etcd: the lowest revision at which a restore of this file may begin.
+pub const RESTORED_REVISION_MIN: &[u8] = b"quorateRestoredRevisionMin";
 /// Key in [`CLUSTER`]: the cluster version, as text.
 pub const CLUSTER_VERSION: &[u8] = b"clusterVersion";
 /// Key in [`CLUSTER`]: [`crate::membership::Downgrade`] as JSON.

@@ -31,7 +31,7 @@ use storage::datadir::DataDir;
 use storage::wal::{self, Wal};
 use storage::{Disk, Fault, LogPosition, snap};
 
-use self::force_new_cluster::force_new_cluster;
+use self::force_new_cluster::{Raise, force_new_cluster};
 use self::inspect::{Inspection, Plan, Purpose, inspect, start_consensus};
 use self::log::{Log, append_record};
 use self::new_cluster::NewCluster;
@@ -140,10 +140,14 @@ pub(crate) fn start(
     disk: &Arc<dyn Disk>,
     config: Config,
     now: Now,
-    observer: Option<Box<dyn ApplyObserver>>,
+    mut observer: Option<Box<dyn ApplyObserver>>,
 ) -> Result<Started, StartError> {
     let (root, wal_dir) = (&config.data_dir, config.wal_dir.as_deref());
     let refused = |fault| StartError::refused(fault, root, wal_dir);
+    let has_lost_entries = config.forces_new_cluster && {
+        let unforced = Config { forces_new_cluster: false, ..config.clone() };
+        inspect(disk, root, wal_dir, Purpose::Start(&unforced)).findings.can_be_forced
+    };
     let Inspection { findings, plan } = inspect(disk, root, wal_dir, Purpose::Start(&config));
     let plan = plan.map_err(refused)?;
     let stored_label = findings.database.and_then(|database| database.label);
@@ -152,7 +156,8 @@ pub(crate) fn start(
     let Plan { mut data_dir, database, log, machine, membership } = plan;
     let applied = log.as_ref().map(applied).unwrap_or_default();
     let forms = log.as_ref().is_none_or(Log::is_unused) && config.bootstrap.joins.is_none();
-    let (next, recovered) = next_log(log, &data_dir, &config)?;
+    let (next, recovered) = next_log(log, &data_dir, &config, has_lost_entries)?;
+    let raise = Raise::pending(&recovered, next.identity.member);
     let (identity, start) = (next.identity, recovered.start);
     let mut label = with_orders(label, &next, &config);
     let status = role::status(disk, &config, identity, forms, now)?;
@@ -195,6 +200,14 @@ pub(crate) fn start(
     snap::remove_imports(&**disk, data_dir.snap())?;
     machine.set_label(label);
     machine.commit()?;
+    if let Some(raise) = raise {
+        raise.run((&backend, &mut machine), &mut observer, config.unix_ms)?;
+        let start = (raise.start, machine.membership());
+        append_record(&**disk, &data_dir, &mut wal, start, raise.hard_state)?;
+        wal.sync()?;
+        drop((machine, backend, database, wal, data_dir));
+        return self::start(disk, Config { forces_new_cluster: false, ..config }, now, observer);
+    }
     if let Some(threshold) = config.backend.defragment_at_start {
         defragment(&backend, threshold)?;
     }
@@ -254,8 +267,7 @@ fn with_orders(label: Label, log: &NextLog, config: &Config) -> Label {
     {
         marks = marks.merged(Marks { forces, ..Marks::default() });
     }
-    let removes_members = log.appended.as_ref().is_some_and(|(changes, _)| !changes.is_empty());
-    if config.forces_new_cluster && (removes_members || !decided.is_force_repeated) {
+    if config.forces_new_cluster {
         marks = marks.with_force(mix(config.raft.seed ^ config.unix_ms));
     }
     Label { member: log.identity.member, cluster: log.identity.cluster, marks, ..label }
@@ -266,11 +278,12 @@ fn next_log(
     log: Option<Log>,
     data_dir: &DataDir,
     config: &Config,
+    has_lost_entries: bool,
 ) -> Result<(NextLog, RecoveredLog), StartError> {
     let (segments, owner) = match log {
         // A first start is repeated. Its entries without a hard state after them are overwritten.
         Some(log) if log.is_unused() => (Some(log.segments), Some(log.identity)),
-        Some(log) => return Ok(continue_log(log, config)),
+        Some(log) => return Ok(continue_log(log, config, has_lost_entries)),
         None => (None, None),
     };
     let next =
@@ -294,7 +307,7 @@ fn next_log(
     Ok((next, RecoveredLog { hard_state, entries: new.entries, ..RecoveredLog::default() }))
 }
 
-fn continue_log(log: Log, config: &Config) -> (NextLog, RecoveredLog) {
+fn continue_log(log: Log, config: &Config, has_lost_entries: bool) -> (NextLog, RecoveredLog) {
     #[cfg(feature = "planted-faults")]
     let log = {
         use crate::fault_injection::{Planted, is_planted};
@@ -305,8 +318,9 @@ fn continue_log(log: Log, config: &Config) -> (NextLog, RecoveredLog) {
         log
     };
     let Log { segments, identity, mut recovered, needs_record, .. } = log;
-    let changes =
-        config.forces_new_cluster.then(|| force_new_cluster(&mut recovered, identity.member));
+    let changes = config
+        .forces_new_cluster
+        .then(|| force_new_cluster(&mut recovered, identity.member, has_lost_entries));
     let appended = changes
         .or_else(|| needs_record.then(Vec::new))
         .map(|changes| (changes, recovered.hard_state));

@@ -17,7 +17,13 @@ use storage::{Disk, LogPosition, OrFault as _};
 
 use super::log::append_record;
 use super::new_cluster::{BOOTSTRAP_TERM, NewCluster};
+use crate::standby::plan::REVISION_BUMP;
 use crate::{Bootstrap, StartError};
+
+/// The beginning of 2026, from which [`revision_by_clock`] counts.
+const CLOCK_EPOCH_MS: u64 = 1_767_225_600_000;
+/// More than a cluster writes on average. Revisions keep to 14 digits, which Lua's clients print exactly, until 2057.
+const REVISIONS_PER_MS: u64 = 100;
 
 /// What is to be restored, and for which member.
 #[derive(Debug)]
@@ -35,6 +41,28 @@ pub struct Restore<'a> {
     /// By how much the revision increases, so that no client sees it go back. If it does, all earlier revisions are
     /// marked as compacted.
     pub revision_bump: i64,
+}
+
+impl Restore<'_> {
+    /// Returns the `revision_bump` after which no client of the old cluster sees the revision go back.
+    ///
+    /// Several members restore separately and have to agree, so their result depends on the snapshot alone.
+    pub fn safe_bump(
+        snapshot: &Database,
+        cluster: &Bootstrap,
+        unix_ms: u64,
+    ) -> Result<i64, storage::Fault> {
+        let by_clock = if cluster.members.len() == 1 { revision_by_clock(unix_ms) } else { 0 };
+        let lowest = snapshot.restored_revision_min()?.max(by_clock);
+        Ok(lowest.saturating_sub(snapshot.last_revision()?).max(REVISION_BUMP))
+    }
+}
+
+/// Returns a revision that is above those of a cluster which an earlier restore or force has made of the same data. The
+/// data itself has no trace of that cluster.
+pub(super) fn revision_by_clock(unix_ms: u64) -> i64 {
+    let revision = unix_ms.saturating_sub(CLOCK_EPOCH_MS).saturating_mul(REVISIONS_PER_MS);
+    i64::try_from(revision).unwrap_or(0)
 }
 
 /// Why a snapshot cannot be restored.

@@ -223,6 +223,21 @@ fn an_older_database_catches_up_only_if_the_log_has_all_entries_since() {
 }
 
 #[test]
+fn any_start_finishes_the_raise_that_a_crash_has_interrupted() {
+    let place = Place::new(1000);
+    assert_eq!(place.run(PUTS - 1, false), Ok(PUTS));
+    let own = place.database().label().expect("whole").expect("it has run").member;
+    place.append(|wal, LogPosition { index, term }| {
+        let (index, data) = (index + 1, force_new_cluster::raise_request(own));
+        let hard_state = raftpb::HardState { term, vote: 0, commit: index };
+        wal.append(&[raftpb::Entry { index, term, data, ..Default::default() }], Some(&hard_state))
+    });
+    for _ in 0..2 {
+        assert_eq!(place.run(0, false), Ok(PUTS + crate::standby::plan::REVISION_BUMP));
+    }
+}
+
+#[test]
 fn a_database_of_etcd_is_converted_once_and_kept_whenever_a_crash_comes() {
     let place = stopped(10);
     let image = place.image(Some("3.7.0"), None);

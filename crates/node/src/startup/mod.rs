@@ -282,7 +282,6 @@ impl Startup {
         config.bootstrap.joins = place.as_ref().map(|it| it.identity);
         config.repair.decided = Decided {
             inherited: self.directory.journal.forces(),
-            is_force_repeated: self.force == Force::Repeated,
             catch_up: if let Decision::CatchUp(limits) = self.decision {
                 Some(limits)
             } else {

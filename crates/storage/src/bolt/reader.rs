@@ -109,6 +109,21 @@ impl Bucket {
         Ok(entry.filter(|entry| !entry.is_bucket).map(|entry| entry.value))
     }
 
+    /// Returns the highest key.
+    pub fn last_key(&self) -> Result<Option<Bytes>, Fault> {
+        let (source, mut at) = (&*self.source, self.root.clone());
+        for _ in 0..DEPTH_MAX {
+            let node = source.node(&at)?;
+            match node.count.checked_sub(1) {
+                Some(last) if node.is_leaf => return Ok(Some(node.entry(last, source)?.key)),
+                Some(last) => at = Root::Page(node.child(last, source)?.1),
+                None => break,
+            }
+        }
+        // An empty leaf says nothing about the leaves before it.
+        self.pairs().try_fold(None, |_, pair| Ok(Some(pair?.0)))
+    }
+
     /// Returns the bucket's sequence number, which etcd does not use.
     pub fn sequence(&self) -> u64 {
         self.sequence

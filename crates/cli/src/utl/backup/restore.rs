@@ -46,7 +46,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         .filter(|parent| !parent.as_os_str().is_empty())
         .unwrap_or_else(|| Path::new("."));
     let mut backup = open(&invocation).await?;
-    let rebuilt = backup.rebuild(target, &|_| true, directory, &mut steps()).await?;
+    let mut rebuilt = backup.rebuild(target, &|_| true, directory, &mut steps()).await?;
     let (histories, bump) =
         (&backup.catalog().histories, backup.catalog().revision_bump(rebuilt.revision()));
     if let Some(history) =
@@ -60,6 +60,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     }
     let (chain, history, confirmed, revision) =
         (rebuilt.chain, rebuilt.history, rebuilt.confirmed, rebuilt.revision());
+    rebuilt.set_revision_bump(bump);
     // If it cannot be removed, it cannot be created either, and that is reported.
     let remove_partial = || drop(fs::remove_file(&partial));
     remove_partial();
@@ -85,7 +86,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         "wrote revision {revision} to {file} ({}), from chain {chain}\n\
          {complete}To make a cluster of it, run this for each member,\n\
          with its --name, --data-dir, --initial-cluster and --initial-advertise-peer-urls:\n\n  \
-         {tool} snapshot restore {file} --bump-revision {bump} --mark-compacted --initial-cluster-token restored-{}\n",
+         {tool} snapshot restore {file} --initial-cluster-token restored-{}\n",
         si_bytes(bytes),
         Time::now().0 / 1000
     ))

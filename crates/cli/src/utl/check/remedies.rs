@@ -66,16 +66,20 @@ pub(super) fn remedies(report: &Report) -> Vec<Remedy> {
             "{alone} continue with the database, which has the entries up to {}",
             database.applied.index
         );
-        remedies.push(words.restore(when, &format!("{} --skip-hash-check", word(&database.path))));
+        remedies.push(if database.path == report.data_dir().database() {
+            let file = unused(report, "salvaged.db");
+            let mut remedy =
+                words.restore(format!("{when}, and what can be read of the log"), &file);
+            // 7 says that something is missing, which is known here.
+            remedy.commands.insert(0, format!("{} || [ $? = 7 ]", words.salvage(&file)));
+            remedy
+        } else {
+            words.restore(when, &format!("{} --skip-hash-check", word(&database.path)))
+        });
     } else if !has_whole_history && report.data_dir().database().exists() {
-        let wal_dir =
-            words.wal_dir.as_ref().map(|dir| format!(" --wal-dir {dir}")).unwrap_or_default();
         remedies.push(Remedy {
             when: format!("{alone} save all that can still be read"),
-            commands: vec![format!(
-                "quorate utl salvage --data-dir {}{wal_dir} --output salvaged.db",
-                words.root
-            )],
+            commands: vec![words.salvage("salvaged.db")],
             then: "It lists what is missing. Then restore salvaged.db like a backup.",
         });
     }
@@ -148,6 +152,12 @@ impl Words {
             |wal| format!("find {wal}/ -maxdepth 1 -name '*.wal' -exec mv -t {aside} {{}} +");
         commands.extend(self.wal_dir.iter().map(move_log));
         commands
+    }
+
+    fn salvage(&self, output: &str) -> String {
+        let wal_dir = self.wal_dir.as_ref().map(|dir| format!(" --wal-dir {dir}"));
+        let (root, wal_dir) = (&self.root, wal_dir.unwrap_or_default());
+        format!("quorate utl salvage --data-dir {root}{wal_dir} --output {output}")
     }
 
     fn restore(&self, when: String, source: &str) -> Remedy {

@@ -133,8 +133,8 @@ async fn lives() -> Vec<Life> {
 }
 
 fn restore(file: &Path, to: &Path, flags: &[&str]) -> Result<String, String> {
-    utl(&[&["snapshot", "restore", text(file), "--skip-hash-check", "--data-dir", text(to)], flags]
-        .concat())
+    let exact = ["--skip-hash-check", "--bump-revision=0"];
+    utl(&[&["snapshot", "restore", text(file), "--data-dir", text(to)], &exact[..], flags].concat())
 }
 
 /// Returns a damaged directory. Its `in_database` is that of the file which it has now.
@@ -247,9 +247,12 @@ impl Trial {
             restore(&database, &output, &[])?;
             Ok(utl(&["hashkv", text(&output.join(DATABASE))]).expect("it was just written"))
         };
-        for found in [
-            self.run(true, async || utl(&["hashkv", text(&database)])).await,
-            self.run(true, restored).await,
+        // A restore also replays the log, unless that is gone.
+        let has_log = self.sample.files.0.keys().any(|it| it.extension() == Some("wal".as_ref()));
+        let replayed = if has_log { self.sample.in_log } else { (*revision, *hash) };
+        for (found, (revision, hash)) in [
+            (self.run(true, async || utl(&["hashkv", text(&database)])).await, (*revision, *hash)),
+            (self.run(true, restored).await, replayed),
         ] {
             assert!(
                 found.as_ref().is_none_or(|it| it.starts_with(&format!("{hash}, {revision}, "))),

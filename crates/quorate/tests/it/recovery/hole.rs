@@ -14,8 +14,10 @@ async fn a_sole_voter_cuts_acknowledged_entries_only_if_it_is_forced() {
     let before = Directory::read(&data);
     cluster.rerun(0);
     let client = cluster.client(0).await;
+    let mut seen = 0;
     for number in 0..20 {
-        client.put(format!("key{number}"), "v".repeat(SECTOR_BYTES)).await.expect("acknowledged");
+        let value = "v".repeat(SECTOR_BYTES);
+        seen = client.put(format!("key{number}"), value).await.expect("acknowledged");
     }
     cluster.kill(0);
     let mut damaged = before.with_log_of(&Directory::read(&data));
@@ -37,4 +39,5 @@ async fn a_sole_voter_cuts_acknowledged_entries_only_if_it_is_forced() {
     cluster.rerun(0);
     let kept = cluster.client(0).await.list("key").await.expect("it serves").count;
     assert!((1..20).contains(&kept), "{kept} keys");
+    assert!(cluster.client(0).await.put("next", "").await.expect("acknowledged") > seen);
 }

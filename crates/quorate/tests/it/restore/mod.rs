@@ -1,5 +1,7 @@
-//! Snapshots become new clusters, and data directories go to etcd's format and back; what would lose something is refused.
-//! With real etcds: `interop/migration/restore`.
+//! Snapshots become new clusters, and data directories go to etcd's format and back; what would
+//! lose something is refused. With real etcds: `interop/migration/restore`.
+
+mod revisions;
 
 use std::fs;
 use std::io::{Cursor, Write as _};
@@ -47,7 +49,7 @@ async fn a_snapshot_becomes_a_new_cluster_with_the_same_content() {
     let expected = state(&client).await;
     save(&server, &snapshot);
     drop(server);
-    let (code, log) = restore(&snapshot, &restored, &[]);
+    let (code, log) = restore(&snapshot, &restored, &["--bump-revision=0"]);
     assert_eq!(code, Some(0), "{log}");
     let server = Setup::new().data_dir(&restored).start();
     assert_eq!(state(&Client::connect(&server).await).await, expected);
