@@ -120,6 +120,7 @@ pub(super) fn start(world: &mut World, host: usize) {
             }
             if world.hosts[host].disk.is_just_restored() {
                 world.judge_founding(host);
+                world.judge_election(host, Hosts::only(host));
             }
             world.remove_others(host);
             world.run(host);

@@ -41,7 +41,10 @@ pub(super) enum Blind {
 impl World {
     /// Remembers on an unstarted member's disk that it has met a cluster.
     pub(super) fn notice_evidence(&mut self, host: usize) {
-        if self.hosts[host].disk.has_never_run() && self.is_contradicted(host) {
+        let own = &self.hosts[host];
+        // Rule 7: a process whose files have vanished leaves no file that could contradict a start.
+        if own.disk.has_never_run() && own.process.vanished.is_none() && self.is_contradicted(host)
+        {
             self.hosts[host].disk.was_contradicted = true;
         }
     }
@@ -131,7 +134,12 @@ impl World {
                     || other.disk.history.origin != RESTORED_ORIGIN
             };
             let has_run = !other.disk.is_blank && !other.disk.list.started.is_empty();
-            is_known && has_run && !is_ordered && !self.awaits(peer, host)
+            let is_superseded = !other.disk.list.voters.has(host)
+                && ALL.iter().any(|it| {
+                    self.answers(it, host)
+                        && self.hosts[it].disk.promoted_from == Some(other.disk.list.cluster)
+                });
+            is_known && has_run && !is_ordered && !is_superseded && !self.awaits(peer, host)
         })
     }
 }

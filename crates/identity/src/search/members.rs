@@ -86,10 +86,11 @@ impl World {
     }
 
     pub(super) fn join(&mut self, host: usize, peer: usize) {
-        let Disk { list, log, .. } = self.hosts[peer].disk;
+        let Disk { list, log, has_met_majority, .. } = self.hosts[peer].disk;
         let log = Log { is_accident: log.is_accident, ..Log::default() };
-        self.hosts[host].disk =
-            Disk { id: list.ids[host], list, log, is_blank: true, ..Disk::default() };
+        let history = History { first_request: 0, ..self.hosts[peer].history() };
+        let blank = Disk { has_met_majority, is_blank: true, ..Disk::default() };
+        self.hosts[host].disk = Disk { id: list.ids[host], list, log, history, ..blank };
         self.run(host);
     }
 

@@ -2,7 +2,7 @@
 //! terms and no timers.
 
 use super::current;
-use super::world::{Build, HOSTS, Hosts, Phase, Process, Token, Verdict, World};
+use super::world::{Build, Disk, HOSTS, Host, Hosts, Phase, Process, Token, Verdict, World};
 
 /// Members that still act after so many rounds never stop.
 const ROUNDS_MAX: usize = 40;
@@ -56,8 +56,14 @@ impl World {
     }
 
     pub(super) fn remove_member(&mut self, leader: usize, host: usize) {
+        let Host { disk, process, .. } = self.hosts[leader];
         self.hosts[leader].disk.list.remove(host);
         self.commit_change(leader, host);
+        // Without a majority of the others, the member itself has stored its removal.
+        if !process.followers.without(host).has_most_of(disk.list.voters) {
+            let Disk { list, log, .. } = self.hosts[leader].disk;
+            (self.hosts[host].disk.list, self.hosts[host].disk.log) = (list, log);
+        }
     }
 
     /// Returns an even ID. The odd one before it is unused too.

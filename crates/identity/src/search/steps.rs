@@ -226,18 +226,17 @@ impl World {
 
     /// Lets `host` return, and notes whether it alone stops a cluster of all other members.
     fn admit(&mut self, host: usize, change: impl FnOnce(&mut Self)) {
-        let was_healthy = self.main_leader(host).is_some_and(|leader| {
-            let leader = &self.hosts[leader];
+        let healthy = self.main_leader(host).map(|it| self.hosts[it]).filter(|leader| {
             let mut others = (ALL - leader.process.followers).without(host).iter();
             leader.disk.log.writes != 0
-                // This cannot be decided: the cluster may be an accident beside the data.
-                && !self.hosts[host].ousts(leader)
                 && self.hosts[host].order <= leader.order
                 && others.all(|it| self.hosts[it].process.phase <= Phase::Stopped)
         });
         change(self);
         self.settle();
-        self.past.has_stray_stopped |= was_healthy && self.main_leader(host).is_none();
+        // An ousting cannot be decided: the cluster may be an accident beside the data.
+        let is_protected = healthy.is_some_and(|leader| !self.hosts[host].ousts(&leader));
+        self.past.has_stray_stopped |= is_protected && self.main_leader(host).is_none();
     }
 
     pub(super) fn heal(&mut self) -> Done {

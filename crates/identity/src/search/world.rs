@@ -240,7 +240,7 @@ impl Disk {
     }
 
     pub(super) fn is_just_restored(&self) -> bool {
-        self.history.origin == RESTORED_ORIGIN && self.has_never_run()
+        self.history.origin == RESTORED_ORIGIN && self.has_never_run() && !self.is_blank
     }
 }
 
@@ -299,12 +299,14 @@ impl Host {
         if self.build == Build::Etcd { History::default() } else { self.disk.history }
     }
 
-    /// Returns whether this member by itself makes a member of another history exit as removed.
+    /// Returns whether this member by itself makes a member exit as removed: one of another
+    /// history, or one that was forced too.
     pub(super) fn ousts(&self, other: &Self) -> bool {
         let (own, theirs) = (self.disk.list, other.disk.list);
         own.cluster == theirs.cluster
             && theirs.has_id(|id| own.has_removed(id))
-            && self.is_foreign_to(other)
+            && (self.is_foreign_to(other)
+                || (self.disk.was_forced && other.disk.list.knows(self.disk.id)))
             && (own.voters.len() == 1 || !crate::claim::is_restored(other.history()))
     }
 
