@@ -105,17 +105,28 @@ def upgraded(name, release, flags):
 
 
 def take_over(cluster, release, flags):
-    """One member after the other where the release can share a cluster with ours, else all at once."""
+    """One member after the other. etcd 3.4 shares no cluster with ours, so the side with the majority serves."""
     for number in range(25):
         cluster.ctl("put", f"key{number}", "before the take-over")
     expected = members(cluster), cluster.hashes()
-    for group in [[0, 1, 2]] if release == "etcd-3.4" else [[0], [1], [2]]:
-        cluster.stop("kill" if 1 in group else "terminate", members=group)
-        for member in group:
-            report = json.loads(run(*UTL, "check", f"--data-dir={cluster.dirs[member]}", "-w", "json"))
-            voters = [int(each["id"], 16) for each in report["members"] if not each["isLearner"]]
-            assert voters == [each[0] for each in expected[0]], f"{cluster.dirs[member]}: {report}"
-        cluster.start([OURS], *flags, members=group)
+    for member in range(3):
+        cluster.stop("kill" if member == 1 else "terminate", members=[member])
+        report = json.loads(run(*UTL, "check", f"--data-dir={cluster.dirs[member]}", "-w", "json"))
+        voters = [int(each["id"], 16) for each in report["members"] if not each["isLearner"]]
+        assert voters == [each[0] for each in expected[0]], f"{cluster.dirs[member]}: {report}"
+        if release != "etcd-3.4" or member == 2:
+            cluster.start([OURS], *flags, members=[member])
+            continue
+        cluster.launch([OURS], *flags, member=member)
+        eventually("it names the old peer", lambda: "cannot run beside Quorate" in cluster.log(member).read_text())
+        majority = [[1, 2], [0, 1]][member]
+        # The next majority has to keep this write.
+        eventually("the majority serves", lambda: cluster.succeeds("put", f"moved{member}", "value", members=majority))
+        cluster.check_processes()
+    if release == "etcd-3.4":
+        assert cluster.ctl("get", "moved", "--prefix", "--keys-only").split() == ["moved0", "moved1"]
+        assert cluster.ctl("endpoint", "hashkv", f"--rev={expected[1][2]}").count(f" {expected[1][0]},") == 3
+        expected = expected[0], cluster.hashes()
     assert_equal(cluster, expected)
 
 

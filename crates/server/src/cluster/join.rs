@@ -20,7 +20,7 @@ use crate::config::{
     patient_resolver,
 };
 use crate::peer::connect::{self, Connector};
-use crate::peer::handshake::{self, OWN_CLUSTER_VERSION_MIN, own_version};
+use crate::peer::handshake::{self, own_version};
 use crate::peer::http::DOWNGRADE_PATH;
 use crate::peer::survey::parse_view;
 use crate::peer::urls::Urls;
@@ -261,7 +261,8 @@ async fn goes_down(urls: &[Url], connector: &Connector) -> bool {
 /// During a downgrade, the cluster version is one above this release until all members have been replaced.
 fn is_in_range(versions: &[Version], goes_down: bool) -> bool {
     let own = |text: &str| Version { patch: 0, ..own_version(text) };
-    let (min, max) = (own(OWN_CLUSTER_VERSION_MIN), own(ETCD_VERSION));
+    // A cluster of any release has 3.0 until it knows the versions of all its members.
+    let (min, max) = (Version::new(3, 0, 0), own(ETCD_VERSION));
     let above = Version { minor: max.minor + 1, ..max };
     let range = if goes_down { above..=above } else { min..=max };
     let Some(other) = versions.iter().find(|version| !range.contains(version)) else {

@@ -28,14 +28,15 @@ pub const TO: HeaderName = HeaderName::from_static("x-raft-to");
 /// The sender's advertised peer URLs.
 pub const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 
-/// The oldest cluster version that this release supports.
-pub const OWN_CLUSTER_VERSION_MIN: &str = "3.0.0";
+/// The oldest release that may exchange messages with this one. etcd 3.4 panics on the entry with which a member publishes its
+/// attributes, and again at each restart.
+const OWN_CLUSTER_VERSION_MIN: &str = "3.5.0";
 
 /// The version that a missing header stands for.
 const VERSION_OF_OLD: Version = Version::new(2, 0, 0);
 
 /// Texts that members compare.
-const INCOMPATIBLE_VERSION: &str = "incompatible version";
+pub(super) const INCOMPATIBLE_VERSION: &str = "incompatible version";
 pub(super) const CLUSTER_MISMATCH: &str = "cluster ID mismatch";
 
 /// The text by which a member recognizes that it is not known yet.
@@ -238,7 +239,7 @@ mod tests {
         assert_eq!(check(&[(SERVER_VERSION, Some("3.99.0-rc.1"))]), Ok(()));
         for (name, text) in [
             (SERVER_VERSION, None),
-            (SERVER_VERSION, Some("2.3.8")),
+            (SERVER_VERSION, Some("3.4.23")),
             (SERVER_VERSION, Some("new")),
             (CLUSTER_VERSION_MIN, Some("3.8.0")),
         ] {
@@ -248,6 +249,11 @@ mod tests {
         for id in [None, Some("c1"), Some("C0"), Some("0c0")] {
             assert_eq!(check(&[(CLUSTER_ID, id)]), Err(CLUSTER_MISMATCH.into()), "{id:?}");
         }
+    }
+
+    #[test]
+    fn etcd_3_4_is_told_to_refuse_this_member() {
+        assert_eq!(text(&headers(&[]), &CLUSTER_VERSION_MIN), Some("3.5.0"));
     }
 
     #[test]

@@ -177,6 +177,15 @@ impl StreamReader {
                     error = %ended,
                     "lost TCP streaming connection with remote peer"
                 );
+                if matches!(&ended, Ended::Refused { text, .. } if text == handshake::INCOMPATIBLE_VERSION)
+                {
+                    tracing::warn!(
+                        peer = format!("{:x}", self.peer),
+                        url = url.as_ref().map(Url::as_str),
+                        "this peer's release cannot run beside Quorate; from etcd 3.4, this member \
+                         serves once a majority of the members has been moved"
+                    );
+                }
                 if matches!(&ended, Ended::Refused { text, .. } if text == handshake::CLUSTER_MISMATCH)
                 {
                     // Start scripts wait for this field.
