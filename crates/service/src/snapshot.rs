@@ -36,6 +36,14 @@ pub(crate) async fn stream(
     let version = storage_version(&context.cluster());
     let version = version.map_or_else(String::new, |version| version.to_string());
     let started = context.now();
+    // A follower may lag. Without a leader, a snapshot of what the member has is the way to rescue its data.
+    let has_leader = || context.status().leader() != 0;
+    if has_leader() {
+        context
+            .read_index()
+            .await
+            .or_else(|error| if has_leader() { Err(error) } else { Ok(()) })?;
+    }
     wait_until_durable(context).await?;
     let _held = context.reserve_response(permit.responses(), 3 * AHEAD_BYTES).await?;
     let reader = context.reader().clone();

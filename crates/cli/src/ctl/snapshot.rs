@@ -6,10 +6,11 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use client::{Checksum, Client, Snapshot, Verdict};
+use client::{Checksum, Client, Code, Snapshot, Verdict};
+use futures_util::future::join_all;
 
 use super::{MAINTENANCE, former};
-use crate::command::{Command, Invocation};
+use crate::command::{Command, Flag, Invocation};
 use crate::exit::{Failure, INTERRUPTED};
 use crate::go;
 use crate::printer::si_bytes;
@@ -35,6 +36,11 @@ const EXAMPLE: &str = r"  # Save snapshot to a given file
   # Save snapshot with desirable time format
   etcdctl snapshot save /mnt/backup/etcd/backup_$(date +%Y%m%d_%H%M%S).db";
 
+const ALLOW_STALE: Flag = Flag::switch(
+    "allow-stale",
+    "Save the member's data even if the other members serve without it",
+);
+
 /// The command.
 pub(super) const SNAPSHOT: Command = Command {
     usage: "snapshot <subcommand>",
@@ -45,6 +51,7 @@ pub(super) const SNAPSHOT: Command = Command {
         usage: "save <filename>",
         short: "Stores an etcd node backend snapshot to a given file",
         example: Some(EXAMPLE),
+        flags: &[ALLOW_STALE],
         run: Some(|invocation| Box::pin(save(invocation))),
         ..Command::NONE
     }],
@@ -77,10 +84,53 @@ async fn save(invocation: Invocation) -> Result<(), Failure> {
     if context.is_timeout_given {
         client = client.with_timeout(context.command_timeout);
     }
+    if !invocation.values.bool(&ALLOW_STALE) {
+        check_current(&context, &client, endpoint).await.map_err(interrupted)?;
+    }
     let version = fetch_to(&client, endpoint, &path).await.map_err(interrupted)?;
     print(&format!("Snapshot saved at {}\n", path.display()))?;
     if !version.is_empty() {
         print(&format!("Server version {version}\n"))?;
+    }
+    Ok(())
+}
+
+/// Fails if the member is cut off from others that serve. If none does, its data may be the best that is left.
+async fn check_current(context: &Context, client: &Client, endpoint: &str) -> Result<(), String> {
+    // Waits for the server as long as the snapshot would, which also reports all other errors.
+    let own = match client.status().await {
+        Ok(status) => status.header.unwrap_or_default(),
+        Err(error) if error.code() == Some(Code::DeadlineExceeded) => return Err(error.in_full()),
+        Err(_) => return Ok(()),
+    };
+    let serves = async |client: &Client| {
+        let status = client.status().await?;
+        let is_led =
+            status.leader != 0 && status.header.unwrap_or_default().cluster_id == own.cluster_id;
+        // After a linearizable call, the member has applied all writes so far.
+        Ok(is_led && client.member_list(true).await.is_ok())
+    };
+    let hurried = || client.with_timeout(context.command_timeout);
+    let is_current = async || serves(&hurried()).await.unwrap_or(false);
+    if is_current().await {
+        return Ok(());
+    }
+    // A learner of etcd lists no members.
+    let Ok(listed) = hurried().member_list(false).await else { return Ok(()) };
+    let others = listed.members.iter().filter(|member| member.id != own.member_id);
+    let answers = others
+        .flat_map(|member| &member.client_urls)
+        .map(async |url| matches!(context.ask(url, &serves).await, Ok(Ok(true))).then_some(url));
+    match join_all(answers).await.into_iter().flatten().next() {
+        // An election may have ended meanwhile.
+        _ if is_current().await => {}
+        Some(url) => {
+            return Err(format!(
+                "{endpoint} is cut off from its cluster, and may lack writes. Save the snapshot at \
+                 {url}, or pass --allow-stale"
+            ));
+        }
+        None => log::warn("no member with a quorum answers; the snapshot may lack writes", &[]),
     }
     Ok(())
 }
