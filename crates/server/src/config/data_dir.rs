@@ -10,21 +10,24 @@ use super::values::Values;
 /// The working directory of our image and of etcd's current ones, below the root directory.
 const IMAGE_DIRECTORY: &str = "var/lib/etcd";
 
-/// Returns the data directory of the member `name`.
-pub(super) fn resolve(
-    values: &Values,
-    name: &str,
-    notices: &mut Vec<Notice>,
-) -> Result<PathBuf, String> {
-    let data_dir = values.path("data-dir").unwrap_or_else(|| {
-        let data_dir = format!("{name}.etcd");
+pub(super) fn path(values: &Values) -> PathBuf {
+    values.path("data-dir").unwrap_or_else(|| format!("{}.etcd", values.text("name")).into())
+}
+
+pub(super) fn has_member(path: &Path) -> bool {
+    DataDir::locate(path, None).snap().exists()
+}
+
+/// Returns the member's data directory.
+pub(super) fn resolve(values: &Values, notices: &mut Vec<Notice>) -> Result<PathBuf, String> {
+    let data_dir = path(values);
+    if values.is_default("data-dir") {
         notices.push(
             Notice::new(Level::Warn, "'data-dir' was empty; using default")
-                .with("data-dir", data_dir.clone())
+                .with("data-dir", data_dir.display().to_string())
                 .detail(),
         );
-        PathBuf::from(data_dir)
-    });
+    }
     if let Ok(working) = std::env::current_dir() {
         check_former_image(Path::new("/"), &working, &data_dir)?;
     }
@@ -36,7 +39,6 @@ pub(super) fn resolve(
 /// etcd's older images work in `/`. With a volume at `/default.etcd` and no `--data-dir`, a change
 /// of the image would start an empty cluster without users, outside the volume.
 fn check_former_image(root: &Path, working: &Path, data_dir: &Path) -> Result<(), String> {
-    let has_member = |path: &Path| DataDir::locate(path, None).snap().exists();
     let (present, former) = (working.join(data_dir), root.join(data_dir));
     if working != root.join(IMAGE_DIRECTORY) || has_member(&present) || !has_member(&former) {
         return Ok(());

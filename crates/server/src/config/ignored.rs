@@ -71,18 +71,19 @@ pub(super) fn reason(flag: &Flag) -> Option<&'static str> {
 pub(super) fn warn_of_replaced(
     line: &Values,
     environment: &Environment,
+    values: &Values,
     notices: &mut Vec<Notice>,
 ) {
-    let flags =
-        || table::all().filter(|flag| !matches!(flag.name, "config-file" | "check-settings"));
+    let is_used = |name| {
+        matches!(name, "config-file" | "check-settings")
+            || values.is_given(name) && !values.is_from_file(name)
+    };
+    let flags = || table::all().filter(|flag| !is_used(flag.name));
     let given =
         flags().filter(|flag| line.is_given(flag.name)).map(|flag| format!("--{}", flag.name));
     let is_set = |key: &String| environment.get(key).is_some_and(|value| !value.is_empty());
     for setting in given.chain(flags().map(|flag| variable(flag.name)).filter(is_set)) {
-        notices.push(notice(
-            setting,
-            "A configuration file replaces all flags and variables.".to_owned(),
-        ));
+        notices.push(notice(setting, "The configuration file replaces it.".to_owned()));
     }
 }
 

@@ -7,11 +7,12 @@ use std::path::Path;
 use port::logging::{Level, Notice};
 
 use super::exit::Exit;
+use super::flag::variable;
 use super::report::{Sources, report};
 use super::values::Values;
 use super::{
     Config, command_line, environment, file, help, ignored, notices, old_names, resolve,
-    restrictions, root, secrets, validate,
+    restrictions, root, secrets, table, validate,
 };
 
 /// Environment variables by name.
@@ -39,8 +40,7 @@ pub fn load(arguments: &[String], environment: &Environment) -> Result<Loaded, E
     match (gather(arguments, environment, default_host, &mut notices), checked) {
         (Ok((config, _)), None) => Ok(Loaded { config, notices, report: None }),
         (Ok((config, values)), Some(line)) => {
-            let has_file = !config_file(&line, environment).is_empty();
-            let sources = Sources { values: &values, command_line: &line, environment, has_file };
+            let sources = Sources { values: &values, command_line: &line, environment };
             Ok(Loaded { report: Some(report(&config, &sources, &notices)), config, notices })
         }
         (Err(exit), None) => Err(exit.after(notices)),
@@ -89,7 +89,8 @@ pub(super) fn gather(
     } else {
         file::read(Path::new(&path), notices).and_then(|from_file| {
             let line = std::mem::replace(&mut values, from_file);
-            ignored::warn_of_replaced(&line, environment, notices);
+            add_to_file(&mut values, &line, environment, notices)?;
+            ignored::warn_of_replaced(&line, environment, &values, notices);
             restrictions::check_replaced(&line, environment, &values).map_err(Exit::invalid)
         })
     };
@@ -119,6 +120,30 @@ pub(super) fn gather(
     notices::warn_retention(&values, notices);
     notices::warn_unusual(&config, notices);
     Ok((config, values))
+}
+
+/// Applies Quorate's own flags and variables where the `file` is silent. A file that was written for etcd has none of them, and
+/// the packages and guides set them as variables.
+fn add_to_file(
+    file: &mut Values,
+    line: &Values,
+    environment: &Environment,
+    notices: &mut Vec<Notice>,
+) -> Result<(), Exit> {
+    file.end_file();
+    let mut variables = Environment::new();
+    for flag in table::beside_file() {
+        if file.is_given(flag.name) {
+            continue;
+        }
+        let key = variable(flag.name);
+        variables.extend(environment.get(&key).map(|text| (key, text.clone())));
+        if line.is_given(flag.name) {
+            file.put(flag.name, line.value(flag.name));
+            file.mark(flag.name);
+        }
+    }
+    environment::apply(file, &variables, notices)
 }
 
 fn config_file(line: &Values, environment: &Environment) -> String {

@@ -21,7 +21,6 @@ pub(super) struct Sources<'a> {
     pub(super) values: &'a Values,
     pub(super) command_line: &'a Values,
     pub(super) environment: &'a Environment,
-    pub(super) has_file: bool,
 }
 
 /// Returns the result of a check whose settings are valid.
@@ -95,7 +94,7 @@ impl Sources<'_> {
     fn of(&self, name: &str) -> &'static str {
         if !self.values.is_given(name) {
             "default"
-        } else if self.has_file {
+        } else if self.values.is_from_file(name) {
             "file"
         } else if self.command_line.is_given(name) {
             "flag"

@@ -49,7 +49,7 @@ pub(super) fn config(
     let initial = initial_cluster(values, from_command_line);
     advertise_listed_urls(values, &initial, &mut urls);
     let initial = substitute_defaults(&name, &mut urls, initial, default_host, notices);
-    let data_dir = super::data_dir::resolve(values, &name, notices).map_err(Exit::start_failed)?;
+    let data_dir = super::data_dir::resolve(values, notices).map_err(Exit::start_failed)?;
     let memory = memory(values);
     let root = super::root::resolve(values).map_err(Exit::invalid)?;
     Ok(Config {

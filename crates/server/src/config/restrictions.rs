@@ -1,16 +1,18 @@
-//! Settings that restrict access either take effect, or the start is refused.
+//! Settings that restrict access or protect data either take effect, or the start is refused.
 //!
-//! etcd ignores them in many cases, often without a word. The member then runs, and admits everybody.
+//! etcd ignores them in many cases, often without a word. The member then runs, and admits everybody, or serves an empty store.
+
+use std::path::absolute;
 
 use port::config::TlsInfo;
 use port::logging::{Level, Notice};
 use serde_json::Value as Json;
 
 use super::document::Node;
-use super::flag::variable;
+use super::flag::{Value, variable};
 use super::load::Environment;
 use super::values::Values;
-use super::{Config, Url, root, suggest, table};
+use super::{Config, Url, data_dir, root, suggest, table};
 
 /// The flags about the certificates of clients and of peers, and the other names that people give them in files.
 const CERTIFICATES: [([&str; 2], &[&str]); 5] = [
@@ -38,19 +40,41 @@ const OTHERS: [&str; 7] = [
     root::CERT_AUTH,
 ];
 
+/// The flags that protect data.
+const DATA: [&str; 8] = [
+    "data-dir",
+    "auto-repair",
+    "backup-url",
+    "backup-key-file",
+    "backup-interval",
+    "backup-retention",
+    "restore-from-backup",
+    "restore-from-url",
+];
+
 fn flags() -> impl Iterator<Item = &'static str> {
-    CERTIFICATES.iter().flat_map(|(flags, _)| *flags).chain(OTHERS)
+    CERTIFICATES.iter().flat_map(|(flags, _)| *flags).chain(OTHERS).chain(DATA)
 }
 
 /// Returns whether `flag` restricts anything. A CA alone already makes certificates required.
 fn is_in_force(values: &Values, flag: &str) -> bool {
+    if DATA.contains(&flag) {
+        // Whoever has run on the default directory must not be sent to another, empty one.
+        let is_in_use = flag == "data-dir" && data_dir::has_member(&data_dir::path(values));
+        return is_in_use
+            || values.is_given(flag) && values.value(flag) != Value::Text(String::new());
+    }
     let by_authority = flag.strip_suffix("client-cert-auth");
     !values.is_default(flag)
         || by_authority.is_some_and(|side| !values.is_default(&format!("{side}trusted-ca-file")))
 }
 
-/// Returns whether `text` would lift a restriction or leave its default.
-fn is_lenient(text: &str) -> bool {
+/// Returns whether `text` would lift the restriction of `flag` or leave its default.
+fn is_lenient(flag: &str, text: &str) -> bool {
+    if DATA.contains(&flag) {
+        // A retention of 0 keeps everything.
+        return matches!(text, "" | "null");
+    }
     let lenient = ["", "*", "[]", "null", "false", "f", "0", "n", "no", "off", "tls1.2"];
     lenient.contains(&text.to_lowercase().as_str())
 }
@@ -60,6 +84,13 @@ fn resembles(word: &str, name: &str) -> bool {
     let letters = |text: &str| text.replace(['-', '_', '.', ' '], "").to_lowercase();
     let (word, name) = (letters(word), letters(name));
     let typos_max = (name.len() / 7).min(2);
+    let sorted = |text: &str| {
+        let mut bytes = text.as_bytes().to_vec();
+        bytes.sort_unstable();
+        bytes
+    };
+    // Two exchanged letters are one typo, and two edits.
+    let typos_max = if typos_max == 1 && sorted(&word) == sorted(&name) { 2 } else { typos_max };
     word.len() <= name.len() + typos_max && suggest::distance(&word, &name) <= typos_max
 }
 
@@ -69,7 +100,7 @@ fn meant_by(path: &[&str]) -> Vec<&'static str> {
     let key = key.strip_prefix("ETCD_").unwrap_or(key);
     let is_key = |name: &&str| resembles(key, name);
     let Some((flags, _)) = CERTIFICATES.iter().find(|(a, b)| a.iter().chain(*b).any(is_key)) else {
-        return OTHERS.into_iter().filter(is_key).collect();
+        return OTHERS.into_iter().chain(DATA).filter(is_key).collect();
     };
     let mentions = |keys: &[&str], word| keys.iter().any(|key| key.to_lowercase().contains(word));
     if mentions(path, "peer") {
@@ -90,7 +121,7 @@ pub(super) fn check_file(document: &Node, values: &Values) -> Result<(), String>
         let meant = meant_by(path);
         if let Some(flag) = meant.first()
             && result.is_ok()
-            && !is_lenient(&text)
+            && !is_lenient(flag, &text)
             && !meant.iter().any(|flag| is_in_force(values, flag))
         {
             let remedy = match super::file::key_of(flag) {
@@ -115,8 +146,20 @@ pub(super) fn check_replaced(
 ) -> Result<(), String> {
     for flag in flags() {
         let is_dropped = |source: &Values| {
-            let differs = !file.is_default(flag) && source.value(flag) != file.value(flag);
-            !source.is_default(flag) && (differs || !is_in_force(file, flag))
+            let differs = source.value(flag) != file.value(flag);
+            let is_contradicted = match flag {
+                // Units set these two for every member, and a file is the way to override them.
+                "auto-repair" => false,
+                "data-dir" => {
+                    let [ignored, used] = [source, file].map(data_dir::path);
+                    if absolute(&ignored).ok() == absolute(&used).ok() {
+                        return false;
+                    }
+                    data_dir::has_member(&ignored) && !data_dir::has_member(&used)
+                }
+                _ => differs && (DATA.contains(&flag) || !file.is_default(flag)),
+            };
+            !source.is_default(flag) && (is_contradicted || !is_in_force(file, flag))
         };
         let is_variable_dropped = |text: &String| {
             let mut parsed = Values::default();
@@ -126,8 +169,10 @@ pub(super) fn check_replaced(
                 Some(Err(_)) | None => !is_in_force(file, flag),
             }
         };
-        let text = environment.get(&variable(flag)).filter(|text| !is_lenient(text));
-        let name = if is_dropped(line) {
+        let text = environment.get(&variable(flag)).filter(|text| !is_lenient(flag, text));
+        let name = if is_for_script(file, flag) && file.is_default(flag) {
+            continue;
+        } else if is_dropped(line) {
             format!("--{flag}")
         } else if text.is_some_and(is_variable_dropped) {
             variable(flag)
@@ -135,19 +180,25 @@ pub(super) fn check_replaced(
             continue;
         };
         return Err(format!(
-            "{name} would have no effect, because a configuration file replaces all flags and variables: use only one \
-             of the two"
+            "{name} would have no effect, because the configuration file replaces it: move it into the file, or remove it"
         ));
     }
     check_variables(environment, file)
+}
+
+/// Returns whether a variable like that of `flag` may belong to a backup script, because the member has no backup.
+fn is_for_script(values: &Values, flag: &str) -> bool {
+    flag.starts_with("backup-") && flag != "backup-url" && !is_in_force(values, "backup-url")
 }
 
 /// Refuses a misspelled variable whose restriction is missing in `values`.
 pub(super) fn check_variables(environment: &Environment, values: &Values) -> Result<(), String> {
     let is_known = |key: &str| table::all().any(|flag| variable(flag.name) == key);
     for (key, text) in environment {
-        let Some(word) = key.strip_prefix("ETCD_").filter(|_| !is_lenient(text)) else { continue };
+        let Some(word) = key.strip_prefix("ETCD_") else { continue };
         if let Some(flag) = flags().find(|flag| resembles(word, flag))
+            && !is_lenient(flag, text)
+            && !is_for_script(values, flag)
             && !is_known(key)
             && !is_in_force(values, flag)
         {
@@ -349,12 +400,12 @@ mod tests {
         ] {
             assert_refused("", &format!("{URLS}{text}"), key, remedy);
         }
-        assert_refused("--client-crl-file=a", "name: a", "--client-crl-file", "replaces all flags");
+        assert_refused("--client-crl-file=a", "name: a", "--client-crl-file", "replaces it");
         assert_refused(
             "ETCD_PEER_CLIENT_CERT_AUTH=true",
             "name: a",
             "ETCD_PEER_CLIENT",
-            "replaces all flags",
+            "replaces it",
         );
         assert_refused(
             "ETCD_CLIENT_CERTS_AUTH=true",
@@ -369,14 +420,68 @@ mod tests {
         );
         loaded("--client-cert-auth ETCD_TRUSTED_CA_FILE=a", &in_force).unwrap();
         for name in ["--trusted-ca-file", "ETCD_TRUSTED_CA_FILE"] {
-            assert_refused(&format!("{name}=b"), &in_force, name, "replaces all flags");
+            assert_refused(&format!("{name}=b"), &in_force, name, "replaces it");
         }
         let lists = "host-whitelist: a,b\ncors: http://a:1\ntls-min-version: TLS1.3";
         loaded("--host-whitelist=a,b ETCD_CORS=http://a:1 --tls-min-version=TLS1.3", lists)
             .unwrap();
-        assert_refused("--host-whitelist=a", lists, "--host-whitelist", "replaces all flags");
+        assert_refused("--host-whitelist=a", lists, "--host-whitelist", "replaces it");
         loaded("ETCD_CLIENT_CERT_AUTH=false", "client-cert-auth: false\ncrl-file:\ncores: 2\n1: 2")
             .unwrap();
+    }
+
+    #[test]
+    fn own_settings_apply_beside_a_file() {
+        let words = "ETCD_BACKUP_URL=/a --backup-key-file=k ETCD_AUTO_REPAIR=full";
+        let config = loaded(words, "name: a").unwrap();
+        let backup = config.backup.unwrap();
+        assert_eq!((backup.location.to_string(), backup.key_file), ("/a".into(), Some("k".into())));
+        assert_eq!(config.cluster.auto_repair, node::AutoRepair::Full);
+        let overridden = loaded(words, "auto-repair: data\nbackup-url: /a").unwrap();
+        assert_eq!(overridden.cluster.auto_repair, node::AutoRepair::Data);
+        for file in ["backup-url: /b", "backup-url: ''"] {
+            assert_refused(words, file, "ETCD_BACKUP_URL", "replaces it");
+        }
+        let file = "backup-url: /a\nbackup-retention: 168h";
+        assert_refused("ETCD_BACKUP_RETENTION=0", file, "ETCD_BACKUP_RETENTION", "replaces it");
+        loaded("ETCD_BACKUP_RETENTION=5", "name: a").unwrap();
+    }
+
+    #[test]
+    fn misspelled_settings_that_protect_data_are_refused() {
+        for (words, meant) in [
+            ("ETCD_DATADIR=a", "ETCD_DATA_DIR?"),
+            ("ETCD_BACKUP_ULR=/a", "ETCD_BACKUP_URL?"),
+            ("ETCD_AUTOREPAIR=full", "ETCD_AUTO_REPAIR?"),
+            ("ETCD_BACKUP_KEYFILE=k --backup-url=/a", "ETCD_BACKUP_KEY_FILE?"),
+            ("ETCD_BACKUP_RETENSION=0 --backup-url=/a", "ETCD_BACKUP_RETENTION?"),
+            ("ETCD_RESTORE_FROM_BAKUP=latest", "ETCD_RESTORE_FROM_BACKUP?"),
+        ] {
+            for file in ["", "name: a"] {
+                assert_refused(words, file, words.split('=').next().unwrap(), meant);
+            }
+        }
+        for (file, meant) in [("data_dir: a", "data-dir"), ("backupUrl: /a", "backup-url")] {
+            assert_refused("", file, file.split(':').next().unwrap(), meant);
+        }
+        loaded("ETCD_DATADIR=a --data-dir=a ETCD_BACKUP_DIR=b ETCD_BACKUP_KEYFILE=k", "").unwrap();
+    }
+
+    #[test]
+    fn a_data_directory_beside_a_file_is_ignored_only_where_that_loses_nothing() {
+        let root = tempfile::tempdir().unwrap();
+        let [ignored, used] = ["a", "b.etcd"].map(|name| root.path().join(name));
+        let words = format!("ETCD_DATA_DIR={}", ignored.display());
+        let silent = format!("name: {}/b", root.path().display());
+        let explicit = format!("data-dir: {}", used.display());
+        assert_refused(&words, &silent, "ETCD_DATA_DIR", "replaces it");
+        loaded(&words, &explicit).unwrap();
+        std::fs::create_dir_all(ignored.join("member/snap")).unwrap();
+        assert_refused(&words, &explicit, "ETCD_DATA_DIR", "replaces it");
+        std::fs::create_dir_all(used.join("member/snap")).unwrap();
+        for file in [explicit, format!("{silent}\ndata_dir: c"), silent] {
+            assert_eq!(loaded(&words, &file).unwrap().data_dir, used);
+        }
     }
 
     #[test]

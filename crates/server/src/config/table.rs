@@ -99,8 +99,8 @@ pub(super) const CONTROL: &[Flag] = flags! {
          the start would fail, 2 for an unknown flag, and 3 for an unknown variable or key. See \
          docs/guides/configure.md.";
     "config-file": Text = "", Nowhere,
-        "Read the settings from this YAML or JSON file. All other flags and variables are then \
-         ignored.";
+        "Read the settings from this YAML or JSON file. etcd's flags and variables are then \
+         ignored. See docs/guides/configure.md.";
     "version": Bool = "false", Nowhere, "Print the version and exit.";
 };
 
@@ -117,7 +117,12 @@ pub(super) fn all() -> impl Iterator<Item = &'static Flag> {
 
 /// The flags of the sections that etcd lacks.
 pub(super) fn own() -> impl Iterator<Item = &'static Flag> {
-    MEMORY.iter().chain(REPAIR).chain(BACKUP).chain(SITES).chain(AUDIT).chain(ROOT)
+    beside_file().chain(ROOT)
+}
+
+/// The flags that a configuration file does not replace unless it has them.
+pub(super) fn beside_file() -> impl Iterator<Item = &'static Flag> {
+    MEMORY.iter().chain(REPAIR).chain(BACKUP).chain(SITES).chain(AUDIT)
 }
 
 /// Returns each flag with the prefix `experimental-`, which many had up to etcd 3.6.

@@ -27,6 +27,8 @@ macro_rules! getters {
 pub(super) struct Values {
     values: BTreeMap<&'static str, Value>,
     given: BTreeSet<&'static str>,
+    /// Those of `given` that a configuration file has set.
+    filed: BTreeSet<&'static str>,
 }
 
 impl Values {
@@ -55,6 +57,15 @@ impl Values {
     /// Returns whether `name` was set.
     pub(super) fn is_given(&self, name: &str) -> bool {
         self.given.contains(name)
+    }
+
+    /// Notes that the values so far are those of a configuration file.
+    pub(super) fn end_file(&mut self) {
+        self.filed.clone_from(&self.given);
+    }
+
+    pub(super) fn is_from_file(&self, name: &str) -> bool {
+        self.filed.contains(name)
     }
 
     /// Returns whether `name` has its default, set or not.

@@ -50,7 +50,9 @@ fn a_mistake_stops_the_start_and_shows_no_password() {
         std::fs::write(&file, text).unwrap();
         file
     });
-    let file = |number: usize| flags(&format!("--config-file={}", files[number].path().display()));
+    let file = |number: usize| {
+        Setup::exact(vec![format!("--config-file={}", files[number].path().display())])
+    };
     for (setup, text) in [
         (variable("ETCD_ROOT_PASSWORD", SECRET), "rename it to ETCD_INITIAL_ROOT_PASSWORD"),
         (variable("ETCD_ROOT_PASSWORD_FILE", "a"), "ETCD_INITIAL_ROOT_PASSWORD_FILE"),
