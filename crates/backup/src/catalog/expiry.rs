@@ -2,7 +2,7 @@
 //!
 //! Files expire only if a complete snapshot of a later state replaces them that is itself older than the retention. So an
 //! outage deletes nothing early, and neither does another history, such as a cluster that has come back empty. Ages are by
-//! the store's clock.
+//! the store's clock, and count only the time in which a member was writing.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub struct Expired<'a> {
 impl Catalog {
     /// Returns what `history` does not need to restore the `retention` before `now`.
     pub fn expired(&self, history: HistoryId, now: Time, retention: Duration) -> Vec<Expired<'_>> {
-        let cutoff = now.before(retention);
+        let cutoff = self.cutoff(history, now, retention);
         // A time in the future is by a clock that was wrong, and must not keep a file for ever.
         let is_recent = |file: &File| cutoff < file.modified && file.modified <= now;
         let old_snapshot = |chain| old_snapshot(chain, cutoff, &is_recent);
@@ -54,6 +54,25 @@ impl Catalog {
         }
         expired.retain(|it| it.size().0 > 0 || !it.notes.is_empty());
         expired
+    }
+
+    /// Returns the time from which files are kept. The pauses between chains are left out: a clock
+    /// that is ahead at a start looks like a long pause, and a directory has that clock too.
+    fn cutoff(&self, history: HistoryId, now: Time, retention: Duration) -> Time {
+        let run = |chain: &Chain| {
+            let times = chain.files.iter().map(|file| file.modified.min(now));
+            times.clone().max().zip(times.min())
+        };
+        let mut runs: Vec<(Time, Time)> = self.chains_of(history).filter_map(run).collect();
+        runs.sort_unstable();
+        let (mut cutoff, mut reached) = (now.before(retention), runs.last().map_or(now, |it| it.0));
+        for (end, start) in runs.into_iter().rev() {
+            if end < reached && cutoff < reached {
+                cutoff = Time(cutoff.0.saturating_sub(reached.0.saturating_sub(end.0)));
+            }
+            reached = reached.min(start);
+        }
+        cutoff
     }
 
     /// The notes that replace other chains stay as long as those do, with the note that names their history.

@@ -119,7 +119,15 @@ fn retention_keeps_the_newest_snapshot_before_its_period() {
 
 #[test]
 fn retention_keeps_a_chain_that_ends_with_the_snapshot_that_it_needs() {
-    assert_eq!(deleted(&[(1, 1, "s1@0 2@10 s2@20"), (1, 1, "s2@900")]), [(0, 1)]);
+    assert_eq!(deleted(&[(1, 1, "s1@0 2@10 s2@20"), (1, 1, "2@20 s2@900")]), [(0, 1)]);
+}
+
+#[test]
+fn a_clock_that_is_ahead_at_a_start_deletes_nothing_early() {
+    let before = (1, 1, "s1@0 2@10 s2@20 3@60");
+    assert_eq!(deleted(&[before, (1, 1, "s3@9000 4@9050")]), []);
+    assert_eq!(deleted(&[before, (1, 1, "s3@9000 4@9020"), (1, 1, "s4@9030 5@9060")]), []);
+    assert_eq!(deleted(&[before, (1, 1, "s3@9000 4@9070")]), [(0, 1)]);
 }
 
 #[test]
