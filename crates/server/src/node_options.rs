@@ -234,6 +234,7 @@ fn first_start(config: &Config) -> FirstStart {
 
 /// Returns the settings of the backup. Reads its key file, and does not contact its store.
 pub fn backup(
+    config: &Config,
     given: &config::Backup,
     environment: &config::Environment,
 ) -> Result<backup::ship::Settings, backup::Error> {
@@ -244,6 +245,8 @@ pub fn backup(
         snapshot_interval: given.snapshot_interval,
         retention: given.retention,
         buffer_bytes: given.buffer_bytes,
+        token: config.cluster.token.clone(),
+        record: Some(config.data_dir.join("member/backup-url")),
     })
 }
 

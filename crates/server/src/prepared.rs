@@ -29,7 +29,8 @@ pub(crate) struct Prepared {
 impl Prepared {
     /// Contacts nobody. Only a real `run` generates certificates.
     pub(crate) fn new(config: &Config, environment: &Environment, run: Run) -> Result<Self, Exit> {
-        let backup = config.backup.as_ref().map(|given| node_options::backup(given, environment));
+        let backup =
+            config.backup.as_ref().map(|given| node_options::backup(config, given, environment));
         let backup = backup.transpose().map_err(start_failed)?;
         let stores = restore::Stores::open(config, environment).map_err(start_failed)?;
         let peer_urls: Vec<_> = config.urls.listen_peer.iter().collect();

@@ -79,6 +79,14 @@ impl Starter<'_> {
                     if let Some(place) = place.as_ref().filter(|_| launch.needs_version_check) {
                         join::check_version(place, connector).map_err(start_failed)?;
                     }
+                    // Only a bootstrap has initial members.
+                    if let Some(stores) = self.backup
+                        && !options.bootstrap.members.is_empty()
+                    {
+                        stores
+                            .check_bootstrap(&options.bootstrap, &config.name)
+                            .map_err(start_failed)?;
+                    }
                     let is_forced = options.forces_new_cluster;
                     let options = node::Config { unix_ms: unix_ms(), ..options };
                     match Node::start(self.disk, options, Now(self.origin.elapsed())) {

@@ -18,6 +18,13 @@ def directory() -> str:
     return f"file://{WORK}/store"
 
 
+def age(minutes: int = 5) -> None:
+    """Makes the files of `directory` older, so that a restore need not wait to see whether their writer has stopped."""
+    for path in (WORK / "store").rglob("*"):
+        written = path.stat().st_mtime - 60 * minutes
+        os.utime(path, (written, written))
+
+
 def key_file() -> str:
     (WORK / "keys").write_text(run("openssl", "rand", "-base64", "32"))
     return f"--backup-key-file={WORK}/keys"

@@ -32,9 +32,9 @@ def serve(answer: Callable[[Request], tuple[int, bytes]], certificate: pathlib.P
             request = Request(self.command, urllib.parse.unquote(url.path), dict(urllib.parse.parse_qsl(url.query)), self.headers, body)
             status, content = (200, b"") if self.command == "CONNECT" else answer(request)
             head = f"HTTP/1.1 {status} -\r\nETag: 1\r\nLast-Modified: {self.date_time_string()}\r\nContent-Length: {len(content)}\r\n\r\n"
-            self.wfile.write(head.encode() + content)
+            self.wfile.write(head.encode() + (b"" if self.command == "HEAD" else content))
 
-        do_GET = do_PUT = do_POST = do_DELETE = do_CONNECT = handle_any
+        do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = do_CONNECT = handle_any
 
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     if certificate:

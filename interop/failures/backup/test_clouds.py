@@ -8,9 +8,9 @@ import os
 import urllib.parse
 
 from authority import issue
-from backups import backed_up, backup, put_all, refused, settle
+from backups import FAST, backed_up, backup, put_all, refused, settle
 from buckets import Bucket, serve
-from clusters import OURS, WORK, eventually, metric, run
+from clusters import OURS, WORK, Cluster, eventually, metric, run
 from servers import s3_url
 
 VALUES = {"login": ["sas", "secret", "workload"]}
@@ -139,14 +139,28 @@ def test_a_federated_identity_of_google_is_exchanged_and_renewed():
 
 
 def test_a_member_that_may_not_list_still_backs_up():
-    bucket = Bucket(lambda request: 403 if request.method == "GET" else None)
-    url = s3_url(bucket.endpoint)
+    bucket = Bucket(lambda request: 403 if request.method in ("GET", "HEAD") else None)
+    url, cluster = s3_url(bucket.endpoint), Cluster("source", 1)
+    # Only a bootstrap has to list.
+    cluster.launch([OURS], f"--backup-url={url}")
+    assert cluster.processes.pop(0).wait(30) == 1 and "start once without --backup-url" in cluster.log(0).read_text()
+    cluster.start([OURS])
+    cluster.stop()
     for key in ["one", "two"]:
-        cluster = backed_up(url)
+        cluster.start([OURS], f"--backup-url={url}", FAST)
+        settle(cluster)
         put_all(cluster, [key])
         cluster.stop()
     bucket.refusal = lambda _: None
     assert backup("verify", url)["window"]["last"]["revision"] == 3
+
+
+def test_an_emptied_bucket_gets_no_files_that_continue_nothing():
+    bucket = Bucket(lambda _: None)
+    cluster = backed_up(s3_url(bucket.endpoint))
+    eventually("the member has listed", lambda: metric(cluster, "quorate_backup_oldest_timestamp_seconds"))
+    bucket.files.clear()
+    eventually("the chain ends", lambda: put_all(cluster, ["key"]) or "missing_file" in cluster.log(0).read_text())
 
 
 def test_a_full_bucket_recovers_with_a_shorter_retention_although_one_file_has_a_hold():

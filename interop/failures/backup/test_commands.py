@@ -128,7 +128,7 @@ def test_another_member_s_chain_replaces_a_damaged_one():
     for member in (0, 1):
         settle(cluster, member)
     # An entry that only the damaged chain has could be a change of a user, so `latest` would be refused.
-    eventually("both end at one index", lambda: len({max(path.glob("changes/*-last")).name.split("-")[3] for path in (WORK / "store").iterdir()}) == 1)
+    eventually("both end at one index", lambda: len({max(path.glob("changes/*-last")).name.split("-")[3] for path in (WORK / "store").glob("2*")}) == 1)
     cluster.stop("kill")
     chain = backup("list", url)["latest"].partition("@")[0]
     damaged = max((WORK / "store" / chain / "changes").iterdir(), key=lambda path: path.stat().st_size)
@@ -136,5 +136,5 @@ def test_another_member_s_chain_replaces_a_damaged_one():
     assert damaged.name in refused("utl", "backup", "verify", url)
     assert content(in_etcd(url)) == expected
     assert "--force" in refused("utl", "backup", "delete", url, f"--chain={chain}")
-    backup("delete", url, f"--chain={chain}", "--force")
+    backup("delete", url, f"--chain={chain}", "--force", "--apply")
     assert len(backup("verify", url)["chains"]) == 1

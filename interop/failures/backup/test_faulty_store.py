@@ -19,11 +19,14 @@ def member(url_of, answer, *options):
                 for piece in answer(self):
                     self.wfile.write(piece.encode())
 
-        do_GET = do_PUT = do_POST = handle_any
+        do_GET = do_HEAD = do_PUT = do_POST = handle_any
 
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     cluster = Cluster("member", 1)
+    # A first start needs a store that answers.
+    cluster.start([OURS])
+    cluster.stop()
     cluster.start([OURS], f"--backup-url={url_of(f'http://127.0.0.1:{server.server_port}')}", FAST, *options)
     return cluster
 

@@ -2,7 +2,7 @@
 
 import shutil
 
-from backups import FAST, backed_up, backup, content, directory, key_file, settle
+from backups import FAST, age, backed_up, backup, content, directory, key_file, settle
 from clusters import OURS, WORK, Cluster, fill
 
 
@@ -19,6 +19,8 @@ def bumped(state):
 def test_one_member_comes_back_each_time_that_it_loses_its_disk():
     options = [f"--backup-url={directory()}", key_file(), "--restore-from-backup=latest", f"--wal-dir={WORK}/wal", FAST]
     cluster = Cluster("alone", 1)
+    assert "may not be mounted" in refusal(cluster, *options)
+    (WORK / "store/.quorate-backup").touch()
     cluster.start([OURS], *options)
     assert "the member starts empty" in cluster.log(0).read_text()
     for writes in [fill, settle, lambda cluster: cluster.ctl("del", "key1")]:
@@ -51,6 +53,7 @@ def test_three_members_restore_one_named_point():
     fill(source)
     expected = content(source)
     source.stop()
+    age()
     cluster, options = Cluster("three", 3), [f"--backup-url={url}", FAST]
     assert "needs a cluster of one member" in refusal(cluster, *options, "--restore-from-backup=latest")
     options.append(f"--restore-from-backup={backup('list', url)['latest']}")
@@ -96,6 +99,7 @@ def test_turning_encryption_on_leaves_the_backup_valid():
 
 def test_a_stop_before_the_first_commit_uploads_the_writes():
     options = [f"--backup-url={directory()}", "--restore-from-backup=latest", "--backend-batch-interval=1h"]
+    (WORK / "store/.quorate-backup").touch()
     cluster = Cluster("alone", 1)
     for number in range(3):
         cluster.start([OURS], *options)

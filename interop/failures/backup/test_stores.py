@@ -27,7 +27,7 @@ def exercise(url, secret_variable):
     [chain] = backup("verify", url, key)["chains"]
     assert chain["snapshotsCompared"] > 0
     assert "first good point" in refused("utl", "backup", "restore", url, key, "--to-revision=1", "--output=old.db")
-    backup("delete", url, f"--chain={chain['name']}", "--force")
+    backup("delete", url, f"--chain={chain['name']}", "--force", "--apply")
     assert backup("list", url)["chains"] == []
     os.environ[secret_variable] = "d3Jvbmc="
     assert "403" in refused("utl", "backup", "list", url)

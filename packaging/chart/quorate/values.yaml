@@ -17,6 +17,10 @@ autoRepair: full
 # With `existing`, pods never bootstrap a new cluster. Unless autoRepair is `full`, set that once
 # all pods are ready (docs/helm/lost-volume.md).
 initialClusterState: new
+# The --initial-cluster-token. Empty: NAMESPACE-RELEASE. Pods with empty volumes refuse to start
+# beside a backup that was written with the same token. Set a new one at the installation to begin
+# an empty cluster there, or to restore the same point again (docs/helm/restore.md).
+clusterToken: ""
 # The --max-learners of all members. It must exceed replica.count. Change it in an upgrade of its
 # own, and never lower it in a cluster that has run 0.9.0 (docs/helm/replicas.md).
 maxLearners: 1

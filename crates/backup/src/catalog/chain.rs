@@ -5,7 +5,8 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::format::names::{BatchName, FileName, Kind, NOTES, Position};
-use crate::format::notes::{Ancestry, Note};
+use crate::format::notes::{Ancestry, Note, address};
+use crate::ship::IDLE_INTERVAL;
 use crate::{ChainName, Error, HistoryId, Time};
 
 /// A chain that has run for longer has had time for its first snapshot.
@@ -93,6 +94,20 @@ impl Chain {
             .max()
             .or_else(|| notes.max())
             .unwrap_or_default()
+    }
+
+    /// Returns whether its member had these peer URLs.
+    pub fn is_from(&self, peer_urls: &[String]) -> bool {
+        self.ancestry().is_some_and(|it| it.address == address(peer_urls))
+    }
+
+    /// Returns the longest time between two files while its member runs.
+    pub fn pause_max(&self) -> Duration {
+        let intervals = self.notes.iter().filter_map(|(note, _)| match note {
+            Note::Window(promise) => Some(promise.interval),
+            _ => None,
+        });
+        IDLE_INTERVAL.saturating_add(intervals.max().unwrap_or_default())
     }
 
     /// Returns the last state that a finished batch names.

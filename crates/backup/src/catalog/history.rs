@@ -54,10 +54,8 @@ impl Catalog {
 
     /// Returns the current history of the member with `peer_urls`. A copy that a drill has run elsewhere is not taken for it.
     pub fn head_of(&self, peer_urls: &[String]) -> Result<&History, Error> {
-        let address = crate::format::notes::address(peer_urls);
-        let is_own = |history: &&History| {
-            self.chains_of(history.id).filter_map(Chain::ancestry).any(|it| it.address == address)
-        };
+        let is_own =
+            |history: &&History| self.chains_of(history.id).any(|chain| chain.is_from(peer_urls));
         let current: Vec<&History> = self.current().into_iter().filter(is_own).collect();
         match (&current[..], self.histories.iter().rfind(is_own)) {
             ([head], _) => Ok(head),

@@ -61,10 +61,21 @@ pub struct ChainName {
     pub cluster: u64,
     /// The id of the member that wrote it.
     pub member: u64,
+    /// Its lower half is the checksum of the member's cluster token. Up to 0.11.0, that was random too.
     pub(crate) random: u64,
 }
 
 impl ChainName {
+    pub(crate) fn new(started: Time, cluster: u64, member: u64, token: &str) -> Self {
+        let random = u64::from_be_bytes(super::random()) << 32 | checksum(token);
+        Self { started, cluster, member, random }
+    }
+
+    /// Returns whether its member had this `--initial-cluster-token`.
+    pub fn has_token(&self, token: &str) -> bool {
+        self.random & u64::from(u32::MAX) == checksum(token)
+    }
+
     pub(crate) fn path(&self, file: &impl fmt::Display) -> String {
         format!("{self}/{file}")
     }
@@ -76,6 +87,10 @@ impl ChainName {
         let name = Self { started, cluster: hex()?, member: hex()?, random: hex()? };
         (name.to_string() == text).then_some(name)
     }
+}
+
+fn checksum(token: &str) -> u64 {
+    crc32c::crc32c(token.as_bytes()).into()
 }
 
 impl fmt::Display for ChainName {

@@ -81,9 +81,7 @@ impl Audit<'_> {
             self.repeat_lost_notes(chain).await;
         }
         if snapshot.is_some() && !own.is_some_and(is_whole) {
-            tracing::error!(chain = %stored.chain, "files of the backup are missing or cut short; \
-                check the lifecycle rules of the backup storage, and who else deletes files there");
-            stored.has_lost_a_file.set(true);
+            stored.note_loss();
             return Ok(());
         }
         let history = match own.filter(|chain| chain.ancestry().is_some()) {

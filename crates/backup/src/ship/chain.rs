@@ -14,15 +14,13 @@ use super::feed::{Buffered, Confirmation, Operation};
 use super::lineage::Lineage;
 use super::snapshot::{self, View};
 use super::upload::{Stored, Upload};
-use super::{Context, audit};
+use super::{Context, IDLE_INTERVAL, audit};
 use crate::format::names::{BatchName, FileName, Kind, Position};
 use crate::format::notes::Note;
 use crate::format::operation::Stamp;
 use crate::format::{self, operation};
 use crate::{ChainName, Error, Time};
 
-/// How often an idle member says that nothing has changed.
-const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 /// Changes that call for a snapshot, unless the last snapshot was larger. It bounds the work of a restore.
 const CHANGES_BYTES_MIN: u64 = 1 << 30;
 const CONFIRMATIONS_MAX: usize = 256;
@@ -72,8 +70,9 @@ impl OpenChain {
     ) -> Self {
         let (cluster, member, era) =
             (context.source.cluster, context.source.member, context.clock.era());
-        let (started, random) = (era.now(), u64::from_be_bytes(format::random()));
-        let stored = Rc::new(Stored::new(ChainName { started, cluster, member, random }, lineage));
+        let started = era.now();
+        let name = ChainName::new(started, cluster, member, &context.settings.token);
+        let stored = Rc::new(Stored::new(name, lineage));
         let mut tasks = JoinSet::new();
         tasks.spawn_local(audit::run(Rc::clone(context), Rc::clone(&stored)));
         let Position { revision, index } = view.position;

@@ -14,6 +14,7 @@ mod snapshot;
 mod upload;
 
 use std::cell::Cell;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -36,6 +37,8 @@ use lineage::{Lineage, Place};
 use snapshot::View;
 use upload::Upload;
 
+/// How often an idle member says that nothing has changed.
+pub(crate) const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 /// Each chain costs a snapshot.
 const CHAIN_INTERVAL_MIN: Duration = Duration::from_mins(1);
 const SKEWED_ERA_MAX: Duration = Duration::from_hours(1);
@@ -58,6 +61,10 @@ pub struct Settings {
     pub retention: Option<Duration>,
     /// Memory for changes that wait for the store.
     pub buffer_bytes: usize,
+    /// The member's `--initial-cluster-token`.
+    pub token: String,
+    /// A local file that names the store, once the member has used that.
+    pub record: Option<PathBuf>,
 }
 
 /// What is backed up.
@@ -96,6 +103,8 @@ struct Context {
     source: Source,
     stats: Arc<Stats>,
     clock: Clock,
+    /// Whether this process or an earlier one has marked the store.
+    has_marked: Cell<bool>,
     /// The history of all chains of this process, once the store has answered.
     place: Cell<Option<Place>>,
     /// The time from which that history has to be restorable, and its first revision.
@@ -135,7 +144,9 @@ impl Shipper {
         let startup = view.map(|view| Startup { view, commits: Vec::new() });
         let clock = Clock::new(source.clock.clone());
         let (place, since, confirmation, confirmed, snapshot, waiting, warned) = Default::default();
+        let recorded = settings.record.as_ref().and_then(|path| std::fs::read(path).ok());
         let context = Context {
+            has_marked: Cell::new(recorded.as_deref() == Some(settings.store.name().as_bytes())),
             settings,
             source,
             stats,
@@ -324,7 +335,24 @@ impl Context {
         }
     }
 
+    /// Marks the store at its first use. From then on, fails while the mark is not there: files in
+    /// a bare mount point would be hidden when the file system returns.
+    async fn check_store(&self) -> Result<(), Error> {
+        let Settings { store, record, .. } = &self.settings;
+        if self.has_marked.get() {
+            return store.check_marked().await;
+        }
+        store.mark().await?;
+        self.has_marked.set(true);
+        // A full data disk must not stop the backup. The next start tries again.
+        if let Some(Err(error)) = record.as_ref().map(|path| std::fs::write(path, store.name())) {
+            tracing::warn!(%error, "cannot note the backup's URL in the data directory");
+        }
+        Ok(())
+    }
+
     async fn list(&self) -> Result<Catalog, Error> {
+        self.check_store().await?;
         self.settings.store.list(self.settings.buffer_bytes.max(LISTING_BYTES_MIN)).await
     }
 

@@ -70,7 +70,7 @@ async fn measure_skew(
     probe: Note,
     era: Era,
 ) -> Result<i64, Error> {
-    let sent = put_until_stored(context, &stored.chain.path(&probe), &Bytes::new()).await;
+    let sent = put_until_stored(context, stored, &probe, &Bytes::new()).await;
     let (earliest, latest) = (era.time_of(sent), era.now());
     let notes = context.settings.store.notes(stored.chain).await?;
     let taken = notes.iter().find(|(note, _)| *note == probe).map_or(latest, |(_, time)| *time);
@@ -93,7 +93,7 @@ async fn note_history(context: &Context, stored: &Stored, catalog: Option<&Catal
         catalog.promise(place.continues).map(|promise| (promise.start(now), promise.revision)),
     );
     for note in place.replacements(catalog) {
-        put_until_stored(context, &stored.chain.path(&note), &Bytes::new()).await;
+        put_until_stored(context, stored, &note, &Bytes::new()).await;
     }
 }
 
@@ -107,7 +107,7 @@ async fn confirmed_index(context: &Context) -> u64 {
 }
 
 async fn put(context: &Context, stored: &Stored, note: Note) {
-    put_until_stored(context, &stored.chain.path(&note), &Bytes::new()).await;
+    put_until_stored(context, stored, &note, &Bytes::new()).await;
     stored.notes.borrow_mut().push(note);
     stored.noted.notify_waiters();
 }

@@ -51,6 +51,8 @@ enum Failure {
          this rate of writes"
     )]
     Grown,
+    #[error("the snapshot's chain has lost a file")]
+    Broken,
     #[error(transparent)]
     Read(#[from] Error),
 }
@@ -111,6 +113,9 @@ async fn copy(
             () = tokio::time::sleep(PART_TIMEOUT) => return Err(Failure::Stalled),
             // No work is lost yet, so the view is not held for a store that is down.
             () = until(|| context.is_failing()), if next.part == 0 && !next.is_last => return Err(Failure::Stalled),
+        }
+        if stored.has_lost_a_file.get() {
+            return Err(Failure::Broken);
         }
         next.part += 1;
         bytes += part.content_bytes as u64;

@@ -16,7 +16,7 @@ use super::lineage::Lineage;
 use super::{Context, notes};
 use crate::format::names::{BatchName, FileName, Kind};
 use crate::format::notes::Note;
-use crate::{ChainName, Time};
+use crate::{ChainName, Error, Time};
 
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
@@ -44,6 +44,8 @@ pub(super) struct Stored {
     pub(super) first_snapshot: Notify,
     /// The newest complete changes.
     pub(super) changes: Cell<Option<BatchName>>,
+    /// The file that the next one continues. Retention never deletes it.
+    tip: Cell<Option<FileName>>,
     confirmed: Cell<Option<(Time, Era)>>,
     /// The notes that the chain cannot do without.
     pub(super) notes: RefCell<Vec<Note>>,
@@ -58,6 +60,7 @@ impl Stored {
             snapshot_bytes,
             first_snapshot,
             changes,
+            tip,
             confirmed,
             notes,
             noted,
@@ -70,10 +73,27 @@ impl Stored {
             snapshot_bytes,
             first_snapshot,
             changes,
+            tip,
             confirmed,
             notes,
             noted,
             has_lost_a_file,
+        }
+    }
+
+    /// Makes the chain end.
+    pub(super) fn note_loss(&self) {
+        if !self.has_lost_a_file.replace(true) {
+            tracing::error!(chain = %self.chain, "files of the backup are missing or cut short; \
+                check the lifecycle rules of the backup storage, and who else deletes files there");
+        }
+    }
+
+    fn advance(&self, name: FileName) {
+        let order = |it: FileName| (it.batch.sequence, it.batch.kind, it.part);
+        let is_continued = name.is_last || name.batch.kind == Kind::Changes;
+        if is_continued && self.tip.get().is_none_or(|tip| order(tip) < order(name)) {
+            self.tip.set(Some(name));
         }
     }
 
@@ -94,7 +114,7 @@ pub(super) async fn in_order(context: &Context, mut queue: UnboundedReceiver<Upl
     }
 }
 
-/// Returns when the file is stored.
+/// Returns when the file is stored, or when the chain has lost a file.
 pub(super) async fn put(
     context: &Context,
     stored: &Stored,
@@ -105,7 +125,11 @@ pub(super) async fn put(
     while stored.skew_ms(name.batch.era).is_none() {
         stored.noted.notified().await;
     }
-    put_until_stored(context, &stored.chain.path(name), bytes).await;
+    put_until_stored(context, stored, name, bytes).await;
+    if stored.has_lost_a_file.get() {
+        return;
+    }
+    stored.advance(*name);
     if !name.is_last {
         return;
     }
@@ -119,16 +143,21 @@ pub(super) async fn put(
     if name.batch.is_confirmed {
         stored.confirmed.set(Some((name.batch.time, era)));
     }
-    if stored.snapshot.get().is_some() && !stored.has_lost_a_file.get() {
+    if stored.snapshot.get().is_some() {
         context.confirmed.update(|before| stored.confirmed.get().or(before));
         context.publish_times();
     }
 }
 
 /// Returns when the last attempt began. Every attempt sends the same bytes, so one that arrives late does no harm.
-pub(super) async fn put_until_stored(context: &Context, path: &str, bytes: &Bytes) -> Instant {
+pub(super) async fn put_until_stored(
+    context: &Context,
+    stored: &Stored,
+    file: &impl std::fmt::Display,
+    bytes: &Bytes,
+) -> Instant {
     let (mut sent, mut pause) = (Instant::now(), PAUSE_MIN);
-    while let Err(error) = context.settings.store.put(path, bytes.clone()).await {
+    while let Err(error) = append(context, stored, &stored.chain.path(file), bytes).await {
         context.stats.is_failing.store(true, Relaxed);
         context.failed(Operation::Upload, &error);
         tokio::time::sleep(pause).await;
@@ -137,6 +166,30 @@ pub(super) async fn put_until_stored(context: &Context, path: &str, bytes: &Byte
     if context.stats.is_failing.swap(false, Relaxed) && pause > PAUSE_MIN {
         tracing::info!("the backup storage accepts files again");
     }
-    context.stats.uploaded_bytes.fetch_add(bytes.len() as u64, Relaxed);
     sent
+}
+
+/// Stores a file only while the chain before it exists. Without that, nothing could restore it.
+async fn append(
+    context: &Context,
+    stored: &Stored,
+    path: &str,
+    bytes: &Bytes,
+) -> Result<(), Error> {
+    let (store, tip) = (&context.settings.store, stored.tip.get());
+    let is_missing = match tip {
+        Some(tip) => store.lacks(&stored.chain.path(&tip)).await,
+        None => false,
+    };
+    // The file is not lost if the whole store is away.
+    context.check_store().await?;
+    // Retention may have deleted it if a snapshot has taken its place meanwhile.
+    if is_missing && tip == stored.tip.get() {
+        stored.note_loss();
+    }
+    if !stored.has_lost_a_file.get() {
+        store.put(path, bytes.clone()).await?;
+        context.stats.uploaded_bytes.fetch_add(bytes.len() as u64, Relaxed);
+    }
+    Ok(())
 }

@@ -16,6 +16,27 @@ const CHAIN_MODE: u32 = 0o750;
 /// Setgid and the group's permission to write: a group that may create chains may also delete those of its other users.
 const INHERITED_MODE: u32 = 0o2020;
 
+/// Shows that a directory is the backup's, and not the mount point below it.
+const MARK: &str = ".quorate-backup";
+
+pub(super) fn mark(root: &Path) -> io::Result<()> {
+    match fs::File::create_new(root.join(MARK)) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        created => created.and_then(|_| fs::File::open(root)?.sync_all()),
+    }
+}
+
+pub(super) fn check_marked(root: &Path) -> io::Result<()> {
+    let mark = root.join(MARK);
+    if mark.try_exists()? {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "its file system may not be mounted; if the directory is the right one, run `touch {}`",
+        mark.display()
+    )))
+}
+
 /// Creates the directories of `file`.
 pub(super) fn create_parents(root: &Path, file: &ObjectPath) -> io::Result<()> {
     let mut parent = root.to_owned();

@@ -1,4 +1,4 @@
-//! A directory or a bucket, with the four calls that a backup needs. No other module uses `object_store`.
+//! A directory or a bucket, with the calls that a backup needs. No other module uses `object_store`.
 //!
 //! Each call runs on a blocking thread of its own, and its caller waits for a limited time. A mount that hangs then costs
 //! one thread, and so does an answer on which the library panics ([`is_in_library`]).
@@ -96,6 +96,41 @@ impl Store {
 
     pub(crate) fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Marks a directory as the backup's.
+    pub(crate) async fn mark(&self) -> Result<(), Error> {
+        self.in_directory("write to", directory::mark).await
+    }
+
+    /// Fails for a directory without the mark. A bucket that is not there fails its requests, but
+    /// a file system that is not mounted leaves an empty directory.
+    pub async fn check_marked(&self) -> Result<(), Error> {
+        self.in_directory("use", directory::check_marked).await
+    }
+
+    async fn in_directory(
+        &self,
+        operation: &'static str,
+        work: fn(&std::path::Path) -> io::Result<()>,
+    ) -> Result<(), Error> {
+        let Backend::Directory(root) = self.backend.clone() else { return Ok(()) };
+        let work = async move |_: &dyn ObjectStore| Ok(work(&root)?);
+        self.call((operation, ""), CALL_TIMEOUT, work).await
+    }
+
+    /// Returns whether the store says that `file` does not exist. A member may lack the permission
+    /// to ask, so no other answer counts.
+    pub(crate) async fn lacks(&self, file: &str) -> bool {
+        #[cfg(test)]
+        if let Backend::Memory(memory) = &self.backend {
+            return memory.lacks(file);
+        }
+        let path = Path::from(file);
+        let ask = async move |store: &dyn ObjectStore| {
+            Ok(matches!(store.head(&path).await, Err(object_store::Error::NotFound { .. })))
+        };
+        self.call(("look for", file), CALL_TIMEOUT, ask).await.unwrap_or(false)
     }
 
     /// Stores a file, wholly or not at all. It is durable on return.

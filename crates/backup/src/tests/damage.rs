@@ -168,6 +168,7 @@ fn deleting_a_chain_removes_its_unfinished_uploads() {
         let lab = four_files("", 9999).await;
         fs::write(lab.root.join(lab.files("snapshots").await.remove(0) + "#1"), "values").unwrap();
         lab.open().await.delete(crate::Scope::All, &mut |_, _, _| ()).await.unwrap();
-        assert_eq!(fs::read_dir(&lab.root).unwrap().count(), 0);
+        let left = fs::read_dir(&lab.root).unwrap().map(|entry| entry.unwrap().file_name());
+        assert_eq!(left.collect::<Vec<_>>(), [".quorate-backup"]);
     });
 }

@@ -85,6 +85,8 @@ impl Lab {
             snapshot_interval: Duration::from_secs(snapshot_seconds),
             retention: None,
             buffer_bytes: 64 << 10,
+            token: String::new(),
+            record: None,
         };
         let source = Source {
             reader: machine.reader(),

@@ -36,6 +36,46 @@ fn an_outage_that_fits_into_the_buffer_loses_nothing() {
 }
 
 #[test]
+fn nothing_is_stored_in_a_bare_mount_point() {
+    paused(async {
+        let mut lab = Lab::new("", DAY).await;
+        let confirmed = lab.stats.confirmed_ms.load(Relaxed);
+        lab.set_store_up(false);
+        std::fs::create_dir(&lab.root).unwrap();
+        // Long enough for a listing.
+        for _ in 0..40 {
+            lab.put("key", 100);
+            lab.intervals(1).await;
+        }
+        assert_eq!(lab.stats.confirmed_ms.load(Relaxed), confirmed);
+        assert!(lab.stats.is_failing.load(Relaxed));
+        std::fs::remove_dir(&lab.root).expect("it is empty");
+        lab.set_store_up(true);
+        lab.intervals(1).await;
+        assert_eq!((chains(&lab), lab.problems().await), ([1, 0, 0, 0], String::new()));
+        lab.check(Target::Revision(9), 9).await;
+        lab.check(Target::Latest, 41).await;
+    });
+}
+
+#[test]
+fn an_upload_counts_only_while_the_chain_before_it_exists() {
+    paused(async {
+        let mut lab = Lab::new("", DAY).await;
+        lab.intervals(6).await;
+        let confirmed = lab.stats.confirmed_ms.load(Relaxed);
+        let chain = lab.open().await.catalog().chains[0].name;
+        std::fs::remove_dir_all(lab.root.join(chain.to_string())).unwrap();
+        lab.put("key", 100);
+        lab.intervals(1).await;
+        assert_eq!(lab.stats.confirmed_ms.load(Relaxed), confirmed);
+        lab.intervals(2).await;
+        assert_eq!((chains(&lab), lab.open().await.catalog().chains.len()), ([1, 0, 0, 1], 1));
+        lab.check(Target::Latest, 2).await;
+    });
+}
+
+#[test]
 fn a_full_buffer_keeps_its_changes_and_leaves_a_gap() {
     paused(async {
         let mut lab = Lab::new("", DAY).await;

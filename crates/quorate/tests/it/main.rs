@@ -8,6 +8,7 @@
 )]
 
 mod auth;
+mod backup;
 mod calls;
 mod canceled_requests;
 mod client_crate;

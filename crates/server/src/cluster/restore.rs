@@ -1,13 +1,15 @@
-//! `--restore-from-backup`: fills the data directory of a member that has neither log nor database.
+//! What a backup means for a member that has neither log nor database: it can forbid an empty start, and
+//! `--restore-from-backup` fills the data directory from it.
 //!
-//! The result is a member of a new cluster. Its token contains the SHA-256 of the restored data, so members that restore
+//! The result of a restore is a member of a new cluster. Its token contains the SHA-256 of the restored data, so members that restore
 //! different data cannot join each other.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use backup::{BUMP_STEP, Backup, Keys, Scope, Store, Target, Time};
+use backup::{BUMP_STEP, Backup, Catalog, Chain, Keys, Parent, Scope, Store, Target, Time};
 use machine::Database;
 use node::{Bootstrap, Purpose, Restore};
 use port::logging::PROGRESS;
@@ -20,33 +22,143 @@ use crate::config::{self, Config, Environment};
 
 type Error = Box<dyn std::error::Error>;
 
-/// The locations that a restore reads.
+/// Time for an upload, and for what two clocks may differ by.
+const UPLOAD_SLACK: Duration = Duration::from_secs(5);
+/// A restore must not wait for a long `--backup-interval`.
+const SILENCE_MAX: Duration = Duration::from_mins(3);
+const SILENCE_POLL: Duration = Duration::from_secs(5);
+
+/// The locations that a member without data reads.
 #[derive(Debug)]
 pub(crate) struct Stores {
-    source: Store,
-    /// Where the new cluster is backed up, if that is elsewhere. It has the revisions of earlier restores.
-    target: Option<Store>,
+    /// `--backup-url`. It also has the revisions of earlier restores.
+    own: Option<Store>,
+    /// `--restore-from-url`.
+    other: Option<Store>,
     keys: Keys,
+    /// The token in the names of chains. A discovery does not change it.
+    token: String,
 }
 
 impl Stores {
-    /// Checks the settings, and contacts no store. Returns `None` if the member restores nothing.
+    /// Checks the settings, and contacts no store. Returns `None` if they name none.
     pub(crate) fn open(
         config: &Config,
         environment: &Environment,
     ) -> Result<Option<Self>, backup::Error> {
-        let Some(restore) = &config.restore else { return Ok(None) };
-        let target = config.backup.as_ref().filter(|_| !restore.is_own);
-        Ok(Some(Self {
-            source: Store::open(&restore.location, environment)?,
-            target: target.map(|backup| Store::open(&backup.location, environment)).transpose()?,
-            keys: Keys::read(restore.key_file.as_deref())?,
-        }))
+        let (backup, restore) = (config.backup.as_ref(), config.restore.as_ref());
+        let open = |location| Store::open(location, environment);
+        let stores = Self {
+            own: backup.map(|it| open(&it.location)).transpose()?,
+            other: restore.filter(|it| !it.is_own).map(|it| open(&it.location)).transpose()?,
+            keys: Keys::read(restore.and_then(|it| it.key_file.as_deref()))?,
+            token: config.cluster.token.clone(),
+        };
+        Ok((backup.is_some() || restore.is_some()).then_some(stores))
     }
 
     fn list(&self, store: &Store) -> Result<Backup, Error> {
         Ok(block_on(Backup::open(store.clone(), self.keys.clone()))??)
     }
+
+    /// Fails if the backup shows that the member `name` of `cluster` has had data, or cannot be listed.
+    pub(crate) fn check_bootstrap(&self, cluster: &Bootstrap, name: &str) -> Result<(), Error> {
+        let Some(store) = &self.own else { return Ok(()) };
+        tracing::info!("checking that the backup has no data of this cluster");
+        let backup = self.list(store).map_err(|error| {
+            format!(
+                "{error}. This member has no data, and begins a new cluster only if its backup has \
+                 none either. Repair the backup storage, or start once without --backup-url"
+            )
+        })?;
+        let (own, urls) = (cluster.identity(name)?, peer_urls(cluster, name));
+        let is_claim = |chain: &&Chain| {
+            if chain.name.cluster == own.cluster {
+                // The other founders may have begun without this one.
+                chain.name.member == own.member || chain.is_from(urls)
+            } else {
+                // A restore, or other initial members, have given the cluster another ID.
+                chain.name.has_token(&self.token)
+            }
+        };
+        let Some(chain) = backup.catalog().chains().rfind(is_claim) else { return Ok(()) };
+        Err(format!(
+            "this member has no data, but its backup has data of its cluster, in the chain {}. \
+             Check --data-dir, and that its volume is mounted. If the data is lost, join the other \
+             members, or restore with --restore-from-backup. To begin an empty cluster on purpose, \
+             set a new --initial-cluster-token",
+            chain.name
+        )
+        .into())
+    }
+
+    /// Fails if this member has run on the same restore before: the setting was left in, and would drop the writes since.
+    fn check_not_repeated(&self, source: Option<Parent>, urls: &[String]) -> Result<(), Error> {
+        let Some(store) = &self.own else { return Ok(()) };
+        let backup = self.list(store)?;
+        let catalog = backup.catalog();
+        let histories =
+            catalog.histories.iter().filter(|it| source.is_none() || it.parent == source);
+        let mut chains = histories.flat_map(|history| catalog.chains_of(history.id));
+        let is_own = |chain: &&Chain| chain.name.has_token(&self.token) && chain.is_from(urls);
+        let Some(chain) = chains.rfind(is_own) else { return Ok(()) };
+        Err(format!(
+            "--restore-from-backup would drop what this member has backed up in the chain {}. \
+             Check that the data directory is mounted. If other members have their data, remove \
+             the setting, and join them. To restore on purpose, give all members a new \
+             --initial-cluster-token",
+            chain.name
+        )
+        .into())
+    }
+
+    /// Fails if a cluster at other peer URLs still writes to the member's backup, which a restore would fork. Waits until that
+    /// is clear.
+    fn check_no_writer(&self, cluster: &Bootstrap) -> Result<(), Error> {
+        let Some(store) = &self.own else { return Ok(()) };
+        let before = self.list(store)?;
+        let left = |chain: &Chain| {
+            let silence = chain.pause_max().saturating_add(UPLOAD_SLACK).min(SILENCE_MAX);
+            let left = chain.written().after(silence).0.saturating_sub(Time::now().0);
+            Duration::from_millis(left.try_into().unwrap_or(0)).min(silence)
+        };
+        let wait = foreign_chains(before.catalog(), cluster).map(left).max().unwrap_or_default();
+        let written = |backup: &Backup| {
+            foreign_chains(backup.catalog(), cluster).map(|it| (it.written(), it.name)).max()
+        };
+        let end = Instant::now() + wait;
+        if !wait.is_zero() {
+            let seconds = wait.as_secs();
+            tracing::warn!(seconds, "waiting to see whether another cluster still uses the backup");
+        }
+        while let Some(left) = end.checked_duration_since(Instant::now()) {
+            std::thread::sleep(left.min(SILENCE_POLL));
+            if let Some((_, chain)) =
+                written(&self.list(store)?).filter(|it| Some(*it) > written(&before))
+            {
+                return Err(format!(
+                    "another cluster still writes to --backup-url, in the chain {chain}. For a \
+                     drill, use --restore-from-url instead. Otherwise stop that cluster first"
+                )
+                .into());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the chains of the current histories that share no peer URL with `cluster`, and so can run beside it.
+fn foreign_chains<'a>(
+    catalog: &'a Catalog,
+    cluster: &Bootstrap,
+) -> impl Iterator<Item = &'a Chain> {
+    let is_ours = |chain: &Chain| cluster.members.iter().any(|it| chain.is_from(&it.peer_urls));
+    let histories = catalog.current().into_iter().map(|history| catalog.chains_of(history.id));
+    histories.filter(move |chains| !chains.clone().any(is_ours)).flatten()
+}
+
+fn peer_urls<'a>(cluster: &'a Bootstrap, name: &str) -> &'a [String] {
+    cluster.members.iter().find(|it| it.name == name).map_or(&[], |it| &it.peer_urls)
 }
 
 /// Holds temporary files. While it exists, the member has never run on the files beside it.
@@ -98,14 +210,27 @@ pub(crate) fn restore(
         return Err("--restore-from-backup=latest needs a cluster of one member: several members could restore different data. \
             Give them all the same CHAIN@REVISION, which `quorate utl backup list` shows".into());
     }
-    let mut backup = stores.list(&stores.source)?;
+    let source = stores.other.as_ref().or(stores.own.as_ref()).expect("a restore has a URL");
+    let mut backup = stores.list(source)?;
     if let (Err(error @ backup::Error::Unreachable(_)), None, true) =
         (backup.check_exists(), wanted.point, wanted.is_own)
     {
+        block_on(source.check_marked())?
+            .map_err(|error| format!("there is nothing to restore, and no proof of it: {error}"))?;
         tracing::warn!(%error, "there is nothing to restore; the member starts empty");
         return Ok(false);
     }
     let target = select(&mut backup, wanted, &cluster)?;
+    let urls = peer_urls(&cluster, &config.name);
+    match (wanted.is_own, wanted.point.zip(backup.catalog().chains().next())) {
+        // The latest state of its own backup has all that the member has backed up.
+        (true, None) => {}
+        (true, Some(((_, revision), chain))) => {
+            stores.check_not_repeated(Some(Parent { history: chain.history, revision }), urls)?;
+        }
+        (false, _) => stores.check_not_repeated(None, urls)?,
+    }
+    stores.check_no_writer(&cluster)?;
     if cluster.members.len() == 1 {
         // No other member has to derive the same ids, so two restores of one point can differ.
         cluster.cluster_token += &Time::now().to_string();
@@ -174,7 +299,7 @@ fn choose_bump(
     revision: i64,
 ) -> Result<i64, Error> {
     let (mut needed, mut chains) = (BUMP_STEP, Vec::new());
-    for store in stores.target.iter().chain([&stores.source]) {
+    for store in stores.own.iter().chain(&stores.other) {
         let backup = stores.list(store)?;
         needed = needed.max(backup.catalog().revision_bump(revision));
         // Also of a chain that has only its notes so far.

@@ -117,6 +117,13 @@ func TestBackupAndVerificationCanBeTurnedOff(t *testing.T) {
 	}
 }
 
+func TestANewInstallationCanChooseItsToken(t *testing.T) {
+	member, _ := backupPods(render(t, values{"backup": inBucket(nil), "clusterToken": "second: try"}))
+	if args := member.Spec.Containers[0].Args; !slices.Contains(args, "--initial-cluster-token=second: try") {
+		t.Errorf("%v", args)
+	}
+}
+
 func TestClearingRestoreRestartsNoPod(t *testing.T) {
 	for restore, replicas := range map[string]int{"latest": 1, "chain@7": 3} {
 		during := render(t, values{"replicas": replicas, "backup": inBucket(values{"restore": restore})})

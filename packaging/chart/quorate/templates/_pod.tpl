@@ -106,7 +106,11 @@ spec:
         - --listen-peer-urls={{ $peerScheme }}://0.0.0.0:2380
         - --initial-advertise-peer-urls={{ $peerScheme }}://$(POD_NAME).{{ $peers }}:2380
         - --initial-cluster=$(VOTERS)$(REPLICA_MEMBERS)
+        {{- with dig "clusterToken" "" $root.Values.AsMap }}
+        - {{ print "--initial-cluster-token=" . | quote }}
+        {{- else }}
         - --initial-cluster-token={{ $root.Release.Namespace }}-{{ $root.Release.Name }}
+        {{- end }}
         - "--initial-cluster-state=$(CLUSTER_STATE)"
         - --listen-metrics-urls=http://0.0.0.0:2381
         {{- if ne $maxLearners 1 }}

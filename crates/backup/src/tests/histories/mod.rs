@@ -321,6 +321,8 @@ impl World {
             snapshot_interval: Duration::from_mins(4),
             retention: self.retention,
             buffer_bytes: self.pick(&[2 << 10, 1 << 20, 1 << 20]),
+            token: String::new(),
+            record: None,
         };
         self.has_had_fault |= settings.buffer_bytes < 1 << 20;
         // A cluster keeps its settings.

@@ -13,6 +13,8 @@ use crate::go::parse_unsigned_hex;
 use crate::progress::steps;
 use crate::session::print;
 
+const APPLY: Flag =
+    Flag::switch("apply", "Delete the chains; without it, only show what would be done");
 const CLUSTER: Flag = Flag::text("cluster", "Delete all chains of the cluster with this ID");
 const FORCE: Flag =
     Flag::switch("force", "Delete a chain even if a member may still be writing it");
@@ -25,7 +27,7 @@ pub(super) const DELETE: Command = Command::leaf(
     "Deletes a chain, a timeline, or all chains of a former cluster",
     run!(run),
 )
-.flags(&[CLUSTER, FORCE]);
+.flags(&[APPLY, CLUSTER, FORCE]);
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {
     let (is_json, values) = (is_json(&invocation)?, &invocation.values);
@@ -47,15 +49,22 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         return Err(Failure::new(
             ERROR,
             format!(
-                "{name} was written in the last 5 minutes, and its member may still run. It would take up to an hour to notice the loss. \
-             Stop or restart the member first, and pass --force"
+                "{name} was written in the last 5 minutes, and its member may still run. \
+                 Stop or restart the member first, and pass --force"
             ),
         ));
     }
-    backup.delete(scope, &mut steps()).await?;
+    let is_applied = values.bool(&APPLY);
+    if is_applied {
+        backup.delete(scope, &mut steps()).await?;
+    }
     let names: Vec<String> = chains.iter().map(|chain| chain.name.to_string()).collect();
     if is_json {
-        return print(&format!("{}\n", json!({ "deleted": names })));
+        let deleted = if is_applied { &names[..] } else { &[] };
+        let result = json!({ "applied": is_applied, "chains": names, "deleted": deleted });
+        return print(&format!("{result}\n"));
     }
-    names.iter().try_for_each(|name| print(&format!("deleted {name}\n")))
+    let verb = if is_applied { "deleted" } else { "would delete" };
+    names.iter().try_for_each(|name| print(&format!("{verb} {name}\n")))?;
+    if is_applied { Ok(()) } else { print("Nothing was deleted. Repeat with --apply.\n") }
 }
