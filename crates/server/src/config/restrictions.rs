@@ -439,9 +439,8 @@ mod tests {
         assert_eq!(config.cluster.auto_repair, node::AutoRepair::Full);
         let overridden = loaded(words, "auto-repair: data\nbackup-url: /a").unwrap();
         assert_eq!(overridden.cluster.auto_repair, node::AutoRepair::Data);
-        for file in ["backup-url: /b", "backup-url: ''"] {
-            assert_refused(words, file, "ETCD_BACKUP_URL", "replaces it");
-        }
+        assert!(loaded(words, "backup-url: ''").unwrap().backup.is_some());
+        assert_refused(words, "backup-url: /b", "ETCD_BACKUP_URL", "replaces it");
         let file = "backup-url: /a\nbackup-retention: 168h";
         assert_refused("ETCD_BACKUP_RETENTION=0", file, "ETCD_BACKUP_RETENTION", "replaces it");
         loaded("ETCD_BACKUP_RETENTION=5", "name: a").unwrap();

@@ -115,12 +115,13 @@ fn a_file_does_not_replace_the_check() {
 #[test]
 fn a_check_fails_for_unknown_and_invalid_settings_and_shows_no_secret() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
-    file.write_all(b"datadir: hunter2").unwrap();
+    file.write_all(b"waldir: hunter2").unwrap();
     let path = file.path().to_str().unwrap();
     for (variable, code, text) in [
         (("ETCD_DISCOVERY_USER", "me:hunter2"), 0, ""),
-        (("ETCD_DATADIR", "hunter2"), 3, "did you mean ETCD_DATA_DIR?"),
-        (("ETCD_CONFIG_FILE", path), 3, "did you mean data-dir?"),
+        (("ETCD_DATADIR", "hunter2"), 1, "did you mean ETCD_DATA_DIR?"),
+        (("ETCD_WALDIR", "hunter2"), 3, "did you mean ETCD_WAL_DIR?"),
+        (("ETCD_CONFIG_FILE", path), 3, "did you mean wal-dir?"),
         (("ETCD_CONFIG", path), 3, "--config-file"),
         (("ETCD_CLIENT_CERT_AUTH", "true"), 1, "client-cert-auth"),
         (("ETCD_DISCOVERY_PASSWORD", "hunter2"), 1, "ETCD_DISCOVERY_PASSWORD"),
