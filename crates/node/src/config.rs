@@ -94,6 +94,9 @@ pub struct RepairConfig {
 pub struct Decided {
     /// The force marks in the journal, and the member that they belong to.
     pub inherited: Option<(Identity, MarkSet)>,
+    /// The origin of the cluster that the member joins, or 0. An old cluster may have the same IDs,
+    /// and must not get the vote of a member that has joined its restore.
+    pub origin: u32,
     /// Lets the member start although its log has lost entries.
     pub catch_up: Option<CatchUp>,
 }

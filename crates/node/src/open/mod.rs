@@ -247,7 +247,7 @@ fn label(
         (Some(log), _) if !log.is_unused() => {
             return Ok(beginning::label(disk, plan.data_dir.wal(), log.recovered.applied));
         }
-        _ if config.bootstrap.joins.is_some() => 0,
+        _ if config.bootstrap.joins.is_some() => config.repair.decided.origin,
         _ => History::EMPTY_ORIGIN,
     };
     Ok(Label {

@@ -282,6 +282,7 @@ impl Startup {
         config.bootstrap.joins = place.as_ref().map(|it| it.identity);
         config.repair.decided = Decided {
             inherited: self.directory.journal.forces(),
+            origin: place.as_ref().map_or(0, |it| it.history.origin),
             catch_up: if let Decision::CatchUp(limits) = self.decision {
                 Some(limits)
             } else {
