@@ -6,7 +6,7 @@
 use machine::History;
 
 use super::current::marks_of;
-use super::world::{ALL, Build, Hosts, Phase, RESTORED_ORIGIN, World};
+use super::world::{ALL, Build, Host, Hosts, Phase, RESTORED_ORIGIN, World};
 
 /// Evidence that a member has ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -74,8 +74,10 @@ impl World {
     /// Judges the members that `leader` is about to lead.
     pub(super) fn judge_election(&mut self, leader: usize, group: Hosts) {
         let own = self.hosts[leader];
-        let has_served_before = self.past.fulfilled >> own.order & 1 != 0;
-        if own.disk.list.started.is_empty() && has_served_before {
+        let has_more =
+            |it: &Host| it.order == own.order && it.disk.log.writes > own.disk.log.writes;
+        let has_past = self.past.fulfilled >> own.order & 1 != 0 || self.hosts.iter().any(has_more);
+        if own.disk.list.started.is_empty() && has_past {
             self.past.excuse(if own.disk.history.origin == RESTORED_ORIGIN {
                 Blind::RestoredMajority
             } else if own.disk.list.voters.len() == 1 {

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use identity::{Decision, Force, Identity, Outcome, Promotion};
+use identity::{Decision, Files, Force, Identity, Outcome, Promotion};
 use machine::MarkSet;
 use storage::datadir::create_dir_all;
 use storage::{Disk, Fault, OrFault as _};
@@ -22,6 +22,13 @@ impl Startup {
             tracing::warn!(
                 "ignoring --force-new-cluster, because the previous start had it too; remove the flag. To force a new \
                  cluster again, start once without it"
+            );
+        } else if force == Force::Ordered
+            && self.directory.files == Files::Restored
+            && self.decision == Decision::Resume
+        {
+            tracing::warn!(
+                "ignoring --force-new-cluster, because most members of this restore are up; remove the flag"
             );
         }
         let identity = Identity { member: status.member(), cluster: status.cluster() };

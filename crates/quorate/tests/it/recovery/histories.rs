@@ -23,7 +23,7 @@ fn errors(server: &Server) -> usize {
 }
 
 /// Starts a cluster, saves a backup in which `key` is "saved", and changes the key.
-async fn with_backup(backup: &Path) -> Cluster {
+pub(super) async fn with_backup(backup: &Path) -> Cluster {
     let cluster = Cluster::start_with(3, Timers::Default).await;
     let client = cluster.client(0).await;
     client.put("key", "saved").await.expect("acknowledged");
@@ -42,7 +42,7 @@ async fn with_backup(backup: &Path) -> Cluster {
 }
 
 /// Restores a member with the settings that the cluster was formed with.
-fn restore(cluster: &Cluster, member: usize, backup: &Path) {
+pub(super) fn restore(cluster: &Cluster, member: usize, backup: &Path) {
     let (place, data, all) = (&cluster.places[member], cluster.data(member), cluster.list(3));
     std::fs::remove_dir_all(&data).expect("ours");
     let own = [

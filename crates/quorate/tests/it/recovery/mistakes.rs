@@ -26,7 +26,7 @@ async fn grown() -> Cluster {
 }
 
 #[track_caller]
-fn assert_refuses(cluster: &mut Cluster, number: usize, text: &str) {
+pub(super) fn assert_refuses(cluster: &mut Cluster, number: usize, text: &str) {
     let server = cluster.places[number].server.as_mut().expect("it was started");
     assert_eq!(server.wait_code(), 1, "{}", server.log());
     assert!(server.log().contains(text), "{}", server.log());

@@ -4,6 +4,7 @@ mod copies;
 mod damage;
 mod directory;
 mod earlier_etcds;
+mod founders;
 mod histories;
 mod hole;
 mod mistakes;

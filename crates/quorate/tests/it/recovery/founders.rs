@@ -1,0 +1,126 @@
+//! Members that have never run on their directories, beside a cluster that has.
+
+use lab::testing::cluster::{Cluster, Timers};
+
+use super::histories::{restore, with_backup};
+use super::mistakes::assert_refuses;
+use super::repair::{FULL, change, filled, launch, server, wipe};
+
+const READY: &str = "ready to serve";
+
+async fn three(flags: &[&str]) -> Cluster {
+    filled(Cluster::planned_with(3, Timers::Default), flags).await
+}
+
+async fn keys(cluster: &Cluster, number: usize) -> usize {
+    cluster.client(number).await.list("key").await.expect("it serves").kvs.len()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_member_that_boots_first_does_not_vote() {
+    let mut cluster = three(&[]).await;
+    cluster.kill(2);
+    cluster.client(0).await.put("key of two", "1").await.expect("acknowledged");
+    cluster.kill(0);
+    wipe(&mut cluster, 1);
+    launch(&mut cluster, 1).wait_for_line("only when a majority of its members is up");
+    launch(&mut cluster, 2);
+    assert_refuses(&mut cluster, 1, "has already been bootstrapped");
+    assert!(launch(&mut cluster, 0).serves());
+    assert_eq!(keys(&cluster, 2).await, 51);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wider_list_founds_no_cluster_beside_a_member_that_it_names() {
+    let mut cluster = Cluster::planned_with(3, Timers::Default);
+    cluster.rerun(0);
+    for number in 1..3 {
+        launch(&mut cluster, number);
+    }
+    for number in 1..3 {
+        assert_refuses(&mut cluster, number, "member add");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refused_members_found_a_cluster_only_when_the_survivor_is_empty_too() {
+    let mut cluster = three(&[]).await;
+    (1..3).for_each(|number| wipe(&mut cluster, number));
+    for number in 1..3 {
+        launch(&mut cluster, number);
+        assert_refuses(&mut cluster, number, "has already been bootstrapped");
+    }
+    cluster.kill(0);
+    for number in 1..3 {
+        launch(&mut cluster, number);
+    }
+    server(&cluster, 2).wait_for_line("it is empty, and has met a cluster");
+    assert!((1..3).all(|number| !cluster.data(number).join("member/wal").exists()));
+
+    std::fs::remove_dir_all(cluster.data(0)).expect("ours");
+    assert!(launch(&mut cluster, 0).serves());
+    assert_eq!(keys(&cluster, 0).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_force_flag_that_was_left_in_removes_nobody() {
+    let mut cluster = Cluster::planned_with(3, Timers::Default);
+    cluster.places[0].flags.push("--force-new-cluster".to_owned());
+    cluster.rerun(0);
+    for number in 1..3 {
+        let place = &cluster.places[number];
+        change(&cluster, 0, &["member", "add", &place.name, "--peer-urls", &place.peer]);
+        cluster.run(number, &cluster.list(number + 1), "existing");
+        assert!(server(&cluster, number).serves());
+    }
+    cluster.stop(0);
+    cluster.wait_for_leader().await;
+    cluster.client(1).await.put("key", "1").await.expect("acknowledged");
+    (1..3).for_each(|number| cluster.kill(number));
+    cluster.run(0, &cluster.list(1), "new");
+    server(&cluster, 0).wait_for_line("ignoring --force-new-cluster");
+    cluster.rerun(1);
+    assert_eq!((keys(&cluster, 0).await, cluster.members(0).await.len()), (1, 3));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiting_member_leaves_an_added_id_to_its_operator() {
+    let mut cluster = three(&[FULL]).await;
+    (1..3).for_each(|number| wipe(&mut cluster, number));
+    cluster.stop(0);
+    cluster.places[0].flags.push("--force-new-cluster".to_owned());
+    cluster.rerun(0);
+    let place = &cluster.places[1];
+    change(&cluster, 0, &["member", "add", &place.name, "--peer-urls", &place.peer]);
+    launch(&mut cluster, 1);
+    assert_refuses(&mut cluster, 1, "--initial-cluster-state=existing");
+
+    std::fs::remove_dir_all(cluster.data(1)).expect("ours");
+    cluster.run(1, &cluster.list(2), "existing");
+    assert!(server(&cluster, 1).serves());
+    assert_eq!(keys(&cluster, 1).await, 50);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_is_restored_again_does_not_vote() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let backup = directory.path().join("backup.db");
+    let mut cluster = with_backup(&backup).await;
+    for number in 0..3 {
+        cluster.kill(number);
+        restore(&cluster, number, &backup);
+    }
+    cluster.run_all();
+    cluster.client(1).await.put("key", "after the restore").await.expect("acknowledged");
+    cluster.check_equal().await;
+    (0..3).for_each(|number| cluster.kill(number));
+
+    restore(&cluster, 1, &backup);
+    launch(&mut cluster, 1).wait_for_line("too few members of that restore answer");
+    launch(&mut cluster, 2);
+    server(&cluster, 1).wait_for_line("has run without this data");
+    assert!(!server(&cluster, 2).log().contains(READY));
+    assert!(launch(&mut cluster, 0).serves());
+    let value = cluster.client(2).await.get("key").await.expect("it serves");
+    assert_eq!(value.as_deref(), Some(&b"after the restore"[..]));
+}
