@@ -54,6 +54,7 @@ use crate::runtime::inbox::Inbox;
 use crate::runtime::log_read_thread::LogReadThread;
 use crate::runtime::long_threads::LongThreads;
 use crate::runtime::mailbox::Mailbox;
+use crate::runtime::mounts;
 use crate::runtime::node_thread::NodeThread;
 use crate::runtime::progress::Progress;
 use crate::runtime::services::MemberAccess;
@@ -260,7 +261,7 @@ struct Member {
     /// Used by calls until the end.
     _long_threads: LongThreads,
     /// Holds the lock on the data directory.
-    _data_dir: DataDir,
+    data_dir: DataDir,
 }
 
 impl Member {
@@ -346,7 +347,7 @@ impl Member {
             serving_threads,
             backup,
             _long_threads: long_threads,
-            _data_dir: data_dir,
+            data_dir,
         })
     }
 
@@ -358,6 +359,8 @@ impl Member {
         notify: Option<&str>,
     ) -> Result<End, Exit> {
         let mut acceptors = tokio::task::JoinSet::new();
+        // It ends with them.
+        acceptors.spawn(mounts::watch(&self.data_dir, self.inbox.clone()));
         for bound in listeners.metrics {
             accept(&mut acceptors, &self.acceptor, &self.shared.draining, bound);
         }
@@ -417,6 +420,24 @@ impl Member {
         if matches!(outcome, Outcome::Ended(Some(Stop::Stalled(_) | Stop::Fault(_)))) {
             // The others elect at once when the port is closed. A process in a hung system call may linger with its sockets.
             peer_acceptors.shutdown().await;
+        }
+        self.end(config, outcome, signal).await
+    }
+
+    /// Stops the member, and decides what the process does next.
+    async fn end(
+        self,
+        config: &Config,
+        outcome: Outcome,
+        mut signal: oneshot::Receiver<Signal>,
+    ) -> Result<End, Exit> {
+        if let Outcome::Ended(Some(Stop::Fault(machine::Fault::Storage(fault)))) = &outcome
+            && mounts::is_rename(fault)
+        {
+            tracing::error!("{fault}");
+            // The host may have no directory there yet, and a new container would begin an empty store.
+            let stopped = self.stop(config, outcome, None).await;
+            return signal.await.map_or(stopped, |first| Ok(End::Signal(first)));
         }
         let restart = self.note_repair(config, &outcome)?;
         let end = self.stop(config, outcome, restart).await?;

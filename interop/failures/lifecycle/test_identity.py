@@ -151,6 +151,29 @@ def test_restore_under_a_running_container(plain: str, mounted: str) -> None:
     assert not cluster.ask("get", "other")
 
 
+def test_exchange_under_a_running_container() -> None:
+    cluster = operated("data").form(voters=1)
+    cluster.stop()
+    host, mount = WORK / "host", WORK / "mount"
+    mount.mkdir()
+    cluster.dirs[0].rename(host)
+    run("cp", "-a", host, WORK / "copy")
+    cluster.dirs[0] = mount
+    container = ["unshare", "--mount", "sh", "-c", f'mount --bind "{host}" "{mount}" && exec "$@"', "sh"]
+    cluster.programs[0] = [*container, *cluster.programs[0]]
+    cluster.resume(0)
+    await_write(cluster, 0)
+    host.rename(WORK / "aside")
+    await_log(cluster, 0, "which the host has renamed")
+    assert not cluster.succeeds("put", "lost", "value")
+    assert cluster.processes[0].poll() is None, "a new container would find no directory"
+    (WORK / "copy").rename(host)
+    cluster.stop()
+    cluster.resume(0)
+    cluster.check()
+    assert not cluster.ask("get", "other")
+
+
 def test_deletion_with_generated_certificates() -> None:
     cluster = operated("full", "--peer-auto-tls", "--election-timeout=500")
     cluster.peers = [url.replace("http:", "https:") for url in cluster.peers]

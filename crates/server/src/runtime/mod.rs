@@ -8,6 +8,7 @@ pub mod log_read_thread;
 pub mod long_threads;
 pub mod mailbox;
 pub mod message_bytes;
+pub(crate) mod mounts;
 pub mod node_thread;
 pub mod outbox;
 pub(crate) mod parallel_recovery;
