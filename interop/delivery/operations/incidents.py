@@ -26,11 +26,13 @@ def split_brain(subnet: int) -> None:
     third.shell("! grep FORCE /etc/default/quorate && sed -i s/:12390/:2380/ /etc/default/quorate")
     try:
         assert "missing   nothing" in third.run("open-copy")
-        assert third.run("both-histories").count("revision 5  created /app/old") == 2
+        # The forced side has compacted the common revisions, and its log names the last one.
+        histories = third.run("both-histories")
+        assert histories.count("revision 5  created /app/old") == 1 and "created /app/new" in histories, histories
         third.run("save-writes")
     finally:
         third.shell("kill $(cat other-side.pid) || true")
-    assert "revision 9  deleted /app/old" in third.shell("cat deletions.txt")
+    assert re.search(r"revision \d{10,}  deleted /app/old", third.shell("cat deletions.txt"))
     try:
         third.run("merge-writes")
     except AssertionError as error:

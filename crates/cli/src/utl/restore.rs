@@ -21,12 +21,12 @@ use crate::go;
 use crate::program::is_for_people;
 use crate::progress::progress;
 
+/// Unlike in etcd, 0 has to be given to take effect. The help is etcd's.
 const BUMP_REVISION: Flag = Flag::with(
     "bump-revision",
     Kind::Uint,
     "0",
-    "How much to increase the latest revision after restore. If not given, it rises by at least 1000000000 and is \
-     marked as compacted; 0 makes an exact copy",
+    "How much to increase the latest revision after restore",
 );
 const DATA_DIR: Flag = Flag::text("data-dir", "Path to the output data directory");
 pub(super) const ADVERTISED: Flag = Flag::with(
