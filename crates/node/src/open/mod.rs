@@ -36,11 +36,11 @@ use self::inspect::{Inspection, Plan, Purpose, inspect, start_consensus};
 use self::log::{Log, append_record};
 use self::new_cluster::NewCluster;
 use crate::config::Config;
-use crate::consensus::{self, RecoveredLog};
+use crate::consensus::{self, Consensus, RecoveredLog};
 use crate::node::Node;
 use crate::request_id::mix;
 use crate::snapshot::Snapshots;
-use crate::{ApplyObserver, Effects, Identity, Now};
+use crate::{ApplyObserver, Effects, Identity, Now, SharedStatus};
 
 /// A member that has started.
 #[derive(Debug)]
@@ -142,70 +142,14 @@ pub(crate) fn start(
     now: Now,
     mut observer: Option<Box<dyn ApplyObserver>>,
 ) -> Result<Started, StartError> {
-    let (root, wal_dir) = (&config.data_dir, config.wal_dir.as_deref());
-    let refused = |fault| StartError::refused(fault, root, wal_dir);
-    let has_lost_entries = config.forces_new_cluster && {
-        let unforced = Config { forces_new_cluster: false, ..config.clone() };
-        inspect(disk, root, wal_dir, Purpose::Start(&unforced)).findings.can_be_forced
-    };
-    let Inspection { findings, plan } = inspect(disk, root, wal_dir, Purpose::Start(&config));
-    let plan = plan.map_err(refused)?;
-    let stored_label = findings.database.and_then(|database| database.label);
-    let label = label(&**disk, &plan, stored_label, &config).map_err(refused)?;
-    let is_restored = plan.log.as_ref().is_some_and(Log::is_just_restored);
-    let Plan { mut data_dir, database, log, machine, membership } = plan;
-    let applied = log.as_ref().map(applied).unwrap_or_default();
-    let forms = log.as_ref().is_none_or(Log::is_unused) && config.bootstrap.joins.is_none();
-    let (next, recovered) = next_log(log, &data_dir, &config, has_lost_entries)?;
-    let raise = Raise::pending(&recovered, next.identity.member);
-    let (identity, start) = (next.identity, recovered.start);
-    let mut label = with_orders(label, &next, &config);
-    let status = role::status(disk, &config, identity, forms, now)?;
-    let options = consensus::Options {
-        id: identity.member,
-        election_ticks: config.raft.election_ticks as usize,
-        pre_vote: config.raft.pre_vote,
-        seed: config.raft.seed,
-    };
-    let consensus = start_consensus(options, recovered, &data_dir).map_err(refused)?;
-    findings.notes.iter().for_each(|note| tracing::info!("{note}"));
-    members::warn_of_invalid_urls(&membership);
-    let state = match &database {
-        Some((Database::Etcd(image), _)) => {
-            let converted =
-                take_over::convert(disk, &data_dir, image, (applied, &membership), &config)
-                    .map_err(refused)?;
-            if is_restored {
-                label.history.origin = converted.origin;
-            }
-            Some((converted.backend, converted.machine))
-        }
-        Some((Database::Ours(backend), _)) => machine.map(|machine| (backend.clone(), machine)),
-        None => None,
-    };
-
-    data_dir.prepare(&**disk)?;
-    let (backend, mut machine) =
-        state.map_or_else(|| create_state(disk, &data_dir, &config), Ok)?;
-    // The log comes first: it frees the space of old segments.
-    let mut wal = write_log(disk, &data_dir, next, (start, &membership), config.wal)?;
-    match &database {
-        Some((Database::Etcd(_), source)) => {
-            take_over::set_aside(&**disk, &data_dir, source, !is_restored)?
-        }
-        Some((Database::Ours(_), _)) => backend.allow_writes()?,
-        None => {}
-    }
-    backend.install_file()?;
-    snap::remove_imports(&**disk, data_dir.snap())?;
-    machine.set_label(label);
-    machine.commit()?;
+    let Opened { status, consensus, mut machine, backend, mut wal, data_dir, start, raise } =
+        open(disk, &config, now)?;
     if let Some(raise) = raise {
         raise.run((&backend, &mut machine), &mut observer, config.unix_ms)?;
         let start = (raise.start, machine.membership());
         append_record(&**disk, &data_dir, &mut wal, start, raise.hard_state)?;
         wal.sync()?;
-        drop((machine, backend, database, wal, data_dir));
+        drop((machine, backend, wal, data_dir));
         return self::start(disk, Config { forces_new_cluster: false, ..config }, now, observer);
     }
     if let Some(threshold) = config.backend.defragment_at_start {
@@ -221,6 +165,86 @@ pub(crate) fn start(
     let effects = node.begin();
     role::warn_if_voter(&node);
     Ok(Started { node, wal, data_dir, effects })
+}
+
+/// A member whose files are ready for writing.
+struct Opened {
+    status: SharedStatus,
+    consensus: Consensus,
+    machine: Machine,
+    backend: Backend,
+    wal: Wal,
+    data_dir: DataDir,
+    /// Where the log begins.
+    start: LogPosition,
+    raise: Option<Raise>,
+}
+
+fn open(disk: &Arc<dyn Disk>, config: &Config, now: Now) -> Result<Opened, StartError> {
+    let refused = |fault| StartError::refused(fault, &config.data_dir, config.wal_dir.as_deref());
+    let (Inspection { findings, plan }, has_lost_entries) = inspect_for_start(disk, config);
+    let plan = plan.map_err(refused)?;
+    let stored_label = findings.database.and_then(|database| database.label);
+    let label = label(&**disk, &plan, stored_label, config).map_err(refused)?;
+    let is_restored = plan.log.as_ref().is_some_and(Log::is_just_restored);
+    let Plan { mut data_dir, database, log, machine, membership } = plan;
+    let applied = log.as_ref().map(applied).unwrap_or_default();
+    let forms = log.as_ref().is_none_or(Log::is_unused) && config.bootstrap.joins.is_none();
+    let (next, recovered) = next_log(log, &data_dir, config, has_lost_entries)?;
+    let raise = Raise::pending(&recovered, next.identity.member);
+    let (identity, start) = (next.identity, recovered.start);
+    let mut label = with_orders(label, &next, config);
+    let status = role::status(disk, config, identity, forms, now)?;
+    let options = consensus::Options {
+        id: identity.member,
+        election_ticks: config.raft.election_ticks as usize,
+        pre_vote: config.raft.pre_vote,
+        seed: config.raft.seed,
+    };
+    let consensus = start_consensus(options, recovered, &data_dir).map_err(refused)?;
+    findings.notes.iter().for_each(|note| tracing::info!("{note}"));
+    members::warn_of_invalid_urls(&membership);
+    let state = match &database {
+        Some((Database::Etcd(image), _)) => {
+            let converted =
+                take_over::convert(disk, &data_dir, image, (applied, &membership), config)
+                    .map_err(refused)?;
+            if is_restored {
+                label.history.origin = converted.origin;
+            }
+            Some((converted.backend, converted.machine))
+        }
+        Some((Database::Ours(backend), _)) => machine.map(|machine| (backend.clone(), machine)),
+        None => None,
+    };
+
+    data_dir.prepare(&**disk)?;
+    let (backend, mut machine) = state.map_or_else(|| create_state(disk, &data_dir, config), Ok)?;
+    // The log comes first: it frees the space of old segments.
+    let wal = write_log(disk, &data_dir, next, (start, &membership), config.wal)?;
+    match &database {
+        Some((Database::Etcd(_), source)) => {
+            take_over::set_aside(&**disk, &data_dir, source, !is_restored)?
+        }
+        Some((Database::Ours(_), _)) => backend.allow_writes()?,
+        None => {}
+    }
+    backend.install_file()?;
+    snap::remove_imports(&**disk, data_dir.snap())?;
+    machine.set_label(label);
+    machine.commit()?;
+    Ok(Opened { status, consensus, machine, backend, wal, data_dir, start, raise })
+}
+
+/// Inspects the directory for a start. Also returns whether only a force lets its log pass.
+fn inspect_for_start(disk: &Arc<dyn Disk>, config: &Config) -> (Inspection, bool) {
+    let inspect_with = |config: &Config| {
+        inspect(disk, &config.data_dir, config.wal_dir.as_deref(), Purpose::Start(config))
+    };
+    let unforced = || Config { forces_new_cluster: false, ..config.clone() };
+    let has_lost_entries =
+        config.forces_new_cluster && inspect_with(&unforced()).findings.can_be_forced;
+    (inspect_with(config), has_lost_entries)
 }
 
 /// Returns the last applied entry. The log knows its term also where etcd has not stored it.
