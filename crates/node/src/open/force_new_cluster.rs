@@ -1,7 +1,7 @@
 //! `--force-new-cluster`: continues with this member alone, for a cluster whose majority is permanently lost.
 //!
 //! The member may lack writes that clients have seen. So before it serves, it raises its revision and marks it as
-//! compacted. No entry can do that, so the log then begins anew, and a member that joins gets a snapshot.
+//! compacted. No entry can do that, so the log then begins again, and a member that joins gets a snapshot.
 //!
 //! | step | after a crash |
 //! |---|---|
