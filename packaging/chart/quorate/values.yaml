@@ -14,8 +14,8 @@ replicas: 3
 # What a pod repairs by itself from the other members: `full` also a lost volume, `data` only a
 # damaged database, "off" nothing. A change applies at each pod's next start.
 autoRepair: full
-# With `existing`, pods never bootstrap a new cluster. Unless autoRepair is `full`, set that once
-# all pods are ready (docs/helm/lost-volume.md).
+# With `existing`, pods never bootstrap a new cluster, and an empty pod joins under the ID that was
+# added for it (docs/helm/lost-volume.md).
 initialClusterState: new
 # The --initial-cluster-token. Empty: NAMESPACE-RELEASE. Pods with empty volumes refuse to start
 # beside a backup that was written with the same token. Set a new one at the installation to begin
