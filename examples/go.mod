@@ -1,11 +1,11 @@
 module quorate/examples
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/coreos/go-etcd v2.0.0+incompatible
-	github.com/coreos/go-systemd/v22 v22.3.2
-	github.com/vulcand/oxy/v2 v2.3.2
+	github.com/coreos/go-systemd/v22 v22.8.0
+	github.com/vulcand/oxy/v2 v2.4.0
 	github.com/vulcand/predicate v1.3.0
 	go.etcd.io/etcd/client/v2 v2.305.37
 )

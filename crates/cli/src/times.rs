@@ -8,7 +8,7 @@ use std::time::Duration;
 use backup::Time;
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned, civil};
+use jiff::{Timestamp, ZonedDateTime, civil};
 use server::config::parse_period;
 
 use crate::command::{Flag, Values};
@@ -62,7 +62,8 @@ fn understand(flag: &Flag, text: &str, now: Timestamp) -> Result<Time, Failure> 
         .or_else(|| std::env::var_os("TZ").is_none().then_some(TimeZone::UTC));
     let instant = parse_time(text, now, local.as_ref())
         .map_err(|what| Failure::bad_arguments(format!("--{} {text:?} {what}", flag.name)))?;
-    let here = local.map(|zone| instant.to_zoned(zone)).filter(|here| !here.offset().is_zero());
+    let here =
+        local.map(|zone| instant.to_zoned_datetime(zone)).filter(|here| !here.offset().is_zero());
     let here = here.map(|here| format!(" ({} here)", here.strftime("%F %T %:z")));
     let time = Time(instant.as_millisecond());
     complain(&format!("--{} is {time}{}\n", flag.name, here.unwrap_or_default()))?;
@@ -83,7 +84,7 @@ fn parse_time(text: &str, now: Timestamp, local: Option<&TimeZone>) -> Result<Ti
     if text.contains('[') {
         let parser = DateTimeParser::new().disambiguation(jiff::tz::Disambiguation::Reject);
         return parser
-            .parse_zoned(&text)
+            .parse_zoned_datetime(&text)
             .map(|it| it.timestamp())
             .map_err(|error| format!("is no time: {error}"));
     }
@@ -97,8 +98,8 @@ fn parse_time(text: &str, now: Timestamp, local: Option<&TimeZone>) -> Result<Ti
     }
     let is_named = zone.is_some();
     let zone = zone.or_else(|| local.cloned()).ok_or("has no zone, and $TZ names none that this machine knows; add UTC, or an offset such as +01:00")?;
-    let written = civil_time(&date, &time, &now.to_zoned(zone.clone())).ok_or(FORMS)?;
-    let instant = zone.to_ambiguous_zoned(written).unambiguous();
+    let written = civil_time(&date, &time, &now.to_zoned_datetime(zone.clone())).ok_or(FORMS)?;
+    let instant = zone.to_ambiguous_zoned_datetime(written).unambiguous();
     let instant = instant.or(Err("falls into a change of the clocks; add the date and the offset, as in 2026-10-25T02:30+02:00"))?;
     match abbreviation {
         Some(name)
@@ -174,7 +175,7 @@ fn separate(text: &str) -> String {
         .to_owned()
 }
 
-fn civil_time(date: &str, time: &str, now: &Zoned) -> Option<civil::DateTime> {
+fn civil_time(date: &str, time: &str, now: &ZonedDateTime) -> Option<civil::DateTime> {
     if time.is_empty() {
         return date.parse().ok();
     }

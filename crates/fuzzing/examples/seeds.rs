@@ -142,7 +142,7 @@ fn image(buckets: &[(&[u8; 3], Pairs)]) -> io::Result<Vec<u8>> {
     }
     let mut writer = Writer::new(planner.finish(), |name: &[u8]| {
         let found = buckets.iter().find(|(known, _)| known.as_slice() == name);
-        found.map(|(_, pairs)| pairs.clone()).unwrap_or_default().into_iter().map(Ok)
+        found.map_or_default(|(_, pairs)| pairs.clone()).into_iter().map(Ok)
     });
     let (mut all, mut piece) = (Vec::new(), Vec::new());
     while writer.next_piece(&mut piece).map_err(io::Error::other)? {

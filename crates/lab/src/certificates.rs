@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
 
 use crate::testing::authority::Authority;
 
@@ -47,9 +48,16 @@ pub fn connector(directory: &Path) -> Result<TlsConnector> {
     let chain = vec![CertificateDer::from_pem_file(directory.join(CERTIFICATE))?];
     let key = PrivateKeyDer::from_pem_file(directory.join(KEY))?;
     let mut config =
-        ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key)?;
+        client_builder().with_root_certificates(roots).with_client_auth_cert(chain, key)?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     // Each connection stands for another client, which has no session to resume.
     config.resumption = tokio_rustls::rustls::client::Resumption::disabled();
     Ok(Arc::new(config).into())
+}
+
+/// Starts the TLS settings of a client, with the default ciphers and protocol versions.
+pub fn client_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("the default ciphers cover the default versions")
 }

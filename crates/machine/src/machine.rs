@@ -113,12 +113,12 @@ impl Machine {
 
     /// Returns the history that this state belongs to.
     pub fn history(&self) -> History {
-        self.label.map(|label| label.history).unwrap_or_default()
+        self.label.map_or_default(|label| label.history)
     }
 
     /// Returns the orders for a new cluster that the member has seen.
     pub fn marks(&self) -> crate::Marks {
-        self.label.map(|label| label.marks).unwrap_or_default()
+        self.label.map_or_default(|label| label.marks)
     }
 
     /// Fills the unknown parts of the history from the `leader`'s.

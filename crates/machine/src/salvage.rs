@@ -55,8 +55,7 @@ impl Remains {
             }
         }
         Ok(Self {
-            applied: Some(schema::applied(&tables)?)
-                .filter(|_| tables.0.contains_key(&schema::META)),
+            applied: tables.0.contains_key(&schema::META).then_some(schema::applied(&tables)?),
             label: tables.get(schema::LABEL, schema::LABEL_KEY)?.and_then(|it| Label::decode(&it)),
             membership: schema::membership(&tables)?,
         })

@@ -35,8 +35,7 @@ impl Snapshot {
         let conf_state = schema::conf_state(&engine)?;
         let storage_version = engine
             .get(schema::META, schema::STORAGE_VERSION)?
-            .map(|value| String::from_utf8_lossy(&value).into_owned())
-            .unwrap_or_default();
+            .map_or_default(|value| String::from_utf8_lossy(&value).into_owned());
         Ok(Self { engine, index, term, conf_state, storage_version })
     }
 
@@ -82,10 +81,7 @@ impl Snapshot {
     /// Reads the history that the member's label names.
     pub fn history(&self) -> Result<History, storage::Fault> {
         let label = self.engine.get(schema::LABEL, schema::LABEL_KEY)?;
-        Ok(label
-            .and_then(|label| Label::decode(&label))
-            .map(|label| label.history)
-            .unwrap_or_default())
+        Ok(label.and_then(|label| Label::decode(&label)).map_or_default(|label| label.history))
     }
 
     /// Makes the database file. The image keeps the view alive.

@@ -343,7 +343,7 @@ mod tests {
             let job = WalJob {
                 entries: entries(index + 1..index + 3, 2),
                 hard_state: Some(raftpb::HardState { term: 2, vote: 0, commit: index + 1 }),
-                snapshot: Some((raftpb::Snapshot::default(), record.clone())),
+                snapshot: Some((raftpb::Snapshot::default(), record)),
                 ..WalJob::default()
             };
             job.append_to(&mut log).expect("room");

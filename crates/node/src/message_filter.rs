@@ -347,7 +347,8 @@ mod tests {
                     vec![]
                 }));
                 voter.node.handle(Event::Tick { now: Now(tick * Duration::from_millis(100)) });
-                stop = stop.or(voter.node.advance().stop);
+                let effects = voter.node.advance();
+                stop = stop.or(effects.stop);
             }
             let has_stopped = matches!(stop, Some(Stop::Differs(Difference::Log { .. })));
             let is_marked = voter.node.machine().label().is_some_and(|it| it.differs);

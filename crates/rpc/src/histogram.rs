@@ -49,7 +49,7 @@ impl Shape {
     /// Returns the index of the first bucket whose bound is at least `value`, or `count` for the unbounded one.
     fn bucket(self, value: u64) -> usize {
         // value <= first * 2^k exactly if (value - 1) / first < 2^k, that is if its bits are at most k.
-        let bits = u64::BITS - (value.saturating_sub(1) / self.first).leading_zeros();
+        let bits = (value.saturating_sub(1) / self.first).bit_width();
         (bits as usize).min(self.count)
     }
 }

@@ -309,14 +309,8 @@ impl Member {
         };
         let queues =
             DiskQueues { wal: wal_queue, backend: backend_queue, log_reads: log_read_queue, feed };
-        let disks = spawn_disk_threads(
-            config,
-            (wal, node.reader()),
-            (&disk, &data_dir),
-            queues,
-            &inbox,
-            &metrics,
-        );
+        let (log, files) = ((wal, node.reader()), (&disk, &data_dir));
+        let disks = spawn_disk_threads(config, log, files, queues, &inbox, &metrics);
         let (mut disk_threads, progress) = disks.map_err(no_thread)?;
         let node_thread = NodeThread {
             progress,

@@ -95,7 +95,7 @@ impl Starter<'_> {
                             startup.started(&started.node).map_err(start_failed)?;
                             self.check_data(&config, &started.node, is_refilled, is_new)?;
                             unused_point.inspect(|(_, revision)| warn_of_unused_point(*revision));
-                            return Ok((started, place.map(|it| it.others).unwrap_or_default()));
+                            return Ok((started, place.map_or_default(|it| it.others)));
                         }
                         Err(error) => startup.failed(&error).map_err(start_failed)?,
                     }

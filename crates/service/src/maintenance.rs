@@ -129,7 +129,7 @@ pub(crate) async fn expect_replacement(
     database_bytes: u64,
 ) -> Result<(), Status> {
     let status = Arc::clone(context.node.status());
-    let urls = context.cluster().member(member).map(|it| it.peer_urls.clone()).unwrap_or_default();
+    let urls = context.cluster().member(member).map_or_default(|it| it.peer_urls.clone());
     let checked = context.workers.short.run(move || {
         let split_watch = status.split_watch().filter(|_| status.member() == member);
         split_watch.map_or(Ok(()), |it| it.expect_replacement(urls, database_bytes))

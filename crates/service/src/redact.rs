@@ -16,7 +16,7 @@ use proto::etcdserverpb::{
 
 /// Describes the request in a log entry.
 pub fn entry(request: &InternalRaftRequest) -> String {
-    let header = request.header.as_ref().map(header).unwrap_or_default();
+    let header = request.header.as_ref().map_or_default(header);
     if let Some(grant) = &request.lease_grant {
         return format!(
             "header:<{header}> lease_grant:<ttl:{}-second id:{:016x}>",

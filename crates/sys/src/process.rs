@@ -195,5 +195,5 @@ pub fn list() -> io::Result<Vec<Process>> {
 fn parse<'a>(mut fields: impl Iterator<Item = &'a str>) -> Option<Process> {
     let (id, state, parent) = (fields.next()?, fields.next()?, fields.next()?);
     let pid = |text: &str| Pid::from_raw(text.parse().ok()?);
-    Some(Process { id: pid(id)?, parent: pid(parent)? }).filter(|_| !state.starts_with('Z'))
+    (!state.starts_with('Z')).then_some(Process { id: pid(id)?, parent: pid(parent)? })
 }

@@ -264,7 +264,7 @@ impl<'a> Group<'a> {
     }
 
     fn survivor(&self) -> Survivor {
-        self.chains.first().map(|chain| survivor(chain)).unwrap_or_default()
+        self.chains.first().map_or_default(|chain| survivor(chain))
     }
 
     fn shared_index(&self) -> u64 {
@@ -314,11 +314,11 @@ fn is_unplaced(chain: &Chain) -> bool {
 }
 
 fn survivor(chain: &Chain) -> Survivor {
-    chain.ancestry().map(|ancestry| ancestry.survivor).unwrap_or_default()
+    chain.ancestry().map_or_default(|ancestry| ancestry.survivor)
 }
 
 fn label(chain: &Chain) -> machine::History {
-    chain.ancestry().map(|ancestry| ancestry.label).unwrap_or_default()
+    chain.ancestry().map_or_default(|ancestry| ancestry.label)
 }
 
 /// Returns whether `later` confirms a revision below one that `earlier` had before.

@@ -74,7 +74,7 @@ impl Catalog {
             return Window { unbroken: None, findings: vec![Finding::Stale(None)] };
         };
         let mut findings = Vec::new();
-        let interval = promise.map(|it| it.interval).unwrap_or_default();
+        let interval = promise.map_or_default(|it| it.interval);
         match expected.age_max.unwrap_or_else(|| AGE_MAX.max(interval.saturating_mul(3))) {
             Duration::ZERO => now = newest.time,
             age_max if newest.time < now.before(age_max) => {

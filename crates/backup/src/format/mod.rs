@@ -43,7 +43,7 @@ pub(crate) fn compress(content: &[u8]) -> Vec<u8> {
 /// Makes the file `name` of the result of [`compress`].
 pub(crate) fn seal(name: &str, keys: &Keys, mut body: Vec<u8>) -> Bytes {
     let key = keys.0.first();
-    let salt: [u8; SALT_BYTES] = key.map(|_| random()).unwrap_or_default();
+    let salt: [u8; SALT_BYTES] = key.map_or_default(|_| random());
     let fingerprint = key.map_or(PLAIN, Key::fingerprint);
     let name_length = u8::try_from(name.len()).expect("names have fixed widths");
     let header = [MAGIC, &[VERSION], &fingerprint, &salt, &[name_length], name.as_bytes()].concat();

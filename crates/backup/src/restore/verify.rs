@@ -145,7 +145,7 @@ impl Backup {
 fn drop_outdated(results: &mut [Verified], now: &Catalog) {
     for result in results {
         let chain = now.chains.iter().find(|chain| chain.name == result.chain);
-        if chain.map(Chain::problems).unwrap_or_default().is_empty() {
+        if chain.map_or_default(Chain::problems).is_empty() {
             result.problems.retain(|problem| matches!(problem, Error::File { file, .. } if now.position(file).is_some()));
         }
     }

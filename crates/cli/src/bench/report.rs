@@ -133,9 +133,9 @@ impl Report {
         let table = table_with(&HEADINGS, &rows);
         let server = self.server_cpu_us.map(|cpu| format!("servers {cpu:.1} µs, "));
         let server = server.unwrap_or_default();
-        let cpu = client_cpu_us
-            .map(|own| format!("CPU per operation: {server}load generator {own:.1} µs\n"))
-            .unwrap_or_default();
+        let cpu = client_cpu_us.map_or_default(|own| {
+            format!("CPU per operation: {server}load generator {own:.1} µs\n")
+        });
         let saturated = "The load generator was the limit: raise --threads and --connections.\n";
         format!(
             "{workload}: {seconds:.1} s, {clients} in flight over {connections} connections, keys in {prefix:?}\n\

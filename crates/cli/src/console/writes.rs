@@ -89,7 +89,7 @@ impl Console {
             now.as_ref().map(|now| &now.value[..]),
             new.as_ref().map(|(value, _)| &value[..]),
         );
-        let old = now.as_ref().map(|now| &now.value[..]).unwrap_or_default();
+        let old = now.as_ref().map_or_default(|now| &now.value[..]);
         let warning =
             new.filter(|_| is_typed).and_then(|(new, _)| syntax::warning(&key.0, old, &new));
         Ok(Outcome {

@@ -72,8 +72,7 @@ impl Load {
     }
 
     pub(super) fn text(&self) -> String {
-        let cause =
-            self.error.borrow().as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+        let cause = self.error.borrow().as_ref().map_or_default(|error| format!(": {error}"));
         format!(
             "  ({}, {} failed{cause})",
             counted(self.written.get(), "write"),

@@ -50,7 +50,7 @@ pub(super) async fn run(
                 .zip(&states)
                 .map(|(it, state)| format!("{} {}", it.name, state.text()));
             let (time, load) =
-                (jiff::Zoned::now(), load.as_deref().map(Load::text).unwrap_or_default());
+                (jiff::ZonedDateTime::now(), load.as_deref().map_or_default(Load::text));
             print(&format!(
                 "{}  {}{load}\n",
                 time.strftime("%T"),

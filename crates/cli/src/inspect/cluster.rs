@@ -337,7 +337,7 @@ impl Cluster {
             endpoint: endpoint.to_owned(),
             time_ms,
             status,
-            members: list.map(|list| list.members).unwrap_or_default(),
+            members: list.map_or_default(|list| list.members),
             metrics,
             info,
             is_auth_enabled,

@@ -208,7 +208,7 @@ impl<'a> Moment<'a> {
         MemberHealth {
             id: format!("{:x}", member.listed.id),
             name: member.name(),
-            endpoint: endpoint.map(|endpoint| escaped(endpoint.as_bytes())).unwrap_or_default(),
+            endpoint: endpoint.map_or_default(|endpoint| escaped(endpoint.as_bytes())),
             role: match reading {
                 _ if member.is_leaderless() => "leaderless",
                 None => "down",
@@ -218,13 +218,13 @@ impl<'a> Moment<'a> {
             },
             duty: self.duty(member).map(str::to_owned),
             zone: self.zone(member).map(|zone| escaped(zone.as_bytes())),
-            conditions: reading.map(conditions).unwrap_or_default(),
+            conditions: reading.map_or_default(conditions),
             software: reading.map(|reading| match &reading.info {
                 Ok(info) => format!("Quorate {}", escaped(info.version.as_bytes())),
                 Err(_) if is_quorate(reading) => "Quorate".to_owned(),
                 Err(_) => format!("etcd {}", escaped(reading.status.version.as_bytes())),
             }),
-            figures: reading.map(|reading| self.figures(reading)).unwrap_or_default(),
+            figures: reading.map_or_default(|reading| self.figures(reading)),
         }
     }
 

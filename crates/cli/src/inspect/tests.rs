@@ -424,7 +424,7 @@ fn json_is_indented_without_changing_it() {
         text,
         "{\n  \"a\": [],\n  \"a\": [\n    1.10,\n    18446744073709551617\n  ],\n  \"b\": {\n    \"\\\"{,\": \"\\\\\"\n  }\n}"
     );
-    let deep = shown(&[[b'['].repeat(700_000), [b']'].repeat(700_000)].concat());
+    let deep = shown(&[b"[".repeat(700_000), b"]".repeat(700_000)].concat());
     assert!(deep.is_cut && deep.text.len() <= TEXT_BYTES_MAX && deep.editable.is_none());
 }
 

@@ -81,7 +81,7 @@ impl Secrets {
             return Difference { note: Some(WITHHELD), ..Difference::default() };
         }
         let [mut old, mut new] =
-            [before, after].map(|value| value.map(|value| of_key(key, value)).unwrap_or_default());
+            [before, after].map(|value| value.map_or_default(|value| of_key(key, value)));
         // A review has to show an edit that lies beyond the end of the indented text.
         if (old.is_cut || new.is_cut) && old.editable.is_some() && new.editable.is_some() {
             for value in [&mut old, &mut new] {

@@ -116,7 +116,7 @@ fn values_alone_are_shown_on_demand() {
 fn answers_about_leases() {
     for name in ["lease_timetolive", "lease_expired"] {
         let value = json(name);
-        let keys = value["keys"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let keys = value["keys"].as_array().map_or_default(Vec::as_slice);
         let answer = LeaseTimeToLiveResponse {
             header: header(&value),
             id: value["id"].as_i64().unwrap(),

@@ -161,7 +161,7 @@ fn the_hosts_file_gives_names_and_addresses() {
     let names = ["m1.example.com", "M1"].map(|name| HostName(name.to_owned()));
     assert_eq!(hosts::names_in(file, address("10.0.0.1")), names);
     assert_eq!(hosts::addresses_in(file, "m1."), ["10.0.0.1", "::1"].map(address));
-    assert!(hosts::addresses_in(file, "m2").is_empty());
+    assert_eq!(hosts::addresses_in(file, "m2"), [] as [IpAddr; 0]);
     assert_eq!(hosts::addresses_in(file, "localhost"), ["127.0.0.1", "::1"].map(address));
 }
 

@@ -65,8 +65,11 @@ impl Proxy {
         }
         let target = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
         let target: Uri = format!("http://{target}:{port}").parse().ok()?;
-        let server =
-            Matcher::builder().http(server).no(exempt.join(",")).build().intercept(&target)?;
+        let server = Matcher::builder()
+            .http(server)
+            .no(exempt.join(","))
+            .build_lossy()
+            .intercept(&target)?;
         Some(Self { server, target, traffic })
     }
 

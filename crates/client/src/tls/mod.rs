@@ -35,7 +35,7 @@ pub(crate) fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, Error> {
         (Some(cert), Some(key)) => Some(Arc::new(read_pair(cert, key, &provider)?.into())),
         (cert, key) => {
             let text = |path: &Option<std::path::PathBuf>| {
-                path.as_ref().map(|path| path.display().to_string()).unwrap_or_default()
+                path.as_ref().map_or_default(|path| path.display().to_string())
             };
             return Err(Error::CertificateWithoutKey { key: text(key), cert: text(cert) });
         }

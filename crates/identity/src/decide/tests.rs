@@ -67,7 +67,7 @@ fn all() -> impl Iterator<Item = Facts> {
 #[track_caller]
 fn only_if(decision: Decision, condition: impl Fn(Facts) -> bool) {
     let cases: Vec<Facts> = all().filter(|facts| decide(*facts) == decision).collect();
-    assert!(!cases.is_empty());
+    assert_ne!(cases, []);
     assert_eq!(cases.into_iter().find(|facts| !condition(*facts)), None);
 }
 

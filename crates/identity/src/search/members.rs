@@ -109,7 +109,7 @@ impl World {
     /// Returns the hosts that settings, files and the memory of the process name.
     pub(super) fn named_by(&self, host: usize) -> Hosts {
         let own = &self.hosts[host];
-        let earlier = own.process.vanished.map(|it| it.peers).unwrap_or_default();
+        let earlier = own.process.vanished.map_or_default(|it| it.peers);
         (own.flags.initial | own.disk.list.members | own.disk.noted_peers | earlier).without(host)
     }
 

@@ -15,8 +15,8 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::{PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::server::{Setup, free_port};
 
@@ -160,7 +160,7 @@ impl Authority {
     ) -> io::Result<Box<TlsStream<TcpStream>>> {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificate.der().clone()).expect("a certificate");
-        let config = ClientConfig::builder().with_root_certificates(roots);
+        let config = crate::certificates::client_builder().with_root_certificates(roots);
         let mut config = match pair {
             None => config.with_no_client_auth(),
             Some(pair) => {

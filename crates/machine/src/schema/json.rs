@@ -106,7 +106,7 @@ pub fn conf_change_context(member: &Member, is_promotion: bool) -> Bytes {
     let Member { id, peer_urls, is_learner, name, client_urls } = member.clone();
     let json = MemberJson {
         id,
-        peer_urls: Some(peer_urls).filter(|_| !is_promotion),
+        peer_urls: (!is_promotion).then_some(peer_urls),
         is_learner: is_learner && !is_promotion,
         name,
         client_urls: Some(client_urls).filter(|urls| !urls.is_empty()),

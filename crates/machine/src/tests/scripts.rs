@@ -476,7 +476,7 @@ fn run_all(topic: &str) {
     let mut scripts: Vec<_> =
         std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     scripts.sort();
-    assert!(!scripts.is_empty());
+    assert_ne!(scripts, [] as [std::path::PathBuf; 0]);
     // With the smallest slices, too: an entry has the same effect then.
     for (path, slice_keys) in scripts.iter().flat_map(|path| [(path, usize::MAX), (path, 1)]) {
         goldenscript::run(&mut Script::new(slice_keys), path)

@@ -218,19 +218,19 @@ impl Cluster {
 fn the_only_voter_elects_itself_and_commits_only_durable_entries() {
     let mut cluster = Cluster::new(1);
     let member = cluster.member(1);
-    assert!(member.work().is_empty());
+    assert_eq!(member.work(), [] as [raftpb::Message; 0]);
     member.consensus.campaign();
     member.work();
     assert!(member.consensus.status().is_leader());
     assert!(!member.consensus.status().has_committed_in_term);
     member.consensus.propose([Bytes::from_static(b"a")]).expect("leads");
     member.work();
-    assert!(member.requests().is_empty());
+    assert_eq!(member.requests(), [] as [String; 0]);
     assert_eq!(member.disk.len(), 2);
     member.sync();
     member.work();
     assert!(member.consensus.status().has_committed_in_term);
-    assert!(member.requests().is_empty());
+    assert_eq!(member.requests(), [] as [String; 0]);
     member.sync();
     member.work();
     assert_eq!(member.requests(), ["a"]);
@@ -310,7 +310,7 @@ fn the_commit_index_is_sent_immediately_to_followers_with_waiting_clients() {
         sent.iter().map(|message| message.to).collect()
     };
     cluster.member(leader).consensus.propose([Bytes::from_static(b"a")]).expect("leads");
-    assert!(replicate(&mut cluster).is_empty());
+    assert_eq!(replicate(&mut cluster), [] as [u64; 0]);
     cluster.member(follower).consensus.propose([Bytes::from_static(b"b")]).expect("has a leader");
     let forwarded = cluster.member(follower).work();
     cluster.deliver(forwarded);
@@ -442,7 +442,7 @@ fn a_change_waits_until_the_leader_has_applied_the_committed_one() {
             cluster.deliver(messages);
         }
         assert_eq!(cluster.member(follower).consensus.conf_state().learners, [4]);
-        assert!(cluster.member(leader).consensus.conf_state().learners.is_empty());
+        assert_eq!(cluster.member(leader).consensus.conf_state().learners, [] as [u64; 0]);
     }
     cluster.settle();
     assert_eq!(cluster.member(follower).consensus.conf_state().learners.len(), 2);

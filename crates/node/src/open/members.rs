@@ -75,8 +75,7 @@ fn at_start(disk: &dyn Disk, data_dir: &DataDir, log: &Log) -> Result<(Membershi
     if let Some(membership) = file.and_then(|file| decode_membership(&file.data)) {
         return Ok((membership, true));
     }
-    let ConfState { voters, learners } =
-        record.conf_state.as_ref().map(ConfState::from).unwrap_or_default();
+    let ConfState { voters, learners } = record.conf_state.as_ref().map_or_default(ConfState::from);
     let member = |is_learner| move |id| Member { id, is_learner, ..Member::default() };
     let members =
         voters.into_iter().map(member(false)).chain(learners.into_iter().map(member(true)));

@@ -111,7 +111,7 @@ impl StartError {
 /// Returns the command that inspects the data directory `root`, whose log is in `wal_dir` if given.
 pub fn check_command(root: &Path, wal_dir: Option<&Path>) -> String {
     let word = |path: &Path| shell_word(&path.to_string_lossy());
-    let wal_dir = wal_dir.map(|dir| format!(" --wal-dir {}", word(dir))).unwrap_or_default();
+    let wal_dir = wal_dir.map_or_default(|dir| format!(" --wal-dir {}", word(dir)));
     format!("quorate utl check --data-dir {}{wal_dir}", word(root))
 }
 
@@ -188,7 +188,7 @@ fn open(disk: &Arc<dyn Disk>, config: &Config, now: Now) -> Result<Opened, Start
     let label = label(&**disk, &plan, stored_label, config).map_err(refused)?;
     let is_restored = plan.log.as_ref().is_some_and(Log::is_just_restored);
     let Plan { mut data_dir, database, log, machine, membership } = plan;
-    let applied = log.as_ref().map(applied).unwrap_or_default();
+    let applied = log.as_ref().map_or_default(applied);
     let forms = log.as_ref().is_none_or(Log::is_unused) && config.bootstrap.joins.is_none();
     let (next, recovered) = next_log(log, &data_dir, config, has_lost_entries)?;
     let raise = Raise::pending(&recovered, next.identity.member);

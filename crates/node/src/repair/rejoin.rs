@@ -51,7 +51,7 @@ impl Repair {
 
     /// Returns the cluster that the asked peer was in during the survey. Another process may have its address by now.
     fn lineage(&self) -> Lineage {
-        self.views.get(&self.peer()).map(View::lineage).unwrap_or_default()
+        self.views.get(&self.peer()).map_or_default(View::lineage)
     }
 
     /// Takes the answer to a [`PlaceRequest`].

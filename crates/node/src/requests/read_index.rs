@@ -143,7 +143,7 @@ impl ReadIndexQueue {
     /// Confirms all requests without a round, for a leader that is the only voter.
     pub(crate) fn confirm_all(&mut self, index: u64) {
         self.unconfirmed_since = None;
-        let mut waiting = self.round.take().map(|round| round.waiting).unwrap_or_default();
+        let mut waiting = self.round.take().map_or_default(|round| round.waiting);
         waiting.append(&mut self.next);
         if !waiting.is_empty() {
             self.confirmed.push_back((index, waiting));
@@ -173,7 +173,7 @@ impl ReadIndexQueue {
         let round = self
             .round
             .take_if(|round| round.orphaned.is_some_and(|at| now.since(at) >= SUCCESSOR_WAIT));
-        let waiting = round.map(|round| round.waiting).unwrap_or_default();
+        let waiting = round.map_or_default(|round| round.waiting);
         self.len -= waiting.len();
         waiting.into_iter().map(|waiting| waiting.request.token()).collect()
     }

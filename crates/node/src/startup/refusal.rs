@@ -92,7 +92,7 @@ impl Startup {
     fn text(&self, reason: Reason) -> String {
         let (root, heard) = (self.config.data_dir.display(), &self.heard.summary);
         let (problem, id) = (&self.directory.problem, self.heard.outcome.listed_id);
-        let (add_again, files) = (self.add_again(), self.places());
+        let add_again = self.add_again();
         match reason {
             Reason::Files | Reason::LeftBehind => {
                 self.failure.clone().unwrap_or_else(|| self.left_behind())
@@ -116,10 +116,6 @@ impl Startup {
                  list its members in --initial-cluster, after `quorate ctl member add` if it does \
                  not list this member; or restore the same snapshot here. To \
                  begin a new cluster, {NEW_TOKEN}"
-            ),
-            Reason::Unprepared => format!(
-                "{problem}. `member add` has made the ID {id:x} for this member: empty {files}, and start it with the \
-                 settings that this command has printed"
             ),
             Reason::RestoredAgain => format!(
                 "{root} is restored, but a cluster with the IDs of this restore has run without this data ({heard}). If a \
@@ -158,6 +154,23 @@ impl Startup {
                  List the current members there, with --initial-cluster-state=existing; or stop the cluster that is obsolete. \
                  To begin a new cluster, {NEW_TOKEN}"
             ),
+            Reason::Unprepared
+            | Reason::OtherHistory
+            | Reason::Superseded
+            | Reason::RemovalUnexplained => self.doubted_data(reason),
+        }
+    }
+
+    /// Explains why a member keeps data that may not be its cluster's current data.
+    fn doubted_data(&self, reason: Reason) -> String {
+        let (root, heard) = (self.config.data_dir.display(), &self.heard.summary);
+        let (problem, id) = (&self.directory.problem, self.heard.outcome.listed_id);
+        let (add_again, files) = (self.add_again(), self.places());
+        match reason {
+            Reason::Unprepared => format!(
+                "{problem}. `member add` has made the ID {id:x} for this member: empty {files}, and start it with the \
+                 settings that this command has printed"
+            ),
             Reason::OtherHistory => format!(
                 "{problem}. The member does not repair itself: its data belongs to another \
                  timeline than that of its peers ({heard}). If they run on the wrong directories, \
@@ -167,7 +180,7 @@ impl Startup {
                 "{root} is out of date: member {id:x} has replaced this one, and has run on another directory or volume, \
                  where the newer data is ({heard}). Start the member on that one again. If it is lost, {add_again}"
             ),
-            Reason::RemovalUnexplained => format!(
+            _ => format!(
                 "this member was removed, and no majority says whether it was replaced ({heard}). If it has run on another \
                  directory or volume since, the newer data is there. Otherwise start it again when the cluster serves"
             ),
@@ -175,7 +188,7 @@ impl Startup {
     }
 
     fn awaiting_founders(&self) -> String {
-        let Startup { directory, heard, config, .. } = self;
+        let Self { directory, heard, config, .. } = self;
         let rule = if config.repair.mode == AutoRepair::Full {
             "with --auto-repair=full a cluster forms only when all its members are up"
         } else {

@@ -56,7 +56,7 @@ pub fn after_stop(
     let run = EarlierRun {
         owner: Owner { member, lineage: status.lineage() },
         peers: others.flat_map(|it| it.peer_urls.clone()).collect(),
-        urls: membership.member(member).map(|it| it.peer_urls.clone()).unwrap_or_default(),
+        urls: membership.member(member).map_or_default(|it| it.peer_urls.clone()),
         has_writes: has_writes(reader),
         durable_index: reader.durable_index(),
         ending: match cause {

@@ -130,7 +130,7 @@ impl AuditOutput {
     /// Returns for how long the oldest line that is not written has waited.
     pub fn delay(&self) -> Duration {
         let state = self.state.lock();
-        state.writing_since.or(state.waiting_since).map(|since| since.elapsed()).unwrap_or_default()
+        state.writing_since.or(state.waiting_since).map_or_default(|since| since.elapsed())
     }
 
     /// Waits, for a limited time, until all lines are written.

@@ -163,8 +163,10 @@ impl Encoder {
 
     /// Takes the place of a line that has no end: one about progress.
     fn terminal_line(&self, level: Level, message: &str, fields: &str) -> String {
-        let time =
-            Timestamp::now().to_zoned(self.zone.clone()).strftime("%H:%M:%S%.3f").to_string();
+        let time = Timestamp::now()
+            .to_zoned_datetime(self.zone.clone())
+            .strftime("%H:%M:%S%.3f")
+            .to_string();
         // Removes control characters, which could change the terminal's state.
         let message: String =
             message.chars().filter(|letter| *letter == '\n' || !letter.is_control()).collect();
@@ -181,7 +183,7 @@ impl Encoder {
 
     /// RFC 3339 with microseconds, in the local time zone.
     fn time(&self, now: Timestamp) -> String {
-        let zoned = now.to_zoned(self.zone.clone());
+        let zoned = now.to_zoned_datetime(self.zone.clone());
         let format = if zoned.offset().seconds() == 0 {
             "%Y-%m-%dT%H:%M:%S%.6fZ"
         } else {

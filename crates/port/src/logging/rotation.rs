@@ -97,7 +97,7 @@ impl RotatedFile {
 
     fn backup_path(&self, now: Timestamp) -> PathBuf {
         let zone = if self.rotation.local_time { TimeZone::system() } else { TimeZone::UTC };
-        let time = now.to_zoned(zone).strftime(TIME_FORMAT).to_string();
+        let time = now.to_zoned_datetime(zone).strftime(TIME_FORMAT).to_string();
         let (stem, extension) = split_name(&self.path);
         self.path.with_file_name(format!("{stem}-{time}{extension}"))
     }
@@ -147,7 +147,7 @@ fn tidy_backups(path: &Path, rotation: Rotation, now: Timestamp) -> io::Result<(
             .map(|rest| rest.strip_suffix(".gz").unwrap_or(rest))
             .and_then(|rest| rest.strip_suffix(extension.as_str()))
             .and_then(|time| DateTime::strptime(TIME_FORMAT, time).ok())
-            .and_then(|time| time.to_zoned(zone.clone()).ok());
+            .and_then(|time| time.to_zoned_datetime(zone.clone()).ok());
         if let Some(time) = time {
             backups.push((time.timestamp(), backup));
         }

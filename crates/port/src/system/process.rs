@@ -36,10 +36,9 @@ const TICKS_PER_SECOND: f64 = 100.0;
 pub fn stats() -> Stats {
     let stat = sys::read_kernel_file("/proc/self/stat").unwrap_or_default();
     // The name in parentheses may contain anything; only numbers follow it.
-    let fields: Vec<u64> = stat
-        .rsplit_once(") ")
-        .map(|(_, rest)| rest.split(' ').map(|field| field.parse().unwrap_or(0)).collect())
-        .unwrap_or_default();
+    let fields: Vec<u64> = stat.rsplit_once(") ").map_or_default(|(_, rest)| {
+        rest.split(' ').map(|field| field.parse().unwrap_or(0)).collect()
+    });
     let field = |number: usize| fields.get(number - 3).copied().unwrap_or(0);
     let (received_bytes, sent_bytes) = network();
     Stats {

@@ -101,7 +101,7 @@ pub enum Error {
 type Pair<'a> = (&'a Path, &'a Path);
 
 fn shown(path: Option<&Path>) -> String {
-    path.map(|path| path.display().to_string()).unwrap_or_default()
+    path.map_or_default(|path| path.display().to_string())
 }
 
 impl TlsInfo {

@@ -550,7 +550,7 @@ fn invalid_tls_options_are_refused() {
     let missing = TlsInfo { cert_file: Some("a".into()), ..info.clone() };
     assert_eq!(refusal(&missing, &any()), "open a: no such file or directory");
     let foreign = TlsInfo { key_file: Some(authority.sign("other", "x", 9).1), ..info.clone() };
-    assert!(!refusal(&foreign, &any()).is_empty());
+    assert_ne!(refusal(&foreign, &any()), "");
     let only_bad = options(&["TLS_RSA_WITH_RC4_128_SHA"], TlsVersion::V12, TlsVersion::V13);
     assert_eq!(
         refusal(&info, &only_bad),

@@ -25,7 +25,7 @@ macro_rules! getters {
 /// Values by flag name. An unknown name, or a getter of the wrong type, is a bug. A test reads all defaults.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Values {
-    values: BTreeMap<&'static str, Value>,
+    by_name: BTreeMap<&'static str, Value>,
     given: BTreeSet<&'static str>,
     /// Those of `given` that a configuration file has set.
     filed: BTreeSet<&'static str>,
@@ -34,11 +34,11 @@ pub(super) struct Values {
 impl Values {
     /// Parses and sets one value.
     pub(super) fn set(&mut self, flag: &'static Flag, text: &str) -> Result<(), String> {
-        let parsed = flag.kind.parse(text, self.values.get(flag.name));
+        let parsed = flag.kind.parse(text, self.by_name.get(flag.name));
         let with_advice =
             |error: String| error + flag.advice(text, false).unwrap_or_default().as_str();
         if let Some(value) = parsed.map_err(with_advice)? {
-            self.values.insert(flag.name, value);
+            self.by_name.insert(flag.name, value);
         }
         self.given.insert(flag.name);
         Ok(())
@@ -46,7 +46,7 @@ impl Values {
 
     /// Sets a value that was not parsed from text.
     pub(super) fn put(&mut self, name: &'static str, value: Value) {
-        self.values.insert(name, value);
+        self.by_name.insert(name, value);
     }
 
     /// Marks a flag as set without changing its value.
@@ -78,7 +78,7 @@ impl Values {
     }
 
     pub(super) fn value(&self, name: &str) -> Value {
-        if let Some(value) = self.values.get(name) {
+        if let Some(value) = self.by_name.get(name) {
             return value.clone();
         }
         let flag = table::find(name)

@@ -74,7 +74,7 @@ mod tests {
         assert_eq!(documents("17"), ["1", "7"]);
         assert_eq!(documents("}"), ["}"]);
         assert_eq!(documents(" \"text\"").first(), Some(&" \""));
-        assert!(documents(" \n\t").is_empty());
+        assert_eq!(documents(" \n\t"), [] as [&str; 0]);
     }
 
     #[test]

@@ -399,7 +399,7 @@ mod tests {
     fn only_members_have_series_and_only_of_what_was_counted() {
         let stats = NetworkStats::default();
         let peer = stats.member(0xb2);
-        assert!(shown(&stats).is_empty());
+        assert_eq!(shown(&stats), [] as [String; 0]);
         assert!(stats.known(7).is_none() && !stats.connected(7) && !stats.disconnected(7));
         peer.sent(10);
         peer.sent(5);

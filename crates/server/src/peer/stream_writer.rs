@@ -344,7 +344,7 @@ mod tests {
         let (sender, mut body, mut far) = stream(Kind::Message);
         assert_eq!(chunks(&mut far).len(), 1, "what waited for the head of the answer");
         assert!(sender.stream().add(&message(10)) && sender.stream().add(&message(20)));
-        assert!(chunks(&mut far).is_empty());
+        assert_eq!(chunks(&mut far), [] as [Vec<u8>; 0]);
         sender.stream().flush();
         let sent = chunks(&mut far);
         assert_eq!(sent.len(), 1);

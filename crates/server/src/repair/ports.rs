@@ -139,7 +139,7 @@ async fn serve_peer(accepted: AcceptedSocket, shared: Arc<Shared>) -> std::io::R
     let io: Box<dyn Io> = match protocols.tls {
         None => io,
         Some(tls) => {
-            let remote = address.map(|address| address.to_string()).unwrap_or_default();
+            let remote = address.map_or_default(|address| address.to_string());
             let Some(stream) = tls.accept(io, &remote).await else { return Ok(()) };
             if let Some(address) = address
                 && !tls.is_at_its_address(&stream, address).await

@@ -71,7 +71,7 @@ impl Authors {
             revision,
             user: author.user.clone(),
             certificate: author.certificate.as_deref().unwrap_or_default().to_owned(),
-            address: author.address.map(|address| address.to_string()).unwrap_or_default(),
+            address: author.address.map_or_default(|address| address.to_string()),
             claimed_address: author.claimed_address.as_deref().unwrap_or_default().to_owned(),
             method: author.method.to_owned(),
             is_automatic: author.is_automatic,

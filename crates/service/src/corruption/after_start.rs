@@ -203,8 +203,9 @@ impl<'a> Comparison<'a> {
                     remote_peer_id = hex(peer),
                     "another member has other keys; run `quorate ctl compare`"
                 );
+                let accused = if self.is_in_majority() { peer } else { 0 };
                 if self.is_voter() && context.cluster().is_voter(peer) {
-                    raise(context, if self.is_in_majority() { peer } else { 0 });
+                    raise(context, accused);
                 }
             }
             self.needs_alarm = true;

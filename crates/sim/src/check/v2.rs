@@ -55,7 +55,7 @@ impl Nodes {
     /// Returns the tree at an index.
     pub fn tree(&self, index: i64) -> Tree {
         let end = self.trees.partition_point(|(changed, _)| *changed <= index);
-        end.checked_sub(1).map(|last| self.trees[last].1.clone()).unwrap_or_default()
+        end.checked_sub(1).map_or_default(|last| self.trees[last].1.clone())
     }
 
     /// Returns whether all nodes are gone that expire within a run.

@@ -106,7 +106,7 @@ fn failed() -> io::Error {
 }
 
 fn parent(path: &Path) -> PathBuf {
-    path.parent().map(Path::to_owned).unwrap_or_default()
+    path.parent().map_or_default(Path::to_owned)
 }
 
 impl State {
@@ -214,7 +214,7 @@ impl State {
     fn change_name(&mut self, change: NameChange) {
         let added = change.added.as_ref().map(|(path, _)| path);
         for (place, path) in [change.removed.as_ref(), added].into_iter().enumerate() {
-            let path = path.map(|path| path.as_os_str().as_encoded_bytes()).unwrap_or_default();
+            let path = path.map_or_default(|path| path.as_os_str().as_encoded_bytes());
             self.add_to_digest(u64::MAX, place as u64, path);
         }
         change.carry_out(&mut self.names);

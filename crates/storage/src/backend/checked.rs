@@ -256,7 +256,7 @@ mod tests {
         for block in 1..BLOCKS {
             let mut read = [0; BLOCK_BYTES];
             file.read(offset(block), &mut read).unwrap();
-            assert!(read == [7; BLOCK_BYTES]);
+            assert_eq!(read, [7; BLOCK_BYTES]);
         }
     }
 }

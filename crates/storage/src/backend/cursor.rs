@@ -8,8 +8,6 @@ use std::io;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-use redb::StorageBackend as _;
-
 use super::deferred::DeferredFile;
 use super::pages::{Link, Page};
 use super::resident::Branches;
@@ -222,7 +220,7 @@ impl Cursor {
     ) -> io::Result<Range<usize>> {
         let page = link.offset..link.offset.saturating_add(link.bytes);
         if page.start < self.window_place.start || page.end > self.window_place.end {
-            if page.end > source.file.len()? {
+            if page.end > source.file.len() {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             let end = if is_adjacent { self.end_of_run(page.clone())? } else { page.end };

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::checked::{ChangedBlock, CheckedFile};
 use crate::length;
@@ -95,23 +95,21 @@ impl DeferredFile {
     fn is_released(&self) -> bool {
         self.is_released.load(Ordering::Acquire)
     }
-}
 
-impl StorageBackend for DeferredFile {
-    fn len(&self) -> io::Result<u64> {
-        Ok(self.changes.read().iter().fold(self.file.len(), |len, change| match change {
+    pub(super) fn len(&self) -> u64 {
+        self.changes.read().iter().fold(self.file.len(), |len, change| match change {
             Change::Write { offset, data } => len.max(offset + data.len() as u64),
             Change::SetLen(len) => *len,
             Change::Sync => len,
-        }))
+        })
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    pub(super) fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         if self.is_released() {
             return self.read_stored(offset, out);
         }
         let (start, end) = (offset, offset.saturating_add(out.len() as u64));
-        if end > self.len()? {
+        if end > self.len() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         // The position in `out` that is nearest to an offset of the file.
@@ -140,26 +138,36 @@ impl StorageBackend for DeferredFile {
         }
         Ok(())
     }
+}
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+impl StorageBackend for DeferredFile {
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(Self::len(self))
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(Self::read(self, offset, out)?)
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         if self.is_released() {
-            return self.file.write(offset, data);
+            return Ok(self.file.write(offset, data)?);
         }
         self.changes.write().push(Change::Write { offset, data: data.to_vec() });
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         if self.is_released() {
-            return self.file.set_len(len);
+            return Ok(self.file.set_len(len)?);
         }
         self.changes.write().push(Change::SetLen(len));
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         if self.is_released() {
-            return self.file.sync_data();
+            return Ok(self.file.sync_data()?);
         }
         self.changes.write().push(Change::Sync);
         Ok(())

@@ -411,8 +411,8 @@ pub(super) fn fault<E: Into<redb::Error>>(
         },
         redb::Error::Corrupted(what) => Fault::damaged(path, 0, what, REMEDY),
         error @ (redb::Error::UpgradeRequired(_)
-        | redb::Error::TableTypeMismatch { .. }
-        | redb::Error::TypeDefinitionChanged { .. }
+        | redb::Error::TableTypeMismatch(_)
+        | redb::Error::TypeDefinitionChanged(_)
         | redb::Error::TableIsMultimap(_)
         | redb::Error::TableDoesNotExist(_)) => Fault::unusable(path, error.to_string(), REMEDY),
         other => Fault::io(operation, path, io::Error::other(other)),

@@ -4,7 +4,6 @@ use std::io;
 use std::path::Path;
 
 use bytes::Buf as _;
-use redb::StorageBackend as _;
 
 use super::REMEDY;
 use super::deferred::DeferredFile;

@@ -148,7 +148,7 @@ impl Pages {
         walk: &mut Walk<'_, '_>,
     ) -> Result<(), Fault> {
         let link = link.filter(|link| depth < DEPTH_MAX && !walk.damaged.contains(&link.offset));
-        let (bytes, is_intact) = link.map(|link| self.read(link)).unwrap_or_default();
+        let (bytes, is_intact) = link.map_or_default(|link| self.read(link));
         if !is_intact {
             walk.add_gap(range.clone());
             walk.damaged.extend(link.map(|link| link.offset));

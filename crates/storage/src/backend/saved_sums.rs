@@ -183,7 +183,7 @@ impl Generation {
 
 /// Returns the current commit, and the one in the other slot.
 fn commits(header: &Header) -> [CommitId; 2] {
-    let slots = Some(header.slots()).filter(|_| header.has_two_phases());
+    let slots = header.has_two_phases().then(|| header.slots());
     slots.map_or([0; 2], |slots| slots.map(Slot::checksum))
 }
 

@@ -99,8 +99,8 @@ impl Meta {
         bytes[4..8].copy_from_slice(&VERSION.to_le_bytes());
         bytes[8..12].copy_from_slice(&self.page_size.to_le_bytes());
         let numbers = [self.root, self.sequence, self.freelist, self.high_water, self.txid];
-        for (place, number) in bytes[16..].chunks_exact_mut(8).zip(numbers) {
-            place.copy_from_slice(&number.to_le_bytes());
+        for (place, number) in bytes[16..].as_chunks_mut().0.iter_mut().zip(numbers) {
+            *place = number.to_le_bytes();
         }
         let sum = fnv1a(&bytes[..56]);
         bytes[56..].copy_from_slice(&sum.to_le_bytes());

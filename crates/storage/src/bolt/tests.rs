@@ -172,7 +172,7 @@ fn trees_have_many_levels_and_no_lonely_children() {
         let buckets = vec![("key", pairs)];
         let image = image(PAGE_BYTES, &buckets);
         assert_reads_back(&image, &buckets);
-        for page in image.chunks_exact(4096) {
+        for page in image.as_chunks::<4096>().0 {
             let header = Header::decode(page).unwrap();
             assert!(header.kind != BRANCH || header.count >= 2, "{header:?} of {count}");
         }
@@ -290,7 +290,7 @@ fn either_meta_page_is_enough_and_the_newer_one_counts() {
             image[page + 40] ^= 1;
             assert_eq!(check_image(&image).unwrap().pairs, 9, "{page}");
         }
-        let mut image = whole.clone();
+        let mut image = whole;
         image[16] ^= 1;
         image[page_size + 16] ^= 1;
         assert!(damage(&image).contains("magic"));
@@ -308,7 +308,9 @@ fn either_meta_page_is_enough_and_the_newer_one_counts() {
 fn cycles_shared_pages_and_wrong_kinds_are_refused() {
     let whole = image(4096, &vec![("key", numbered(1000, 100))]);
     let branch = whole
-        .chunks_exact(4096)
+        .as_chunks::<4096>()
+        .0
+        .iter()
         .position(|page| Header::decode(page).unwrap().kind == BRANCH)
         .unwrap();
     let child = |index: usize| branch * 4096 + HEADER_BYTES + index * 16 + 8;

@@ -223,7 +223,8 @@ impl Encoder {
             self.buffer.copy_within(room_end.., checksum_at + checksum_len);
             self.buffer.truncate(self.buffer.len() - (CHECKSUM_BYTES_MAX - checksum_len));
         }
-        encode_varint(checksum, &mut &mut self.buffer[checksum_at..]);
+        let mut place = &mut self.buffer[checksum_at..];
+        encode_varint(checksum, &mut place);
         self.end(frame);
     }
 

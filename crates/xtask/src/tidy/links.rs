@@ -51,7 +51,7 @@ fn resolves(root: &Path, files: &[Text], from: &str, target: &str) -> bool {
 
 /// Returns `path` as seen from the file `from`, without `..`.
 fn join(from: &str, path: &str) -> PathBuf {
-    let mut joined = Path::new(from).parent().map(Path::to_path_buf).unwrap_or_default();
+    let mut joined = Path::new(from).parent().map_or_default(Path::to_path_buf);
     for component in Path::new(path).components() {
         match component {
             Component::ParentDir => {

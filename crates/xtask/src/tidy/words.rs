@@ -20,7 +20,7 @@ struct Row<'a> {
 /// Returns where the files use one of the words.
 pub(super) fn check(files: &[Text]) -> Vec<String> {
     let glossary = files.iter().find(|file| file.path == GLOSSARY);
-    let rows = glossary.map(|glossary| table(&glossary.content)).unwrap_or_default();
+    let rows = glossary.map_or_default(|glossary| table(&glossary.content));
     if rows.is_empty() {
         return vec![format!("{GLOSSARY}: no table below `{HEADING}`")];
     }

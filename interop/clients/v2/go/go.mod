@@ -1,6 +1,6 @@
 module quorate/interop/clients/v2/go
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/coreos/go-etcd v2.0.0+incompatible

@@ -38,8 +38,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         complain(&format!("Warning: {}\n", problem.0))?;
     }
     let mode = if values.bool(&ALLOW_WRITES) { "writes allowed" } else { "read-only" };
-    let user =
-        cluster.user().map(|user| format!(", as {}", escaped(user.as_bytes()))).unwrap_or_default();
+    let user = cluster.user().map_or_default(|user| format!(", as {}", escaped(user.as_bytes())));
     let console = Console::new(cluster, secrets(values), values.bool(&ALLOW_WRITES))?;
     let mut interruption = Interruption::catch()?;
     print(&format!(

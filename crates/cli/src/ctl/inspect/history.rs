@@ -166,10 +166,8 @@ fn text(History { page, calls, undo }: &History) -> String {
         page.changes.iter().map(change).collect()
     };
     let call = |call: &Call| {
-        let deleted = call
-            .deleted
-            .map(|keys| format!(": deleted {}", counted(keys, "key")))
-            .unwrap_or_default();
+        let deleted =
+            call.deleted.map_or_default(|keys| format!(": deleted {}", counted(keys, "key")));
         [
             time(call.time_ms),
             call.client.clone(),

@@ -56,7 +56,7 @@ pub(super) async fn import(invocation: Invocation) -> Result<(), Failure> {
     } else if values.bool(&APPLY) {
         let result = plan.apply(&batches, Interruption::catch()?.wait()).await;
         let undo = Undo::of(&plan, values, result.is_ok().then_some(batches.len()));
-        let advice = undo.as_ref().map(Undo::text).unwrap_or_default();
+        let advice = undo.as_ref().map_or_default(Undo::text);
         if result.is_err() {
             complain(&advice)?;
         }

@@ -56,8 +56,7 @@ pub(super) fn page(path: &[&'static Command]) -> String {
 /// An option's names and default, and what it is for.
 fn flag(flag: &Flag, has_letter: bool) -> (String, &'static str) {
     let dashes = if flag.name.len() == 1 { "-" } else { "--" };
-    let short =
-        flag.short.filter(|_| has_letter).map(|short| format!(", -{short}")).unwrap_or_default();
+    let short = flag.short.filter(|_| has_letter).map_or_default(|short| format!(", -{short}"));
     let default = match (flag.kind, flag.default) {
         (Kind::Bool, _) => String::new(),
         (_, "") => " ".to_owned(),

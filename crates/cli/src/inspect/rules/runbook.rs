@@ -45,7 +45,7 @@ mod tests {
         let page = std::fs::read_to_string(root.join("docs/reference/doctor.md")).unwrap();
         let rests = include_str!("runbook.rs").split("Self(\"").skip(1);
         let paths: Vec<&str> = rests.map(|rest| rest.split_once('"').unwrap().0).collect();
-        assert!(!paths.is_empty());
+        assert_ne!(paths, [] as [&str; 0]);
         for path in paths {
             assert!(root.join(path).is_file(), "{path} does not exist");
             assert!(page.contains(&path.replace("docs/", "../")), "the page lacks {path}");

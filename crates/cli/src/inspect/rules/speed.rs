@@ -63,7 +63,7 @@ pub(super) fn fsync(case: &Case<'_>) -> Option<Finding> {
 /// Says what the member has done about being in `state`.
 fn reactions(case: &Case<'_>, state: &str) -> String {
     let handover = last_handover(case).filter(|(reason, _)| *reason == state);
-    let mut text = handover.map(|(_, handover)| format!("; {handover}")).unwrap_or_default();
+    let mut text = handover.map_or_default(|(_, handover)| format!("; {handover}"));
     if case.reading.shedding() == Some(state) {
         text += "; closes client connections";
     }

@@ -501,7 +501,7 @@ impl Leaf {
     fn set_history(&mut self, entry: &Entry, packed: &Packed) {
         self.splice(entry.history..entry.end, &packed.bytes);
         let (fields, mut header) = (header_fields(packed.flags, packed.bytes.len()), [0; 10]);
-        encode_varint(fields, &mut &mut header[..]);
+        encode_varint(fields, &mut header.as_mut_slice());
         self.splice(entry.header.clone(), &header[..encoded_len_varint(fields)]);
     }
 

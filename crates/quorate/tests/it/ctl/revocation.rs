@@ -95,7 +95,7 @@ impl Site {
         roots.add_parsable_certificates(read_certificates(&self.path(ca)).expect("a CA"));
         let chain = read_certificates(&self.path(&format!("{stem}.pem"))).expect("a certificate");
         let key = fs::read(self.path(&format!("{stem}.key"))).expect("a key");
-        let config = ClientConfig::builder()
+        let config = lab::certificates::client_builder()
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, private_key(&key).expect("a key"))
             .expect("a pair");
@@ -209,9 +209,10 @@ fn after_each_random_step_exactly_the_unrevoked_clients_get_in_at_every_member()
             assert!(steps < 200, "seed {seed} reaches only {:?}", life.cases);
             life.step(&mut random);
             for holder in &life.holders {
-                for member in 0..life.site.members.len() {
+                for (member, ports) in life.site.ports[..life.site.members.len()].iter().enumerate()
+                {
                     assert_eq!(
-                        holder.gets_in(life.site.ports[member].client),
+                        holder.gets_in(ports.client),
                         !holder.is_revoked,
                         "seed {seed}, step {steps}: {} at node{member}",
                         holder.name

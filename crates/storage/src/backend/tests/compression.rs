@@ -39,8 +39,8 @@ fn fill(backend: &Backend, model: &mut Model, kind: &str, commits: usize) -> u64
 }
 
 fn has_part_of(disk: &MemDisk, text: &[u8]) -> bool {
-    let parts: BTreeSet<_> = text.chunks_exact(20).collect();
-    disk.contents(path()).unwrap().windows(20).any(|part| parts.contains(part))
+    let parts: BTreeSet<_> = text.as_chunks::<20>().0.iter().collect();
+    disk.contents(path()).unwrap().array_windows().any(|part| parts.contains(part))
 }
 
 #[test]

@@ -298,5 +298,5 @@ fn equal_work_makes_equal_writes() {
             .collect();
         (state.operations_left, files)
     };
-    assert!(run() == run());
+    assert!(run() == run(), "two runs differ");
 }

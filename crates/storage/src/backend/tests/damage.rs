@@ -325,7 +325,7 @@ fn a_finished_backend_is_read_but_not_changed() {
     assert!(backend.commit(&WriteBatch::new(vec![(META, put("more", "x"))])).is_err());
     assert_eq!(contents(&backend).unwrap(), model);
     drop(backend);
-    assert!(files() == before);
+    assert!(files() == before, "the files have changed");
 }
 
 #[test]

@@ -130,7 +130,7 @@ fn ranges_have_bounds_and_ends() {
     let bounds = (Bound::Excluded(&b"b"[..]), Bound::Included(&b"d"[..]));
     assert_eq!(keys(reader.range(KEY, bounds)), ["c", "d"]);
     assert_eq!(keys(reader.range(KEY, (Bound::<&[u8]>::Unbounded, Bound::Unbounded))).len(), 5);
-    assert!(keys(reader.range(KEY, &b"d"[..]..&b"b"[..])).is_empty());
+    assert_eq!(keys(reader.range(KEY, &b"d"[..]..&b"b"[..])).len(), 0);
     let mut seen = 0;
     let visit = |_: &[u8], _: &[u8]| {
         seen += 1;

@@ -2,10 +2,9 @@
 //! after an upgrade of redb, the backend has to change, and not the test.
 
 use std::collections::BTreeSet;
-use std::io;
 
 use ::redb::backends::InMemoryBackend;
-use ::redb::{Database, ReadableDatabase as _, StorageBackend};
+use ::redb::{BackendError, Database, ReadableDatabase as _, ReadableTable as _, StorageBackend};
 
 use super::super::engine::definition;
 use super::super::header::Header;
@@ -24,26 +23,26 @@ enum Call {
 struct Recorder(Arc<(InMemoryBackend, Mutex<Vec<Call>>)>);
 
 impl StorageBackend for Recorder {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.0.0.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.0.1.lock().push(Call::Read(offset, out.len()));
         self.0.0.read(offset, out)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.0.1.lock().push(Call::Write(offset, data.to_vec()));
         self.0.0.write(offset, data)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.0.1.lock().push(Call::SetLen(len));
         self.0.0.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.0.1.lock().push(Call::Sync);
         Ok(())
     }
@@ -118,7 +117,7 @@ fn needed_blocks(bytes: &[u8]) -> BTreeSet<u64> {
     let file = Recorder::with(bytes);
     let database = file.open();
     let table = database.begin_read().unwrap().open_table(definition("key")).unwrap();
-    assert!(table.range::<&[u8]>(..).unwrap().all(|pair| pair.is_ok()));
+    assert!(table.range(..).unwrap().all(|pair| pair.is_ok()));
     let (mut needed, mut written) = (BTreeSet::new(), BTreeSet::new());
     for call in file.take_calls() {
         match call {

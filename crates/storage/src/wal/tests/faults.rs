@@ -21,7 +21,7 @@ struct Fuse(Arc<AtomicU64>);
 impl Fuse {
     fn burn(&self) -> io::Result<()> {
         let left =
-            self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+            self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         if left.is_ok() { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 }

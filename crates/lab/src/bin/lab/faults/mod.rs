@@ -171,7 +171,7 @@ async fn check(
     let mut run = Run {
         keeps_streams: !has_users && through.is_some(),
         is_shared: !has_users && through.as_ref().is_some_and(|through| through.is_shared),
-        namespace: through.clone().map(|through| through.namespace).unwrap_or_default(),
+        namespace: through.clone().map_or_default(|through| through.namespace),
         go_client,
         devices,
         ..Run::new(cluster, proxies, directory, seed)

@@ -68,7 +68,7 @@ impl Probe {
 
 async fn probe(members: Vec<Api>, round: u64, state: Rc<State>) {
     let mut interval = tokio::time::interval(INTERVAL);
-    for number in 0.. {
+    for number in 0..usize::MAX {
         interval.tick().await;
         if state.open.get() >= OPEN_MAX {
             continue;

@@ -144,7 +144,7 @@ async fn check_in(plan: &Plan, directory: &Path) -> Result<()> {
         faults: 0,
         checked: Checked::default(),
         directory: directory.to_owned(),
-        namespace: plan.through.clone().map(|through| through.namespace).unwrap_or_default(),
+        namespace: plan.through.clone().map_or_default(|through| through.namespace),
         started: Instant::now(),
     };
     let comparing = tokio::task::spawn_local(compare_always(
