@@ -9,7 +9,6 @@ import dns.message
 import dns.query
 import dns.rcode
 import dns.rrset
-
 from hosts import IPV4, NAME_SERVER, serve
 
 TTL = 1

@@ -10,7 +10,6 @@ import urllib.request
 from typing import Any
 
 import dns.reversename
-
 from clusters import OURS, REFERENCE, WORK, eventually, run
 from hosts import IPV4, NAME_SERVER, Host, configure, with_port
 from members import CTL, TIMEOUT
@@ -51,7 +50,7 @@ class Release:
                 self.names.publish(f"kv-proxy.{DOMAIN}", *(each.address for each in self.proxies))
                 self.proxies[-1].start()
 
-    def create(self, name: str) -> "Pod":
+    def create(self, name: str) -> Pod:
         """Creates a pod with a new address, and does not start it."""
         group = name.rpartition("-")[0]
         owner = self.objects["StatefulSet", group]["spec"]
@@ -76,7 +75,7 @@ class Release:
             self.create(name).start()
             self.wait()
 
-    def lose_volume(self, name: str) -> "Pod":
+    def lose_volume(self, name: str) -> Pod:
         """Deletes a pod and its claim. Returns the new pod, which is not started yet."""
         old = self.pods[name]
         old.process.kill()
@@ -139,7 +138,7 @@ class Pod:
 
     def etcdctl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         command = self.command(["/usr/local/bin/etcdctl", *arguments])
-        return subprocess.run(command, env=os.environ | self.variables, capture_output=True, text=True)
+        return subprocess.run(command, env=os.environ | self.variables, capture_output=True, text=True, check=False)
 
     def is_ready(self) -> bool:
         return all(self.passes(kind) for kind in self.container if kind.endswith("Probe"))

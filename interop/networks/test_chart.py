@@ -6,7 +6,6 @@ import re
 import urllib.request
 
 import grpc
-
 import manual
 from authority import issue
 from clusters import WORK, eventually, ours_only, run

@@ -7,7 +7,6 @@ import urllib.request
 
 import grpc
 import pyseccomp
-
 from clusters import OURS, WORK, Cluster, eventually, ours_only
 from hosts import BOTH, IPV6, NAME_SERVER, configure, with_port
 from members import CTL, TIMEOUT, Members, put
@@ -20,7 +19,7 @@ def quick_start():
 
     def serves():
         assert server.poll() is None, "it has ended"
-        return subprocess.run([*CTL, "put", "a", "b"], capture_output=True).returncode == 0
+        return subprocess.run([*CTL, "put", "a", "b"], capture_output=True, check=False).returncode == 0
 
     eventually("the default client reaches the default server", serves, TIMEOUT)
     put("localhost:2379")

@@ -3,7 +3,6 @@
 import time
 
 import dns.rcode
-
 from clusters import eventually, ours_only
 from hosts import IPV4, NAME_SERVER, OTHER_NAME_SERVER, configure
 from members import TIMEOUT, Members, put

@@ -35,7 +35,7 @@ def etcdctl(port, *arguments):
 
 def answering_member(port, *flags):
     """Returns the ID of the member that answers a get, or None."""
-    done = subprocess.run(etcdctl(port, *flags, "--command-timeout=2s", "get", "key", "-w", "json"), capture_output=True)
+    done = subprocess.run(etcdctl(port, *flags, "--command-timeout=2s", "get", "key", "-w", "json"), capture_output=True, check=False)
     return None if done.returncode else json.loads(done.stdout)["header"]["member_id"]
 
 

@@ -146,7 +146,7 @@ def undo(lab, release="1.34.3"):
     revision = json.loads(eventually("the backup has it", lambda: run(*log)))["revision"]
     command = [OURS, "ctl", f"--endpoints={lab.cluster.clients[0]}", "revert", "/registry/", "--prefix", "--kubernetes-namespace=shop", url, f"--to-revision={revision - 1}"]
     while "--apply" not in command:
-        assert subprocess.run([*command, "--apply"], capture_output=True).returncode == 1 and api("GET", shop)[0] == 404
+        assert subprocess.run([*command, "--apply"], capture_output=True, check=False).returncode == 1 and api("GET", shop)[0] == 404
         dry_run = run(*command)
         command = [OURS, *shlex.split(re.search("quorate (ctl .*)", dry_run)[1])]
     assert "Stop kube-controller-manager" in dry_run

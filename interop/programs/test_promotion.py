@@ -58,7 +58,7 @@ def promotion(lab, loses_writes):
             for member in REPLICAS if loses_writes else []:
                 cluster.launch([OURS], *REPLICA_FLAGS, member=member)
             promote = [OURS, "ctl", *cluster.command("standby", "promote", "-w", "json")[1:]]
-            eventually("the dry run passes", lambda: subprocess.run(promote, capture_output=True).returncode == 0, 120, 1)
+            eventually("the dry run passes", lambda: subprocess.run(promote, capture_output=True, check=False).returncode == 0, 120, 1)
             started = time.time()
             complete = datetime.datetime.fromisoformat(json.loads(run(*promote, "--apply"))["completeUpTo"]).timestamp()
             eventually("the API server writes", lambda: max(acknowledged.values()) > started, 120)

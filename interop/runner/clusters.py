@@ -38,7 +38,7 @@ def ports(count):
 
 
 def run(*command, stdin=None):
-    done = subprocess.run(list(map(str, command)), input=stdin, capture_output=True, text=True)
+    done = subprocess.run(list(map(str, command)), input=stdin, capture_output=True, text=True, check=False)
     assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
     return done.stdout
 
@@ -152,11 +152,11 @@ class Cluster:
         return run(*self.command(*arguments, **options))
 
     def succeeds(self, *arguments, **options):
-        return subprocess.run(self.command(*arguments, **options), capture_output=True).returncode == 0
+        return subprocess.run(self.command(*arguments, **options), capture_output=True, check=False).returncode == 0
 
     def refused(self, *arguments, members=None):
         """Returns the error of a command that has to fail."""
-        done = subprocess.run(self.command(*arguments, members=members), capture_output=True, text=True)
+        done = subprocess.run(self.command(*arguments, members=members), capture_output=True, text=True, check=False)
         assert done.returncode != 0, f"{arguments} was not refused: {done.stdout}"
         return done.stderr
 

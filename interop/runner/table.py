@@ -77,12 +77,12 @@ class Table:
 def steps(section: str, rows: object, earlier: dict[str, Step]) -> list[Step]:
     """Reads one table, and adds its steps to `earlier`."""
     if not isinstance(rows, dict):
-        raise ValueError(f"{section} is no table")
+        raise ValueError(f"{section} is no table")  # noqa: TRY004 - a mistake in the file, not of the caller
     for name, fields in rows.items():
         if name in earlier:
             raise ValueError(f"two suites are named {name}")
         if not isinstance(fields, dict):
-            raise ValueError(f"{name} in [{section}] is no table")
+            raise ValueError(f"{name} in [{section}] is no table")  # noqa: TRY004 - a mistake in the file, not of the caller
         if like := str(fields.pop("like", "")):
             if like not in earlier:
                 raise ValueError(f"{name} is like {like}, which is no earlier suite")

@@ -37,7 +37,7 @@ class Command(unittest.TestCase):
 
     def run_again(self, *arguments, server=None):
         command = [sys.executable, self.folder / "runner/main.py", *arguments, server or os.environ["SERVER"]]
-        done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
         return done.returncode, done.stdout
 
     def test_the_logs_of_a_failed_suite_are_kept_without_its_data(self):

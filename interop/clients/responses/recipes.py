@@ -19,7 +19,7 @@ def renew(lease: Any) -> None:
     while True:
         try:
             say("session renewed" if lease.refresh()[0].TTL > 0 else "session error lost")
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - whatever the client raises is the result
             say(f"session error {error!r}")
         time.sleep(1)
 
@@ -34,7 +34,7 @@ def run(client: Any, recipe: str) -> None:
         else:
             renew(client.lease(15))
         say(f"{recipe} done")
-    except Exception as error:
+    except Exception as error:  # noqa: BLE001 - whatever the client raises is the result
         say(f"{recipe} error {error!r}")
 
 

@@ -81,7 +81,7 @@ def start(name: str, size: int, *server: str | pathlib.Path) -> Cluster:
 def outcome(client: pathlib.Path, cluster: Cluster, line: str) -> str:
     """Returns the output and the exit code, without what differs from server to server: etcd lists nodes in any order."""
     command = ["timeout", "10", str(client), "-C", f"http://{cluster.clients[0]}", *line.split()]
-    done = subprocess.run(command, input="from standard input\n", stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    done = subprocess.run(command, input="from standard input\n", stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
     output = done.stdout
     for name, pattern in VARYING.items():
         output = re.sub(pattern, name, output)
@@ -120,7 +120,7 @@ eventually("two members are healthy", lambda: has_health(three, 2, 1))
 for client in (THEIR_CTL, OWN_CTL):
     changes = WORK / f"changes-{client.name}"
     watch(client, ours, changes, "exec-watch", "--recursive", "/w", "--", "sh", "-c", 'echo "$ETCD_WATCH_ACTION $ETCD_WATCH_KEY $ETCD_WATCH_VALUE"')
-    eventually(f"{client.name} exec-watch", lambda: outcome(THEIR_CTL, ours, "set /w/k v") and "set /w/k v" in changes.read_text().splitlines())
+    eventually(f"{client.name} exec-watch", lambda changes=changes: outcome(THEIR_CTL, ours, "set /w/k v") and "set /w/k v" in changes.read_text().splitlines())
 
 # One that goes on loses no change.
 values, numbers = WORK / "values", [str(number) for number in range(1, 21)]

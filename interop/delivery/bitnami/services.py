@@ -23,7 +23,7 @@ DEFINITIONS: dict[str, dict[str, Any]] = {}
 
 def attempt(*command: object) -> subprocess.CompletedProcess[str]:
     words = [str(word) for word in command]
-    return subprocess.run(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    return subprocess.run(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
 
 
 def compose(*arguments: str) -> None:

@@ -10,7 +10,7 @@ from clusters import WORK, Cluster, run
 
 ROOT = pathlib.Path(__file__).absolute().parents[3]
 
-(line,) = re.findall(r"^cargo install .*? quorate", (ROOT / "README.md").read_text(), re.M)
+(line,) = re.findall(r"^cargo install .*? quorate", (ROOT / "README.md").read_text(), re.MULTILINE)
 command = [ROOT.as_uri() if word == "URL" else word for word in line.split()]
 # Only the toolchain is that of the checkout, since the machine's default may be older.
 toolchain = re.findall(r'channel = "(.*)"', (ROOT / "rust-toolchain.toml").read_text())[0]

@@ -86,7 +86,7 @@ class Node(Machine):
         }
         self.kubeadm("init --upload-certs", own, cluster, KUBELET)
 
-    def join(self, other: "Node") -> None:
+    def join(self, other: Node) -> None:
         discovery = {"bootstrapToken": {"token": TOKEN, "apiServerEndpoint": f"{other.address}:6443", "unsafeSkipCAVerification": True}}
         self.kubeadm("join", {
             "apiVersion": API, "kind": "JoinConfiguration", "nodeRegistration": REGISTRATION, "discovery": discovery, "skipPhases": ["preflight"],

@@ -33,7 +33,7 @@ class Shell:
 
     def attempt(self, script: str) -> subprocess.CompletedProcess[str]:
         command = [*self.enter, "bash", "-euo", "pipefail", "-c", script]
-        return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", timeout=TIMEOUT)
+        return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", timeout=TIMEOUT, check=False)
 
     def sh(self, script: str) -> str:
         done = self.attempt(script)
@@ -75,5 +75,5 @@ class Machine(Shell):
         self.enter = ["nsenter", f"--target={first}", "--all", "env", "-i", *environment]
 
     def first_process(self) -> str:
-        found = subprocess.run(["pgrep", "--parent", str(self.process.pid), "--exact", "bash|systemd"], capture_output=True, text=True)
+        found = subprocess.run(["pgrep", "--parent", str(self.process.pid), "--exact", "bash|systemd"], capture_output=True, text=True, check=False)
         return found.stdout.strip()

@@ -4,7 +4,7 @@ import base64
 import json
 import os
 import shutil
-from typing import Any
+from typing import Any, Self
 
 from clusters import WORK, encoded, eventually
 from images import REGISTRY, VERSION
@@ -32,7 +32,7 @@ class Release(Shell):
         (WORK / "volumes.json").write_text("\n".join(json.dumps(local_volume(f"{self.namespace}-{each}")) for each in range(VOLUMES)))
         self.sh("kubectl create --validate=false -f volumes.json")
 
-    def __enter__(self) -> "Release":
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, failure: object, *_: object) -> None:

@@ -8,7 +8,7 @@ import threading
 import time
 import urllib.request
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Self
 
 from clusters import eventually
 from machines import TIMEOUT, step
@@ -28,7 +28,7 @@ class Writer:
         self.acknowledged: dict[int, float] = {}
         self.is_done = threading.Event()
 
-    def __enter__(self) -> "Writer":
+    def __enter__(self) -> Self:
         threading.Thread(target=self.run, daemon=True).start()
         self.check()
         return self

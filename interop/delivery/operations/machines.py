@@ -33,7 +33,7 @@ def free_ports(count):
 
 BLOCKS, TRIED = blocks("operations"), set()
 CLIENT, PEER = free_ports(2)
-ALL: list["Machine"] = []
+ALL: list[Machine] = []
 
 
 class Machine:
@@ -63,7 +63,7 @@ class Machine:
                        # Without it, the client's endpoint is 127.0.0.1:2379.
                        "ETCDCTL_ENDPOINTS": self.here("http://127.0.0.1:2379")}
         done = subprocess.run(["bash", "-euo", "pipefail", "-c", self.here(text)], cwd=self.root / "home", env=environment,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=60)
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=60, check=False)
         assert done.returncode == 0, f"machine {self.number}, status {done.returncode}:\n{text}\n{done.stdout}"
         return done.stdout
 

@@ -47,4 +47,4 @@ assert len(named) > 20 and not missing, f"{len(named)} named, not there: {sorted
 cluster.stop("kill")
 cluster.start([OURS], "--metrics=extensive", members=[0, 1])
 for name in MIXIN:
-    eventually(f"a member has {name}", lambda: any(f"\n{name}" in page(cluster, "/metrics", member=member) for member in (0, 1)))
+    eventually(f"a member has {name}", lambda name=name: any(f"\n{name}" in page(cluster, "/metrics", member=member) for member in (0, 1)))

@@ -13,7 +13,7 @@ def rewrite(items: list[dict[str, Any]], root: pathlib.Path) -> None:
     for chapter in (item["Chapter"] for item in items if "Chapter" in item):
         folder = (root / "docs" / (chapter["path"] or "")).parent
 
-        def replace(link: re.Match[str]) -> str:
+        def replace(link: re.Match[str], folder: pathlib.Path = folder) -> str:
             target = (folder / link["path"]).resolve()
             is_in_site = target.is_file() and target.is_relative_to(root / "docs") and target.name != "SUMMARY.md"
             # A dead link stays, so that the suite finds it.

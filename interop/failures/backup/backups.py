@@ -63,7 +63,7 @@ def backup(*arguments: str) -> Any:
 
 
 def refused(*arguments: str) -> str:
-    done = subprocess.run([OURS, *arguments], capture_output=True, text=True)
+    done = subprocess.run([OURS, *arguments], capture_output=True, text=True, check=False)
     assert done.returncode in (1, 128), f"{arguments}: status {done.returncode}: {done.stdout}{done.stderr}"
     return done.stdout + done.stderr
 

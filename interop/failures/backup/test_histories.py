@@ -245,7 +245,7 @@ def test_prune_keeps_the_retention_and_verify_misses_what_was_promised():
 def test_members_continue_a_backup_of_format_1():
     shutil.copytree(os.path.join(os.path.dirname(__file__), "../../../crates/backup/testdata/format-1/plain"), WORK / "store")
     url = f"file://{WORK}/store"
-    verified = subprocess.run([*UTL, "backup", "verify", url, "-w", "json"], capture_output=True)
+    verified = subprocess.run([*UTL, "backup", "verify", url, "-w", "json"], capture_output=True, check=False)
     assert (verified.returncode, [each["kind"] for each in json.loads(verified.stdout)["window"]["problems"]]) == (1, ["stale"])
     backup("verify", url, "--max-age=0")
     assert content(backed_up(url, "--restore-from-backup=latest"))["revision"] == 6 + 10**9

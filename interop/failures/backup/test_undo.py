@@ -22,7 +22,7 @@ def paste(text, appended="", **variables):
     command = re.findall(r"quorate ctl .*", text)[-1]
     # Without its endpoints it would go to another cluster.
     assert "--endpoints=" in command or "ETCDCTL_ENDPOINTS" in variables, command
-    done = subprocess.run(f"{command} {appended}", shell=True, capture_output=True, text=True, env={**os.environ, "PATH": str(WORK), **variables})
+    done = subprocess.run(f"{command} {appended}", shell=True, capture_output=True, text=True, env={**os.environ, "PATH": str(WORK), **variables}, check=False)
     assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
     return done.stdout
 

@@ -139,7 +139,7 @@ def test_a_member_with_a_hung_file_system_sheds_its_clients_until_it_recovers():
     assert code == 503 and "stalled" in text, text
     assert all(puts(proxy) for _ in range(6))
     assert all(cluster.succeeds("put", "key", "by etcdctl") for _ in range(6))
-    backup = subprocess.run([OURS, "ctl", f"--endpoints={sick}", "snapshot", "save", WORK / "stale.db"], capture_output=True, text=True, timeout=30)
+    backup = subprocess.run([OURS, "ctl", f"--endpoints={sick}", "snapshot", "save", WORK / "stale.db"], capture_output=True, text=True, timeout=30, check=False)
     assert backup.returncode and "stalled" in backup.stderr, backup
     assert not move_leader(cluster, 0)
     run(OURS, "ctl", f"--endpoints={','.join(cluster.clients)}", "put", "key", "during the stall")
@@ -192,7 +192,7 @@ def test_leases_watches_and_waiters_outlast_a_long_stall():
     # Node's etcd3 picks any of its endpoints for a renewal, and has no deadline.
     renewal = f"import etcd3\nclient = etcd3.client(*'{sick}'.split(':'))\nprint(*client.refresh_lease({int(lease, 16)}))\nclient.put('refused', '')"
     began = time.monotonic()
-    newcomer = subprocess.run([*python, "-c", renewal], capture_output=True, text=True, timeout=15)
+    newcomer = subprocess.run([*python, "-c", renewal], capture_output=True, text=True, timeout=15, check=False)
     assert "TTL: 5" in newcomer.stdout and "ConnectionFailedError" in newcomer.stderr, newcomer
     assert time.monotonic() - began > 7, "the put waits as on etcd, and so for longer than the leases' TTL"
     assert renewer.poll() is None and refresher.poll() is None
@@ -432,7 +432,7 @@ def test_a_stalled_learner_gets_no_vote_and_a_learner_is_no_sign_of_a_leader():
     # Longer than a member waits before it counts as cut off.
     time.sleep(4)
     assert status(cluster, 0)["errors"] == ["etcdserver: no leader"]
-    doctor = subprocess.run([OURS, "ctl", f"--endpoints={cluster.clients[0]}", "doctor"], capture_output=True, text=True)
+    doctor = subprocess.run([OURS, "ctl", f"--endpoints={cluster.clients[0]}", "doctor"], capture_output=True, text=True, check=False)
     assert "the cluster has no quorum" in doctor.stdout, doctor.stdout
 
 

@@ -32,7 +32,7 @@ class Operated(Cluster):
     def initial_cluster(self, *members: int) -> str:
         return "--initial-cluster=" + ",".join(f"m{member}={self.peers[member]}" for member in members)
 
-    def form(self, formation: str = "at-once", voters: int = 3) -> "Operated":
+    def form(self, formation: str = "at-once", voters: int = 3) -> Operated:
         first = range(1 if formation == "grown" else voters)
         self.settings = {member: [self.initial_cluster(*first)] for member in first}
         self.resume(*first)
@@ -56,13 +56,13 @@ class Operated(Cluster):
         def attempt() -> list[str]:
             self.check_processes()
             command = self.command(*arguments, "--command-timeout=30s", members=[next(iter(self.processes)) if member is None else member])
-            done = subprocess.run(command, capture_output=True, text=True)
+            done = subprocess.run(command, capture_output=True, text=True, check=False)
             assert not done.returncode or re.search("unhealthy cluster|in sync with leader|leader changed", done.stderr), (arguments, done.stderr)
             return [] if done.returncode else [done.stdout]
         return str(eventually(f"etcdctl {arguments} succeeds", attempt, TIMEOUT, 1)[0])
 
     def ours(self, *arguments: str, members: list[int] | None = None) -> subprocess.CompletedProcess[str]:
-        return subprocess.run([OURS, "ctl", *self.command(*arguments, members=members)[1:]], capture_output=True, text=True, timeout=TIMEOUT)
+        return subprocess.run([OURS, "ctl", *self.command(*arguments, members=members)[1:]], capture_output=True, text=True, timeout=TIMEOUT, check=False)
 
     def listed(self, at: int | None = None) -> dict[int, Any]:
         members = json.loads(self.ask("member", "list", "-w", "json", member=at))["members"]

@@ -82,7 +82,7 @@ def aged() -> Operated:
     cluster = operated("etcd", "--snapshot-count=5", "--max-wals=1", limit, "--unsafe-no-fsync").form()
     while not list(cluster.dirs[0].glob("member/wal/0000000000000001-*")):
         # The unknown lease keeps the value out of the database.
-        subprocess.run(cluster.command(limit, "put", "--lease=1", "filler"), input=b"x" * 8_000_000, capture_output=True)
+        subprocess.run(cluster.command(limit, "put", "--lease=1", "filler"), input=b"x" * 8_000_000, capture_output=True, check=False)
     for _ in range(12):
         await_write(cluster, 0)
     cluster.restart_all()

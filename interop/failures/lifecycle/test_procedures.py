@@ -20,7 +20,7 @@ def test_standby_and_way_back(mode: str, formation: str) -> None:
         cluster.settings[member].remove("--replica")
         cluster.resume(member)
         # The others refuse until it has reported its new role.
-        eventually("it is promoted", lambda: cluster.succeeds("member", "promote", cluster.id(member), members=[3]), TIMEOUT, 1)
+        eventually("it is promoted", lambda member=member: cluster.succeeds("member", "promote", cluster.id(member), members=[3]), TIMEOUT, 1)
         cluster.check()
     cluster.ctl("move-leader", cluster.id(0), "--command-timeout=30s")
     for member in (3, 4, 5):

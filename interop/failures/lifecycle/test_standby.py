@@ -29,7 +29,7 @@ def test_advice_and_proxy() -> None:
     cluster.resume(1)
     cluster.promote()
     put = [f"{REFERENCE}/etcdctl", "--endpoints=127.0.0.1:2390", "put", "through", "proxy"]
-    eventually("the proxy takes writes", lambda: not subprocess.run(put, capture_output=True).returncode, TIMEOUT)
+    eventually("the proxy takes writes", lambda: not subprocess.run(put, capture_output=True, check=False).returncode, TIMEOUT)
 
 
 def test_replicas_of_two_clusters() -> None:
@@ -66,7 +66,7 @@ def test_founder_lost_before_its_copy() -> None:
     cluster.stop()
     old = shutil.move(cluster.dirs[other], WORK / "old")
     restore = [*map(str, UTL), *found[2].split(), *cluster.formed(other), cluster.initial_cluster(other)]
-    refused = subprocess.run([*restore, f"{old}/member/snap/db"], capture_output=True, text=True)
+    refused = subprocess.run([*restore, f"{old}/member/snap/db"], capture_output=True, text=True, check=False)
     assert refused.returncode == 1 and "has applied nothing" in refused.stderr, refused
     run(*restore, f"{old}/{found[1]}")
     cluster.settings[other].remove("--replica")

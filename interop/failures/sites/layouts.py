@@ -83,7 +83,7 @@ class Sites(Cluster):
 
     def refusal(self, *arguments: str, members: list[int] = REPLICAS) -> str | None:
         """Returns the error of a `standby` command, or None if it succeeds."""
-        done = subprocess.run(self.standby_command(*arguments, members=members), capture_output=True, text=True, timeout=TIMEOUT)
+        done = subprocess.run(self.standby_command(*arguments, members=members), capture_output=True, text=True, timeout=TIMEOUT, check=False)
         return done.stderr if done.returncode else None
 
     def wait_for_dry_run(self, *options: str, members: list[int] = REPLICAS) -> None:

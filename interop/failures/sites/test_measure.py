@@ -106,7 +106,7 @@ def test_promotion():
         started = time.monotonic()
         with ThreadPoolExecutor(1) as pool:
             command = pool.submit(subprocess.run, cluster.standby_command("promote", "--apply"), capture_output=True, timeout=COPY_TIMEOUT)
-            eventually("the founder takes a write", lambda: attempt(cluster, founder, False, "first", 0.5).revision, TIMEOUT)
+            eventually("the founder takes a write", lambda cluster=cluster, founder=founder: attempt(cluster, founder, False, "first", 0.5).revision, TIMEOUT)
             first = time.monotonic() - started
         assert command.result().returncode == 0, command.result().stderr
         print(f"  {objects} objects: the first write after {first:.1f} s, three voters after {time.monotonic() - started:.0f} s")

@@ -120,7 +120,7 @@ def interrupt_each_step(kills_replicas):
             cluster.stop("kill")
             cluster.resume(REPLICAS)
         expected = ["detached"] * detached + ["following"] * following + ["promoted"] * promoted
-        eventually(f"the stages are {expected}", lambda: stages(cluster) == expected, TIMEOUT)
+        eventually(f"the stages are {expected}", lambda expected=expected: stages(cluster) == expected, TIMEOUT)
         cluster.wait_for_dry_run()
         plans.append(cluster.standby("promote"))
         if promoted:

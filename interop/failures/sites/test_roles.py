@@ -20,7 +20,7 @@ def with_replica(*flags):
 
 
 def rules(cluster):
-    done = subprocess.run([OURS, "ctl", "doctor", f"--endpoints={cluster.clients[0]}", "-w", "json"], capture_output=True)
+    done = subprocess.run([OURS, "ctl", "doctor", f"--endpoints={cluster.clients[0]}", "-w", "json"], capture_output=True, check=False)
     return {finding["rule"] for finding in json.loads(done.stdout)["findings"]}
 
 

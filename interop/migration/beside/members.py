@@ -122,4 +122,4 @@ class Mixed(Cluster):
         """Runs `quorate ctl` with the first member as its endpoint."""
         login = ["--user=root:secret"] if self.root else []
         command = [str(OURS), "ctl", f"--endpoints={self.clients[0]}", f"--command-timeout={TIMEOUT}s", *login, *arguments]
-        return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)

@@ -34,7 +34,7 @@ def test_mistyped_fields() -> None:
     ]:
         command = ["curl", "--silent", "--include", "--noproxy", "*", "--http2-prior-knowledge", "--header", "content-type: application/grpc",
                    "--data-binary", "@-", f"http://{cluster.clients[0]}/etcdserverpb.{method}"]
-        response = subprocess.run(command, input=len(message).to_bytes(5, "big") + message, capture_output=True).stdout
+        response = subprocess.run(command, input=len(message).to_bytes(5, "big") + message, capture_output=True, check=False).stdout
         cluster.check_processes()
         assert b"grpc-status: 0" in response, (method, response)
     cluster.assert_equal()

@@ -180,7 +180,8 @@ def test_rollback() -> None:
     cluster.restart(0, "former")
     assert cluster.permissions(0, "app") == stored
     eventually("the release is noticed", lambda: suspects(cluster) == 1, interval=0.5)
-    assert any([UPGRADE_FIRST in cluster.grant(1, "app", *permission) for permission in stored])
+    refused = [UPGRADE_FIRST in cluster.grant(1, "app", *permission) for permission in stored]
+    assert any(refused)
     # Like etcd, a member refuses a write that it receives before it has applied the last grant. This read waits for the grant.
     assert cluster.permissions(0, "app") == cluster.permissions(1, "app")
     cluster.call(0, "kv/put", key=text("key"))

@@ -27,16 +27,16 @@ def compare(*flags: str) -> None:
     """Both mirror with these flags."""
     marker = str(next(rounds))
     destinations, mirrors = {}, {}
-    for name in TOOLS:
+    for name, tool in TOOLS.items():
         destination = destinations[name] = Cluster(f"{name}-{marker}", 1)
         destination.start([OURS], "--unsafe-no-fsync")
-        command = [*TOOLS[name], "make-mirror", *flags, destination.clients[0]]
+        command = [*tool, "make-mirror", *flags, destination.clients[0]]
         mirrors[name] = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         atexit.register(mirrors[name].kill)
 
     def wait_for(value: str) -> None:
         for name, each in destinations.items():
-            eventually(f"{name} has {value}", lambda: value in each.ctl("get", "", "--prefix", "--print-value-only").splitlines())
+            eventually(f"{name} has {value}", lambda each=each: value in each.ctl("get", "", "--prefix", "--print-value-only").splitlines())
 
     # What is there is copied as of when they begin: both have to have begun before it changes.
     if not any(flag.startswith("--rev") for flag in flags):
@@ -81,7 +81,7 @@ source("compact", revision)
 last = Cluster("compacted", 1)
 last.start([OURS])
 for tool in TOOLS.values():
-    done = subprocess.run([*tool, "make-mirror", "--rev=5", last.clients[0]], capture_output=True, text=True)
+    done = subprocess.run([*tool, "make-mirror", "--rev=5", last.clients[0]], capture_output=True, text=True, check=False)
     assert done.returncode != 0, done
     assert done.stdout + done.stderr == "Error: etcdserver: mvcc: required revision has been compacted\n", done
 print("compacted: the same")

@@ -45,7 +45,7 @@ class Trial:
         return str(run(*self.command(REPLICA, *arguments)))
 
     def refusal(self, *arguments: str) -> str:
-        done = subprocess.run(self.command(REPLICA, *arguments), capture_output=True, text=True)
+        done = subprocess.run(self.command(REPLICA, *arguments), capture_output=True, text=True, check=False)
         assert done.returncode != 0, f"{arguments} was not refused: {done.stdout}"
         return done.stderr
 
@@ -66,7 +66,7 @@ class Trial:
     def join(self) -> None:
         add = self.command(0, "member", "add", "m3", "--learner", f"--peer-urls={self.cluster.peers[REPLICA]}")
         # etcd refuses until the voters have been connected for five seconds.
-        self.replica_id = eventually("the learner is added", lambda: subprocess.run(add, capture_output=True, text=True).stdout).split()[1]
+        self.replica_id = eventually("the learner is added", lambda: subprocess.run(add, capture_output=True, text=True, check=False).stdout).split()[1]
         self.cluster.launch([OURS], "--replica", "--bcrypt-cost=4", "--initial-cluster-state=existing", member=REPLICA)
         self.cluster.wait_for_http("/readyz")
         assert json.loads(self.replica("endpoint", "status", "-w", "json"))[0]["Status"]["isLearner"]
@@ -94,7 +94,7 @@ class Trial:
             eventually("the past event arrives", output)
             self.voter("put", "watched", "new")
             self.replica("del", "watched")
-            expected = "PUT watched past PUT watched new DELETE watched".split()
+            expected = ["PUT", "watched", "past", "PUT", "watched", "new", "DELETE", "watched"]
             eventually("the new events arrive", lambda: output().split() == expected)
 
     def leases(self) -> None:
@@ -157,9 +157,9 @@ class Trial:
         self.cluster.check_processes()
         self.cluster.stop("kill", VOTERS)
         dry_run = self.quorate_ctl("standby", "promote")
-        assert subprocess.run(dry_run, capture_output=True).returncode != 0, "the replica has just had a leader"
+        assert subprocess.run(dry_run, capture_output=True, check=False).returncode != 0, "the replica has just had a leader"
         time.sleep(30)
-        eventually("the dry run succeeds", lambda: subprocess.run(dry_run, capture_output=True).returncode == 0)
+        eventually("the dry run succeeds", lambda: subprocess.run(dry_run, capture_output=True, check=False).returncode == 0)
         run(*dry_run, "--apply")
         after = json.loads(self.replica("get", "", "--prefix", "-w", "json"))
         assert after["kvs"] == before["kvs"]

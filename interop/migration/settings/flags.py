@@ -58,7 +58,7 @@ def settings(release: str) -> dict[str, str]:
     """Returns a value for each flag and gate of a release."""
     shown = subprocess.run([REFERENCE / release, "--help"], capture_output=True, text=True, check=False)
     text, found = shown.stdout + shown.stderr, {}
-    for flag, default in re.findall(r"^  --([a-z0-9-]+) *'?([^'\n]*)", text, re.M):
+    for flag, default in re.findall(r"^  --([a-z0-9-]+) *'?([^'\n]*)", text, re.MULTILINE):
         name = flag.removeprefix("experimental-")
         if name.endswith("-file") and name not in VALUES:
             default = str(KEY if "key" in name else CERT)
@@ -66,7 +66,7 @@ def settings(release: str) -> dict[str, str]:
             default = "true" if default != "true" else "false"
         if not ELSEWHERE.match(name):
             found[flag] = str(VALUES.get(name, default.split(" (")[0]))
-    gates = re.findall(r"^ +(\w+)=true\|false", text, re.M)
+    gates = re.findall(r"^ +(\w+)=true\|false", text, re.MULTILINE)
     for gate in gates:
         for value in ("true", "false"):
             found[f"feature-gates=LeaseCheckpoint=true,{gate}={value}"] = ""

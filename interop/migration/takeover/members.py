@@ -118,10 +118,10 @@ def take_over(cluster, release, flags):
             cluster.start([OURS], *flags, members=[member])
             continue
         cluster.launch([OURS], *flags, member=member)
-        eventually("it names the old peer", lambda: "cannot run beside Quorate" in cluster.log(member).read_text())
+        eventually("it names the old peer", lambda member=member: "cannot run beside Quorate" in cluster.log(member).read_text())
         majority = [[1, 2], [0, 1]][member]
         # The next majority has to keep this write.
-        eventually("the majority serves", lambda: cluster.succeeds("put", f"moved{member}", "value", members=majority))
+        eventually("the majority serves", lambda member=member, majority=majority: cluster.succeeds("put", f"moved{member}", "value", members=majority))
         cluster.check_processes()
     if release == "etcd-3.4":
         assert cluster.ctl("get", "moved", "--prefix", "--keys-only").split() == ["moved0", "moved1"]

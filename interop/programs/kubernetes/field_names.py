@@ -21,10 +21,10 @@ BUILT_IN = {
     "int32": "number", "int64": "number", "Time": "time", "MicroTime": "time", "IntOrString": "either",
     "Quantity": "wrapper", "FieldsV1": "wrapper", "RawExtension": "wrapper",
 }
-MESSAGE = re.compile(r"^message (\w+) \{\n(.*?)^\}", re.M | re.S)
-FIELD = re.compile(r"^ +(optional|repeated|map<string,) ([\w.]+)>? (\w+) = (\d+);", re.M)
-STRUCT = re.compile(r"^type (\w+) struct \{\n(.*?)^\}", re.M | re.S)
-TAGGED = re.compile(r'^\t(?:\w+ +)?([^\s/]+) +`.*?json:"([^",]*)([^"]*)".*?protobuf:"\w+,(\d+)', re.M)
+MESSAGE = re.compile(r"^message (\w+) \{\n(.*?)^\}", re.MULTILINE | re.DOTALL)
+FIELD = re.compile(r"^ +(optional|repeated|map<string,) ([\w.]+)>? (\w+) = (\d+);", re.MULTILINE)
+STRUCT = re.compile(r"^type (\w+) struct \{\n(.*?)^\}", re.MULTILINE | re.DOTALL)
+TAGGED = re.compile(r'^\t(?:\w+ +)?([^\s/]+) +`.*?json:"([^",]*)([^"]*)".*?protobuf:"\w+,(\d+)', re.MULTILINE)
 
 
 @dataclasses.dataclass
@@ -60,7 +60,7 @@ def main() -> None:
     machinery, _ = download("k8s.io/apimachinery")
     folders = [machinery / "pkg/apis/meta/v1", *sorted(path.parent for path in api.glob("*/*/generated.proto"))]
     definitions = {folder: (folder / "generated.proto").read_text() for folder in folders}
-    versions = {"." + re.findall(r"^package (.*);", text, re.M)[0]: api_version(folder) for folder, text in definitions.items()}
+    versions = {"." + re.findall(r"^package (.*);", text, re.MULTILINE)[0]: api_version(folder) for folder, text in definitions.items()}
     lines = [HEAD.format(version=version)]
     for folder, text in definitions.items():
         tagged = tags(folder)

@@ -10,8 +10,8 @@ claim client collector config consumer content coupon crawler customer dashboard
 feature feed fleet forecast fraud frontend gateway geo graph history identity image import index ingest inventory invoice journal kafka ledger
 license loader locale loyalty market media merchant message metric mobile model monitor notify offer order partner payment payroll planner policy
 portal postgres price profile proxy queue quota ranking rating redis refund region render report review risk router schema search session shipping
-signup socket stock storage stream supplier support survey sync tax tenant ticket token tracking upload vault video wallet webhook worker""".split()
-SETTINGS = "URL HOST PORT TIMEOUT ENABLED ID KEY NAME LIMIT RETRIES PATH MODE".split()
+signup socket stock storage stream supplier support survey sync tax tenant ticket token tracking upload vault video wallet webhook worker""".split()  # noqa: SIM905 - as a list, 100 words fill a page
+SETTINGS = ["URL", "HOST", "PORT", "TIMEOUT", "ENABLED", "ID", "KEY", "NAME", "LIMIT", "RETRIES", "PATH", "MODE"]
 
 
 def words(rng: random.Random, count: int = 2, separator: str = "-") -> str:

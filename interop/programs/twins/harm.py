@@ -43,7 +43,7 @@ class Harm:
     is_stuck: bool = False
     messages: Sequence[str] = ()
 
-    def beyond(self, twin: "Harm") -> list[str]:
+    def beyond(self, twin: Harm) -> list[str]:
         """Returns the kinds of harm that the twin lacks, or has clearly less of."""
         # One outage gives many errors if they come at once, and few if they are timeouts. So both measures must be higher.
         has_more_errors = is_clearly_more(self.errors, twin.errors) and is_clearly_more(self.failing, twin.failing)

@@ -68,7 +68,7 @@ class Members(Cluster):
         command = [*([str(self.server), "ctl"] if self.is_ours else [tool]), *rest, *(["--user=root:root"] if self.login else [])]
 
         def attempt() -> list[str]:
-            done = subprocess.run(command, capture_output=True, text=True)
+            done = subprocess.run(command, capture_output=True, text=True, check=False)
             assert done.returncode == 0 or "unhealthy cluster" in done.stderr, f"{arguments}: {done.stderr}"
             return [] if done.returncode else [done.stdout]
         (output,) = eventually(f"{arguments} is accepted", attempt, interval=0.25)
