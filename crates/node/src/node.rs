@@ -153,8 +153,6 @@ impl Node {
     /// Applies what is committed already, and starts an election if no other member can be the leader.
     pub(crate) fn begin(&mut self) -> Effects {
         self.status.publish_health(*self.health.status(), Vec::new());
-        // Only a forced start gets here with that mark, and its data is the cluster's from now on.
-        self.set_differs(false);
         let mut effects = self.advance();
         while effects.has_more {
             effects.append(self.advance());

@@ -30,7 +30,7 @@ pub const DIFFERENT: &str = "nothing was deleted. To continue with the data of t
                              aside, remove the member from the cluster and add it again. To continue with this member's \
                              data, stop the others, and start it once with --force-new-cluster";
 
-/// For a log that has left its place under a running member. The next start judges what is there now.
+/// For a log that has left its place under a running member. The next start checks what is there now.
 pub const MOVED: &str = "the member acknowledges nothing more, because a restart would not find it; put the files back, \
                          or start the member on the new ones";
 

@@ -18,8 +18,8 @@ pub(super) enum Fault {
     Restless,
     /// A member has started against evidence.
     Ignored(Ignored),
-    /// A split that the running members cannot decide: neither side both lists a member of the other
-    /// and has most of its voters, or the listed side was forced or restored.
+    /// A split that the running members cannot decide: neither side both lists a member of the
+    /// other and has most of its voters, or the listed side was forced or restored.
     SplitWithoutProof,
     /// A cluster has served without a write that a disk still had.
     Stale,

@@ -119,8 +119,8 @@ pub(super) fn start(world: &mut World, host: usize) {
                 world.past.ignore(Ignored::OwnFiles);
             }
             if world.hosts[host].disk.is_just_restored() {
-                world.judge_founding(host);
-                world.judge_election(host, Hosts::only(host));
+                world.check_founding(host);
+                world.check_election(host, Hosts::only(host));
             }
             world.remove_others(host);
             world.run(host);

@@ -1,4 +1,4 @@
-//! Judges each start by what the member could have known. This file calls none of the rules.
+//! Checks each start by what the member could have known. This file calls none of the rules.
 //!
 //! A start against evidence fails the test by itself, however the sequence ends. A split or a lost
 //! write is excused only after a start for which no evidence existed.
@@ -49,8 +49,8 @@ impl World {
         }
     }
 
-    /// Judges a bootstrap, or the first start on restored data.
-    pub(super) fn judge_founding(&mut self, host: usize) {
+    /// Checks a bootstrap, or the first start on restored data.
+    pub(super) fn check_founding(&mut self, host: usize) {
         let (disk, initial) = (self.hosts[host].disk, self.initial_members(host));
         let is_new = |it: usize| {
             let other = &self.hosts[it];
@@ -71,8 +71,8 @@ impl World {
         }
     }
 
-    /// Judges the members that `leader` is about to lead.
-    pub(super) fn judge_election(&mut self, leader: usize, group: Hosts) {
+    /// Checks the members that `leader` is about to lead.
+    pub(super) fn check_election(&mut self, leader: usize, group: Hosts) {
         let own = self.hosts[leader];
         let has_more =
             |it: &Host| it.order == own.order && it.disk.log.writes > own.disk.log.writes;

@@ -40,7 +40,7 @@ impl World {
 
     pub(super) fn run(&mut self, host: usize) {
         if self.hosts[host].disk.is_just_restored() {
-            self.judge_founding(host);
+            self.check_founding(host);
         }
         let own = &mut self.hosts[host];
         own.process = Process { phase: Phase::Running, ..Process::default() };
@@ -64,7 +64,7 @@ impl World {
     }
 
     pub(super) fn bootstrap(&mut self, host: usize) {
-        self.judge_founding(host);
+        self.check_founding(host);
         let own = &mut self.hosts[host];
         let Disk { has_met_majority, .. } = own.disk;
         own.disk = Disk { has_met_majority, ..own.flags.bootstrap(host, History::EMPTY_ORIGIN) };

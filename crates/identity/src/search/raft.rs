@@ -141,7 +141,7 @@ impl World {
     }
 
     fn lead(&mut self, leader: usize, group: Hosts) {
-        self.judge_election(leader, group);
+        self.check_election(leader, group);
         for (host, other) in self.hosts.iter_mut().enumerate() {
             other.process.followers = other.process.followers - group;
             if host != leader && group.has(host) {

@@ -140,7 +140,8 @@ impl Cluster {
     pub fn rerun(&mut self, number: usize) {
         let members = self.list(1);
         self.run(number, &members, "new");
-        assert!(self.places[number].server.as_ref().expect("it runs").serves());
+        let server = self.places[number].server.as_ref().expect("it runs");
+        assert!(server.serves(), "{}", server.log());
     }
 
     /// Starts a killed member of [`Self::start_forgetful`] so that it needs a snapshot. The leader

@@ -82,7 +82,9 @@ impl Node {
             Stop::Paused
         } else if let Some(difference) = difference {
             // After a restart, the member might serve before it has found that again, or be elected.
-            self.set_differs(true);
+            if let Some(&label) = self.machine.label() {
+                self.machine.set_label(Label { differs: true, ..label });
+            }
             Stop::Differs(difference)
         } else if let Some((lost, &label)) = lost.zip(self.machine.label()) {
             // After a restart, another leader would not know of the loss.
@@ -92,12 +94,6 @@ impl Node {
             return;
         };
         self.stop_by(stop, Duration::ZERO);
-    }
-
-    pub(super) fn set_differs(&mut self, differs: bool) {
-        if let Some(&label) = self.machine.label() {
-            self.machine.set_label(Label { differs, ..label });
-        }
     }
 
     /// Returns whether a message has to be dropped because a bound is reached. The leader sends its entries again, as

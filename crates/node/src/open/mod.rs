@@ -261,8 +261,9 @@ fn label(
     config: &Config,
 ) -> Result<Label, machine::Fault> {
     if let Some(stored) = stored {
-        let has_lost_entries = stored.has_lost_entries && !config.forces_new_cluster;
-        return Ok(Label { has_lost_entries, ..stored });
+        // The data of a forced member is the cluster's from now on.
+        let forced = Label { has_lost_entries: false, differs: false, ..stored };
+        return Ok(if config.forces_new_cluster { forced } else { stored });
     }
     let origin = match (&plan.log, &plan.database) {
         // The conversion supplies this origin, so that the data is read only once.

@@ -98,9 +98,9 @@ impl Startup {
                 self.failure.clone().unwrap_or_else(|| self.left_behind())
             }
             Reason::Emptied => format!(
-                "{root} has no data, but this member has run before or has met a cluster, so it \
-                 refuses to bootstrap a new one. Put `member` back, or mount its volume. If it is lost, {add_again}. \
-                 To begin a new cluster, empty the whole directory, and {NEW_TOKEN}"
+                "{root} has no data, but this member has run before or has met its peers, so it \
+                 refuses to bootstrap a new cluster. Put `member` back, or mount its volume. If it is lost, \
+                 {add_again}. To begin a new cluster, empty the whole directory, and {NEW_TOKEN}"
             ),
             Reason::HasRun if self.config.repair.first_start == FirstStart::Joins => format!(
                 "member {id:x} has run before, but has no log: its data was lost, or --data-dir or --wal-dir is wrong; if \
@@ -157,12 +157,12 @@ impl Startup {
             Reason::Unprepared
             | Reason::OtherHistory
             | Reason::Superseded
-            | Reason::RemovalUnexplained => self.doubted_data(reason),
+            | Reason::RemovalUnexplained => self.uncertain_data(reason),
         }
     }
 
     /// Explains why a member keeps data that may not be its cluster's current data.
-    fn doubted_data(&self, reason: Reason) -> String {
+    fn uncertain_data(&self, reason: Reason) -> String {
         let (root, heard) = (self.config.data_dir.display(), &self.heard.summary);
         let (problem, id) = (&self.directory.problem, self.heard.outcome.listed_id);
         let (add_again, files) = (self.add_again(), self.places());

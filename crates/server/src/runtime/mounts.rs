@@ -16,8 +16,8 @@ use storage::datadir::DataDir;
 
 use super::inbox::Inbox;
 
-const REMEDY: &str = "the member serves nothing, because the next container would not find its writes; \
-                      put the right directory in that place, and restart the container";
+const REMEDY: &str = "the member serves nothing, because the next container would not find its \
+                      writes; put the right directory in that place, and restart the container";
 
 /// The table is too slow to read before each acknowledgment.
 const POLL: Duration = Duration::from_secs(1);

@@ -7,7 +7,7 @@
 //! | found | done |
 //! |---|---|
 //! | a majority of the voters agrees, and this member differs | it stops, and keeps its data |
-//! | this member is in such a majority, and a voter that differs stays up | CORRUPT for that voter |
+//! | this member is in such a majority, and a different voter stays up | CORRUPT for that voter |
 //! | two voters differ, and there is no such majority | CORRUPT for member 0 |
 //!
 //! Nothing here starts a repair, which would copy the data of a leader that may be the odd one.

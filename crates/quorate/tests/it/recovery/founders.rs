@@ -20,6 +20,7 @@ async fn keys(cluster: &Cluster, number: usize) -> usize {
 async fn an_empty_member_that_boots_first_does_not_vote() {
     let mut cluster = three(&[]).await;
     cluster.kill(2);
+    cluster.wait_for_leader().await;
     cluster.client(0).await.put("key of two", "1").await.expect("acknowledged");
     cluster.kill(0);
     wipe(&mut cluster, 1);

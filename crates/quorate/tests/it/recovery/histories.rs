@@ -103,7 +103,10 @@ async fn a_member_that_is_restored_alone_stays_out() {
     let mut cluster = with_backup(&backup).await;
     cluster.stop(2);
     restore(&cluster, 2, &backup);
-    assert_excluded(&mut cluster);
+    cluster.run(2, &cluster.list(3), "new");
+    let restored = server(&mut cluster, 2);
+    restored.wait_for_line("too few members of that restore answer");
+    assert!(!restored.log().contains(READY), "{}", restored.log());
     assert_eq!(cluster.client(0).await.get("key").await.expect("it serves"), Some("later".into()));
 }
 
@@ -145,10 +148,8 @@ async fn members_of_a_restored_cluster_are_taken_over_whatever_their_logs_begin_
                 .map(str::to_owned)
                 .to_vec();
     }
-    // It compacts the restored data without a quorum.
-    cluster.run(0, &cluster.list(3), "new");
-    server(&mut cluster, 0).wait_for_line("no leader: a majority");
-    remove_label(&mut cluster, 0);
+    // Its log has no entry of a leader yet.
+    utl(&["convert", "--to=etcd", "--data-dir", text(&cluster.data(0))]).expect("converted");
     let client = start_two(&mut cluster).await;
     let id = check(&cluster.data(2))["member"].as_str().map(|id| u64::from_str_radix(id, 16));
     let remove = proto::etcdserverpb::MemberRemoveRequest { id: id.expect("an id").expect("hex") };
@@ -202,7 +203,7 @@ async fn a_member_that_is_put_back_or_wiped_stops_and_says_why() {
         let ended = server(&mut cluster, follower);
         assert_eq!(ended.wait_code(), 1);
         assert!(ended.log().contains("add it again"), "{}", ended.log());
-        assert!(!cluster.data(follower).exists());
+        assert!(!cluster.data(follower).join("member/wal").exists());
     }
 }
 
