@@ -176,8 +176,7 @@ impl Operator<'_> {
         if self.excuse == Some(Excuse::FoundersApart) && self.voters.len() == 2 && others.len() == 1
         {
             let survivor = self.any_of(&others);
-            self.supervisor.end(survivor);
-            self.config(survivor).forces_new_cluster = true;
+            self.start_forced(survivor)?;
             self.serves()?;
             self.config(survivor).forces_new_cluster = false;
             self.copies.clear();

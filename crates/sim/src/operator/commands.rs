@@ -36,6 +36,21 @@ impl Operator<'_> {
         self.split.forget(machine);
     }
 
+    /// Starts a machine with `--force-new-cluster`. The flag counts a second time only after a
+    /// start without it, as the runbook says.
+    pub(super) fn start_forced(&mut self, machine: usize) -> Result<(), Violation> {
+        self.stop(machine);
+        if !self.forced.insert(machine) {
+            self.config(machine).forces_new_cluster = false;
+            self.start(machine);
+            self.until(TICKS_MAX, |it| it.process(machine).is_some())?;
+            self.stop(machine);
+        }
+        self.config(machine).forces_new_cluster = true;
+        self.start(machine);
+        Ok(())
+    }
+
     /// Stops a machine for good, and takes its address from the clients. It keeps its files.
     pub(super) fn retire(&mut self, machine: usize) {
         self.stop(machine);

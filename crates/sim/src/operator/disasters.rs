@@ -102,9 +102,7 @@ impl Operator<'_> {
     pub(super) fn force(&mut self, survivor: usize) -> Result<(), Violation> {
         let (old, lost) = (&self.members() - &[survivor].into(), &self.voters - &[survivor].into());
         self.lose_all_but(&[survivor].into())?;
-        self.stop(survivor);
-        self.config(survivor).forces_new_cluster = true;
-        self.start(survivor);
+        self.start_forced(survivor)?;
         self.heals()?;
         self.bring_back(&old)?;
         self.copies.push((survivor, self.files(survivor)?));

@@ -276,7 +276,7 @@ impl Operator<'_> {
             self.start(machine);
         }
         self.wait(70)?;
-        if !is_everywhere && self.mode() == AutoRepair::Full {
+        if !is_everywhere {
             // The empty members must not forget the others while those restart.
             let others = &self.members() - &volumes.keys().copied().collect();
             for machine in &others {

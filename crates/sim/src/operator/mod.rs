@@ -86,6 +86,8 @@ struct Operator<'a> {
     replicas: BTreeSet<usize>,
     /// Those whose addresses clients have.
     addresses: BTreeSet<usize>,
+    /// Those that have had `--force-new-cluster` from the operator.
+    forced: BTreeSet<usize>,
     /// Earlier files of members, since the last disaster.
     copies: Vec<(usize, Files)>,
     /// Writes that were acknowledged apart from the cluster, and that the operator has not given up.
@@ -133,6 +135,7 @@ impl<'a> Operator<'a> {
             voters,
             replicas,
             addresses,
+            forced: BTreeSet::new(),
             copies,
             strays,
             excuse: None,
