@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rpc::go_values::{self, IntegerError};
 use server::config::GoDuration;
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
 /// Formats `bytes` in double quotes with escapes, like Go's `%q`.
 pub(crate) fn quote(bytes: &[u8]) -> String {
@@ -46,13 +47,10 @@ fn push_quoted(text: &mut String, c: char) {
     text.push_str(short);
 }
 
-/// Returns whether Go prints `c` without an escape. Tested after a letter, since combining marks are printable too.
+/// Returns whether Go prints `c` without an escape.
 fn is_printable(c: char) -> bool {
-    matches!(c, ' '..='~') || {
-        let mut escaped = "a".to_owned();
-        escaped.push(c);
-        escaped.escape_debug().skip(1).eq(std::iter::once(c))
-    }
+    use GeneralCategoryGroup::{Other, Separator};
+    c == ' ' || !matches!(c.general_category_group(), Other | Separator)
 }
 
 /// Appends to a text.

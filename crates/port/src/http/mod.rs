@@ -45,7 +45,8 @@ pub struct HttpOptions {
 
 /// Converts text to a header value. Text that is not allowed in a header becomes an empty value.
 pub fn header_value(text: &str) -> HeaderValue {
-    HeaderValue::from_str(text).unwrap_or_else(|_invalid| HeaderValue::from_static(""))
+    // `from_str` takes only ASCII, but members send their names and zones in JSON.
+    HeaderValue::from_bytes(text.as_bytes()).unwrap_or_else(|_invalid| HeaderValue::from_static(""))
 }
 
 /// Refuses a method; `allowed` is a list.
@@ -72,4 +73,12 @@ pub fn answer(
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_header_value_keeps_text_that_is_not_ascii() {
+        assert_eq!(super::header_value("z\u{fc}rich").as_bytes(), "z\u{fc}rich".as_bytes());
+    }
 }

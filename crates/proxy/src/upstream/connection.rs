@@ -233,13 +233,15 @@ impl Connection {
             Sender::Proxy => return headers,
             Sender::Anonymous { requires_leader } => requires_leader,
             Sender::Token(token) => {
-                headers.extend(HeaderValue::from_str(token).ok().map(|value| (TOKEN, value)));
+                headers.extend(
+                    HeaderValue::from_bytes(token.as_bytes()).ok().map(|value| (TOKEN, value)),
+                );
                 false
             }
             Sender::Client(caller) => {
                 for (name, text) in [(TOKEN, caller.token()), (API_VERSION, caller.api_version())] {
                     // The texts come from headers, so they fit into headers.
-                    if let Some(Ok(value)) = text.map(HeaderValue::from_str) {
+                    if let Some(Ok(value)) = text.map(str::as_bytes).map(HeaderValue::from_bytes) {
                         headers.insert(name, value);
                     }
                 }

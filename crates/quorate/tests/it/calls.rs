@@ -37,7 +37,7 @@ impl Ended {
 async fn ask(address: SocketAddr, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Ended {
     let mut request = Request::builder().method("POST").uri(format!("http://{address}{path}"));
     for (name, value) in headers {
-        request = request.header(*name, *value);
+        request = request.header(*name, value.as_bytes());
     }
     let request = request.body(()).expect("valid");
     let body = Bytes::copy_from_slice(body);

@@ -519,7 +519,7 @@ fn success(body: ResponseBody) -> Response<ResponseBody> {
 fn failure(http: StatusCode, status: &Status) -> Response<ResponseBody> {
     let mut response = answer(http, JSON, error_document(status));
     if http == StatusCode::UNAUTHORIZED
-        && let Ok(message) = HeaderValue::from_str(&status.message)
+        && let Ok(message) = HeaderValue::from_bytes(status.message.as_bytes())
     {
         response.headers_mut().insert(WWW_AUTHENTICATE, message);
     }
