@@ -122,9 +122,13 @@ impl Stores {
             let left = chain.written().after(silence).0.saturating_sub(Time::now().0);
             Duration::from_millis(left.try_into().unwrap_or(0)).min(silence)
         };
-        let wait = foreign_chains(before.catalog(), cluster).map(left).max().unwrap_or_default();
+        let wait = foreign_chains(before.catalog(), cluster)
+            .into_iter()
+            .map(left)
+            .max()
+            .unwrap_or_default();
         let written = |backup: &Backup| {
-            foreign_chains(backup.catalog(), cluster).map(|it| (it.written(), it.name)).max()
+            foreign_chains(backup.catalog(), cluster).iter().map(|it| (it.written(), it.name)).max()
         };
         let end = Instant::now() + wait;
         if !wait.is_zero() {
@@ -147,14 +151,13 @@ impl Stores {
     }
 }
 
-/// Returns the chains of the current histories that share no peer URL with `cluster`, and so can run beside it.
-fn foreign_chains<'a>(
-    catalog: &'a Catalog,
-    cluster: &Bootstrap,
-) -> impl Iterator<Item = &'a Chain> {
-    let is_ours = |chain: &Chain| cluster.members.iter().any(|it| chain.is_from(&it.peer_urls));
-    let histories = catalog.current().into_iter().map(|history| catalog.chains_of(history.id));
-    histories.filter(move |chains| !chains.clone().any(is_ours)).flatten()
+/// Returns the chains of the current histories, unless one of them has a peer URL of `cluster`.
+/// Then the backup is that cluster's own, also if a drill has forked it.
+fn foreign_chains<'a>(catalog: &'a Catalog, cluster: &Bootstrap) -> Vec<&'a Chain> {
+    let is_ours = |chain: &&Chain| cluster.members.iter().any(|it| chain.is_from(&it.peer_urls));
+    let histories = catalog.current().into_iter();
+    let chains: Vec<_> = histories.flat_map(|history| catalog.chains_of(history.id)).collect();
+    if chains.iter().any(is_ours) { Vec::new() } else { chains }
 }
 
 fn peer_urls<'a>(cluster: &'a Bootstrap, name: &str) -> &'a [String] {
