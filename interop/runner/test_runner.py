@@ -32,6 +32,8 @@ class Command(unittest.TestCase):
         # Inside the checkout, because the runner reads the commit.
         self.folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(dir=CACHE)))
         shutil.copytree(INTEROP / "runner", self.folder / "runner")
+        (self.folder / "reference").mkdir()
+        shutil.copy(INTEROP / "reference/latest-release", self.folder / "reference")
         (self.folder / "suites.toml").write_text(table)
         return self.run_again(*arguments)
 

@@ -50,7 +50,9 @@ def test_a_drill_that_writes_is_a_fork_but_the_member_finds_its_own_history():
     url = directory()
     options = [f"--backup-url={url}", FAST, "--restore-from-backup=latest"]
     source, drill = backed_up(url), Cluster("drill", 1)
-    drill.start([OURS], *options)
+    # A member refuses to restore by itself while the source writes, but this start looks like any other.
+    drill.restore(UTL, restored(url)["output"], [])
+    drill.start([OURS], f"--backup-url={url}", FAST)
     drill.ctl("put", "key", "drill")
     settle(drill)
     source.ctl("put", "key", "source")
@@ -67,13 +69,13 @@ def test_a_drill_that_writes_is_a_fork_but_the_member_finds_its_own_history():
     backup("verify", url)
 
 
-def test_a_cluster_that_comes_back_empty_is_a_fork_until_one_is_chosen():
+def test_a_cluster_that_begins_again_is_a_fork_until_one_is_chosen():
     url = directory()
     cluster = backed_up(url)
     put_all(cluster, ["key"])
     settle(cluster)
     cluster.remove()
-    cluster.start([OURS], f"--backup-url={url}", FAST)
+    cluster.start([OURS], f"--backup-url={url}", FAST, "--initial-cluster-token=new")
     eventually("the member reports it", lambda: metric(cluster, 'quorate_backup_problems{kind="fork"}'))
     assert "The backup has forked" in doctor(cluster)
     listed = backup("list", url)
@@ -91,8 +93,11 @@ def test_each_restore_of_three_members_raises_the_revision():
     put_all(source, map(str, range(5)), per_request=1)
     source.stop()
     chain, cluster, seen = backup("list", url)["chains"][0]["name"], Cluster("three", 3), 6
-    for revision in [5, 2, 2]:
-        options = [f"--backup-url={url}", FAST, f"--restore-from-backup={chain}@{revision}"]
+    # At other addresses, the members would first wait a minute to see whether the source still runs.
+    cluster.peers[0] = source.peers[0]
+    cluster.name_first(3)
+    for attempt, revision in enumerate([5, 2, 2]):
+        options = [f"--backup-url={url}", FAST, f"--restore-from-backup={chain}@{revision}", f"--initial-cluster-token={attempt}"]
         cluster.start([OURS], *options, members=[0, 1])
         settle(cluster)
         cluster.start([OURS], *options, members=[2])
@@ -107,7 +112,7 @@ def test_each_restore_of_three_members_raises_the_revision():
     cluster.start([OURS])
     assert content(cluster)["revision"] > seen
     cluster.remove()
-    backup("delete", url, f"--history={backup('list', url)['histories'][1]['name']}", "--force")
+    backup("delete", url, f"--history={backup('list', url)['histories'][1]['name']}", "--force", "--apply")
     backup("verify", url)
 
 
@@ -151,10 +156,10 @@ def test_a_cluster_that_shrinks_to_one_member_keeps_its_window_and_settles_no_fo
     for _ in range(2):
         shrink_and_restart()
         assert backup("verify", url)["window"]["first"]["revision"] == 1 and restored(url, "--to-revision=2")
-    shutil.rmtree(min((WORK / "store").iterdir()))
+    shutil.rmtree(min((WORK / "store").glob("2*")))
     assert "should reach back to" in refused("utl", "backup", "verify", url)
     cluster.remove()
-    cluster.start([OURS], f"--backup-url={url}", FAST)
+    cluster.start([OURS], f"--backup-url={url}", FAST, "--initial-cluster-token=new")
     settle(cluster)
     shrink_and_restart()
     assert "has forked" in refusal(url)
