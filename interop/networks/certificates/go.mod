@@ -1,6 +1,6 @@
 module quorate/interop/networks/certificates
 
-go 1.27.0
+go 1.26.0
 
 tool (
 	github.com/cloudflare/cfssl/cmd/cfssl
