@@ -109,7 +109,7 @@ def test_lost_volume_while_cut_off():
     pod = release.lose_volume("kv-2")
     run(*pod.host.enter, "ip", "link", "set", "lan", "down")
     pod.start()
-    eventually("the pod says why it waits", lambda: "did not answer" in pod.log.read_text(), TIMEOUT)
+    eventually("the pod says why it waits", lambda: "too few members have answered" in pod.log.read_text(), TIMEOUT)
     run(*pod.host.enter, "ip", "link", "set", "lan", "up")
     has_rejoined(release, old)
 
