@@ -19,6 +19,8 @@ pub enum Reason {
     FewRestored,
     /// It is to force a new cluster of nothing.
     ForcedWithoutData,
+    /// It is to force a new cluster, but a majority of its cluster serves.
+    ForcedBesideMajority,
     /// It is a new replica, and was added as a voter.
     ReplicaVotes,
     /// The cluster does not list it.
@@ -89,7 +91,7 @@ impl Reason {
             Self::NotNew | Self::OtherCluster | Self::NoCluster | Self::Silent => {
                 Remedy::NameMembers
             }
-            Self::ForcedWithoutData => Remedy::RemoveForce,
+            Self::ForcedWithoutData | Self::ForcedBesideMajority => Remedy::RemoveForce,
             Self::NoQuorum | Self::RemovalUnexplained => Remedy::RecoverMajority,
         }
     }

@@ -13,6 +13,10 @@ pub struct Running<'a> {
     pub member: u64,
     /// Its view, which must be newer than those that it is compared with.
     pub view: &'a View,
+    /// The name in its settings.
+    pub name: &'a str,
+    /// The peer URLs in its settings.
+    pub urls: &'a [String],
     /// `--initial-cluster-token`.
     pub token: &'a str,
     /// Whether it has been ready since its start.
@@ -80,7 +84,11 @@ impl Running<'_> {
         }
         let local = self.local()?;
         if !local.is_claimed_by(other) || is_planted(Planted::LateCallersIgnored) {
-            return None;
+            // A lone voter's volume may be mounted in the place of another cluster's member.
+            let placed = Local { name: self.name, urls: self.urls, ..local };
+            let is_misplaced = local.entry_in(other).is_none() && placed.is_claimed_by(other);
+            return (is_misplaced && local.is_alone && other.is_confirmed)
+                .then_some(Reaction::Pause);
         }
         let is_confirmed = other.is_confirmed || is_planted(Planted::UnconfirmedProof);
         if is_confirmed && self.has_most_voters_in(other) {
@@ -165,6 +173,8 @@ mod tests {
             let running = Running {
                 member: 1,
                 view: &view,
+                name: "m1",
+                urls: &[],
                 token: "etcd-cluster",
                 has_served: true,
                 has_writes: true,

@@ -20,6 +20,8 @@ pub struct SplitWatch {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) data_dir: DataDir,
     pub(crate) segment_bytes: u64,
+    pub(crate) name: String,
+    pub(crate) urls: Vec<String>,
     pub(crate) token: String,
     pub(crate) promotion: Option<Promotion>,
     /// Keeps a replica from serving until it has asked the others for a promotion.
@@ -50,6 +52,8 @@ impl SplitWatch {
         let running = Running {
             member: status.member(),
             view: own,
+            name: &self.name,
+            urls: &self.urls,
             token: &self.token,
             has_served: status.is_announced(),
             has_writes: has_writes(reader),

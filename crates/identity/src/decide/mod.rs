@@ -171,9 +171,13 @@ pub fn decide(facts: Facts) -> Decision {
             Decision::Resume
         }
         (Files::Restored, _, _) => after_restore(facts),
-        (Files::Unchecked | Files::Removed | Files::Replaced | Files::LeftBehind, Ordered, _) => {
-            Decision::Force
-        }
+        (Files::Unchecked, Ordered, _) => match facts.peers {
+            Peers::Unasked => Decision::Ask,
+            // The others would be told that they are removed, and may have more writes.
+            Peers::KnownToQuorum => Decision::Refuse(Reason::ForcedBesideMajority),
+            _ => Decision::Force,
+        },
+        (Files::Removed | Files::Replaced | Files::LeftBehind, Ordered, _) => Decision::Force,
         (Files::Empty | Files::Emptied, Ordered, _) if bootstraps_alone => without_data(facts, Off),
         (Files::Empty | Files::Emptied | Files::IdAssigned, Ordered, _) => {
             Decision::Refuse(Reason::ForcedWithoutData)
@@ -249,17 +253,16 @@ fn with_lost_entries(facts: Facts) -> Decision {
 /// A restored member is a founder too. For example, a start script restores a snapshot whenever the
 /// volume is empty, and a member that has run loses its volume. It must not vote under its old id.
 /// It never rejoins either, because an operator may be restoring one member after the other.
-/// A force flag may be older than the restore, so it acts only if no majority answers.
+/// A force flag may be older than the restore, so it never removes the others of that restore.
 fn after_restore(facts: Facts) -> Decision {
-    let forces = facts.force == Force::Ordered;
     let has_lapsed = facts.peers == Peers::New && !facts.is_alone;
     match facts.peers {
         Peers::Unasked => Decision::Ask,
         peers if !peers.has_no_cluster() || (facts.was_claimed && !has_lapsed) => {
             Decision::Wait(Reason::RestoredAgain)
         }
-        Peers::New | Peers::MostNew if !(forces && facts.is_alone) => Decision::Resume,
-        _ if forces => Decision::Force,
+        _ if facts.force == Force::Ordered && facts.is_alone => Decision::Force,
+        Peers::New | Peers::MostNew => Decision::Resume,
         _ => Decision::Wait(Reason::FewRestored),
     }
 }

@@ -111,6 +111,8 @@ fn only_an_operator_overrides_a_verdict() {
             || (it.files == Files::Restored && matches!(it.peers, Peers::New | Peers::MostNew))
     });
     only_if(Decision::Force, |it| it.force == Force::Ordered);
+    only_if(Decision::Force, |it| it.files != Files::Restored || it.is_alone);
+    only_if(Decision::Force, |it| it.files != Files::Unchecked || it.peers != Peers::KnownToQuorum);
     for facts in all().filter(|it| it.files == Files::LeftBehind && it.force != Force::Ordered) {
         assert_eq!(decide(facts), Decision::Refuse(Reason::LeftBehind));
     }
@@ -150,8 +152,12 @@ fn the_procedures_of_etcd_work_in_every_mode() {
         let expected: &[Decision] = match (facts.files, facts.force, facts.first_start, facts.peers)
         {
             (Files::Unchecked, Force::No, _, _) => &[Decision::Resume],
-            (Files::Unchecked, Force::Ordered, _, _)
-            | (Files::Restored, Force::Ordered, _, Peers::Silent) => &[Decision::Force],
+            (Files::Unchecked, Force::Ordered, _, Peers::Silent | Peers::KnownWithoutQuorum) => {
+                &[Decision::Force]
+            }
+            (Files::Restored, Force::Ordered, _, Peers::New) if facts.is_alone => {
+                &[Decision::Force]
+            }
             (Files::Empty | Files::Emptied, Force::No, Joins, Peers::Added) => {
                 &[Decision::Join, Decision::LookUp]
             }

@@ -184,7 +184,9 @@ impl Comparison {
         let check = || {
             let view = &View { members: own.list.own(), ..own.view() };
             let (member, token) = (real_id(id), token.text());
-            let running = Running { member, view, token, has_served, has_writes, is_following };
+            let (name, urls) = ("", &[]);
+            let running =
+                Running { member, view, name, urls, token, has_served, has_writes, is_following };
             running.check(&other.view())
         };
         REACTIONS.with_borrow_mut(|known| known.entry(self).or_insert_with(check).clone())

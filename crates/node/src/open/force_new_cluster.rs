@@ -22,11 +22,10 @@ use storage::LogPosition;
 use storage::backend::Backend;
 
 use super::new_cluster::change_entry;
-use super::restore::revision_by_clock;
+use super::restore::raised_revision;
 use crate::ApplyObserver;
 use crate::consensus::RecoveredLog;
 use crate::internal::encode;
-use crate::standby::plan::REVISION_BUMP;
 
 /// Appends entries to the log that remove all other members, and commits the whole log. Returns these entries.
 /// They ask for a higher revision if another voter may have had more writes, or if the log `has_lost_entries`.
@@ -129,7 +128,7 @@ impl Raise {
         }
         machine.commit()?;
         let from = machine.reader().revision();
-        let to = from.saturating_add(REVISION_BUMP).max(revision_by_clock(unix_ms));
+        let to = raised_revision(from, unix_ms);
         machine::raise_revision(backend, machine.membership(), self.start, to)?;
         tracing::warn!(from, to, "forcing a new cluster: the revision is raised and compacted");
         Ok(())

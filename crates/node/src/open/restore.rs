@@ -20,7 +20,7 @@ use super::new_cluster::{BOOTSTRAP_TERM, NewCluster};
 use crate::standby::plan::REVISION_BUMP;
 use crate::{Bootstrap, StartError};
 
-/// The beginning of 2026, from which [`revision_by_clock`] counts.
+/// The beginning of 2026, from which [`raised_revision`] counts.
 const CLOCK_EPOCH_MS: u64 = 1_767_225_600_000;
 /// More than a cluster writes on average. Revisions keep to 14 digits, which Lua's clients print exactly, until 2057.
 const REVISIONS_PER_MS: u64 = 100;
@@ -52,17 +52,21 @@ impl Restore<'_> {
         cluster: &Bootstrap,
         unix_ms: u64,
     ) -> Result<i64, storage::Fault> {
-        let by_clock = if cluster.members.len() == 1 { revision_by_clock(unix_ms) } else { 0 };
-        let lowest = snapshot.restored_revision_min()?.max(by_clock);
-        Ok(lowest.saturating_sub(snapshot.last_revision()?).max(REVISION_BUMP))
+        let from = snapshot.last_revision()?;
+        let to = raised_revision(from, if cluster.members.len() == 1 { unix_ms } else { 0 });
+        Ok(to.max(snapshot.restored_revision_min()?).saturating_sub(from))
     }
 }
 
 /// Returns a revision that is above those of a cluster which an earlier restore or force has made of the same data. The
-/// data itself has no trace of that cluster.
-pub(super) fn revision_by_clock(unix_ms: u64) -> i64 {
+/// data itself has no trace of that cluster, so the clock decides.
+///
+/// The result stays with the clock if it can. A billion more would be three hours ahead of the
+/// clock, and a second attempt in that time would use the same revisions again.
+pub(super) fn raised_revision(from: i64, unix_ms: u64) -> i64 {
     let revision = unix_ms.saturating_sub(CLOCK_EPOCH_MS).saturating_mul(REVISIONS_PER_MS);
-    i64::try_from(revision).unwrap_or(0)
+    let by_clock = i64::try_from(revision).ok().filter(|by_clock| *by_clock > from);
+    by_clock.unwrap_or_else(|| from.saturating_add(REVISION_BUMP))
 }
 
 /// Why a snapshot cannot be restored.
@@ -216,4 +220,20 @@ fn write_log(
         hard_state,
     )?;
     Ok(wal.sync()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_raise_is_above_earlier_raises_of_any_data() {
+        let now = CLOCK_EPOCH_MS + 1_000_000_000;
+        let first = raised_revision(7, now);
+        let second = raised_revision(first + 1, now + 1000);
+        let again = raised_revision(first + 1, now + 2000);
+        assert!(first + 1 < second && second < again);
+        assert!(again < raised_revision(7, now + 3000));
+        assert_eq!(raised_revision(again, now), again + REVISION_BUMP, "the clock is behind");
+    }
 }

@@ -28,7 +28,7 @@ impl Startup {
             && self.decision == Decision::Resume
         {
             tracing::warn!(
-                "ignoring --force-new-cluster, because most members of this restore are up; remove the flag"
+                "ignoring --force-new-cluster, because several members were restored; remove the flag"
             );
         }
         let identity = Identity { member: status.member(), cluster: status.cluster() };
@@ -57,6 +57,8 @@ impl Startup {
             disk: self.disk,
             data_dir,
             segment_bytes: self.config.wal.segment_bytes,
+            urls: self.config.own_urls(),
+            name: self.config.name,
             token: self.config.bootstrap.cluster_token,
             promotion,
             awaits_comparison: (status.standby().is_some() || promotion.is_some()).into(),
@@ -75,8 +77,9 @@ impl Startup {
         let pending = Pending { peers, ..new };
         let data_dir = self.config.directories();
         create_dir_all(&*self.disk, &data_dir.member())?;
-        self.directory.journal =
-            Journal::change(&*self.disk, &data_dir, |it| it.pending = Some(pending))?;
+        // A rejoin that has begun keeps its approval, which explains the removal of the old ID.
+        let note = |journal: &mut Journal| _ = journal.pending.get_or_insert(pending);
+        self.directory.journal = Journal::change(&*self.disk, &data_dir, note)?;
         Ok(())
     }
 

@@ -65,7 +65,8 @@ impl Startup {
     pub(super) fn explain(&self, reason: Reason) -> Refused {
         let (mut text, remedy) = (self.text(reason), reason.remedy());
         let has_quorum = self.heard.outcome.view.is_confirmed;
-        let is_about_settings = matches!(reason, Reason::ForcedWithoutData | Reason::ReplicaVotes);
+        let is_about_settings =
+            reason.remedy() == Remedy::RemoveForce || reason == Reason::ReplicaVotes;
         let is_founding =
             self.problem().is_none() && matches!(reason, Reason::Silent | Reason::FewRestored);
         let needs_majority = !is_about_settings && !is_founding && reason != Reason::Files;
@@ -124,12 +125,10 @@ impl Startup {
             ),
             Reason::FewRestored => format!(
                 "{root} is restored, and too few members of that restore answer ({heard}). Restore the same snapshot on them, \
-                 and start them. If only this member has lost its data, {add_again}"
+                 and start them. To continue with this member alone, restore it with no other member in \
+                 --initial-cluster. If only this member has lost its data, {add_again}"
             ),
-            Reason::ForcedWithoutData => format!(
-                "--force-new-cluster is set, but {root} has no data. Remove the flag here, and set it only on the one \
-                 member that has the data"
-            ),
+            Reason::ForcedWithoutData | Reason::ForcedBesideMajority => self.refused_force(reason),
             Reason::ReplicaVotes => StartError::ReplicaVotes.to_string(),
             Reason::NoMember => format!(
                 "{problem}, and this member is not part of the cluster: it was removed, or never added ({heard}). Run \
@@ -185,6 +184,22 @@ impl Startup {
                  directory or volume since, the newer data is there. Otherwise start it again when the cluster serves"
             ),
         }
+    }
+
+    fn refused_force(&self, reason: Reason) -> String {
+        if reason == Reason::ForcedWithoutData {
+            return format!(
+                "--force-new-cluster is set, but {} has no data. Remove the flag here, and set it \
+                 only on the one member that has the data",
+                self.config.data_dir.display()
+            );
+        }
+        format!(
+            "--force-new-cluster is set, but a majority of the cluster serves, and may have writes \
+             that this member lacks ({}). Remove the flag; or, to give up the other members, stop \
+             them first",
+            self.heard.summary
+        )
     }
 
     fn awaiting_founders(&self) -> String {

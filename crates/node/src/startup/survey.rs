@@ -168,7 +168,7 @@ impl Startup {
             (_, Peers::Added | Peers::Reserved | Peers::KnownToQuorum) => Duration::ZERO,
             (Files::Removed | Files::Vanished, _) => REMOVED_TIMEOUTS * timeout,
             (Files::Replaced, _) => REPLACED_TIMEOUTS * timeout,
-            (Files::Empty | Files::Emptied | Files::Restored, peers)
+            (Files::Empty | Files::Emptied | Files::Restored | Files::Unchecked, peers)
                 if peers.has_no_cluster() && outcome.cluster.is_empty() =>
             {
                 self.config.repair.listen_time
@@ -193,6 +193,8 @@ impl Startup {
         let paused = Running {
             member: run.owner.member,
             view: &view,
+            name: &self.config.name,
+            urls: &[],
             token: &self.config.bootstrap.cluster_token,
             has_served: true,
             has_writes: run.has_writes,

@@ -23,6 +23,14 @@ fn smoke_seeds_are_good_and_equal_twice() {
     runner::smoke(0..seed_count(12) as u64).unwrap_or_else(|violation| panic!("{violation}"));
 }
 
+/// An empty member has the approval for its rejoin, and then meets its cluster without a quorum.
+#[test]
+fn a_rejoin_goes_on_after_a_lost_quorum() {
+    if let Err(violation) = runner::run_seed(20168, false).result {
+        panic!("{violation}; {}", runner::replay(20168));
+    }
+}
+
 #[test]
 fn the_cluster_gets_over_each_lasting_fault_of_its_leader() {
     for fault in Lasting::ALL.into_iter().step_by(if is_full_size() { 1 } else { 6 }) {

@@ -125,3 +125,46 @@ async fn a_member_that_is_restored_again_does_not_vote() {
     let value = cluster.client(2).await.get("key").await.expect("it serves");
     assert_eq!(value.as_deref(), Some(&b"after the restore"[..]));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_cluster_is_forced_beside_a_majority_that_serves() {
+    let mut cluster = three(&[]).await;
+    cluster.stop(2);
+    cluster.wait_for_leader().await;
+    cluster.client(0).await.put("key of two", "1").await.expect("acknowledged");
+    cluster.places[2].flags.push("--force-new-cluster".to_owned());
+    launch(&mut cluster, 2);
+    assert_refuses(&mut cluster, 2, "a majority of the cluster serves");
+    assert_eq!(keys(&cluster, 0).await, 51);
+
+    (0..2).for_each(|number| cluster.kill(number));
+    assert!(launch(&mut cluster, 2).serves());
+    assert_eq!(cluster.members(2).await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_force_flag_removes_no_member_of_a_restore() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let backup = directory.path().join("backup.db");
+    let mut cluster = with_backup(&backup).await;
+    for number in 0..3 {
+        cluster.kill(number);
+        restore(&cluster, number, &backup);
+    }
+    cluster.places[0].flags.push("--force-new-cluster".to_owned());
+    launch(&mut cluster, 0).wait_for_line("too few members of that restore answer");
+    assert!(launch(&mut cluster, 1).serves());
+    assert_eq!(cluster.members(1).await.len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_pauses_on_the_volume_of_an_unrelated_cluster() {
+    let (mut cluster, mut other) = (three(&[]).await, Cluster::start(1).await);
+    other.client(0).await.put("foreign", "1").await.expect("acknowledged");
+    other.stop(0);
+    cluster.stop(2);
+    std::fs::remove_dir_all(cluster.data(2)).expect("ours");
+    std::fs::rename(other.data(0), cluster.data(2)).expect("ours");
+    launch(&mut cluster, 2).wait_for_line("restart it on its own volume");
+    assert_eq!(keys(&cluster, 0).await, 50);
+}
