@@ -52,6 +52,13 @@ const DATA: [&str; 8] = [
     "restore-from-url",
 ];
 
+/// Other names that people give some of those.
+const DATA_ALIASES: [(&str, &str); 3] = [
+    ("data-dir", "data-directory"),
+    ("backup-key-file", "backup-key"),
+    ("restore-from-backup", "restore-backup"),
+];
+
 fn flags() -> impl Iterator<Item = &'static str> {
     CERTIFICATES.iter().flat_map(|(flags, _)| *flags).chain(OTHERS).chain(DATA)
 }
@@ -81,6 +88,9 @@ fn is_lenient(flag: &str, text: &str) -> bool {
 
 /// Returns whether `word` is `name`, in any case and with any separators, or with a few wrong letters.
 fn resembles(word: &str, name: &str) -> bool {
+    if DATA_ALIASES.iter().any(|(flag, alias)| *flag == name && resembles(word, alias)) {
+        return true;
+    }
     let letters = |text: &str| text.replace(['-', '_', '.', ' '], "").to_lowercase();
     let (word, name) = (letters(word), letters(name));
     let typos_max = (name.len() / 7).min(2);
@@ -180,7 +190,7 @@ pub(super) fn check_replaced(
             continue;
         };
         return Err(format!(
-            "{name} would have no effect, because the configuration file replaces it: move it into the file, or remove it"
+            "{name} would have no effect, because the configuration file replaces it: set this value in the file, or remove it"
         ));
     }
     check_variables(environment, file)
@@ -453,6 +463,7 @@ mod tests {
             ("ETCD_BACKUP_ULR=/a", "ETCD_BACKUP_URL?"),
             ("ETCD_AUTOREPAIR=full", "ETCD_AUTO_REPAIR?"),
             ("ETCD_BACKUP_KEYFILE=k --backup-url=/a", "ETCD_BACKUP_KEY_FILE?"),
+            ("ETCD_BACKUP_KEY=k --backup-url=/a", "ETCD_BACKUP_KEY_FILE?"),
             ("ETCD_BACKUP_RETENSION=0 --backup-url=/a", "ETCD_BACKUP_RETENTION?"),
             ("ETCD_RESTORE_FROM_BAKUP=latest", "ETCD_RESTORE_FROM_BACKUP?"),
         ] {

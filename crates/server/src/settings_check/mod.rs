@@ -48,7 +48,10 @@ fn check(config: &Config, environment: &Environment) -> Result<(), Exit> {
     node_options::services(config, node_options::connections(config).responses)
         .map_err(start_failed)?;
     if config.cluster.force_new {
-        tracing::warn!("--force-new-cluster acts at a start; this check removes no member");
+        tracing::warn!(
+            "--force-new-cluster acts at a start, unless the previous start had it too; this check \
+             removes no member"
+        );
     }
     if config.auth.root.is_some() && wal::exists(&OsDisk, data_dir.wal()).map_err(start_failed)? {
         tracing::warn!(

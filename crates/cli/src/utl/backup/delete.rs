@@ -43,8 +43,9 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     let chains: Vec<&Chain> =
         backup.catalog().chains().filter(|chain| scope.includes(chain)).collect();
     let is_recent = |chain: &&Chain| chain.written() > Time::now().before(SILENCE_MIN);
+    let is_applied = values.bool(&APPLY);
     if let Some(Chain { name, .. }) =
-        chains.iter().copied().find(is_recent).filter(|_| !values.bool(&FORCE))
+        chains.iter().copied().find(is_recent).filter(|_| is_applied && !values.bool(&FORCE))
     {
         return Err(Failure::new(
             ERROR,
@@ -54,7 +55,6 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
             ),
         ));
     }
-    let is_applied = values.bool(&APPLY);
     if is_applied {
         backup.delete(scope, &mut steps()).await?;
     }
