@@ -107,7 +107,7 @@ def main() -> None:
     node.init("3.7.5-quorate")
     node.start_add_ons()
     node.sh(f"kubectl create -f - <<<'{json.dumps(STORAGE_CLASS)}'")
-    passed = [f"{name}={os.environ[name]}" for name in ["BIN", "SERVER", "WORK", "PYTHONPATH", "PACKAGES", "JOBS"] if name in os.environ]
+    passed = [f"{name}={os.environ[name]}" for name in ["BIN", "SERVER", "WORK", "PYTHONPATH", "PACKAGES", "JOBS", "LATEST"] if name in os.environ]
     sys.exit(subprocess.call([*node.enter, *passed, "env", f"--chdir={os.getcwd()}", sys.executable, *sys.argv[1:]]))
 
 

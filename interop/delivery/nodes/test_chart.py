@@ -273,7 +273,7 @@ def test_move_from_bitnami():
         keep = "test $? = 0; { declare -f; declare -p password saved; } >shell\n"
         resume = ". ./shell\n"
         release.sh(release.text("bitnami-password") + release.text("bitnami-save") + keep)
-        release.follow("snapshot")
+        release.follow("bitnami-restore")
         release.follow("start")
 
         switch = resume + release.text("bitnami-switch")
@@ -282,7 +282,7 @@ def test_move_from_bitnami():
         release.sh(resume + release.text("bitnami-save") + keep)
         release.refuses(switch, "has revision 4, the old cluster 4, the new cluster 3")
         release.follow("uninstall")
-        release.follow("snapshot")
+        release.follow("bitnami-restore")
         release.follow("start")
         release.sh(switch)
 
