@@ -53,7 +53,7 @@ class Node:
         # PostgreSQL refuses to run as root.
         command = ["unshare", "--map-user=postgres", "--map-group=postgres", "--pid", "--fork", "--kill-child", "--mount-proc"]
         with open(WORK / f"{self.name}.log", "ab") as log:
-            self.process = subprocess.Popen([*command, sys.executable, "-m", "patroni", path], stdout=log, stderr=log)
+            self.process = subprocess.Popen([*command, pathlib.Path(sys.executable).with_name("patroni"), path], stdout=log, stderr=log)
         atexit.register(self.process.kill)
 
     def fail(self):

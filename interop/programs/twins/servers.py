@@ -99,7 +99,7 @@ class Patroni(Server):
         # PostgreSQL refuses to run as root.
         unshare = ["unshare", "--map-user=postgres", "--map-group=postgres", "--ipc", "--pid", "--kill-child", "--mount-proc"]
         (self.folder / "data/postmaster.pid").unlink(missing_ok=True)
-        return [f"PYTHONPATH={path}", *unshare, PROGRAMS / "patroni-newest/bin/python", "-m", "patroni", config]
+        return [f"PYTHONPATH={path}", *unshare, PROGRAMS / "patroni-newest/bin/patroni", config]
 
     def request(self) -> tuple[str, str, Any]:
         return "GET", "/primary", None

@@ -41,7 +41,8 @@ async fn lists_larger_than_the_memory_for_responses_pass_unless_they_have_to_be_
     }
     assert!(
         plain.list("n/k").await.unwrap()
-            == Client::connect(&member).await.list("n/k").await.unwrap()
+            == Client::connect(&member).await.list("n/k").await.unwrap(),
+        "the proxy's list differs"
     );
     assert_eq!(inside.list("k3").await.unwrap().kvs[4].key, "k34");
     assert!(inside.list("k").await.unwrap_err().message().contains("--answer-memory-bytes"));

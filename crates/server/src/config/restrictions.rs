@@ -464,8 +464,8 @@ mod tests {
             ("ETCD_AUTOREPAIR=full", "ETCD_AUTO_REPAIR?"),
             ("ETCD_BACKUP_KEYFILE=k --backup-url=/a", "ETCD_BACKUP_KEY_FILE?"),
             ("ETCD_BACKUP_KEY=k --backup-url=/a", "ETCD_BACKUP_KEY_FILE?"),
-            ("ETCD_BACKUP_RETENSION=0 --backup-url=/a", "ETCD_BACKUP_RETENTION?"),
-            ("ETCD_RESTORE_FROM_BAKUP=latest", "ETCD_RESTORE_FROM_BACKUP?"),
+            ("ETCD_BACKUP_RETENTIOM=0 --backup-url=/a", "ETCD_BACKUP_RETENTION?"),
+            ("ETCD_RESTORE_FROM_BACKUQ=latest", "ETCD_RESTORE_FROM_BACKUP?"),
         ] {
             for file in ["", "name: a"] {
                 assert_refused(words, file, words.split('=').next().unwrap(), meant);
