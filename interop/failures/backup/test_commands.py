@@ -135,6 +135,6 @@ def test_another_member_s_chain_replaces_a_damaged_one():
     damaged.write_bytes(damaged.read_bytes()[:-9])
     assert damaged.name in refused("utl", "backup", "verify", url)
     assert content(in_etcd(url)) == expected
-    assert "--force" in refused("utl", "backup", "delete", url, f"--chain={chain}")
+    assert "--force" in refused("utl", "backup", "delete", url, f"--chain={chain}", "--apply")
     backup("delete", url, f"--chain={chain}", "--force", "--apply")
     assert len(backup("verify", url)["chains"]) == 1
