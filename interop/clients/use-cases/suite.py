@@ -68,6 +68,10 @@ class Unconditional(http.server.BaseHTTPRequestHandler):
     def forward(self):
         path, _, query = self.path.partition("?")
         kept = [field for field in query.split("&") if not field.startswith("prev")]
+        # Hosts choose the same subnet only if one reads the list before the other writes. That is
+        # rare, so every list is as old as can be. The conditions would make that harmless.
+        if path.endswith("/subnets") and "wait=true" not in kept:
+            path += "/none"
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         connection = http.client.HTTPConnection(self.member)
         connection.request(self.command, f"{path}?{'&'.join(kept)}", body, dict(self.headers))
