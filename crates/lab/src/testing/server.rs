@@ -231,6 +231,9 @@ impl Server {
             let (name, state) = (read("comm"), state.unwrap_or_default());
             lines.push(format!("  {}: {state} in {}", name.trim_end(), read("wchan")));
         }
+        // A pool of idle threads would push the test's own message out of a report.
+        lines[1..].sort();
+        lines.dedup();
         lines.join("\n")
     }
 

@@ -37,6 +37,7 @@ const PAGE_ROOM_BYTES: usize = 2 << 20;
 /// The size of a list that is to be read again.
 struct Measure {
     records_len: usize,
+    page_len_max: usize,
     end: RangeEnd,
     pages: PageReader,
     /// What its pager holds.
@@ -57,12 +58,13 @@ pub(crate) async fn read(
     let header_revision = pager.header_revision();
     let mut pages = PageReader::new(pager, context, permit);
     let mut kvs = Vec::new();
-    let (mut records, mut records_len) = (0, 0);
+    let (mut records, mut records_len, mut page_len_max) = (0, 0, 0);
     let mut end = loop {
         let Page { kvs: page, end } = pages.next().await?;
         records += page.len();
         let page_len = page.iter().map(|record| field_len(2, record.len())).sum::<usize>();
         records_len += page_len;
+        page_len_max = page_len.max(page_len_max);
         if records_len > HELD_BYTES_MAX || !account.take(page_len) {
             break end;
         }
@@ -80,13 +82,15 @@ pub(crate) async fn read(
         let Some((more, count)) = end else {
             let lengths = pages.next_with(RangePager::measure).await?;
             records += lengths.kvs.len();
-            records_len += lengths.kvs.iter().map(|len| field_len(2, *len)).sum::<usize>();
+            let page_len = lengths.kvs.iter().map(|len| field_len(2, *len)).sum::<usize>();
+            records_len += page_len;
+            page_len_max = page_len.max(page_len_max);
             end = lengths.end;
             continue;
         };
         pages.rewind();
         let end = RangeEnd { more, count };
-        let measure = Measure { records_len, end, pages, held: account.close() };
+        let measure = Measure { records_len, page_len_max, end, pages, held: account.close() };
         let header = context.header(header_revision);
         let payload = send_in_pages(&header, measure, budget).await?;
         return Ok(Ranged { payload, revision: header_revision, kvs: records, count });
@@ -121,11 +125,15 @@ async fn send_in_pages(
     measure: Measure,
     budget: &Budget,
 ) -> Result<Payload, Status> {
-    let Measure { records_len, end, pages, held } = measure;
+    let Measure { records_len, page_len_max, end, pages, held } = measure;
+    // A list keeps this room until its last page, because clients report a message that breaks off
+    // as `Internal`, whatever the status. One page is read while the one before is still being sent.
+    let room =
+        pages.context.reserve_response(budget, PAGE_ROOM_BYTES.min(2 * page_len_max)).await?;
     let len = range_len(header, records_len, end);
     let mut pages = Pages {
         head: Some(range_head(header, len)),
-        reader: Some((pages, budget.clone())),
+        reader: Some((pages, room)),
         records: VecDeque::new(),
         end: Some(end),
         held: None,
@@ -212,11 +220,11 @@ impl PageReader {
 #[derive(Debug)]
 pub(crate) struct Pages {
     head: Option<BytesMut>,
-    /// With the budget for pages; `None` when all is read.
-    reader: Option<(PageReader, Budget)>,
+    /// With the room for its pages; `None` when all is read.
+    reader: Option<(PageReader, Reservation)>,
     records: VecDeque<Record>,
     end: Option<RangeEnd>,
-    /// Reserved for `records`.
+    /// Reserved for `records`, when all is read.
     held: Option<Reservation>,
     _pager_held: Option<Reservation>,
 }
@@ -261,19 +269,11 @@ impl Pages {
     }
 
     async fn read_page(&mut self) -> Result<(), Status> {
-        let Some((reader, budget)) = &mut self.reader else { return Ok(()) };
-        let mut held = reader.context.reserve_response(budget, PAGE_ROOM_BYTES).await?;
+        let Some((reader, _room)) = &mut self.reader else { return Ok(()) };
         let page = reader.next().await?;
-        let page_len = page.kvs.iter().map(|record| field_len(2, record.len())).sum();
-        held.shrink_to(page_len);
-        // What is left of the last page's reservation continues with this one's.
-        match &mut self.held {
-            Some(rest) => rest.merge(held),
-            None => self.held = Some(held),
-        }
         self.records.extend(page.kvs);
         if page.end.is_some() {
-            self.reader = None;
+            self.held = self.reader.take().map(|(_reader, room)| room);
         }
         Ok(())
     }
