@@ -306,9 +306,13 @@ pub(crate) fn wants_new_token(error: &Error, has_password: bool) -> bool {
     }
 }
 
+/// How the gRPC library reports a stream that has ended without a status.
+const NO_STATUS: &str = "protocol error: missing grpc-status trailer";
+
 /// Returns whether the transport failed, as opposed to the member.
 pub(crate) fn is_transport(status: &Status) -> bool {
-    std::error::Error::source(status).is_some()
+    // HAProxy ends an idle stream, or one whose member has gone, without a status.
+    std::error::Error::source(status).is_some() || status.message().starts_with(NO_STATUS)
 }
 
 /// Returns whether there was no connection for the request.

@@ -135,8 +135,10 @@ fn status(headers: &HeaderMap) -> Option<Result<(), Failure>> {
 
 /// `h2` gives the error of a GOAWAY frame only to the streams above the last one that the frame
 /// accepts. The others get an I/O error when the connection closes.
+///
+/// `REFUSED_STREAM` promises nothing. HAProxy sends it for calls that were open when their member died.
 fn is_refusal(error: &h2::Error) -> bool {
-    error.is_remote() && (error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM))
+    error.is_remote() && error.is_go_away()
 }
 
 fn incomplete() -> Failure {

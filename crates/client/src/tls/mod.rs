@@ -2,6 +2,7 @@
 
 mod deprecated;
 mod files;
+mod renewed;
 mod verifier;
 
 use std::io;
@@ -23,7 +24,6 @@ pub use verifier::{RuleVerifier, Rules};
 
 /// Reads the files of `tls` and creates the configuration of all connections.
 pub(crate) fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, Error> {
-    let provider = rustls::crypto::aws_lc_rs::default_provider();
     let roots = match &tls.cacert {
         _ if tls.skip_verify => None,
         Some(path) => Some(read_roots(path)?),
@@ -32,7 +32,7 @@ pub(crate) fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, Error> {
     let verifier = RuleVerifier::new(Rules { roots: roots.map(Arc::new), ..Rules::default() });
     let pair = match (&tls.cert, &tls.key) {
         (None, None) => None,
-        (Some(cert), Some(key)) => Some(Arc::new(read_pair(cert, key, &provider)?.into())),
+        (Some(cert), Some(key)) => Some(renewed::RenewedPair::read(cert, key)?),
         (cert, key) => {
             let text = |path: &Option<std::path::PathBuf>| {
                 path.as_ref().map_or_default(|path| path.display().to_string())
@@ -40,7 +40,13 @@ pub(crate) fn client_config(tls: &Tls) -> Result<Arc<ClientConfig>, Error> {
             return Err(Error::CertificateWithoutKey { key: text(key), cert: text(cert) });
         }
     };
-    Ok(Arc::new(config_of(Arc::new(verifier), pair)?))
+    let mut config = config_of(Arc::new(verifier), None)?;
+    if let Some(pair) = pair {
+        config.client_auth_cert_resolver = Arc::new(pair);
+        // A resumed session would keep the certificate that it began with.
+        config.resumption = rustls::client::Resumption::disabled();
+    }
+    Ok(Arc::new(config))
 }
 
 /// Creates the configuration of connections that show `pair`, if there is one.
