@@ -69,7 +69,7 @@ suite("doctor", { concurrency: 4 }, () => {
     await lead(cluster, 2);
     const end = await delaySyncs(cluster.members[2], "300s");
     await finds(cluster, /one more failure stops the cluster; m3 is stalled/,
-      /stalled-disk critical m3: .* running for [\d.]+ s; transferred leadership to m[12] at 2\S+; closes client connections/);
+      /stalled-disk critical m3: .* running for [\d.]+ s; transferred leadership to m[12] at 2\S+; sends clients away/);
     const { code, out } = await cluster.run("doctor");
     assert.match(`${code} ${out}`, /^1 .*\nm3 +\w+, stalled, sheds clients/s);
     end();

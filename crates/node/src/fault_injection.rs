@@ -26,6 +26,8 @@ pub enum Planted {
     UnconfirmedRenewals,
     /// A restart skips the first entry to be applied.
     SkippedEntry,
+    /// A write fails when a new term begins, although the former leader may still pass it on.
+    EarlyFailure,
     /// A follower forwards its proposals twice.
     DoubleProposal,
     /// The index of a snapshot is not compared with the one in its database.

@@ -377,12 +377,9 @@ impl Node {
         self.check_identity();
         self.hold_log();
         let failure_since = |since| self.leadership.timeout_failure(since, now, &self.consensus);
-        let timeout = self.config.raft.request_timeout();
-        let timed_out = self.requests.expire(now, timeout, failure_since, effects);
+        let timed_out = self.requests.expire(now, &self.config.raft, failure_since, effects);
         self.internal.timed_out(timed_out);
         effects.fail(self.requests.reads.abort_round(now), Failure::LeaderChanged);
-        let aborted = self.requests.uncertain.tick(now);
-        self.abort(aborted, effects);
         self.write_lazy_commit(effects);
         let checkpoints = self.machine.lessor_mut().checkpoints(lease_now, CHECKPOINTS_MAX);
         self.propose_checkpoints(checkpoints);
@@ -402,10 +399,8 @@ impl Node {
         let (status, now) = (self.consensus.status(), self.clock.now());
         let Some(change) = self.leadership.observe(&status, now) else { return };
         let LeaderChange { former, leader, stepped_down } = change;
-        let leadership = &self.leadership;
-        let is_reachable = |peer, silence_max| leadership.is_reachable(peer, now, silence_max);
-        let Requests { proposals, uncertain, reads, transfers, .. } = &mut self.requests;
-        uncertain.observe_term(status.term, former, proposals, is_reachable);
+        let Requests { proposals, lost, reads, transfers, .. } = &mut self.requests;
+        lost.observe(status.term, leader, self.config.id, proposals);
         if stepped_down {
             proposals.drop_leader_proposals();
             effects.fail(reads.step_down(), Failure::NotPrimary);
@@ -710,9 +705,8 @@ impl Node {
         effects.events_lost = true;
         self.machine = machine;
         self.machine.lessor_mut().tick(self.clock.lease_now());
-        // The snapshot contains all of them, but not their outcomes.
         self.apply_queue.clear();
-        let aborted = self.requests.uncertain.abort_all(&self.requests.proposals);
+        let aborted = self.requests.lost.snapshot_installed(&self.requests.proposals);
         self.abort(aborted, effects);
         self.consensus.applied_to(position.index);
         self.snapshots.installed(position.index);
@@ -822,7 +816,7 @@ impl Node {
             lessor.promote(self.clock.lease_now(), overlap.max(timeout));
             lessor.begin_overlap(overlap);
         }
-        let aborted = self.requests.uncertain.first_entry_applied(term, self.clock.now());
+        let aborted = self.requests.lost.first_entry_applied(term, &self.requests.proposals);
         self.abort(aborted, effects);
     }
 

@@ -61,8 +61,9 @@ impl SplitWatch {
         };
         if let Some(reaction) = running.check_all(others) {
             self.reaction.get_or_init(|| reaction);
-        } else if self.reaction().is_none() {
-            self.awaits_comparison.store(false, Ordering::Relaxed);
+        } else if self.reaction().is_none() && self.awaits_comparison.swap(false, Ordering::Relaxed)
+        {
+            status.wake_waiters();
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use event_listener::Event;
 use identity::LogStatus;
 use machine::membership::{Membership, is_self_promoting};
 use machine::{History, Label, Machine};
@@ -22,9 +23,7 @@ pub struct SharedStatus {
     member: u64,
     cluster: SharedCluster,
     term: AtomicU64,
-    leader: AtomicU64,
-    /// In milliseconds of [`Now`].
-    leader_since: AtomicU64,
+    leader: SharedLeader,
     is_learner: AtomicBool,
     committed: AtomicU64,
     applied: AtomicU64,
@@ -33,9 +32,17 @@ pub struct SharedStatus {
     is_announced: AtomicBool,
     alarms: SharedAlarms,
     health: SharedHealth,
-    leader_changes: AtomicU64,
     pending_proposals: AtomicU64,
     finished_compaction: AtomicI64,
+    changed: Event,
+}
+
+#[derive(Debug, Default)]
+struct SharedLeader {
+    id: AtomicU64,
+    /// In milliseconds of [`Now`].
+    since: AtomicU64,
+    changes: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -110,11 +117,16 @@ impl SharedStatus {
     }
 
     pub(crate) fn publish(&self, state: StatusUpdate) {
-        let leader_before = self.leader.swap(state.leader, Ordering::Relaxed);
+        let leader_before = self.leader.id.swap(state.leader, Ordering::Relaxed);
+        let is_news = leader_before != state.leader
+            || self.is_learner() != state.is_learner
+            || self.has_caught_up() != state.is_announced
+            || (!self.is_announced() && self.applied_index() != state.applied)
+            || (self.shedding().is_some() && self.pending_proposals() != state.pending_proposals);
         if state.leader != 0 && leader_before != state.leader {
             let millis = u64::try_from(state.now.0.as_millis()).unwrap_or(u64::MAX);
-            self.leader_since.store(millis, Ordering::Relaxed);
-            self.leader_changes.fetch_add(1, Ordering::Relaxed);
+            self.leader.since.store(millis, Ordering::Relaxed);
+            self.leader.changes.fetch_add(1, Ordering::Relaxed);
         }
         self.term.store(state.term, Ordering::Relaxed);
         self.is_learner.store(state.is_learner, Ordering::Relaxed);
@@ -128,6 +140,31 @@ impl SharedStatus {
         self.is_announced.store(state.is_announced, Ordering::Release);
         // Sequentially consistent: it becomes false before this node does anything that allows another leader.
         self.is_lone_leader.store(state.is_lone_leader, Ordering::SeqCst);
+        if is_news {
+            self.wake_waiters();
+        }
+    }
+
+    /// Waits for the next change of the leader, the member's vote, its announcement or its shedding.
+    /// Applied entries count until the member is announced, and pending proposals while it sheds.
+    pub fn next_change(&self) -> impl Future<Output = ()> + use<> {
+        self.changed.listen()
+    }
+
+    /// Waits until `is_met`, which may depend only on what [`Self::next_change`] reports.
+    pub async fn until(&self, mut is_met: impl FnMut() -> bool) {
+        loop {
+            let change = self.next_change();
+            if is_met() {
+                return;
+            }
+            change.await;
+        }
+    }
+
+    /// Reports a change of the member's state that the node does not publish itself.
+    pub fn wake_waiters(&self) {
+        self.changed.notify(usize::MAX);
     }
 
     pub(crate) fn publish_identity(&self, machine: &Machine, log: LogStatus) {
@@ -142,8 +179,11 @@ impl SharedStatus {
 
     pub(crate) fn publish_health(&self, status: HealthStatus, stalled_peers: Vec<u64>) {
         *self.health.stalled_peers.lock() = stalled_peers;
-        *self.health.status.lock() = status;
+        let before = std::mem::replace(&mut *self.health.status.lock(), status);
         self.health.is_shedding.store(status.shedding.is_some(), Ordering::Relaxed);
+        if before.shedding != status.shedding {
+            self.wake_waiters();
+        }
     }
 
     pub(crate) fn publish_site(&self, peer: u64, site: Site, membership: &Membership) {
@@ -259,12 +299,12 @@ impl SharedStatus {
 
     /// Returns the leader's id, 0 when there is none.
     pub fn leader(&self) -> u64 {
-        self.leader.load(Ordering::Relaxed)
+        self.leader.id.load(Ordering::Relaxed)
     }
 
     /// Returns when the last leader was first seen, to the millisecond.
     pub fn leader_since(&self) -> Now {
-        Now(Duration::from_millis(self.leader_since.load(Ordering::Relaxed)))
+        Now(Duration::from_millis(self.leader.since.load(Ordering::Relaxed)))
     }
 
     /// Returns whether this member is the leader.
@@ -299,6 +339,7 @@ impl SharedStatus {
     /// Begins or ends that wait.
     pub fn set_awaits_hashes(&self, is_awaiting: bool) {
         self.cluster.awaits_hashes.store(is_awaiting, Ordering::Relaxed);
+        self.wake_waiters();
     }
 
     /// Makes the node stop at its next tick.
@@ -337,7 +378,7 @@ impl SharedStatus {
 
     /// Returns the number of leaders seen since the start.
     pub fn leader_changes(&self) -> u64 {
-        self.leader_changes.load(Ordering::Relaxed)
+        self.leader.changes.load(Ordering::Relaxed)
     }
 
     /// Returns the number of proposals that wait for their outcome.

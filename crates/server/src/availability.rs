@@ -1,23 +1,15 @@
 //! Sets the gate of the client port from the member's state.
 
 use std::convert::Infallible;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use node::{SharedStatus, Shedding};
-use port::system::connections::Connections;
 use port::system::gate::{Access, Gate};
-use tokio::time::sleep;
+use tokio::time::{Instant, timeout_at};
 
 use crate::client_port::ClientPort;
 use crate::config::Exit;
 use crate::runtime::services::MemberAccess;
-
-/// Time between two checks whether the member is ready.
-const READY_POLL: Duration = Duration::from_millis(2);
-/// Time between two checks of a member that is down, or may soon be.
-const SICK_POLL: Duration = Duration::from_millis(20);
-/// The same for a healthy member, which needs several seconds to get there.
-const HEALTHY_POLL: Duration = Duration::from_secs(1);
 
 /// How long an ordinary start may take. Meanwhile probes wait too, as with etcd: scripts probe right after they start a member.
 pub(crate) const QUIET_START: Duration = Duration::from_secs(7);
@@ -36,13 +28,17 @@ pub(crate) async fn until_ready(
 ) -> Result<(), Exit> {
     let member = &access.handles;
     let (status, began) = (&member.status, Instant::now());
-    while status.leader() == 0 || !status.is_announced() || access.options.auth.awaits_root() {
+    loop {
+        let (change, waited) = (status.next_change(), began.elapsed());
+        if status.leader() != 0 && status.is_announced() && !access.options.auth.awaits_root() {
+            return Ok(());
+        }
         let membership = member.reader.membership();
         // A member that does not know itself yet may not know the users either.
         let can_report = membership.member(status.member()).is_some();
         if status.standby().is_some() {
             // Its services refuse other calls until it is ready.
-            if status.leader() == 0 && began.elapsed() >= STANDBY_WAIT {
+            if status.leader() == 0 && waited >= STANDBY_WAIT {
                 gate.set(Access::Open);
             }
             if gate.access() == Access::Open || !port.is_closed() {
@@ -55,36 +51,30 @@ pub(crate) async fn until_ready(
             } else {
                 port.close();
             }
-        } else if can_report && began.elapsed() >= QUIET_START {
+        } else if can_report && waited >= QUIET_START {
             accept()?;
         }
-        sleep(READY_POLL).await;
+        match [STANDBY_WAIT, QUIET_START].into_iter().find(|time| waited < *time) {
+            Some(time) => _ = timeout_at(began + time, change).await,
+            None => change.await,
+        }
     }
-    Ok(())
 }
 
-/// Opens the gate of a ready member, and closes it while the member sheds its clients.
-pub(crate) async fn follow(
-    gate: &Gate,
-    connections: &Connections,
-    status: &SharedStatus,
-) -> Infallible {
-    let mut reason: Option<Shedding> = None;
+/// Keeps the gate of a ready member in step with its shedding.
+pub(crate) async fn follow(gate: &Gate, status: &SharedStatus) -> Infallible {
     loop {
-        let health = status.health();
-        gate.set(match health.shedding {
-            Some(Shedding::Stalled) => Access::Stalled,
-            Some(Shedding::CutOff) | None => Access::Open,
-        });
-        if health.shedding != reason {
-            reason = health.shedding;
-            match reason {
-                Some(Shedding::Stalled) => connections.shed(),
-                // Without the leader, no lease can be renewed here.
-                Some(Shedding::CutOff) => gate.close_connections(),
-                None => {}
+        let shedding = status.shedding();
+        let has_changed = || status.shedding() != shedding;
+        gate.set(if shedding == Some(Shedding::Stalled) { Access::Stalled } else { Access::Open });
+        if shedding == Some(Shedding::CutOff) {
+            // Without the leader, no lease can be renewed here. But a balancer would repeat the
+            // writes that are open on a connection when it closes.
+            status.until(|| status.pending_proposals() == 0 || has_changed()).await;
+            if !has_changed() {
+                gate.close_connections();
             }
         }
-        sleep(if health.impairment.is_some() { SICK_POLL } else { HEALTHY_POLL }).await;
+        status.until(has_changed).await;
     }
 }

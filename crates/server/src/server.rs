@@ -65,9 +65,6 @@ use crate::startup::{
 };
 use crate::{availability, inspection, milestones, node_options, settings_check};
 
-/// Time between two checks whether a learner votes.
-const VOTE_POLL: Duration = Duration::from_millis(50);
-
 /// Time for clients to finish when a server at a terminal stops.
 const TERMINAL_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -392,9 +389,8 @@ impl Member {
                 if config.logging.format == Format::Terminal {
                     greet(config);
                 }
-                let connections = &self.shared.metrics.resources.connections;
                 tokio::select! {
-                    never = availability::follow(gate, connections, &status) => match never {},
+                    never = availability::follow(gate, &status) => match never {},
                     never = notify_ready(&status, notify) => match never {},
                     first = &mut signal => Outcome::Signal(first.ok()),
                     stop = &mut self.ended => Outcome::Ended(stop.ok()),
@@ -701,11 +697,7 @@ async fn while_catching_up<T>(
 
 /// Tells systemd when the next member may stop.
 async fn notify_ready(status: &SharedStatus, notify: Option<&str>) -> Infallible {
-    let votes = async {
-        while status.awaits_vote() {
-            tokio::time::sleep(VOTE_POLL).await;
-        }
-    };
+    let votes = status.until(|| !status.awaits_vote());
     while_catching_up(status, notify, votes).await;
     shutdown::notify_ready(notify);
     std::future::pending().await

@@ -115,15 +115,6 @@ pub struct MemberHandles {
     pub inspection: Arc<Inspection>,
 }
 
-/// The states of the member that end streams.
-#[derive(Debug, Default)]
-pub(crate) struct Signals {
-    /// There has been no leader for long.
-    pub(crate) leader_loss: Signal,
-    /// The member sheds its clients because of its disk.
-    pub(crate) stall: Signal,
-}
-
 /// What all calls of one serving thread work with.
 #[derive(Debug)]
 pub struct Context {
@@ -139,7 +130,8 @@ pub struct Context {
     pub(crate) inspect: inspect::Local,
     pub(crate) watches: RefCell<Watches>,
     pub(crate) disk_gets: DiskGets,
-    pub(crate) signals: Signals,
+    /// There has been no leader for long.
+    pub(crate) leader_loss: Signal,
     pub(crate) removals: Removals,
     pub(crate) auth: auth::Local,
     /// The highest name that this thread has proposed for a node in order.
@@ -171,7 +163,7 @@ impl Context {
             hashes,
             pressure,
             inspect: inspect::Local::new(inspection),
-            signals: Signals::default(),
+            leader_loss: Signal::default(),
             removals: Removals::default(),
             last_v2_name: Cell::default(),
         }

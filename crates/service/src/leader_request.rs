@@ -109,9 +109,8 @@ async fn forward(
 /// Waits until another member than `leader` leads, or this one is cut off.
 async fn leader_lost(context: &Context, leader: u64) {
     let status = context.status();
-    while [0, leader].contains(&status.leader()) && status.shedding() != Some(Shedding::CutOff) {
-        context.sleep(RETRY_PAUSE).await;
-    }
+    let has_successor = || ![0, leader].contains(&status.leader());
+    status.until(|| has_successor() || status.is_cut_off_replica()).await;
 }
 
 /// Waits until a leader is known and returns its ID, or `None` if it is this member.

@@ -115,6 +115,7 @@ impl NodeClient {
             wakers.extend(entry.waker.take());
         }
         wakers.into_iter().for_each(Waker::wake);
+        self.status().wake_waiters();
     }
 
     /// Returns whether the node has ended: it will do nothing that is waited for.

@@ -40,7 +40,6 @@ const READY_POLL: Duration = Duration::from_millis(250);
 
 /// How often the learner of a replacement is proposed. The removal of a leader is followed by an election.
 const ADDITIONS_MAX: usize = 3;
-const LEADER_POLL: Duration = Duration::from_millis(20);
 
 /// Earlier releases allow one learner, whatever the other members do.
 const HAS_LEARNER_LIMIT: Version = Version::new(3, 6, 0);
@@ -333,12 +332,9 @@ async fn add_learner(context: &Context, replacement: &Replacement) -> Result<Mem
     let (id, peer_urls) = (replacement.new, replacement.peer_urls.clone());
     let learner = Member { id, peer_urls, is_learner: true, ..Member::default() };
     // A proposal that goes to a removed leader is lost.
-    let began = context.now();
-    while [0, replacement.old].contains(&context.status().leader())
-        && context.since(began) < SILENT_TIMEOUTS * context.options.election_timeout
-    {
-        context.sleep(LEADER_POLL).await;
-    }
+    let status = context.status();
+    let succeeded = status.until(|| ![0, replacement.old].contains(&status.leader()));
+    context.within(SILENT_TIMEOUTS * context.options.election_timeout, succeeded).await;
     let mut result = Ok(());
     for _ in 0..ADDITIONS_MAX {
         let encoded = schema::conf_change_context(&learner, false);

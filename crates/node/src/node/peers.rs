@@ -31,6 +31,7 @@ impl Node {
                     if self.machine.membership().member(from).is_some() {
                         self.leadership.record_contact(from, self.clock.now());
                         self.health.peers.record_message(from);
+                        self.requests.lost.record_contact(from);
                     }
                     let sender = Peer { id: from, history, marks: &marks };
                     self.exchange.learn(&sender, &mut self.machine, &self.consensus);
@@ -48,7 +49,7 @@ impl Node {
 
     /// Handles the end of another member's process.
     pub(super) fn peer_disconnected(&mut self, peer: u64) {
-        self.requests.uncertain.peer_disconnected(peer, self.clock.now());
+        self.requests.lost.peer_disconnected(peer);
         self.leadership.peer_disconnected(peer, &mut self.consensus);
         self.health.peers.forget(peer);
     }

@@ -2,27 +2,22 @@
 
 pub(crate) mod leadership_transfer;
 pub(crate) mod leases;
+pub(crate) mod lost;
 pub(crate) mod proposals;
 pub(crate) mod read_index;
-pub(crate) mod uncertain;
-
-use std::time::Duration;
 
 use self::leadership_transfer::LeadershipTransfers;
 use self::leases::LeaseRequests;
+use self::lost::LostProposals;
 use self::proposals::{Proposals, Purpose, Waiter};
 use self::read_index::ReadIndexQueue;
-use self::uncertain::UncertainProposals;
-use crate::{Config, Effects, Failure, Now};
-
-/// The number of ticks within which proposals that a former leader forwards have to arrive.
-const FORWARD_TICKS: u32 = 3;
+use crate::{Config, Effects, Failure, Now, RaftConfig};
 
 /// All waiting requests.
 #[derive(Debug)]
 pub(crate) struct Requests {
     pub(crate) proposals: Proposals,
-    pub(crate) uncertain: UncertainProposals,
+    pub(crate) lost: LostProposals,
     pub(crate) reads: ReadIndexQueue,
     pub(crate) leases: LeaseRequests,
     pub(crate) transfers: LeadershipTransfers,
@@ -32,24 +27,25 @@ impl Requests {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
             proposals: Proposals::new(config.proposals),
-            uncertain: UncertainProposals::new(FORWARD_TICKS * config.raft.tick),
+            lost: LostProposals::default(),
             reads: ReadIndexQueue::default(),
             leases: LeaseRequests::new(config.renews_at_once),
             transfers: LeadershipTransfers::default(),
         }
     }
 
-    /// Fails requests that have waited for `timeout`; `failure_since` returns the reason for a proposal, given the
+    /// Fails requests that have waited for the request timeout; `failure_since` returns the reason for a proposal, given the
     /// time of its admission. Returns the internal requests among them.
     pub(crate) fn expire(
         &mut self,
         now: Now,
-        timeout: Duration,
+        raft: &RaftConfig,
         failure_since: impl Fn(Now) -> Failure,
         effects: &mut Effects,
     ) -> Vec<Purpose> {
-        let mut internal = Vec::new();
-        for (waiter, since) in self.proposals.expire(now, timeout) {
+        let (timeout, mut internal) = (raft.request_timeout(), Vec::new());
+        // A proposal has the time of the tick before it, and must not fail sooner than on etcd.
+        for (waiter, since) in self.proposals.expire(now, timeout + raft.tick) {
             match waiter {
                 Waiter::Caller(token) => effects.fail([token], failure_since(since)),
                 Waiter::Internal(purpose) => internal.push(purpose),
@@ -61,7 +57,7 @@ impl Requests {
         internal
     }
 
-    /// Aborts proposals that may be lost. Returns the internal requests among them.
+    /// Aborts proposals that are lost. Returns the internal requests among them.
     pub(crate) fn abort(&mut self, ids: Vec<u64>, effects: &mut Effects) -> Vec<Purpose> {
         let mut internal = Vec::new();
         for id in ids {

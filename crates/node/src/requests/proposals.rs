@@ -182,10 +182,15 @@ impl Proposals {
     }
 
     /// Returns the ids of pending requests that raft has been given, without membership changes.
-    pub(crate) fn proposed_requests(&self) -> Vec<u64> {
+    pub(crate) fn proposed_requests(&self) -> BTreeSet<u64> {
         let queued: BTreeSet<u64> = self.queue.iter().map(|(id, _)| *id).collect();
         let requests = self.pending.iter().filter(|(_, pending)| !pending.is_conf_change);
         requests.map(|(id, _)| *id).filter(|id| !queued.contains(id)).collect()
+    }
+
+    /// Returns whether request `id` is pending, and this member's own.
+    pub(crate) fn is_internal(&self, id: u64) -> bool {
+        self.pending.get(&id).is_some_and(|pending| matches!(pending.waiter, Waiter::Internal(_)))
     }
 
     /// Removes and returns the waiter for request `id`, or `None` if it does not wait here.

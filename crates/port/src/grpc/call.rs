@@ -33,7 +33,6 @@ use crate::http::timeout;
 use crate::metrics::GrpcMetrics;
 use crate::spans::CallSpan;
 use crate::system::connections::Activity;
-use crate::system::in_stall::InStall;
 use crate::system::pauses;
 
 static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
@@ -85,7 +84,10 @@ pub fn begin(
             return None;
         }
     };
-    call.activity.raise_in_stall(InStall::of_call(method, &caller));
+    if caller.remote().is_dismissed() {
+        call.end(Err(errors::NO_CONNECTION.with_goaway()));
+        return None;
+    }
     let deadline = timeout.map(|timeout| started + timeout);
     let bytes_max = call.handler.limits().message_bytes_max;
     let reader = MessageReader::new(body, encoding, bytes_max, connection);
@@ -161,6 +163,7 @@ impl<H: Handler> Call<H> {
         let code = match result {
             Ok(code) => code,
             Err(status) => {
+                self.output.follow(&status);
                 send_status_only(&mut self.respond, StatusCode::OK, &status);
                 status.code
             }
@@ -186,20 +189,20 @@ impl<H: Handler> Call<H> {
             unless_reset(&mut self.respond, Box::pin(large.wait_for_turn(caller)).as_mut()).await?;
         }
         if self.method.may_write() {
-            if let Some(until) = pauses::catches_up_until() {
-                Box::pin(tokio::time::sleep_until(until.into())).await;
-            }
+            pauses::catch_up().await;
             // A write that has begun cannot be taken back.
             if self.respond.poll_reset(&mut Context::from_waker(Waker::noop())).is_ready() {
                 return Err(errors::CANCELED);
             }
+            if caller.remote().is_dismissed() {
+                return Err(errors::NO_CONNECTION.with_goaway());
+            }
         }
+        let is_bounded_write = self.method.may_write() && !self.method.waits_for_clients();
+        let open_write = is_bounded_write.then(|| self.activity.open_write());
         let answer = pin!(self.handler.unary(self.method, caller, message));
-        // A write may still take effect, so the error must not invite the client to repeat it.
-        let shed_by = shed_by(&self.activity, self.method, caller);
-        let answer = pin!(unless_shed(shed_by, answer, || errors::TIMEOUT));
         let payload = unless_reset(&mut self.respond, answer).await?;
-        drop(large);
+        drop((large, open_write));
         self.handler.grpc_metrics().sent(self.method, payload.message_len());
         let stream = send_headers(&mut self.respond)?;
         let mut writer = MessageWriter::new(stream, self.output.clone());
@@ -223,12 +226,9 @@ impl<H: Handler> Call<H> {
     ) -> Result<Code, Status> {
         let (message, _) = reader.only_message(false).await?;
         self.received(&message);
-        let Self { handler, method, respond, output, activity, .. } = self;
+        let Self { handler, method, respond, output, .. } = self;
         let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
-        let result = {
-            let served = pin!(handler.server_stream(*method, caller, message, &mut writer));
-            unless_shed(shed_by(activity, *method, caller), served, || errors::DISK_STALLED).await
-        };
+        let result = handler.server_stream(*method, caller, message, &mut writer).await;
         writer.end(result)
     }
 
@@ -268,29 +268,6 @@ async fn unless_reset<T>(
         respond.poll_reset(context).map(|_reason| Err(errors::CANCELED))
     })
     .await
-}
-
-/// Returns the connection, unless the call outlasts a stall.
-fn shed_by<'a>(connection: &'a Activity, method: Method, caller: &Caller) -> Option<&'a Activity> {
-    (InStall::of_call(method, caller) == InStall::Closes).then_some(connection)
-}
-
-/// Runs `work` until the member sheds the calls of `connection`, which another call may keep open.
-fn unless_shed<T>(
-    connection: Option<&Activity>,
-    mut work: Pin<&mut impl Future<Output = Result<T, Status>>>,
-    error: fn() -> Status,
-) -> impl Future<Output = Result<T, Status>> {
-    // Boxed when the call first waits, so that calls that end at once do not pay for it.
-    let mut shed = None;
-    poll_fn(move |context| {
-        if let std::task::Poll::Ready(result) = work.as_mut().poll(context) {
-            return std::task::Poll::Ready(result);
-        }
-        let Some(connection) = connection else { return std::task::Poll::Pending };
-        let shed = shed.get_or_insert_with(|| Box::pin(connection.shed()));
-        shed.as_mut().poll(context).map(|()| Err(error()))
-    })
 }
 
 /// Creates a writer that sends the response headers with the first message, as grpc-go does. A stream that fails before
@@ -336,7 +313,8 @@ impl<'a> LazyWriter<'a> {
             writer.finish(trailers(None));
             return Ok(Code::Ok);
         };
-        let code = result.as_ref().err().map_or(Code::Ok, |status| status.code);
+        let code = result.as_ref().inspect_err(|status| self.output.follow(status));
+        let code = code.err().map_or(Code::Ok, |status| status.code);
         match &result {
             Err(status) if writer.is_cut() => finish_cut(writer, self.method, status),
             _ => writer.finish(trailers(result.as_ref().err())),

@@ -29,7 +29,6 @@ use crate::http::handler::Handler;
 use crate::system::connections::{Activity, Slot};
 use crate::system::drain::Draining;
 use crate::system::gate::Access;
-use crate::system::in_stall::InStall;
 
 /// Bytes that a client may send on a connection before calls consume them. Bounds memory per connection.
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
@@ -102,16 +101,17 @@ pub async fn serve<T>(
         if pings.as_mut().poll(context).is_ready() {
             return Poll::Ready(());
         }
-        // This runs only when the connection is used, so idle clients do not all connect again at the same time.
-        let is_shed = handler.gate().access().is_down() && slot.may_go_away();
-        if !is_draining && (is_shed || is_stopping.get()) {
-            is_draining = true;
-            connection.graceful_shutdown();
-        }
         must_close = slot.poll_close(context).is_ready();
         let mut ended = must_close;
         let mut has_requests = false;
-        while !ended && let Poll::Ready(accepted) = acceptor.poll_accept(&mut connection, context) {
+        while !ended {
+            if !is_draining && (is_stopping.get() || (output.wants_goaway() && !slot.is_new())) {
+                is_draining = true;
+                connection.graceful_shutdown();
+            }
+            let Poll::Ready(accepted) = acceptor.poll_accept(&mut connection, context) else {
+                break;
+            };
             match accepted {
                 Some(Ok(request)) => {
                     has_requests = true;
@@ -133,8 +133,7 @@ pub async fn serve<T>(
     });
     turns.await;
     let timeout = match (must_close, is_draining) {
-        // Another client waits for this slot, or this client has to move at once. So data that cannot be sent
-        // immediately is lost.
+        // Another client waits for this slot, so data that cannot be sent immediately is lost.
         (true, _) => Duration::ZERO,
         (false, true) => LAST_RESPONSES_TIMEOUT,
         (false, false) => LAST_FRAMES_TIMEOUT,
@@ -204,10 +203,11 @@ fn dispatch(
     }
     let is_http = |_: &&Arc<HttpOptions>| !options.grpc || !call::is_grpc(request.headers());
     match options.http.as_ref().filter(is_http) {
-        Some(_) if access.is_down() => respond.send_reset(Reason::CANCEL),
+        Some(_) if access.is_down() || options.remote.is_dismissed() => {
+            respond.send_reset(Reason::CANCEL)
+        }
         Some(served) => {
             output.answered();
-            activity.raise_in_stall(InStall::Stays);
             let is_endless = handler.may_wait(request.uri());
             request.extensions_mut().insert(client.clone());
             let (served, output) = (Arc::clone(served), output.clone());

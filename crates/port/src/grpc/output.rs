@@ -12,6 +12,7 @@ use bytes::{Buf, Bytes};
 use h2::RecvStream;
 use h2::server::{Connection, SendResponse};
 use http::Request;
+use rpc::api::status::Status;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::http::UNREAD_TIMEOUT;
@@ -36,12 +37,24 @@ struct Counts {
     unsent: Cell<usize>,
     /// Bytes written so far; wraps around.
     written: Cell<usize>,
+    wants_goaway: Cell<bool>,
 }
 
 impl Output {
     /// Creates the output of a connection. Sets `answered` when something is sent.
     pub fn new(answered: Rc<Cell<bool>>) -> Self {
-        Self(Rc::new(Counts { answered, unsent: Cell::new(0), written: Cell::new(0) }))
+        let (unsent, written, wants_goaway) = Default::default();
+        Self(Rc::new(Counts { answered, unsent, written, wants_goaway }))
+    }
+
+    /// Notes what the `status` of a call asks of the connection.
+    pub fn follow(&self, status: &Status) {
+        self.0.wants_goaway.update(|wants| wants || status.asks_goaway);
+    }
+
+    /// Returns whether a status has asked for a GOAWAY.
+    pub fn wants_goaway(&self) -> bool {
+        self.0.wants_goaway.get()
     }
 
     /// Records that a call is answered.

@@ -70,9 +70,8 @@ pub trait Handler: 'static {
         false
     }
 
-    /// Returns whether a request of HTTP/1.1 is a write that the end of the input cancels. `is_late`
-    /// says that the request has waited for the start of the process, or for the end of a pause.
-    fn cancels_write(&self, _head: &Parts, _is_late: bool) -> bool {
+    /// Returns whether a request of HTTP/1.1 is a write that the end of the input cancels.
+    fn cancels_write(&self, _head: &Parts) -> bool {
         false
     }
 

@@ -25,8 +25,6 @@ use super::{HttpOptions, text};
 use crate::system::connections::Activity;
 use crate::system::drain::Draining;
 use crate::system::gate::{self, Access};
-use crate::system::in_stall::InStall;
-use crate::system::pauses;
 
 /// Bytes of a request's head, and of data that is read ahead.
 const HEAD_BYTES_MAX: usize = 64 << 10;
@@ -57,15 +55,13 @@ where
         let (mut head, body) = request.into_parts();
         let may_wait = handler.may_wait(&head.uri);
         is_endless.set(may_wait);
-        activity.raise_in_stall(InStall::Stays);
         let upgrade = Rc::clone(&upgrade);
         let client = client.clone();
         let handler = Rc::clone(&handler);
         let options = Arc::clone(&options);
         let activity = Arc::clone(&activity);
         let waits_for_start = handler.gate().access_to(head.uri.path()) == Access::Starting;
-        let is_late = activity.was_accepted_late() || pauses::catches_up_until().is_some();
-        let ends_with_input = may_wait || waits_for_start || handler.cancels_write(&head, is_late);
+        let ends_with_input = may_wait || waits_for_start || handler.cancels_write(&head);
         // Before the future is polled, the end of the input may be read.
         let owed = owing.upgrade().filter(|_| !ends_with_input);
         async move {
@@ -73,7 +69,9 @@ where
             if waits_for_start {
                 Box::pin(handler.gate().leaves(Access::Starting)).await;
             }
-            if handler.gate().access_to(head.uri.path()).is_down() {
+            if handler.gate().access_to(head.uri.path()).is_down()
+                || client.client().remote().is_dismissed()
+            {
                 return Err(gate::down());
             }
             let open_request = (activity.open_request(), owed);

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::mpsc;
 
@@ -102,16 +101,13 @@ impl Acceptor {
     ) {
         let mut next = 0;
         let mut drained = std::pin::pin!(draining.wait());
-        let mut is_late = true;
         loop {
-            // These connections were made before the first `accept`, during the member's start.
-            is_late = is_late && listener.borrow().has_backlog();
             let accepted = tokio::select! {
                 accepted = listener.borrow().accept() => accepted,
                 () = &mut drained => return,
             };
             match accepted {
-                Ok(socket) => self.distribute(&mut next, socket, &protocols, is_late).await,
+                Ok(socket) => self.distribute(&mut next, socket, &protocols).await,
                 Err(error) => {
                     // Concerns one connection, or a lack of descriptors. Both are temporary.
                     tracing::warn!(%error, "could not accept a connection");
@@ -121,13 +117,7 @@ impl Acceptor {
         }
     }
 
-    async fn distribute(
-        &self,
-        next: &mut usize,
-        socket: Socket,
-        protocols: &Protocols,
-        is_late: bool,
-    ) {
+    async fn distribute(&self, next: &mut usize, socket: Socket, protocols: &Protocols) {
         let is_probe =
             !protocols.grpc && protocols.http.as_ref().is_some_and(|http| http.metrics_only);
         let slot = match self.connections.admit().await {
@@ -136,9 +126,6 @@ impl Acceptor {
         };
         // Without a slot the socket is closed, which refuses the connection.
         let Some(slot) = slot else { return };
-        if is_late {
-            slot.activity().note_late_accept();
-        }
         *next = (*next + 1) % self.threads.len();
         let accepted = AcceptedSocket { socket, protocols: protocols.clone(), slot };
         // Fails only when the thread has ended because the member drains; the socket is closed then.
@@ -147,15 +134,6 @@ impl Acceptor {
 }
 
 impl Listener {
-    /// Returns whether a connection waits to be accepted.
-    fn has_backlog(&self) -> bool {
-        let socket = match self {
-            Self::Tcp(listener) => PollFd::new(listener, PollFlags::IN),
-            Self::Unix(listener, _) => PollFd::new(listener, PollFlags::IN),
-        };
-        poll(&mut [socket], Some(&Timespec::default())) != Ok(0)
-    }
-
     async fn accept(&self) -> io::Result<Socket> {
         match self {
             Self::Tcp(listener) => {

@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use super::accept::{AcceptedSocket, Protocols};
 use crate::http::handler::Handler;
-use crate::system::connections::Slot;
+use crate::system::connections::{Activity, Slot};
 use crate::system::drain::Draining;
 use crate::system::gate::Access;
 use crate::{grpc, http};
@@ -24,6 +24,9 @@ use crate::{grpc, http};
 /// Time for the client's first bytes, after the TLS handshake if there is one. Generous, because clients open
 /// connections ahead of need. From then on each protocol has its own timeouts.
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a connection stays open after its certificate was refused.
+const DISMISSAL_TIME: Duration = Duration::from_millis(250);
 
 /// The first bytes of an HTTP/2 client (RFC 9113 §3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -140,11 +143,14 @@ where
     let Some(stream) = slot.unless_closed(pin!(tls.accept(stream, &remote))).await? else {
         return Ok(ended());
     };
-    let remote = tls.identify(remote, &stream);
     let refusal = tls.refusal(&stream);
+    let remote = tls.identify(remote, &stream);
+    let remote = if refusal.is_some() { remote.dismissible() } else { remote };
+    let activity = Arc::clone(slot.activity());
     // Each future that the stream passes through keeps space for it.
     let stream = Box::new(stream);
-    let served = negotiated(stream, remote.clone(), &protocols, handler, draining, slot).await?;
+    let mut served =
+        negotiated(stream, remote.clone(), &protocols, handler, draining, slot).await?;
     let Some(refusal) = refusal else { return Ok(served) };
     Ok(Box::pin(async move {
         tokio::select! {
@@ -152,11 +158,27 @@ where
             biased;
             error = refusal => {
                 tracing::warn!(%remote, %error, "closed a connection of a client whose certificate is no longer accepted");
-                Ok(())
             }
+            served = &mut served => return served,
+        }
+        remote.dismiss();
+        tokio::select! {
+            biased;
             served = served => served,
+            () = Box::pin(last_responses(&activity)) => Ok(()),
         }
     }))
+}
+
+/// Gives a dismissed connection the time to tell its watchers where to resume, and to answer the
+/// writes that have begun. A balancer would repeat those.
+async fn last_responses(activity: &Activity) {
+    loop {
+        tokio::time::sleep(DISMISSAL_TIME).await;
+        if !activity.has_open_write() {
+            return;
+        }
+    }
 }
 
 fn ended<'a>() -> ServeFuture<'a> {

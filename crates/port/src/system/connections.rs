@@ -12,18 +12,15 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{
-    AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed,
-};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use slab::Slab;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::gate::REQUEST_WAIT;
-use super::in_stall::InStall;
 use super::{descriptors, memory};
 
 /// Time in which a connection has to close for another one. Its thread may be busy.
@@ -68,11 +65,7 @@ pub struct Activity {
     /// Milliseconds from `started` to the start or end of the last request; 0 if there was none.
     last_request_ms: AtomicU64,
     started: Instant,
-    in_stall: AtomicU8,
-    /// Set by the acceptor, before the serving thread gets the connection.
-    was_accepted_late: AtomicBool,
-    /// Wakes the calls that have to move to another member although their connection stays open.
-    shed: Notify,
+    writes: AtomicU32,
 }
 
 /// The slot of one connection; dropping it frees the slot.
@@ -89,6 +82,10 @@ pub struct Slot {
 /// An open request or stream. Its connection is not closed for another one.
 #[derive(Debug)]
 pub struct OpenRequest(Arc<Activity>);
+
+/// A write that has begun, and has no answer yet.
+#[derive(Debug)]
+pub(crate) struct OpenWrite<'a>(&'a Activity);
 
 impl Connections {
     /// Creates a set of at most `max` connections.
@@ -139,9 +136,7 @@ impl Connections {
             requests: AtomicU32::new(0),
             last_request_ms: AtomicU64::new(0),
             started: self.started,
-            in_stall: AtomicU8::new(InStall::Closes as u8),
-            was_accepted_late: AtomicBool::new(false),
-            shed: Notify::new(),
+            writes: AtomicU32::new(0),
         });
         let (sender, close) = oneshot::channel();
         let mut state = self.state.lock();
@@ -164,16 +159,6 @@ impl Connections {
     pub fn is_full(&self) -> bool {
         self.free.available_permits() == 0
             && self.state.lock().open.iter().find_map(Entry::idle).is_none()
-    }
-
-    /// Sends the clients to other members. Closes each connection, unless its client may depend on it.
-    pub fn shed(&self) {
-        for (_key, entry) in &mut self.state.lock().open {
-            match entry.activity.in_stall() {
-                InStall::Closes => entry.close(),
-                InStall::Drains | InStall::Stays => entry.activity.shed.notify_waiters(),
-            }
-        }
     }
 
     /// Closes the connections that have been idle for longest. Returns false if none is idle.
@@ -226,35 +211,25 @@ impl Activity {
         OpenRequest(Arc::clone(self))
     }
 
-    pub(crate) fn note_late_accept(&self) {
-        self.was_accepted_late.store(true, Relaxed);
+    pub(crate) fn open_write(&self) -> OpenWrite<'_> {
+        self.writes.store(self.writes.load(Relaxed) + 1, Relaxed);
+        OpenWrite(self)
     }
 
-    /// Returns whether the connection has waited in the kernel's backlog while the member started.
-    pub(crate) fn was_accepted_late(&self) -> bool {
-        self.was_accepted_late.load(Relaxed)
-    }
-
-    fn in_stall(&self) -> InStall {
-        [InStall::Closes, InStall::Drains, InStall::Stays][usize::from(self.in_stall.load(Relaxed))]
-    }
-
-    /// The call that needs the connection most counts.
-    pub(crate) fn raise_in_stall(&self, in_stall: InStall) {
-        if in_stall as u8 > self.in_stall.load(Relaxed) {
-            self.in_stall.store(in_stall as u8, Relaxed);
-        }
-    }
-
-    /// Waits until the member sheds its clients, and leaves this connection open.
-    pub(crate) fn shed(&self) -> impl Future<Output = ()> {
-        self.shed.notified()
+    pub(crate) fn has_open_write(&self) -> bool {
+        self.writes.load(Relaxed) > 0
     }
 
     /// Records that a request started or ended now.
     pub fn note_request(&self) {
         let now = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.last_request_ms.store(now.max(1), Relaxed);
+    }
+}
+
+impl Drop for OpenWrite<'_> {
+    fn drop(&mut self) {
+        self.0.writes.store(self.0.writes.load(Relaxed) - 1, Relaxed);
     }
 }
 
@@ -272,14 +247,9 @@ impl Slot {
         &self.activity
     }
 
-    /// Returns whether a member that is down sends a GOAWAY, so that a balancer chooses again.
-    ///
-    /// Each connection has one attempt, and lasts for at least [`REQUEST_WAIT`]. etcd's Go client
-    /// repeats a refused call 100 times, so with a single endpoint the call outlasts the stall.
-    pub(crate) fn may_go_away(&self) -> bool {
-        self.activity.in_stall() != InStall::Stays
-            && self.activity.last_request_ms.load(Relaxed) != 0
-            && self.admitted.elapsed() >= REQUEST_WAIT
+    /// Returns whether a GOAWAY has to wait, so that a client that connects again at once cannot spin.
+    pub(crate) fn is_new(&self) -> bool {
+        self.admitted.elapsed() < REQUEST_WAIT
     }
 
     /// Ready when the connection has to close. Must not be polled again after that.

@@ -2,7 +2,7 @@
 //!
 //! Every client handles a member that works and one that is gone, but few handle one that answers and refuses. So a member
 //! that cannot serve closes its connections, and answers only probes and requests for its state.
-//! A member with a stalled disk is an exception, because it can still renew leases: see `in_stall`.
+//! A member with a stalled disk is an exception, because it can still renew leases.
 
 use std::io;
 use std::pin::pin;
@@ -24,7 +24,7 @@ pub enum Access {
     Starting,
     /// Their connections close.
     Down,
-    /// Clients that fail over are sent away. The calls of the others wait, as on etcd.
+    /// New connections are delayed, so that balancers prefer other members. Calls reach the services.
     Stalled,
 }
 

@@ -41,9 +41,11 @@ pub(crate) fn watch() -> std::io::Result<()> {
     std::thread::Builder::new().name("pauses".to_owned()).spawn(tick).map(drop)
 }
 
-/// Returns the time until which writes have to wait, if the process was paused a moment ago.
-pub(crate) fn catches_up_until() -> Option<Instant> {
-    LazyLock::get(&PAUSES)?.catches_up_until(Instant::now())
+/// Holds a write that has been read whole, if the process was paused a moment ago.
+pub async fn catch_up() {
+    if let Some(until) = LazyLock::get(&PAUSES).and_then(|it| it.catches_up_until(Instant::now())) {
+        Box::pin(tokio::time::sleep_until(until.into())).await;
+    }
 }
 
 impl Pauses {

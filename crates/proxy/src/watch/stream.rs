@@ -1,5 +1,6 @@
 //! One shared watch stream: passes its requests to the hub, and the hub's answers to the client.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -36,6 +37,8 @@ struct Stream<'a> {
     proxy: &'a Proxy,
     caller: &'a Caller,
     id: StreamId,
+    /// Whether the watchers have been told where to resume, because the stream ends.
+    has_progress: Cell<bool>,
 }
 
 /// Serves a stream until its client is gone or the epoch ends. It does not end when the client has finished sending.
@@ -47,7 +50,13 @@ pub(crate) async fn serve(
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
     let _counted = Counted::new(&proxy.shared.metrics.shared_streams);
-    let stream = Stream { watches, proxy, caller, id: watches.change(Hub::open_stream) };
+    let stream = Stream {
+        watches,
+        proxy,
+        caller,
+        id: watches.change(Hub::open_stream),
+        has_progress: Cell::new(false),
+    };
     // Events go on while a request waits for the member.
     tokio::select! {
         biased;
@@ -63,6 +72,7 @@ impl Stream<'_> {
                 biased;
                 answers = poll_fn(|task| self.poll_answers(task)) => answers?,
                 () = out.gone() => return Err(errors::WATCH_CANCELED),
+                () = self.caller.remote().dismissed() => continue,
             };
             out.send_all(&mut answers).await.or(Err(errors::WATCH_CANCELED))?;
         }
@@ -71,8 +81,12 @@ impl Stream<'_> {
     /// Takes as many answers as are sent together.
     fn poll_answers(&self, task: &Context<'_>) -> Poll<Result<Vec<Payload>, Status>> {
         let Watches { shared, hub, streams, .. } = self.watches;
-        if self.watches.has_ended.get() {
-            return Poll::Ready(Err(NOT_SHARED));
+        let is_ending = self.watches.has_ended.get() || self.caller.remote().is_dismissed();
+        if is_ending && !self.has_progress.replace(true) {
+            // The proxy does not know the member's last compaction, so any revision may be gone.
+            let current = hub.borrow().revision();
+            let view = View { compacted: current, ..View::at(current) };
+            self.watches.change(|hub| hub.prepare_end(self.id, &view));
         }
         if self.watches.evicted.borrow().contains(&self.id) {
             return Poll::Ready(Err(TOO_LARGE));
@@ -81,6 +95,9 @@ impl Stream<'_> {
             return Poll::Ready(Err(errors::NO_LEADER));
         }
         if !hub.borrow().has_answers(self.id) {
+            if is_ending {
+                return Poll::Ready(Err(NOT_SHARED));
+            }
             streams.borrow_mut().insert(self.id, Some(task.waker().clone()));
             return Poll::Pending;
         }

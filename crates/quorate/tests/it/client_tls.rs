@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lab::testing::authority::{Authority, Pair};
 use lab::testing::client::{Client, in_time};
+use lab::testing::ctl::Ctl;
 use lab::testing::http1;
 use lab::testing::server::{Server, run_to_end};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -161,4 +162,27 @@ fn ctl_avoids_an_endpoint_that_refuses_its_certificate() {
         ]);
         assert_eq!(code, Some(0), "{text}");
     }
+}
+
+#[test]
+fn a_quiet_watch_of_ctl_outlasts_its_first_certificate() {
+    let authority = Authority::new();
+    authority.revoke(&[]);
+    let flag = |name: &str, file: &str| format!("--{name}={}", authority.path(file).display());
+    let server = authority.setup(true).flag(flag("client-crl-file", "revoked.crl")).start();
+    let ctl = Ctl::at(server.url()).with(&flag("cacert", "ca.pem"));
+    let ctl = ctl.with(&flag("cert", "own.pem")).with(&flag("key", "own.key"));
+    authority.sign_member("own", HOSTS, 7);
+    let mut watch = ctl.start("watch k --rev=1");
+    ctl.ok("put k first");
+    watch.wait_for("first", 1);
+    authority.sign_member("own", HOSTS, 8);
+    for line in ["put other 3", "put other 4", "compact 4"] {
+        ctl.ok(line);
+    }
+    authority.revoke(&[7]);
+    server.wait_for_line("certificate serial 07 revoked");
+    ctl.ok("put k second");
+    watch.wait_for("second", 1);
+    assert_eq!(watch.read("out"), "PUT\nk\nfirst\nprogress notify: 4\nPUT\nk\nsecond\n");
 }

@@ -20,7 +20,8 @@ async fn a_client_that_has_stopped_sending_gets_its_response_in_the_spelling_of_
         ("GET /metrics", ""),
         ("GET /v2/keys", ""),
         ("GET /v2/keys?wait=false", ""),
-        ("POST /v3/kv/put", r#"{"key":"YQ=="}"#),
+        ("PUT /v2/keys/a", ""),
+        ("POST /v3/kv/range", r#"{"key":"YQ=="}"#),
     ] {
         for version in ["1.0", "1.1"].repeat(10) {
             let mut stream = TcpStream::connect(server.address()).await.unwrap();
@@ -35,7 +36,8 @@ async fn a_client_that_has_stopped_sending_gets_its_response_in_the_spelling_of_
                 .await
                 .unwrap();
             assert!(
-                response.contains(" 200 OK") && response.contains("\r\nContent-Type: "),
+                [" 200 OK", " 201 Created"].iter().any(|status| response.contains(status))
+                    && response.contains("\r\nContent-Type: "),
                 "{request}: {response}"
             );
             assert_eq!(response.contains("\r\nX-Etcd-Index: "), request.contains("v2"));

@@ -81,15 +81,13 @@ async fn abandon(server: &Server, head: &str, body: &str, pause: Duration) {
 
 #[tokio::test]
 async fn http_writes_that_are_abandoned_during_a_pause_are_not_applied() {
-    let server = Setup::new().flag("--enable-v2").start();
+    let server = Setup::new().start();
     let client = Client::connect(&server).await;
     let revision = client.put("k", "old").await.expect("it serves");
     let learner = r#"{"peerURLs":["http://127.0.0.1:1"],"isLearner":true}"#;
-    for (head, body) in [
-        ("POST /v3/kv/put HTTP/1.1", KEY),
-        ("POST /v3/cluster/member/add HTTP/1.1", learner),
-        ("PUT /v2/keys/a HTTP/1.1", ""),
-    ] {
+    for (head, body) in
+        [("POST /v3/kv/put HTTP/1.1", KEY), ("POST /v3/cluster/member/add HTTP/1.1", learner)]
+    {
         abandon(&server, head, body, PAUSE).await;
     }
     assert_unchanged(&client, revision).await;
@@ -99,14 +97,12 @@ async fn http_writes_that_are_abandoned_during_a_pause_are_not_applied() {
 
 /// The server is stopped too briefly to notice it, so the delay looks like one of the network.
 #[tokio::test]
-async fn a_late_write_of_an_http_library_is_not_applied() {
+async fn a_late_write_is_not_applied_whatever_its_headers() {
     let server = Setup::new().start();
     let client = Client::connect(&server).await;
     let revision = client.put("k", "old").await.expect("it serves");
-    for header in
-        ["User-Agent: Patroni", "Accept: */*", "Accept-Encoding: gzip", "Connection: keep-alive"]
-    {
-        let head = format!("POST /v3/kv/put HTTP/1.1\r\n{header}");
+    for header in ["", "\r\nUser-Agent: Patroni"] {
+        let head = format!("POST /v3/kv/put HTTP/1.1{header}");
         abandon(&server, &head, KEY, Duration::ZERO).await;
     }
     assert_unchanged(&client, revision).await;

@@ -313,6 +313,10 @@ async fn http_writes_that_are_abandoned_during_a_start_are_not_applied() {
             wait_for_metric(address, "etcd_server_has_leader", 0).await;
         }
         for (line, body) in [("POST /v3/kv/put", r#"{"key":"YQ=="}"#), ("PUT /v2/keys/a", "")] {
+            // Once there is a leader, that looks like a script that waits for its response.
+            if line.contains("v2") && !answers_probes {
+                continue;
+            }
             let length = body.len();
             let request =
                 format!("{line} HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n{body}");

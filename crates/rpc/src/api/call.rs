@@ -2,9 +2,11 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use event_listener::Event;
 
 use crate::budget::Budget;
 
@@ -17,13 +19,22 @@ pub const FORWARDED_FOR: &str = "x-forwarded-for";
 const CLAIM_BYTES_MAX: usize = 128;
 
 /// The other end of a connection. By default a client on this machine, over a Unix domain socket.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct Remote {
     /// `None` for a Unix domain socket.
     address: Option<SocketAddr>,
     common_name: Option<Arc<str>>,
     /// Whether that name counts as a user.
     names_user: bool,
+    /// Only a connection with a certificate has one.
+    dismissal: Option<Arc<Dismissal>>,
+}
+
+/// The notice that a connection closes in a moment, because its certificate is no longer accepted.
+#[derive(Debug, Default)]
+struct Dismissal {
+    is_given: AtomicBool,
+    given: Event,
 }
 
 impl Remote {
@@ -50,6 +61,32 @@ impl Remote {
     /// Returns that name, whether or not it counts as a user.
     pub fn certificate_name(&self) -> Option<&Arc<str>> {
         self.common_name.as_ref()
+    }
+
+    /// Lets [`Self::dismiss`] reach all later clones.
+    pub fn dismissible(self) -> Self {
+        Self { dismissal: Some(Arc::default()), ..self }
+    }
+
+    /// Tells the calls of the connection that it closes in a moment.
+    pub fn dismiss(&self) {
+        let dismissal = self.dismissal.as_ref().expect("the connection is dismissible");
+        dismissal.is_given.store(true, Ordering::Release);
+        dismissal.given.notify(usize::MAX);
+    }
+
+    /// Returns whether the connection must take no further request.
+    pub fn is_dismissed(&self) -> bool {
+        self.dismissal.as_ref().is_some_and(|it| it.is_given.load(Ordering::Acquire))
+    }
+
+    /// Waits until [`Self::is_dismissed`].
+    pub async fn dismissed(&self) {
+        let Some(dismissal) = &self.dismissal else { return std::future::pending().await };
+        let given = dismissal.given.listen();
+        if !self.is_dismissed() {
+            given.await;
+        }
     }
 }
 
@@ -79,6 +116,7 @@ struct Shares {
     short_reads: OnceLock<Budget>,
     lists: OnceLock<Budget>,
     ip_text: OnceLock<Bytes>,
+    has_renewed_in_health: AtomicBool,
 }
 
 impl Client {
@@ -94,7 +132,13 @@ impl Client {
             short_reads,
             lists,
             ip_text: OnceLock::new(),
+            has_renewed_in_health: AtomicBool::new(false),
         }))
+    }
+
+    /// Notes whether the member is healthy at a renewal, and returns that for the one before.
+    pub fn note_renewal(&self, is_healthy: bool) -> bool {
+        self.0.has_renewed_in_health.swap(is_healthy, Ordering::Relaxed)
     }
 
     /// Distinguishes it from all other connections that exist now.
@@ -163,6 +207,8 @@ pub struct Caller {
     token: Option<Box<str>>,
     /// Whether the request was forwarded by a proxy or a browser, whose certificate says nothing about the client.
     is_forwarded: bool,
+    /// Whether the request has come through the JSON gateway.
+    uses_json: bool,
     claimed_address: Option<Arc<str>>,
 }
 
@@ -175,6 +221,7 @@ impl Caller {
             api_version,
             token: None,
             is_forwarded: false,
+            uses_json: false,
             claimed_address: None,
         }
     }
@@ -187,6 +234,16 @@ impl Caller {
     /// Marks the request as forwarded by a proxy or a browser.
     pub fn forwarded(self) -> Self {
         Self { is_forwarded: true, ..self }
+    }
+
+    /// Marks the request as one of the JSON gateway.
+    pub fn with_json(self) -> Self {
+        Self { uses_json: true, ..self }
+    }
+
+    /// Whether the request has come through the JSON gateway.
+    pub fn uses_json(&self) -> bool {
+        self.uses_json
     }
 
     /// Adds the last [`FORWARDED_FOR`] header. Each proxy appends to it, so its end is kept.

@@ -76,17 +76,24 @@ pub struct Status {
     pub code: Code,
     /// The text, UTF-8; percent-encoded only on the wire.
     pub message: Cow<'static, str>,
+    /// Whether the port also sends a GOAWAY, so that the client's balancer chooses a member again.
+    pub asks_goaway: bool,
 }
 
 impl Status {
     /// Creates a status.
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
-        Self { code, message: message.into() }
+        Self { code, message: message.into(), asks_goaway: false }
     }
 
     /// Creates a status with a fixed text.
     pub const fn fixed(code: Code, message: &'static str) -> Self {
-        Self { code, message: Cow::Borrowed(message) }
+        Self { code, message: Cow::Borrowed(message), asks_goaway: false }
+    }
+
+    /// Returns the same status, with a GOAWAY.
+    pub fn with_goaway(self) -> Self {
+        Self { asks_goaway: true, ..self }
     }
 
     /// Returns the text as the `grpc-message` trailer carries it: bytes outside printable ASCII, and `%`, are

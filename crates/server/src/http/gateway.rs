@@ -163,6 +163,9 @@ async fn unary(
     }
     let caller = caller(serving, method, head)?;
     let call = async {
+        if method.may_write() {
+            port::system::pauses::catch_up().await;
+        }
         let metrics = serving.grpc_metrics();
         metrics.received(method, message.len());
         let payload =
@@ -312,6 +315,11 @@ async fn streaming(
         out.end(result).await;
     });
     match has_begun.await {
+        // A broken response is what sends a client of HTTP to another member.
+        Ok(Err(status)) if status.asks_goaway => {
+            let broken = ResponseBody::Stream(Box::pin(futures_util::stream::iter([Err(Aborted)])));
+            Ok(stream_failure(&status).map(|_document| broken))
+        }
         Ok(Err(status)) => Ok(stream_failure(&status)),
         Ok(Ok(())) | Err(_) => Ok(success(receiver.into())),
     }
@@ -473,6 +481,7 @@ fn caller(
     head: &http::request::Parts,
 ) -> Result<Caller, Status> {
     let caller = connection::caller(&metadata(&head.headers), connection(head).client())?;
+    let caller = caller.with_json();
     if !access::is_from_page(&head.headers) {
         return Ok(caller);
     }

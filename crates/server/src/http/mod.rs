@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
-use ::http::header::{ACCEPT, ACCEPT_ENCODING, CONNECTION, LOCATION, USER_AGENT};
+use ::http::header::LOCATION;
 use ::http::request::Parts;
-use ::http::{HeaderMap, Method, Response, StatusCode};
+use ::http::{Method, Response, StatusCode};
 use bytes::Bytes;
 use port::http::body::{RequestBody, ResponseBody};
 use port::http::{
@@ -40,27 +40,11 @@ fn may_wait(uri: &::http::Uri) -> bool {
 /// Returns whether a request is a write that the end of the input cancels.
 ///
 /// A client that has given up may have written a newer value at another member since, so its write
-/// must not be applied. But that client looks like a script that has only stopped sending
-/// (`nc -N`), and waits for the response. etcd serves such scripts in the v2 API alone; Quorate
-/// serves them in both APIs.
-fn cancels_write(head: &Parts, is_late: bool) -> bool {
-    if head.method.is_safe() {
-        return false;
-    }
-    let Some(path) = gateway::below(head.uri.path()) else { return is_late };
-    gateway::may_write(path) && (is_late || is_from_library(&head.headers))
-}
-
-/// Guesses whether an HTTP library has made a request. Libraries stop sending only to give up.
-///
-/// The member cannot notice that the network or a TCP proxy has delayed a request. A library
-/// without these headers risks such a late write. A script that copies them may lose its write, as
-/// on etcd.
-fn is_from_library(headers: &HeaderMap) -> bool {
-    headers.contains_key(USER_AGENT)
-        || headers.contains_key(ACCEPT_ENCODING)
-        || headers.get(ACCEPT).is_some_and(|value| value == "*/*")
-        || headers.get(CONNECTION).is_some_and(|value| value == "keep-alive")
+/// must not be applied. A script that has only stopped sending (`nc -N`) looks the same. As in
+/// etcd, it is served for reads, and in the v2 API, unless its write would wait for a leader.
+fn cancels_write(head: &Parts, has_leader: bool) -> bool {
+    !head.method.is_safe()
+        && gateway::below(head.uri.path()).map_or(!has_leader, gateway::may_write)
 }
 
 /// Answers one request.

@@ -92,8 +92,8 @@ impl Handler for Serving {
         super::may_wait(uri)
     }
 
-    fn cancels_write(&self, head: &Parts, is_late: bool) -> bool {
-        super::cancels_write(head, is_late || self.services.status().leader() == 0)
+    fn cancels_write(&self, head: &Parts) -> bool {
+        super::cancels_write(head, self.services.status().leader() != 0)
     }
 
     fn respond(

@@ -26,7 +26,7 @@ pub(super) fn families(services: &Services) -> Vec<Family> {
         ),
         gauges(
             "quorate_member_shedding",
-            "1 while the member closes client connections, so that clients use other members, by \
+            "1 while the member sends clients away, so that they use other members, by \
              reason: stalled, or cut_off at a replica.",
             Shedding::ALL.map(|it| {
                 (labels(&[("reason", it.name())]), f64::from(Some(it) == status.shedding))

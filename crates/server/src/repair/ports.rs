@@ -261,7 +261,7 @@ impl Handler for Unavailable {
             let page = TextEncoder::new().encode_to_string(&families);
             return port::http::metrics::metrics(page, &head.headers).await;
         }
-        let Status { code, message } = self.status();
+        let Status { code, message, .. } = self.status();
         health::without_data(&head.uri, &message).unwrap_or_else(|| {
             let document = serde_json::json!({ "code": code as i32, "message": message });
             answer(StatusCode::SERVICE_UNAVAILABLE, JSON, document.to_string())

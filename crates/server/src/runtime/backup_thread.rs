@@ -12,8 +12,6 @@ use port::system::scheduling;
 use service::Services;
 use tokio::time::{Instant, MissedTickBehavior};
 
-/// Time between two checks whether the member has joined its cluster.
-const READY_POLL: Duration = Duration::from_millis(20);
 /// Time between two confirmations. Together with that between two commits, it has to stay below the second that a restore
 /// by time may lack.
 const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(200);
@@ -43,9 +41,8 @@ pub fn spawn(
 
 /// Asks the cluster up to when this member has all writes, and ends an `interval` when they are durable.
 pub async fn confirm(services: Services, feed: Feed, interval: Duration) {
-    while services.status().leader() == 0 || !services.status().is_announced() {
-        tokio::time::sleep(READY_POLL).await;
-    }
+    let status = services.status();
+    status.until(|| status.leader() != 0 && status.is_announced()).await;
     tokio::task::spawn_local(confirm_often(services.clone(), feed.clone()));
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -30,6 +30,7 @@ pub(crate) mod require_leader;
 pub(crate) mod reserved;
 pub(crate) mod role;
 pub(crate) mod subscriber;
+pub(crate) mod table;
 pub(crate) mod unavailable;
 pub(crate) mod validate;
 
@@ -157,11 +158,10 @@ pub(crate) async fn admit<'a>(
         permit.wait_in(context, queue, Cost::call(bytes)).await?;
         permit.started = context.now();
     }
-    if unavailable::is_stalled(context) {
-        Box::pin(unavailable::wait_if_refused(context, route, caller)).await;
+    if let Some(class) = unavailable::class_to_check(context, route, caller) {
+        Box::pin(unavailable::check(context, class, caller)).await?;
         permit.started = context.now();
     }
-    unavailable::check_call(context, route, caller)?;
     role::check_call(context, route)?;
     if let Route::Rpc(method) = route {
         match method {

@@ -8,13 +8,11 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use node::Now;
 use rpc::api::call::Caller;
 use rpc::api::errors;
 use rpc::api::status::Status;
 use rpc::future::unless;
 
-use super::unavailable::is_stalled;
 use crate::context::Context;
 
 /// Checks without a leader, an election timeout apart, after which streams that require one are ended.
@@ -22,9 +20,6 @@ const LEADERLESS_CHECKS_MAX: u32 = 3;
 
 /// The age of a replica's last confirmation above which it counts as one without a leader.
 const REPLICA_LAG_MAX: Duration = Duration::from_secs(5);
-
-/// How often a new call checks for a leader while there is none.
-const LEADER_POLL: Duration = Duration::from_millis(10);
 
 /// Returns whether a new call of `caller` has to wait for a leader first.
 pub(crate) fn lacks_leader(context: &Context, caller: &Caller) -> bool {
@@ -46,18 +41,14 @@ pub(crate) async fn wait_for_leader(context: &Context) -> Result<(), Status> {
     {
         return Err(errors::NO_LEADER);
     }
-    let deadline = Now(context.now().0 + context.options.election_timeout);
-    while context.status().leader() == 0 || is_lagging(context) {
-        if context.now() >= deadline || context.node.has_ended() {
-            return Err(errors::NO_LEADER);
-        }
-        context.sleep(LEADER_POLL).await;
-    }
-    Ok(())
+    let has_leader = || context.status().leader() != 0 && !is_lagging(context);
+    let is_over = context.status().until(|| has_leader() || context.node.has_ended());
+    context.within(context.options.election_timeout, is_over).await;
+    if has_leader() { Ok(()) } else { Err(errors::NO_LEADER) }
 }
 
-/// Ends streams that require a leader when there has been none for a while, and reports a stall to
-/// those that can move. Runs for as long as the thread serves clients.
+/// Ends streams that require a leader when there has been none for a while. Runs for as long as
+/// the thread serves clients.
 pub(crate) async fn watch_leader(context: &Context) {
     let mut missed = 0;
     loop {
@@ -65,10 +56,7 @@ pub(crate) async fn watch_leader(context: &Context) {
         let has_leader = context.status().leader() != 0;
         missed = if has_leader { 0 } else { missed + 1 };
         if missed >= LEADERLESS_CHECKS_MAX || is_lagging(context) {
-            context.signals.leader_loss.notify();
-        }
-        if is_stalled(context) {
-            context.signals.stall.notify();
+            context.leader_loss.notify();
         }
     }
 }
@@ -78,7 +66,7 @@ pub(crate) async fn leader_lost(context: &Context, caller: &Caller) -> Status {
     if !caller.requires_leader() {
         return std::future::pending().await;
     }
-    context.signals.leader_loss.next().await;
+    context.leader_loss.next().await;
     errors::NO_LEADER
 }
 

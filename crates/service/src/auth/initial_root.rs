@@ -74,9 +74,8 @@ pub(crate) async fn run(context: &Context) {
         }
     }
     root.is_pending.store(false, Ordering::Release);
-    while !context.status().is_announced() {
-        context.sleep(RETRY_PAUSE).await;
-    }
+    context.status().wake_waiters();
+    context.status().until(|| context.status().is_announced()).await;
     if !auth.is_enabled() {
         tracing::warn!(
             "authentication stays off despite --initial-root-*, because `auth disable` was run; \

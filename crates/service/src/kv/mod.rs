@@ -44,8 +44,9 @@ pub(crate) async fn range(
     request: RangeRequest,
 ) -> Result<Payload, Status> {
     validate::range(&request)?;
-    if unavailable::is_stalled(context) {
-        Box::pin(unavailable::before_range(context, permit.caller(), &request)).await?;
+    if !unavailable::serves_all(context) {
+        let class = unavailable::class_of_get(&request);
+        Box::pin(unavailable::check(context, class, permit.caller())).await?;
     }
     let (answer, took) = timed_range(context, Some(permit), &request, permit.started).await;
     slow_log::log_call_of(context, permit, took, || {

@@ -11,6 +11,7 @@
 //!
 //! A key can stay without a waiting call until its lease ends
 //! * if this member stops before the removal is applied, or if the entry is applied between two attempts to learn its outcome;
+//! * if the entry reaches the leader only after the request timeout, and after the attempt to learn its outcome;
 //! * if this member is cut off, or a peer may be an etcd: see [`removal`];
 //! * if authentication is enabled while a caller without a user waits, as in etcd;
 //! * if the entry that creates it exceeds the quota: its outcome does not say who has created the key;
@@ -260,9 +261,8 @@ async fn wait_until_first(
     let ranges = [own, older].map(|range| op(request_op::Request::RequestRange(range)));
     loop {
         // The first events after a stall arrive while the member still refuses reads.
-        while context.status().shedding() == Some(Shedding::Stalled) && !context.node.has_ended() {
-            context.sleep(RETRY_PAUSE).await;
-        }
+        let is_stalled = || context.status().shedding() == Some(Shedding::Stalled);
+        context.status().until(|| !is_stalled() || context.node.has_ended()).await;
         context.read_index().await.map_err(as_recipe_error)?;
         let reader = context.reader().clone();
         let look = TxnRequest { success: ranges.to_vec(), ..TxnRequest::default() };

@@ -83,8 +83,8 @@ pub(super) fn start(context: &Context, removal: impl Future<Output = ()> + 'stat
 
 /// Removes the key that request `id` has created or is still going to create.
 ///
-/// Asks with a read of the key that goes through the log under the same request ID, behind the request: the answer is
-/// the outcome of whichever of the two is applied first.
+/// Asks with a read of the key that goes through the log under the same request ID: the answer is the outcome of whichever
+/// of the two is applied first. The request has been lost or has timed out by now, so it rarely comes second.
 pub(super) async fn remove_late(context: Rc<Context>, id: u64, key: Bytes) {
     let get = RangeRequest { key: key.clone(), ..RangeRequest::default() };
     let txn = TxnRequest {

@@ -172,7 +172,9 @@ enum Turn {
     /// Sends periodic progress.
     Progress,
     /// Sends its client to another member.
-    Move,
+    Move(Status),
+    /// Prepares its end, because the connection is about to close.
+    Dismissed,
     End(Status),
 }
 
@@ -189,6 +191,7 @@ pub(crate) async fn serve(
     let mut has_requests = true;
     let mut progress = Progress::new(context, permit.caller());
     let mut leader_lost = pin!(leader_lost(context, permit.caller()));
+    let mut dismissed = pin!(permit.caller().remote().dismissed());
     let mut has_sent = false;
     let mut v2_sight = V2Sight::default();
     let mut postponed: Option<LocalFuture<Bytes>> = None;
@@ -204,6 +207,9 @@ pub(crate) async fn serve(
                 }
                 if is_ending {
                     return Poll::Ready(Turn::End(errors::PERMISSIONS_CHANGED));
+                }
+                if dismissed.as_mut().poll(task).is_ready() {
+                    return Poll::Ready(Turn::Dismissed);
                 }
                 if let Some(Poll::Ready(message)) =
                     postponed.as_mut().map(|it| it.as_mut().poll(task))
@@ -245,7 +251,11 @@ pub(crate) async fn serve(
                 return Err(if is_overload { broken } else { errors::WATCH_CANCELED });
             }
             Turn::Progress => stream.report_progress(),
-            Turn::Move => return Box::pin(stream.leave(permit, &mut v2_sight, out)).await,
+            Turn::Move(status) => {
+                Box::pin(stream.prepare_move(permit, &mut v2_sight, out)).await?;
+                return Err(status);
+            }
+            Turn::Dismissed => rights::withdraw(context, stream.id),
             Turn::End(status) => return Err(status),
         }
     }
@@ -309,8 +319,8 @@ impl OpenStream {
         self.context.thread_stats().watch.progress.observe(self.context.since(started));
     }
 
-    /// Tells the watchers where to resume, and ends the stream.
-    async fn leave(
+    /// Tells the watchers where to resume.
+    async fn prepare_move(
         &self,
         permit: &Permit<'_>,
         v2_sight: &mut V2Sight,
@@ -319,8 +329,7 @@ impl OpenStream {
         // A watcher with recent events gets its notification only from the second report.
         self.report_progress();
         self.report_progress();
-        self.send_answers(permit, v2_sight, out).await?;
-        Err(errors::DISK_STALLED)
+        self.send_answers(permit, v2_sight, out).await
     }
 
     /// Ready when the hub has something for the stream.

@@ -5,8 +5,7 @@
 //! where on etcd it keeps waiting. A progress notification prevents that, but an application that
 //! has not asked for one may not expect it.
 //!
-//! So a stream moves only if all its watchers have asked, as those of Kubernetes' caches do, and if
-//! its client is one that fails over.
+//! So a stream moves only if all its watchers have asked, as those of Kubernetes' caches do.
 
 use std::rc::Rc;
 use std::task::{self, Poll, ready};
@@ -14,53 +13,56 @@ use std::task::{self, Poll, ready};
 use node::Now;
 use proto::etcdserverpb::WatchCreateRequest;
 use rpc::api::call::Caller;
+use rpc::api::status::Status;
 use rpc::future::LocalFuture;
 
 use super::Turn;
+use crate::admission::table::{Class, ClientKind};
+use crate::admission::unavailable::{kind_of, until_refused};
 use crate::context::Context;
 
 pub(super) struct Progress<'a> {
     context: &'a Rc<Context>,
     /// The next periodic report, once a watcher has asked for it.
     next: Option<(Now, LocalFuture<()>)>,
-    in_stall: InStall,
+    mobility: Mobility,
 }
 
-enum InStall {
+/// Whether the stream can go to another member.
+enum Mobility {
     /// The stream has had no watcher yet.
-    Undecided,
-    /// The future waits for a stall.
-    Moves(LocalFuture<()>),
+    Undecided(ClientKind),
+    /// The future waits until the stream has to end.
+    Moves(LocalFuture<Status>),
     Stays,
 }
 
 impl<'a> Progress<'a> {
     pub(super) fn new(context: &'a Rc<Context>, caller: &Caller) -> Self {
-        let in_stall = if caller.fails_over() { InStall::Undecided } else { InStall::Stays };
-        Self { context, next: None, in_stall }
+        Self { context, next: None, mobility: Mobility::Undecided(kind_of(caller)) }
     }
 
     pub(super) fn add_watcher(&mut self, watcher: &WatchCreateRequest) {
         if !watcher.progress_notify {
-            self.in_stall = InStall::Stays;
+            self.mobility = Mobility::Stays;
             return;
         }
         if self.next.is_none() {
             self.wait_after(self.context.now());
         }
-        if matches!(self.in_stall, InStall::Undecided) {
+        if let Mobility::Undecided(client) = self.mobility {
             let context = Rc::clone(self.context);
-            let stall = async move { context.signals.stall.next().await };
-            self.in_stall = InStall::Moves(Box::pin(stall));
+            let end = async move { until_refused(&context, Class::ResumableWatch, client).await };
+            self.mobility = Mobility::Moves(Box::pin(end));
         }
     }
 
     /// Ready when a report is due. Must not be polled again after [`Turn::Move`].
     pub(super) fn poll_due(&mut self, task: &mut task::Context<'_>) -> Poll<Turn> {
-        if let InStall::Moves(stall) = &mut self.in_stall
-            && stall.as_mut().poll(task).is_ready()
+        if let Mobility::Moves(end) = &mut self.mobility
+            && let Poll::Ready(status) = end.as_mut().poll(task)
         {
-            return Poll::Ready(Turn::Move);
+            return Poll::Ready(Turn::Move(status));
         }
         let Some((now, sleep)) = &mut self.next else { return Poll::Pending };
         ready!(sleep.as_mut().poll(task));

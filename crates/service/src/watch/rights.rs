@@ -81,6 +81,13 @@ pub(super) fn check(
     Ok((!subscriber.is_anonymous()).then_some(subscriber))
 }
 
+/// Ends a stream like one that has lost a permission, so that its watchers learn where to resume.
+pub(super) fn withdraw(context: &Context, stream: StreamId) {
+    let Watches { hub, rights, reader, .. } = &mut *context.watches.borrow_mut();
+    hub.prepare_end(stream, reader);
+    rights.lost.insert(stream);
+}
+
 /// Checks all watchers if users or roles have changed.
 pub(super) fn recheck(context: &Rc<Context>) {
     if context.watches.borrow().rights.checked != context.reader().auth().status() {

@@ -65,7 +65,7 @@ fn reactions(case: &Case<'_>, state: &str) -> String {
     let handover = last_handover(case).filter(|(reason, _)| *reason == state);
     let mut text = handover.map_or_default(|(_, handover)| format!("; {handover}"));
     if case.reading.shedding() == Some(state) {
-        text += "; closes client connections";
+        text += "; sends clients away";
     }
     text
 }

@@ -88,7 +88,7 @@ impl<'a, O: ResponseStream> Delivery<'a, O> {
             let summary = Summary::of(&message);
             // The client's own stream would have ended, and the next one would have a new token.
             if summary.is_canceled && self.stream.is_resumed && asks_for_login(&message) {
-                return Err(End::Final(NOT_RESUMED));
+                return Err(End::ClientResumes(NOT_RESUMED));
             }
             self.messages += 1;
             self.bytes += len;
@@ -146,6 +146,9 @@ impl<'a, O: ResponseStream> Delivery<'a, O> {
         self.flush().await?;
         tokio::select! {
             biased;
+            () = self.stream.caller.remote().dismissed(), if !self.is_partial => {
+                Err(End::ClientResumes(errors::PERMISSIONS_CHANGED))
+            }
             result = read => result.map_err(End::Member),
             () = self.out.gone() => Err(End::Final(errors::CANCELED)),
             () = &mut self.moves, if !self.is_partial => Err(End::Member(MEMBER_LOST)),

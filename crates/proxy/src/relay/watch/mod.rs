@@ -25,6 +25,7 @@ use prost::Message as _;
 use proto::etcdserverpb::WatchRequest;
 use rpc::Caller;
 use rpc::api::method::Method;
+use rpc::api::payload::Payload;
 use rpc::api::status::{Code, Status};
 use rpc::api::streams::{RequestStream, ResponseStream};
 use rpc::api::{errors, malformed};
@@ -59,6 +60,8 @@ struct Stream<'a> {
 enum End {
     Member(Status),
     NotResumed(NotResumed),
+    /// Only the client can resume the watchers.
+    ClientResumes(Status),
     /// The client's stream has to end too.
     Final(Status),
 }
@@ -90,9 +93,12 @@ pub(crate) async fn serve(
                 unless_gone(out, sleep(RETRY_PAUSE).map(Ok)).await?;
             }
             End::Member(status) if stream.is_resumed && status.code != Code::Unavailable => {
-                return Err(NOT_RESUMED);
+                return stream.hand_back(NOT_RESUMED, out).await;
             }
-            End::Member(status) | End::Final(status) => return Err(status),
+            End::Member(status) | End::ClientResumes(status) => {
+                return stream.hand_back(status, out).await;
+            }
+            End::Final(status) => return Err(status),
             End::NotResumed(NotResumed::Changed) => {}
             // A member that is still behind afterwards belongs to a restored cluster.
             End::NotResumed(NotResumed::Behind)
@@ -101,7 +107,7 @@ pub(crate) async fn serve(
                 Box::pin(unless_gone(out, stream.catch_up())).await?;
                 caught_up = Some(member);
             }
-            End::NotResumed(_) => return Err(NOT_RESUMED),
+            End::NotResumed(_) => return stream.hand_back(NOT_RESUMED, out).await,
         }
         stream.is_resumed = true;
         stream.watchers.get_mut().resume();
@@ -130,6 +136,14 @@ impl Stream<'_> {
             end = delivery.run(responses) => end,
             Err(status) = self.send_requests(requests, from_client) => End::Final(status),
         }
+    }
+
+    /// Ends the client's stream with `status`, after it has learned where to resume.
+    async fn hand_back(&self, status: Status, out: &mut impl ResponseStream) -> Result<(), Status> {
+        let mut progress: Vec<Payload> =
+            self.watchers.borrow().hidden_progress().map(|it| Payload::of(&it)).collect();
+        Box::pin(out.send_all(&mut progress)).await.or(Err(errors::CANCELED))?;
+        Err(status)
     }
 
     /// Returns whether the next member can continue all watchers. Otherwise the stream stays at the

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
-    RangeRequest, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest,
+    RangeRequest, ResponseHeader, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest,
+    WatchResponse,
 };
 
 use super::summary::Summary;
@@ -50,6 +51,8 @@ struct Watcher {
     request: WatchCreateRequest,
     /// The first revision whose events the client has not got.
     next: i64,
+    /// Whether the client would resume before `next`, because it has not got some progress.
+    has_hidden_progress: bool,
     /// The value of `next` when the watcher was last resumed.
     resumed_from: i64,
     created_at: i64,
@@ -65,7 +68,7 @@ enum Request {
 }
 
 /// Who a response is for.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Recipient {
     Client,
     Proxy,
@@ -98,6 +101,19 @@ impl Watchers {
             serializable: true,
             count_only: true,
             ..RangeRequest::default()
+        })
+    }
+
+    /// Returns the notifications that tell the client where to resume. Without one, the watcher of
+    /// a quiet key would resume at its last event, which may be compacted.
+    pub(super) fn hidden_progress(&self) -> impl Iterator<Item = WatchResponse> {
+        // A notification for this ID would look like the progress of all watchers.
+        let behind =
+            self.by_id.iter().filter(|(id, it)| it.has_hidden_progress && **id != ALL_WATCHERS);
+        behind.map(|(&watch_id, watcher)| {
+            let (cluster_id, revision) = (self.cluster_id, watcher.next - 1);
+            let header = ResponseHeader { cluster_id, revision, ..ResponseHeader::default() };
+            WatchResponse { header: Some(header), watch_id, ..WatchResponse::default() }
         })
     }
 
@@ -204,8 +220,9 @@ impl Watchers {
         {
             watcher.advance(response)
         } else if response.watch_id == ALL_WATCHERS {
-            self.progressed(response.revision);
-            if self.hides_progress { Recipient::Proxy } else { Recipient::Client }
+            let recipient = if self.hides_progress { Recipient::Proxy } else { Recipient::Client };
+            self.progressed(response.revision, recipient);
+            recipient
         } else {
             Recipient::Proxy
         };
@@ -225,7 +242,13 @@ impl Watchers {
                     0 => created_at.saturating_add(1),
                     start => start.max(1),
                 };
-                let watcher = Watcher { request, next, resumed_from: 0, created_at };
+                let watcher = Watcher {
+                    request,
+                    next,
+                    has_hidden_progress: false,
+                    resumed_from: 0,
+                    created_at,
+                };
                 self.by_id.insert(response.watch_id, Box::new(watcher));
                 self.cluster_id = response.cluster_id;
                 Ok(Recipient::Client)
@@ -253,13 +276,13 @@ impl Watchers {
         }
     }
 
-    fn progressed(&mut self, revision: i64) {
+    fn progressed(&mut self, revision: i64, recipient: Recipient) {
         self.awaits_progress = false;
         self.progress_repeats = 0;
         for watcher in self.by_id.values_mut() {
             // In etcd, a creation can overtake the response to an earlier progress request.
             if revision > watcher.created_at {
-                watcher.next = watcher.next.max(revision.saturating_add(1));
+                watcher.pass(revision, recipient);
             }
         }
     }
@@ -294,6 +317,14 @@ impl Watcher {
             || self.request.progress_notify
     }
 
+    /// Takes the progress up to `revision`, which is reported to `recipient`.
+    fn pass(&mut self, revision: i64, recipient: Recipient) {
+        if self.next <= revision {
+            self.next = revision.saturating_add(1);
+            self.has_hidden_progress = recipient == Recipient::Proxy;
+        }
+    }
+
     fn advance(&mut self, response: &Summary) -> Recipient {
         match response.last_event {
             // etcd reads the revision of its response after it has created a watcher, which may
@@ -302,12 +333,15 @@ impl Watcher {
             Some(last) => self.next = last.saturating_add(1),
             None if response.compact_revision != 0 => self.next = NEVER,
             None => {
-                self.next = self.next.max(response.revision.saturating_add(1));
                 if !self.request.progress_notify {
+                    self.pass(response.revision, Recipient::Proxy);
                     return Recipient::Proxy;
                 }
+                self.pass(response.revision, Recipient::Client);
+                return Recipient::Client;
             }
         }
+        self.has_hidden_progress = false;
         Recipient::Client
     }
 }

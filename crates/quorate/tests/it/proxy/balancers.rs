@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use lab::frames::{DATA, GOAWAY, RST_STREAM, frame};
 use lab::testing::client::{Client, in_time};
 use lab::testing::proxy::{grant, proxy};
 use lab::testing::server::Setup;
@@ -15,19 +16,29 @@ use tokio::net::{TcpListener, TcpStream};
 use tonic::Code;
 
 const IDLE_MAX: Duration = Duration::from_secs(10);
-/// The first request with this value gets a GOAWAY.
+/// The first request with this value gets the balancer's own frame.
 const MARKER: &str = "marker";
 const STREAM_ID_MAX: u32 = u32::MAX >> 1;
+const REFUSED_STREAM: u32 = 7;
 
-/// Returns the URL of a balancer that closes idle connections. Its GOAWAY accepts the streams up
-/// to `last_stream`. The marked request never reaches the member.
-async fn balancer(member: SocketAddr, last_stream: u32) -> String {
+/// What a balancer answers the marked request with.
+#[derive(Debug, Clone, Copy)]
+enum Refusal {
+    /// It accepts the streams up to this one.
+    GoAway(u32),
+    /// HAProxy sends that even if a member has read the request.
+    RefusedStream,
+}
+
+/// Returns the URL of a balancer that closes idle connections. The marked request never reaches
+/// the member.
+async fn balancer(member: SocketAddr, refusal: Refusal) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let url = format!("http://{}", listener.local_addr().expect("it is bound"));
     let has_sent = Arc::new(AtomicBool::new(false));
     tokio::spawn(async move {
         while let Ok((client, _address)) = listener.accept().await {
-            tokio::spawn(relay(client, member, last_stream, Arc::clone(&has_sent)));
+            tokio::spawn(relay(client, member, refusal, Arc::clone(&has_sent)));
         }
     });
     url
@@ -36,7 +47,7 @@ async fn balancer(member: SocketAddr, last_stream: u32) -> String {
 async fn relay(
     mut client: TcpStream,
     member: SocketAddr,
-    last_stream: u32,
+    refusal: Refusal,
     has_sent: Arc<AtomicBool>,
 ) -> std::io::Result<()> {
     let mut member = TcpStream::connect(member).await?;
@@ -46,9 +57,7 @@ async fn relay(
             Ok(len @ 1..) = client.read(&mut request) => {
                 let is_marked = String::from_utf8_lossy(&request[..len]).contains(MARKER);
                 if is_marked && !has_sent.swap(true, Ordering::Relaxed) {
-                    let head = [0, 0, 8, 7, 0, 0, 0, 0, 0];
-                    let frame = [&head[..], &last_stream.to_be_bytes(), &[0; 4]].concat();
-                    return client.write_all(&frame).await;
+                    return client.write_all(&frame_of(refusal, &request[..len])).await;
                 }
                 member.write_all(&request[..len]).await?;
             }
@@ -58,11 +67,28 @@ async fn relay(
     }
 }
 
+fn frame_of(refusal: Refusal, mut request: &[u8]) -> Vec<u8> {
+    match refusal {
+        Refusal::GoAway(last) => frame(GOAWAY, 0, 0, &[last.to_be_bytes(), [0; 4]].concat()),
+        Refusal::RefusedStream => {
+            while request[3] != DATA {
+                request = &request[9 + usize::from(u16::from_be_bytes([request[1], request[2]]))..];
+            }
+            let stream = u32::from_be_bytes([request[5], request[6], request[7], request[8]]);
+            frame(RST_STREAM, 0, stream, &REFUSED_STREAM.to_be_bytes())
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_is_repeated_only_if_a_goaway_has_refused_it() {
-    for (last_stream, result) in [(0, Ok(2)), (STREAM_ID_MAX, Err(Code::Unavailable))] {
+    for (refusal, result) in [
+        (Refusal::GoAway(0), Ok(2)),
+        (Refusal::GoAway(STREAM_ID_MAX), Err(Code::Unavailable)),
+        (Refusal::RefusedStream, Err(Code::Unavailable)),
+    ] {
         let member = Setup::new().start();
-        let (_proxy, client) = proxy(&balancer(member.address(), last_stream).await, &[]).await;
+        let (_proxy, client) = proxy(&balancer(member.address(), refusal).await, &[]).await;
         assert_eq!(client.put("k", MARKER).await.map_err(|it| it.code()), result);
         let written = Client::connect(&member).await.get("k").await.unwrap();
         assert_eq!(written.is_some(), result.is_ok());
@@ -72,7 +98,7 @@ async fn a_write_is_repeated_only_if_a_goaway_has_refused_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_lock_outlasts_the_idle_timeout() {
     let member = Setup::new().start();
-    let (_proxy, client) = proxy(&balancer(member.address(), 0).await, &[]).await;
+    let (_proxy, client) = proxy(&balancer(member.address(), Refusal::GoAway(0)).await, &[]).await;
     let direct = Client::connect(&member).await;
     let (holder, waiter) = (grant(&direct, 600).await, grant(&direct, 600).await);
     direct.lock().lock(LockRequest { name: "job".into(), lease: holder }).await.unwrap();

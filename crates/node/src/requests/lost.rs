@@ -1,0 +1,87 @@
+//! Proposals that are lost for certain, so that their callers need not wait for the timeout.
+//!
+//! Clients repeat a write that has failed. So a write may fail early only with proof that it will
+//! never be applied. A new term is no such proof. For example, a follower forwards a put while the
+//! leader's link is down, and the others elect a successor. Two seconds later the put leaves its
+//! TCP queue, and the former leader passes it on.
+//!
+//! There is proof only if nobody can pass a proposal on: this member was the leader itself, or the
+//! leader's process ended while it led. Then the proposal is in a log or nowhere, so it is applied
+//! before the first entry of a later term, or never.
+//!
+//! Callers of membership changes always wait: the removal of a leader causes a new term itself, and
+//! is committed only in that term.
+
+use std::collections::BTreeSet;
+
+use super::proposals::Proposals;
+#[cfg(feature = "planted-faults")]
+use crate::fault_injection::{Planted, is_planted};
+
+/// Which leaders were given the pending proposals. Methods return the IDs of requests to abort.
+#[derive(Debug, Default)]
+pub(crate) struct LostProposals {
+    /// The last observed term.
+    term: u64,
+    /// Its leader, or 0 while that is unknown.
+    leader: u64,
+    /// A leader whose process has ended, and that was not heard from since.
+    ended: Option<u64>,
+    /// Requests that raft was given before `term`, or before a snapshot.
+    earlier: BTreeSet<u64>,
+    /// Those of them that nobody can pass on.
+    stranded: BTreeSet<u64>,
+}
+
+impl LostProposals {
+    /// Takes raft's status, before raft is given anything in a new `term`.
+    pub(crate) fn observe(&mut self, term: u64, leader: u64, own: u64, proposals: &Proposals) {
+        if self.term != term {
+            let has_proof = self.leader == own || self.ended == Some(self.leader);
+            #[cfg(feature = "planted-faults")]
+            let has_proof = has_proof || is_planted(Planted::EarlyFailure);
+            let given = proposals.proposed_requests();
+            if has_proof {
+                self.stranded.extend(given.difference(&self.earlier));
+            }
+            (self.term, self.leader, self.earlier) = (term, 0, given);
+        }
+        if leader != 0 {
+            self.leader = leader;
+            self.ended.take_if(|ended| *ended == leader);
+        }
+    }
+
+    /// Handles the end of a member's process. A leader that had a successor by then may have passed
+    /// proposals on just before, as it does in a rolling restart.
+    pub(crate) fn peer_disconnected(&mut self, peer: u64) {
+        if peer == self.leader {
+            self.ended = Some(peer);
+        }
+    }
+
+    /// Handles a message of `peer`. A firewall can make a process look as if it had ended.
+    pub(crate) fn record_contact(&mut self, peer: u64) {
+        if self.ended.take_if(|ended| *ended == peer).is_some() {
+            self.stranded.clear();
+        }
+    }
+
+    /// Handles the first applied entry of `term`. The member's own requests need no proof, because
+    /// they may be applied twice.
+    pub(crate) fn first_entry_applied(&mut self, term: u64, proposals: &Proposals) -> Vec<u64> {
+        if term < self.term {
+            return Vec::new();
+        }
+        let stranded = std::mem::take(&mut self.stranded);
+        let is_lost = |id: &u64| stranded.contains(id) || proposals.is_internal(*id);
+        self.earlier.iter().copied().filter(is_lost).collect()
+    }
+
+    /// Handles a snapshot, which may contain any proposal without its outcome.
+    pub(crate) fn snapshot_installed(&mut self, proposals: &Proposals) -> Vec<u64> {
+        self.stranded.clear();
+        self.earlier = proposals.proposed_requests();
+        self.earlier.iter().copied().filter(|id| proposals.is_internal(*id)).collect()
+    }
+}
