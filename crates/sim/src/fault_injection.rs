@@ -52,7 +52,8 @@ pub fn all() -> impl Iterator<Item = Fault> {
     OF_STARTS.into_iter().chain(OTHERS)
 }
 
-const OTHERS: [Fault; 47] = [
+const OTHERS: [Fault; 48] = [
+    Fault::Node(in_node::Planted::EarlyFailure),
     Fault::Node(in_node::Planted::ReplicaReadsLocally),
     Fault::Node(in_node::Planted::PassiveArbiter),
     Fault::Node(in_node::Planted::NoRevisionBump),

@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use bytes::Bytes;
 use node::{LeaseRequestKind, Token};
+use prost::Message as _;
+use proto::etcdserverpb::InternalRaftRequest;
 
-use crate::client::Request;
+use crate::client::request::{Request, has_put};
 use crate::model::Expected;
 use crate::runtime::TaskId;
 
@@ -21,12 +24,16 @@ pub struct Call {
     pub request: Request,
     /// The member's task.
     pub task: TaskId,
+    /// When it began, by the member's clock.
+    pub began: Duration,
     /// The highest revision that any client had seen by then.
     pub floor: i64,
     /// The member's revision by then.
     pub revision: i64,
     /// The member's compacted revision by then.
     pub compacted: i64,
+    /// The log entry that a repetition of the call would apply a second time.
+    pub proposal: Option<Bytes>,
     /// The expected result of its log entry, once that is applied.
     pub expected: Option<Expected>,
 }
@@ -72,6 +79,8 @@ pub struct Counts {
     pub failed: u64,
     /// Unknown, because the member has died, or the client has not waited.
     pub unknown: u64,
+    /// Those that repeat a failed or unknown one.
+    pub repeated: u64,
 }
 
 /// All calls of a run.
@@ -123,10 +132,26 @@ impl History {
             .collect()
     }
 
+    /// Notes a log entry that a call needs. For a call that waits in a queue, only the entry that
+    /// creates its key counts: the others clean up after a failure.
+    pub fn propose(&mut self, number: u64, content: Bytes) {
+        let writes_key = || {
+            let txn = InternalRaftRequest::decode(content.clone()).ok().and_then(|it| it.txn);
+            txn.as_ref().is_some_and(has_put)
+        };
+        if let Some(call) = self.calls.get_mut(&number)
+            && (!call.request.is_queued() || writes_key())
+        {
+            call.proposal = Some(content);
+        }
+    }
+
     /// Notes the expected result of the last log entry that a call has needed.
     pub fn expect(&mut self, number: u64, expected: Expected) {
         if let Some(call) = self.calls.get_mut(&number) {
             call.expected = Some(expected);
+            // A call that fails while it waits in a queue removes its key.
+            call.proposal.take_if(|_| call.request.is_queued());
         }
     }
 

@@ -173,8 +173,7 @@ struct Total {
     runs_with_v2: u64,
     runs_with_recovery: u64,
     failed: Vec<u64>,
-    answered: u64,
-    unknown: u64,
+    calls: Calls,
     faults: u64,
     installed: u64,
     read_back: u64,
@@ -189,6 +188,13 @@ struct Total {
     operator: sim::operator::Counts,
     /// Simulated time.
     hours: f64,
+}
+
+#[derive(Debug, Default)]
+struct Calls {
+    answered: u64,
+    unknown: u64,
+    repeated: u64,
 }
 
 /// Runs in which a file was damaged, and those in which the member noticed it.
@@ -208,8 +214,9 @@ impl Total {
         }
         match run.result {
             Ok(summary) => {
-                self.answered += summary.counts.answered;
-                self.unknown += summary.counts.unknown;
+                self.calls.answered += summary.counts.answered;
+                self.calls.unknown += summary.counts.unknown;
+                self.calls.repeated += summary.counts.repeated;
                 self.faults += u64::from(summary.faults);
                 self.installed += summary.installed;
                 self.read_back += summary.read_back;

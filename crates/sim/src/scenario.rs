@@ -53,6 +53,8 @@ pub enum Fault {
     Isolate(Isolation, Duration),
     /// The leader's peer port refuses connections, as if its process had ended, while a client renews a lease there.
     Refuse(Duration),
+    /// The leader's network drops packets, and its connections deliver them afterwards.
+    Hold(Duration),
     /// The members are split into two groups.
     Split(Duration),
     /// All members of a zone are lost for some time.
@@ -183,7 +185,7 @@ impl Scenario {
             requests,
             pause_max: rng.pick(&[2_000, 20_000, 100_000]),
             disk_pause_max: rng.pick(&[500, 5_000, 60_000]),
-            faults: if members > 2 { with_refusal(seed, faults) } else { faults },
+            faults: if members > 2 { with_leader_faults(seed, faults) } else { faults },
             changes: if may_change && rng.chance(40) { count(&mut rng, 9) } else { 0 },
             admins: rng.index(3) + 1,
             bad_starts: rng.pick(&[0, 20, 40]),
@@ -206,12 +208,16 @@ impl Scenario {
     }
 }
 
-/// Adds refused connections to a third of the seeds.
-fn with_refusal(seed: u64, mut faults: Vec<Fault>) -> Vec<Fault> {
+/// Adds refused connections to a third of the seeds, and held ones to half of them.
+fn with_leader_faults(seed: u64, mut faults: Vec<Fault>) -> Vec<Fault> {
     let mut rng = Rng::new(seed).fork(41);
     if rng.chance(33) {
         let time = rng.micros(500_000..6_000_000);
         faults.insert(rng.index(faults.len() + 1), Fault::Refuse(time));
+    }
+    if rng.chance(50) {
+        let time = rng.micros(1_000_000..6_000_000);
+        faults.insert(rng.index(faults.len() + 1), Fault::Hold(time));
     }
     faults
 }

@@ -169,10 +169,10 @@ impl ServingThread {
     }
 
     /// Begins to serve a call.
-    pub fn call(&self, call: u64, method: Method, message: Bytes) -> TaskId {
+    pub fn call(&self, call: u64, caller: Caller, method: Method, message: Bytes) -> TaskId {
         let (services, answers) = (self.services.clone(), Rc::clone(&self.answers));
         let serving = async move {
-            let answer = serve(&services, &Caller::default(), method, message).await;
+            let answer = serve(&services, &caller, method, message).await;
             answers.borrow_mut().calls.push((call, answer));
         };
         self.runtime.start(Some(call), Box::pin(serving))
@@ -318,6 +318,12 @@ impl Drop for ServingThread {
     fn drop(&mut self) {
         self.runtime.end();
     }
+}
+
+/// Returns the caller of client `number`. Every other one states an API version, as Go's does.
+pub(crate) fn caller(number: usize, requires_leader: bool) -> Caller {
+    let api_version = number.is_multiple_of(2).then(|| "3.7".into());
+    Caller::new(rpc::Client::default(), requires_leader, api_version)
 }
 
 /// Serves a call with one request.

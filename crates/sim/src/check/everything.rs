@@ -96,7 +96,7 @@ fn ask(
     is_damaged: bool,
 ) -> Result<Option<Bytes>, Violation> {
     let (method, message) = request.encode();
-    serving.call(0, method, message);
+    serving.call(0, Caller::default(), method, message);
     let answers: BTreeMap<u64, _> = serving.run_alone().into_iter().collect();
     match answers.get(&0) {
         Some(Ok(message)) => Ok(Some(message.clone())),

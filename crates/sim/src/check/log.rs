@@ -73,6 +73,8 @@ pub struct Checker {
     proposed: BTreeMap<u64, Proposed>,
     /// Requests that failed before they were proposed, as reported to the service.
     refused: BTreeSet<u64>,
+    /// Proposals whose callers were told to try again, before the request timeout.
+    given_up: BTreeSet<Bytes>,
     /// The highest index of an entry that was acknowledged to a client.
     acknowledged: u64,
     pub(super) leases: LeaseClock,
@@ -94,6 +96,7 @@ impl Checker {
             places: BTreeMap::new(),
             proposed: BTreeMap::new(),
             refused: BTreeSet::new(),
+            given_up: BTreeSet::new(),
             acknowledged: 0,
             leases: LeaseClock::default(),
             queues: Queues::default(),
@@ -134,6 +137,13 @@ impl Checker {
         check(proposed.is_none_or(|proposed| proposed.expected.is_empty()), || {
             format!("request {id:x} was not taken, but is in the log")
         })
+    }
+
+    /// Notes that a proposal must never be applied, because its caller may repeat it.
+    pub fn give_up(&mut self, proposal: Bytes) -> Result<(), Violation> {
+        let index = self.log.iter().position(|(_, content)| *content == proposal);
+        self.given_up.insert(proposal);
+        check(index.is_none(), || format!("a write fails early, but is in the log at {index:?}"))
     }
 
     /// Notes that a process of `member` starts.
@@ -284,6 +294,11 @@ impl Checker {
     ) -> Result<(), Violation> {
         check(!self.refused.contains(&id), || {
             format!("request {id:x} was not taken, but is entry {index}")
+        })?;
+        check(!self.given_up.contains(content), || {
+            format!(
+                "request {id:x} has failed early, but is entry {index}: a repeat applies it twice"
+            )
         })?;
         if let Some(proposed) = self.proposed.get_mut(&id) {
             let place = proposed.missing.iter().position(|asked| asked == content);

@@ -21,7 +21,7 @@ use std::fmt::Display;
 
 pub use self::log::{Checker, ObservedEntry};
 pub use self::queues::Position;
-pub use self::responses::{FAILURES, Verdict};
+pub use self::responses::{FAILURES, Verdict, invites_repeat};
 pub use self::v2::{Nodes, Wait};
 pub use self::watch::{Fate, Watched};
 

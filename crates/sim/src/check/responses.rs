@@ -46,6 +46,13 @@ pub const FAILURES: [Failure; 15] = [
     Failure::Stopped,
 ];
 
+/// Returns whether a member could not answer. Locks and elections report all errors with the same
+/// code, so the message counts.
+pub fn invites_repeat(status: &Status) -> bool {
+    let is_it = |failure: &Failure| failure.into_status().message == status.message;
+    FAILURES.iter().any(is_it) || status.message == errors::NO_CONNECTION.message
+}
+
 impl Checker {
     /// Checks the result of a call.
     pub fn result(
@@ -102,10 +109,8 @@ impl Checker {
 
     fn refused(&self, call: &Call, status: &Status) -> Result<Verdict, Violation> {
         let Call { request, expected, .. } = call;
-        // Locks and elections report all errors with the same code.
-        let is_it = |failure: &Failure| failure.into_status().message == status.message;
         let is_abandoned = status.message.starts_with(&*errors::DEFRAGMENT_GIVEN_UP.message);
-        if is_abandoned || FAILURES.iter().any(is_it) {
+        if is_abandoned || invites_repeat(status) {
             return Ok(Verdict::Failure);
         }
         if status.code == Code::Internal || *status == errors::APPLIED_THEN_COMPACTED {
@@ -132,7 +137,7 @@ impl Checker {
     /// Returns whether a read may be refused.
     fn may_refuse(&self, call: &Call, status: &Status) -> bool {
         let revisions = match &call.request {
-            Request::Txn(txn) => ranges_of(txn).map(|range| range.revision).collect(),
+            Request::Txn(txn) => asked_revisions(txn),
             request => vec![asked_revision(request)],
         };
         let compacted = self.model().stand().compacted;
@@ -214,6 +219,17 @@ fn asked_revision(request: &Request) -> i64 {
         Request::Hash(hash) => hash.revision,
         _ => 0,
     }
+}
+
+/// Returns the revisions that a transaction asks for, on all levels.
+fn asked_revisions(txn: &pb::TxnRequest) -> Vec<i64> {
+    let mut revisions: Vec<i64> = ranges_of(txn).map(|range| range.revision).collect();
+    for op in txn.success.iter().chain(&txn.failure) {
+        if let Some(pb::request_op::Request::RequestTxn(nested)) = &op.request {
+            revisions.extend(asked_revisions(nested));
+        }
+    }
+    revisions
 }
 
 fn ranges_of(txn: &pb::TxnRequest) -> impl Iterator<Item = &pb::RangeRequest> {

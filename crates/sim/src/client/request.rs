@@ -131,6 +131,11 @@ impl Request {
         )
     }
 
+    /// Returns whether the call waits in a queue.
+    pub fn is_queued(&self) -> bool {
+        matches!(self, Self::Lock(_) | Self::Campaign(_))
+    }
+
     /// Returns the key with which a call waits in a queue. A session without a lease gets one whose
     /// id is not known.
     pub fn queue_key(&self) -> Option<Bytes> {

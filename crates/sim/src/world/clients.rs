@@ -5,12 +5,12 @@ use std::time::Duration;
 use proto::etcdserverpb::{LeaseKeepAliveRequest, MoveLeaderRequest};
 
 use super::{Due, Phase, Step, World};
-use crate::check::{Verdict, Violation, check};
+use crate::check::{Verdict, Violation, check, invites_repeat};
 use crate::client::Request;
 use crate::history::Call;
 use crate::model::{Expected, Reply};
 use crate::scenario::TICK;
-use crate::serving_thread::Answer;
+use crate::serving_thread::{Answer, caller};
 
 /// Pause of a client that finds no running member.
 const RETRY: Duration = Duration::from_millis(50);
@@ -87,20 +87,24 @@ impl World {
         request: Request,
     ) -> Option<u64> {
         let now = self.queue.now();
+        let began = self.members[member].clock(now);
         let process = self.members[member].process.as_mut()?;
         process.queue_keys.extend(request.queue_key());
         let number = self.history.next_call();
         self.trace.line(now, || format!("call {number} to m{}: {request:?}", member + 1));
         let (method, message) = request.encode();
         let reader = process.serving.reader();
+        let caller = caller(client.unwrap_or_default(), false);
         let call = Call {
             member,
             client,
             request,
-            task: process.serving.call(number, method, message),
+            task: process.serving.call(number, caller, method, message),
+            began,
             floor: self.history.revision_seen,
             revision: reader.revision(),
             compacted: reader.compact_revision(),
+            proposal: None,
             expected: None,
         };
         let is_queued = call.request.queue_key().is_some();
@@ -123,11 +127,18 @@ impl World {
 
     /// Lets the client of a call go away.
     pub(super) fn give_up(&mut self, number: u64) {
+        if let Some(call) = self.cancel(number) {
+            self.continue_client(&call, false, None);
+        }
+    }
+
+    /// Ends a call without an answer, and returns it unless it belongs to the v2 API.
+    pub(super) fn cancel(&mut self, number: u64) -> Option<Call> {
         self.end_timed_call(number);
         if self.give_up_v2(number) {
-            return;
+            return None;
         }
-        let Some(call) = self.history.end(number) else { return };
+        let call = self.history.end(number)?;
         self.trace.line(self.queue.now(), || format!("call {number} is canceled"));
         self.history.counts.unknown += 1;
         // A call that has found its session's key in place may just write it once more.
@@ -138,7 +149,7 @@ impl World {
             process.serving.cancel(call.task);
         }
         self.wake_serving(call.member);
-        self.continue_client(&call, false, None);
+        Some(call)
     }
 
     /// Checks the answer to a call, and lets its client continue.
@@ -166,7 +177,14 @@ impl World {
             self.changes.removals.remove(&number);
             self.changes.promotions.remove(&number);
         }
-        self.continue_client(&call, matches!(verdict, Verdict::Answer(_)), held);
+        if let Err(status) = answer
+            && invites_repeat(status)
+        {
+            self.check_give_up(&call, status)?;
+            self.repeat_or_continue(call);
+        } else {
+            self.continue_client(&call, matches!(verdict, Verdict::Answer(_)), held);
+        }
         Ok(())
     }
 

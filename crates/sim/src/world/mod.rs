@@ -12,6 +12,7 @@ mod membership;
 mod network;
 mod phases;
 mod processes;
+mod repeats;
 mod serving;
 mod sessions;
 mod sites;
@@ -33,9 +34,11 @@ use service::runtime::MemberRequest;
 
 use self::liveness::Liveness;
 use self::network::Links;
+use self::repeats::Senders;
 use self::snapshots::{Installing, Transfer};
 
 use crate::check::{Checker, Violation};
+use crate::client::Request;
 use crate::client::session::Session;
 use crate::client::v2::Workload as V2Workload;
 use crate::client::watch::WatchClient;
@@ -67,7 +70,12 @@ enum Due {
     Client {
         client: usize,
     },
-    /// The same for a client of the v2 API.
+    /// A client sends a request again.
+    Repeat {
+        client: usize,
+        request: Box<Request>,
+    },
+    /// The same as `Client` for a client of the v2 API.
     V2 {
         client: usize,
     },
@@ -78,6 +86,8 @@ enum Due {
     Message {
         from: usize,
         to: usize,
+        /// For a proposal, how often the connections to `to` had ended when it was sent.
+        connection: Option<u32>,
         bytes: Bytes,
     },
     Snapshot {
@@ -207,6 +217,8 @@ struct Clients {
     workload: Workload,
     sessions: Vec<Session>,
     v2: v2::Clients,
+    /// Who has had their writes.
+    senders: Senders,
 }
 
 /// Clients with watch streams.
@@ -308,6 +320,7 @@ impl World {
                 workload: Workload::new(rng.fork(3), scenario.serving.options.v2),
                 sessions: (0..scenario.sessions).map(|_| Session::default()).collect(),
                 v2: v2::Clients::new(V2Workload::new(rng.fork(4)), scenario.v2.waits),
+                senders: Senders::default(),
             },
             rng,
             checker: Checker::new(&ids, TTL_MIN),
@@ -433,6 +446,10 @@ impl World {
                 self.client(client);
                 Ok(())
             }
+            Due::Repeat { client, request } => {
+                self.repeat(client, request);
+                Ok(())
+            }
             Due::V2 { client } => {
                 self.client_v2(client);
                 Ok(())
@@ -441,7 +458,9 @@ impl World {
                 self.find_home(place);
                 Ok(())
             }
-            Due::Message { from, to, bytes } => self.message(from, to, bytes),
+            Due::Message { from, to, connection, bytes } => {
+                self.message(from, to, connection, bytes)
+            }
             Due::Snapshot { to, transfer } => {
                 self.receive(to, transfer);
                 Ok(())

@@ -1,5 +1,5 @@
 //! The network between members: messages may be late, lost, duplicated or reordered, and links may
-//! be closed.
+//! be closed, or hold their bytes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,6 +25,10 @@ const VERSIONS_INTERVAL: Duration = Duration::from_secs(4);
 pub(super) struct Links {
     /// For each sender and receiver, until when the link is closed.
     closed: BTreeMap<(usize, usize), Duration>,
+    /// The same for closed links whose messages wait in a TCP queue.
+    held: BTreeMap<(usize, usize), Duration>,
+    /// For each member, how often the others have seen their connections to it end.
+    resets: BTreeMap<usize, u32>,
 }
 
 impl Links {
@@ -41,6 +45,16 @@ impl Links {
     /// Opens all links.
     pub(super) fn open_all(&mut self) {
         self.closed.clear();
+        self.held.clear();
+    }
+
+    /// Returns for how much longer a link holds its messages.
+    fn rest_of_hold(&self, from: usize, to: usize, now: Duration) -> Option<Duration> {
+        self.held.get(&(from, to))?.checked_sub(now).filter(|rest| !rest.is_zero())
+    }
+
+    fn connection_to(&self, member: usize) -> u32 {
+        self.resets.get(&member).copied().unwrap_or_default()
     }
 }
 
@@ -97,7 +111,9 @@ impl World {
             return;
         }
         let network = self.network();
-        let is_open = self.links.is_open(from, to, self.queue.now());
+        let now = self.queue.now();
+        let is_open =
+            self.links.is_open(from, to, now) || self.links.rest_of_hold(from, to, now).is_some();
         let is_lost = self.rng.below(1000) < network.lost_permille;
         if !is_open || is_lost || self.members[to].process.is_none() {
             if self.rng.chance(20) {
@@ -105,9 +121,13 @@ impl World {
             }
             return;
         }
+        let is_proposal = message.r#type() == MessageType::MsgProp;
+        if is_proposal {
+            self.note_sender(from, &message);
+        }
+        let connection = is_proposal.then(|| self.links.connection_to(to));
         // A duplicated proposal would be proposed twice; connections do not duplicate messages.
-        let may_double = message.r#type() != MessageType::MsgProp;
-        let is_doubled = may_double && self.rng.below(1000) < network.doubled_permille;
+        let is_doubled = !is_proposal && self.rng.below(1000) < network.doubled_permille;
         let copies = if is_doubled { 2 } else { 1 };
         let bytes: Bytes = message.encode_to_vec().into();
         for _ in 0..copies {
@@ -116,7 +136,7 @@ impl World {
                     &self.members[from].config.site,
                     &self.members[to].config.site,
                 );
-            self.queue.after(delay, Due::Message { from, to, bytes: bytes.clone() });
+            self.queue.after(delay, Due::Message { from, to, connection, bytes: bytes.clone() });
         }
     }
 
@@ -153,14 +173,22 @@ impl World {
         self.soon(member, pause, Step::Arrive(event));
     }
 
-    /// Delivers a message if the link is open and the receiver runs.
+    /// Delivers a message if the link is open and the receiver runs. Raft bears any other message
+    /// at any time, but a proposal ends with its connection, as it does in TCP.
     pub(super) fn message(
         &mut self,
         from: usize,
         to: usize,
+        connection: Option<u32>,
         bytes: Bytes,
     ) -> Result<(), Violation> {
-        if !self.links.is_open(from, to, self.queue.now()) || !self.admits(from, to) {
+        let now = self.queue.now();
+        if let Some(rest) = self.links.rest_of_hold(from, to, now) {
+            self.queue.after(rest, Due::Message { from, to, connection, bytes });
+            return Ok(());
+        }
+        let is_reset = connection.is_some_and(|it| it != self.links.connection_to(to));
+        if is_reset || !self.links.is_open(from, to, now) || !self.admits(from, to) {
             return Ok(());
         }
         let message = raftpb::Message::decode(bytes)
@@ -210,6 +238,7 @@ impl World {
     pub(super) fn notice_end(&mut self, member: usize) {
         let now = self.queue.now();
         let peer = self.members[member].id;
+        *self.links.resets.entry(member).or_default() += 1;
         for other in 0..self.members.len() {
             let is_open =
                 self.links.is_open(member, other, now) && self.links.is_open(other, member, now);
@@ -241,6 +270,18 @@ impl World {
         }
         if isolation != Isolation::Deaf {
             self.links.close(member, other, until);
+        }
+    }
+
+    /// Drops the packets of a member for `time`. Each connection delivers its bytes afterwards,
+    /// when TCP next sends them again.
+    pub(super) fn hold(&mut self, member: usize, time: Duration) {
+        for other in (0..self.members.len()).filter(|other| *other != member) {
+            for (from, to) in [(member, other), (other, member)] {
+                let until = self.queue.now() + time + self.rng.micros(0..1_500_000);
+                self.links.close(from, to, until);
+                self.links.held.insert((from, to), until);
+            }
         }
     }
 

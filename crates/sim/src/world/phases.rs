@@ -110,7 +110,7 @@ impl World {
     /// Gives up all requests to a member's process, and its watch streams.
     pub(super) fn forget_process(&mut self, member: usize) {
         for call in self.history.leave_open(member) {
-            self.continue_client(&call, false, None);
+            self.repeat_or_continue(call);
         }
         if let Some(process) = &mut self.members[member].process {
             self.checker.excuse(std::mem::take(&mut process.queue_keys));
@@ -120,10 +120,12 @@ impl World {
         self.cut_transfer(member);
     }
 
-    /// Does what the port does when its member begins to shed its clients.
+    /// Does what the port does when its member is a replica that is cut off.
     pub(super) fn close_connections(&mut self, member: usize) {
         for call in [self.history.calls_at(member), self.v2_calls_at(member)].concat() {
-            self.give_up(call);
+            if let Some(call) = self.cancel(call) {
+                self.repeat_or_continue(call);
+            }
         }
         self.lose_homes(member);
     }
@@ -213,6 +215,7 @@ impl World {
                 self.isolate(member, Isolation::Whole, time);
                 self.renew_at(member, now + time);
             }
+            Fault::Hold(time) => self.hold(self.leader().unwrap_or(member), time),
             Fault::Split(time) => self.split(time),
             Fault::LoseZone { is_cut_off, time } => self.lose_zone(member, is_cut_off, time),
             Fault::MoveLeader => self.move_leader(),

@@ -134,7 +134,9 @@ impl World {
         process.is_turn_due = false;
         let burst = Rng::new(draw).index(process.inbox.len()) + 1;
         let mut effects = Effects::default();
-        let was_shedding = process.node.status().shedding().is_some();
+        let status = process.node.status();
+        let closes = || status.is_cut_off_replica() && status.pending_proposals() == 0;
+        let had_closed = closes();
         // As in the real driver, the tick comes before the events received since.
         if std::mem::take(&mut process.is_tick_due) || since >= process.ticked + TICK {
             process.ticked = since;
@@ -148,7 +150,7 @@ impl World {
         check(!is_primary || process.node.status().is_leader(), || {
             format!("m{} answers for leases, but does not lead", member + 1)
         })?;
-        let goes_down = !was_shedding && process.node.status().shedding().is_some();
+        let goes_down = !had_closed && closes();
         if effects.has_more || !process.inbox.is_empty() {
             process.is_turn_due = true;
             self.soon(member, Duration::from_micros(20), Step::Turn);

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use rpc::Caller;
 use rpc::api::errors;
 
 use super::{Due, Phase, Step, World};
 use crate::check::Violation;
 use crate::client::connection::Connection;
+use crate::serving_thread::caller;
 
 /// Pause of a client that finds no running member.
 const RETRY: Duration = Duration::from_millis(50);
@@ -25,7 +25,7 @@ impl World {
         };
         let connection = Connection::new(self.rng.pick(&[1, 3, 1000]));
         let requires_leader = self.rng.chance(30);
-        let caller = Caller::new(rpc::Client::default(), requires_leader, None);
+        let caller = caller(place, requires_leader);
         let Some(process) = self.members[member].process.as_ref() else { return };
         process.serving.watch(&connection, caller);
         self.watches.clients[place].resume(connection, &mut self.rng);
@@ -72,7 +72,12 @@ impl World {
             None => self.soon(member, pause, Step::Read(place)),
             Some(Err(status))
                 if [errors::NO_LEADER, errors::NOT_SUPPORTED_FOR_LEARNER].contains(&status)
-                    || [errors::DISK_STALLED, errors::CUT_OFF].contains(&status) =>
+                    || [
+                        errors::DISK_STALLED,
+                        errors::DISK_STALLED.with_goaway(),
+                        errors::CUT_OFF,
+                    ]
+                    .contains(&status) =>
             {
                 self.leave_home(place);
             }
