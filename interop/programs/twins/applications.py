@@ -6,6 +6,7 @@ of 5 s, watches that key, and renews a lease of 15 s. It replaces a watch or lea
     ok      | error TEXT    a request
     seen    | ended TEXT    the watch
     renewed | lost TEXT     the lease, or the role of primary
+    repeated TEXT           a write that was applied twice
 """
 
 import pathlib
@@ -123,6 +124,15 @@ class Go(Application):
 
     def command(self) -> Command:
         return [PROGRAMS / self.program.replace("go-", "go-twin-")]
+
+
+class Repeater(Go):
+    """Repeats each write after `Unavailable`, as Node's etcd3 does, and contends for a lock."""
+
+    signs = ("ok", "seen")
+
+    def command(self) -> Command:
+        return [PROGRAMS / self.program]
 
 
 class Etcd3gw(Application):

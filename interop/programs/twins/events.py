@@ -45,12 +45,12 @@ def disk_pause(members: Members, seconds: float) -> Iterator[None]:
     yield
 
 
-def cut_link(members: Members) -> Iterator[None]:
+def cut_link(members: Members, seconds: float = CUT) -> Iterator[None]:
     """Clients still reach the member, but its peers do not."""
     directions = [pair for other in OTHERS for pair in [(AFFECTED, other), (other, AFFECTED)]]
     for source, target in directions:
         silence(members.hosts[source].enter, members.addresses[target])
-    time.sleep(CUT)
+    time.sleep(seconds)
     for source, target in directions:
         run(*members.hosts[source].enter, "ip", "neighbor", "delete", members.addresses[target], "dev", "lan")
     yield
@@ -136,6 +136,8 @@ KINDS: dict[str, Callable[[Members], Iterator[None]]] = {
     "rolling-restart": rolling_restart,
     **{f"pause-{seconds}s": functools.partial(disk_pause, seconds=seconds) for seconds in (0.5, 3, 25)},
     "cut-link": cut_link,
+    # The members elect a leader, and TCP then delivers what it has held.
+    "cut-link-2.5s": functools.partial(cut_link, seconds=2.5),
     "empty-disk": empty_disk,
     "member-replace": member_replace,
     "busy-cpu": busy_cpu,

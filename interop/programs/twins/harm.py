@@ -34,6 +34,8 @@ class Harm:
     last_error: float = 0
     ended: int = 0
     lost: int = 0
+    # Writes that were applied twice, and locks with two holders.
+    repeated: int = 0
     # The longest times without a successful request, and without a watch event.
     pause: float = 0
     silence: float = 0
@@ -50,6 +52,7 @@ class Harm:
         kinds = {
             "stuck": self.is_stuck and not twin.is_stuck,
             "lost": self.lost > 2 * twin.lost,
+            "repeated": self.repeated > 2 * twin.repeated,
             "errors": has_more_errors or self.errors > 0 == twin.errors,
             "ended": twin.silence < SILENCE and (self.ended > 0 == twin.ended or is_clearly_more(self.ended, twin.ended)),
             "pause": is_clearly_more(self.pause, twin.pause),
@@ -60,8 +63,8 @@ class Harm:
         return [kind for kind, applies in kinds.items() if applies]
 
     def figures(self) -> dict[str, float]:
-        return {"stuck": int(self.is_stuck), "lost": self.lost, "errors": self.errors,
-                "ended": self.ended, "pause": self.pause, "silence": self.silence,
+        return {"stuck": int(self.is_stuck), "lost": self.lost, "repeated": self.repeated,
+                "errors": self.errors, "ended": self.ended, "pause": self.pause, "silence": self.silence,
                 "recovery": self.recovery}
 
 
@@ -89,7 +92,7 @@ def measure(
 
     requests = itertools.pairwise([Observation(start, "ok"), *of("ok", "error")])
     messages = []
-    for kind in ("error", "ended", "lost"):
+    for kind in ("error", "ended", "lost", "repeated"):
         first: dict[str, str] = {}
         for each in of(kind):
             first.setdefault(each.text, f"{each.time - start:.1f} s, {kind}: {each.text}")
@@ -100,6 +103,7 @@ def measure(
         last_error=round(max((each.time - start for each in of("error")), default=0), 1),
         ended=len(of("ended")),
         lost=len(of("lost")),
+        repeated=len(of("repeated")),
         pause=longest_without("ok"),
         silence=longest_without("seen") if has_watch else 0,
         recovery=round(max(recovered) - times.fault_end, 1),

@@ -112,16 +112,19 @@ class Intermediary(One):
 class HaProxy(Intermediary):
     """Balances connections, and checks only that a member's port accepts them."""
 
+    mode = "tcp"
+    protocol = ""
+
     def command(self) -> Command:
-        servers = "\n".join(f"server m{n} {voter} check" for n, voter in enumerate(self.voters))
+        servers = "\n".join(f"server m{n} {voter} {self.protocol} check" for n, voter in enumerate(self.voters))
         (self.folder / "haproxy.cfg").write_text(f"""
             global
                 maxconn 200
                 nbthread 1
                 stats socket {self.folder}/stats
             listen members
-                bind {LOCAL_ENDPOINT}
-                mode tcp
+                bind {LOCAL_ENDPOINT} {self.protocol}
+                mode {self.mode}
                 balance roundrobin
                 option redispatch
                 timeout connect 5s
@@ -136,6 +139,13 @@ class HaProxy(Intermediary):
             # The 4 selects servers.
             stats.sendall(b"show stat -1 4 -1\n")
             return stats.makefile().read().count(",UP,") == len(VOTERS)
+
+
+class HaProxyH2(HaProxy):
+    """Balances gRPC calls. A call whose member closes the connection gets `REFUSED_STREAM`."""
+
+    mode = "http"
+    protocol = "proto h2"
 
 
 class Nginx(Intermediary):
@@ -190,6 +200,7 @@ PATHS: dict[str, type[Direct]] = {
     "discovery": Direct,
     "name": Name,
     "haproxy": HaProxy,
+    "haproxy-h2": HaProxyH2,
     "nginx": Nginx,
     "nginx-grpc": NginxGrpc,
     "proxy": Proxy,

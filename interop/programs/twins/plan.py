@@ -16,7 +16,7 @@ SETUPS = {
     "plain": Setup([
         "patroni-debian/discovery", "patroni-newest/discovery", "patroni-newest/one", "apiserver/all", "vault/all",
         "go-3.4.13/one", "go-3.4.13/discovery", "go-3.5.9/all", "go-3.7.5/one", "go-3.7.5/all",
-        "etcd3gw/one", "jetcd/one", "jetcd/all", "rust/one", "rust/all",
+        "etcd3gw/one", "jetcd/one", "jetcd/all", "rust/one", "rust/all", "repeater-3.7.5/one", "repeater-3.7.5/all",
     ]),
     # Debian's Patroni lists the members before it logs in, which both systems refuse.
     "users": Setup([
@@ -29,11 +29,12 @@ SETUPS = {
     "paths": Setup([
         "apiserver/one",
         "patroni-newest/haproxy", "http/haproxy", "go-3.7.5/haproxy",
+        "go-3.7.5/haproxy-h2", "repeater-3.7.5/haproxy-h2",
         "http/nginx", "go-3.7.5/nginx-grpc",
         "patroni-newest/name", "http/name", "go-3.7.5/name",
-        "go-3.7.5/proxy", "rust/proxy",
+        "go-3.7.5/proxy", "rust/proxy", "repeater-3.7.5/proxy",
     ]),
-    "short": Setup(["go-3.5.9/one", "go-3.5.9/all", "etcd3gw/one", "rust/all", "http/haproxy"]),
+    "short": Setup(["go-3.5.9/one", "go-3.5.9/all", "etcd3gw/one", "rust/all", "http/haproxy", "repeater-3.5.9/all"]),
 }
 WHOLE_TABLE = ["plain", "users", "v2", "paths"]
 

@@ -14,7 +14,7 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 
 import hosts
-from applications import Application, Etcd3gw, Etcdctl, Go, Http, Jetcd, Rust
+from applications import Application, Etcd3gw, Etcdctl, Go, Http, Jetcd, Repeater, Rust
 from clusters import OURS, REFERENCE
 from events import KINDS, TIMED_FAULTS
 from harm import HELD_UP, Harm, Times, measure
@@ -24,12 +24,12 @@ from servers import ApiServer, Patroni, Vault
 
 FAMILIES: dict[str, type[Application]] = {
     kind.__name__.lower(): kind
-    for kind in (Patroni, ApiServer, Vault, Go, Etcd3gw, Http, Jetcd, Rust, Etcdctl)
+    for kind in (Patroni, ApiServer, Vault, Go, Repeater, Etcd3gw, Http, Jetcd, Rust, Etcdctl)
 }
 # Clients that spread their calls keep sending some to an isolated or stalled member, and luck
 # decides which. One of them shows little.
 CLIENTS_WITH_LUCK = 6
-FAMILIES_WITH_LUCK = {"cut-link": ("go", "rust"), "pause-25s": ("rust",)}
+FAMILIES_WITH_LUCK = {"cut-link": ("go", "rust", "repeater"), "pause-25s": ("rust",)}
 
 
 def run_event(
