@@ -134,12 +134,12 @@ impl History {
 
     /// Notes a log entry that a call needs. For a call that waits in a queue, only the entry that
     /// creates its key counts: the others clean up after a failure.
-    pub fn propose(&mut self, number: u64, content: Bytes) {
+    pub fn propose(&mut self, number: Option<u64>, content: Bytes) {
         let writes_key = || {
             let txn = InternalRaftRequest::decode(content.clone()).ok().and_then(|it| it.txn);
             txn.as_ref().is_some_and(has_put)
         };
-        if let Some(call) = self.calls.get_mut(&number)
+        if let Some(call) = number.and_then(|number| self.calls.get_mut(&number))
             && (!call.request.is_queued() || writes_key())
         {
             call.proposal = Some(content);

@@ -171,10 +171,8 @@ enum Turn {
     Request(Result<Option<Bytes>, Status>),
     /// Sends periodic progress.
     Progress,
-    /// Sends its client to another member.
+    /// Tells its watchers where to resume, and then ends.
     Move(Status),
-    /// Prepares its end, because the connection is about to close.
-    Dismissed,
     End(Status),
 }
 
@@ -192,6 +190,7 @@ pub(crate) async fn serve(
     let mut progress = Progress::new(context, permit.caller());
     let mut leader_lost = pin!(leader_lost(context, permit.caller()));
     let mut dismissed = pin!(permit.caller().remote().dismissed());
+    let mut end = errors::PERMISSIONS_CHANGED;
     let mut has_sent = false;
     let mut v2_sight = V2Sight::default();
     let mut postponed: Option<LocalFuture<Bytes>> = None;
@@ -206,10 +205,10 @@ pub(crate) async fn serve(
                     return Poll::Ready(Turn::Send);
                 }
                 if is_ending {
-                    return Poll::Ready(Turn::End(errors::PERMISSIONS_CHANGED));
+                    return Poll::Ready(Turn::End(end.clone()));
                 }
                 if dismissed.as_mut().poll(task).is_ready() {
-                    return Poll::Ready(Turn::Dismissed);
+                    return Poll::Ready(Turn::Move(errors::PERMISSIONS_CHANGED));
                 }
                 if let Some(Poll::Ready(message)) =
                     postponed.as_mut().map(|it| it.as_mut().poll(task))
@@ -225,13 +224,9 @@ pub(crate) async fn serve(
                 if let Poll::Ready(status) = leader_lost.as_mut().poll(task) {
                     return Poll::Ready(Turn::End(status));
                 }
-                if let Poll::Ready(turn) = progress.poll_due(task) {
-                    return Poll::Ready(turn);
-                }
-                if has_sent {
-                    stream.poll_answers(task).map(|()| Turn::Send)
-                } else {
-                    Poll::Pending
+                match progress.poll_due(task) {
+                    Poll::Pending if has_sent => stream.poll_answers(task).map(|()| Turn::Send),
+                    turn => turn,
                 }
             })
             .await
@@ -245,20 +240,21 @@ pub(crate) async fn serve(
                 postponed = stream.request(permit, message, taken.err(), &mut progress)?;
             }
             Turn::Request(Ok(None)) => has_requests = false,
-            Turn::Request(Err(broken)) => {
-                context.thread_stats().watch_broken(&broken);
-                let is_overload = errors::is_overload(&broken);
-                return Err(if is_overload { broken } else { errors::WATCH_CANCELED });
-            }
+            Turn::Request(Err(broken)) => return Err(end_of_broken(context, broken)),
             Turn::Progress => stream.report_progress(),
             Turn::Move(status) => {
-                Box::pin(stream.prepare_move(permit, &mut v2_sight, out)).await?;
-                return Err(status);
+                stream.prepare_move();
+                end = status;
             }
-            Turn::Dismissed => rights::withdraw(context, stream.id),
             Turn::End(status) => return Err(status),
         }
     }
+}
+
+/// Counts a stream whose requests cannot be read, and returns its status.
+fn end_of_broken(context: &Context, broken: Status) -> Status {
+    context.thread_stats().watch_broken(&broken);
+    if errors::is_overload(&broken) { broken } else { errors::WATCH_CANCELED }
 }
 
 /// Watches a key or range for the member itself, from a revision on. A revision is delivered at once, a long deletion only in part ([`Hub::subscribe`]).
@@ -319,17 +315,13 @@ impl OpenStream {
         self.context.thread_stats().watch.progress.observe(self.context.since(started));
     }
 
-    /// Tells the watchers where to resume.
-    async fn prepare_move(
-        &self,
-        permit: &Permit<'_>,
-        v2_sight: &mut V2Sight,
-        out: &mut impl ResponseStream,
-    ) -> Result<(), Status> {
-        // A watcher with recent events gets its notification only from the second report.
+    /// Tells the watchers where to resume. The stream ends when that is sent.
+    fn prepare_move(&self) {
+        // A stalled member does not know what the others have compacted, so all watchers that accept
+        // a notification get one. A watcher with recent events gets it only from the second report.
         self.report_progress();
         self.report_progress();
-        self.send_answers(permit, v2_sight, out).await
+        rights::withdraw(&self.context, self.id);
     }
 
     /// Ready when the hub has something for the stream.

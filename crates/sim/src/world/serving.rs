@@ -90,9 +90,7 @@ impl World {
                     for proposal in more {
                         self.checker.propose(proposal.id, proposal.data.clone());
                         self.checker.propose_v2(proposal.id, call);
-                        if let Some(call) = call {
-                            self.history.propose(call, proposal.data.clone());
-                        }
+                        self.history.propose(call, proposal.data.clone());
                         self.open(member, call, proposal.token, NodeRequest::Propose(proposal.id));
                         proposals.push(proposal);
                     }
