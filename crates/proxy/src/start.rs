@@ -11,6 +11,7 @@ use port::logging::Level;
 use port::system::drain;
 use port::system::shutdown::{Signal, StopSignals};
 use port::tls::{self, ServerTls};
+use rpc::future::unless;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
@@ -18,8 +19,11 @@ use crate::handler::{Proxy, Shared};
 use crate::upstream::{Cluster, Upstream};
 use crate::{Config, Listen, members, process};
 
-/// Time for open calls when the proxy stops. Watches end only with the process, and their clients move only then.
-const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for open calls when the proxy stops. It outlasts a member's default request timeout, because
+/// a balancer repeats the writes that get no answer.
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+/// Time to remove the proxy's registration.
+const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the proxy until a signal ends the process. Returns why it could not start.
 pub async fn run(config: Config) -> Result<(), String> {
@@ -68,10 +72,8 @@ async fn serve(mut config: Config, signals: StopSignals) -> Result<Option<Signal
     let signal = process::until_stopped(signals).await;
     drain.begin();
     // What is late ends with the process, or with its lease.
-    let _late = tokio::join!(
-        serving_thread::joined(threads, STOP_TIMEOUT),
-        timeout(STOP_TIMEOUT, registered)
-    );
+    let answered = unless(serving_thread::joined(threads, STOP_TIMEOUT), drain.settled());
+    let _late = tokio::join!(answered, timeout(DEREGISTER_TIMEOUT, registered));
     tracing::info!(address, "stop listening gRPC proxy client requests");
     Ok(signal)
 }

@@ -388,6 +388,11 @@ impl Consensus {
         &mut self,
         requests: impl IntoIterator<Item = Bytes>,
     ) -> Result<(), Dropped> {
+        // A request behind the removal would be applied after this member has stopped, and its
+        // caller would repeat it.
+        if self.buffer.leaving_ticks > 0 {
+            return Err(Dropped);
+        }
         let entries = requests
             .into_iter()
             .map(|data| eraftpb::Entry { data, ..Default::default() })
@@ -505,6 +510,11 @@ impl Consensus {
             self.raw.raft.vote = raft::INVALID_ID;
         }
         if kind == raftpb::MessageType::MsgProp {
+            // It was meant for an earlier process of this member. Its sender takes the end of that
+            // process as proof that the proposal is lost.
+            if !self.buffer.has_led {
+                return Ok(());
+            }
             self.transfer_before_removal(&message.entries);
             // Proposals stay in order.
             if self.must_wait(&message) || !self.buffer.is_empty() {
@@ -679,6 +689,7 @@ impl Consensus {
     }
 
     fn take_ready(&mut self, job: u64, output: &mut Output) {
+        self.buffer.has_led |= self.raw.raft.state == StateRole::Leader;
         let mut ready = self.raw.ready();
         if let Some(position) = position_of(ready.snapshot()) {
             self.raw.mut_store().restart_at(position);

@@ -20,6 +20,10 @@ pub(super) struct ProposalBuffer {
     bytes: usize,
     /// The number of ticks since the buffer was last empty.
     ticks: usize,
+    /// For so many more ticks, this member's own requests wait too, because it has passed on its removal.
+    pub(super) leaving_ticks: usize,
+    /// Whether this process has been a leader.
+    pub(super) has_led: bool,
 }
 
 impl ProposalBuffer {
@@ -55,11 +59,16 @@ impl ProposalBuffer {
 
     /// Drops all messages after `ticks_max` ticks; returns how many were dropped.
     pub(super) fn tick(&mut self, ticks_max: usize) -> usize {
+        self.leaving_ticks = self.leaving_ticks.saturating_sub(1);
         if self.messages.is_empty() {
             return 0;
         }
         self.ticks += 1;
-        if self.ticks > ticks_max { std::mem::take(self).messages.len() } else { 0 }
+        if self.ticks <= ticks_max {
+            return 0;
+        }
+        (self.bytes, self.ticks) = (0, 0);
+        std::mem::take(&mut self.messages).len()
     }
 }
 

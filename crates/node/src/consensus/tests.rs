@@ -606,18 +606,21 @@ fn a_member_with_a_low_term_catches_up_gradually() {
 }
 
 #[test]
-fn forwarded_proposals_wait_for_a_leader() {
+fn forwarded_proposals_wait_for_a_leader_only_at_a_process_that_has_led() {
     let mut cluster = Cluster::new(3);
-    cluster.settle();
-    let entry = raftpb::Entry { data: "early".into(), ..Default::default() };
-    let message = raftpb::Message {
-        r#type: raftpb::MessageType::MsgProp.into(),
-        to: 1,
-        from: 2,
-        entries: vec![entry],
-        ..Default::default()
+    let forward = |cluster: &mut Cluster, to: u64, data: &'static str| {
+        let entries = vec![raftpb::Entry { data: data.into(), ..Default::default() }];
+        let r#type = raftpb::MessageType::MsgProp.into();
+        let message =
+            raftpb::Message { r#type, to, from: 1 + to % 3, entries, ..Default::default() };
+        cluster.member(to).consensus.step(message, 1).expect("a valid message");
     };
-    cluster.member(1).consensus.step(message, 1).expect("a valid message");
+    cluster.settle();
+    forward(&mut cluster, 1, "for an earlier process");
+    let former = cluster.elect();
+    let raft = &mut cluster.member(former).consensus.raw.raft;
+    raft.become_follower(raft.term + 1, raft::INVALID_ID);
+    forward(&mut cluster, former, "early");
     let leader = cluster.elect();
     assert_eq!(cluster.member(leader).requests(), ["early"]);
 }

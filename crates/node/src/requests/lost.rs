@@ -6,8 +6,9 @@
 //! TCP queue, and the former leader passes it on.
 //!
 //! There is proof only if nobody can pass a proposal on: this member was the leader itself, or the
-//! leader's process ended while it led. Then the proposal is in a log or nowhere, so it is applied
-//! before the first entry of a later term, or never.
+//! leader's process ended while it led. Its next process drops what was meant for the former one.
+//! Then the proposal is in a log or nowhere, so it is applied before the first entry of a later
+//! term, or never.
 //!
 //! Callers of membership changes always wait: the removal of a leader causes a new term itself, and
 //! is committed only in that term.

@@ -6,7 +6,6 @@
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
@@ -32,7 +31,6 @@ use crate::http::handler::Handler;
 use crate::http::timeout;
 use crate::metrics::GrpcMetrics;
 use crate::spans::CallSpan;
-use crate::system::connections::Activity;
 use crate::system::pauses;
 
 static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
@@ -50,7 +48,6 @@ pub fn begin(
     request: Request<RecvStream>,
     mut respond: Respond,
     output: Output,
-    activity: &Arc<Activity>,
 ) -> Option<(Method, Work)> {
     let started = Instant::now();
     let (head, body) = request.into_parts();
@@ -74,8 +71,7 @@ pub fn begin(
     handler.grpc_metrics().started(method);
     let open = Open::read(&head.headers, &connection);
     let span = handler.spans().and_then(|spans| spans.begin(method, &head.headers));
-    let activity = Arc::clone(activity);
-    let mut call = Call { handler, method, respond, output, started, span, activity };
+    let mut call = Call { handler, method, respond, output, started, span };
     let Open { encoding, timeout, caller } = match open {
         Ok(open) => open,
         Err(status) => {
@@ -126,7 +122,6 @@ struct Call<H> {
     output: Output,
     started: Instant,
     span: Option<Box<CallSpan>>,
-    activity: Arc<Activity>,
 }
 
 // Futures are pinned where they are created and passed by reference: each move into an `async fn` would double their
@@ -198,10 +193,16 @@ impl<H: Handler> Call<H> {
                 return Err(errors::NO_CONNECTION.with_goaway());
             }
         }
-        let is_bounded_write = self.method.may_write() && !self.method.waits_for_clients();
-        let open_write = is_bounded_write.then(|| self.activity.open_write());
         let answer = pin!(self.handler.unary(self.method, caller, message));
-        let payload = unless_reset(&mut self.respond, answer).await?;
+        let is_endless = self.method.waits_for_clients();
+        let is_bounded_write = self.method.may_write() && !is_endless;
+        let open_write = is_bounded_write.then(|| caller.remote().open_write());
+        let payload = if is_endless {
+            unless_reset(&mut self.respond, Box::pin(unless_dismissed(caller, answer)).as_mut())
+                .await?
+        } else {
+            unless_reset(&mut self.respond, answer).await?
+        };
         drop((large, open_write));
         self.handler.grpc_metrics().sent(self.method, payload.message_len());
         let stream = send_headers(&mut self.respond)?;
@@ -228,7 +229,10 @@ impl<H: Handler> Call<H> {
         self.received(&message);
         let Self { handler, method, respond, output, .. } = self;
         let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
-        let result = handler.server_stream(*method, caller, message, &mut writer).await;
+        let result = {
+            let served = pin!(handler.server_stream(*method, caller, message, &mut writer));
+            unless_dismissed(caller, served).await
+        };
         writer.end(result)
     }
 
@@ -239,7 +243,15 @@ impl<H: Handler> Call<H> {
     ) -> Result<Code, Status> {
         let Self { handler, method, respond, output, .. } = self;
         let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
-        let result = handler.bidi_stream(*method, caller, reader, &mut writer).await;
+        let result = {
+            let served = pin!(handler.bidi_stream(*method, caller, reader, &mut writer));
+            // A watch ends by itself, after it has told its watchers where to resume.
+            if *method == Method::Watch {
+                served.await
+            } else {
+                unless_dismissed(caller, served).await
+            }
+        };
         writer.end(result)
     }
 }
@@ -253,6 +265,18 @@ fn finish_cut(writer: MessageWriter, method: Method, status: &Status) {
         writer.refuse();
     } else {
         writer.finish(trailers(Some(status)));
+    }
+}
+
+/// Runs `work` until the client's certificate is refused. An open write may keep the connection.
+async fn unless_dismissed<T>(
+    caller: &Caller,
+    work: Pin<&mut impl Future<Output = Result<T, Status>>>,
+) -> Result<T, Status> {
+    tokio::select! {
+        biased;
+        () = caller.remote().dismissed() => Err(errors::PERMISSIONS_CHANGED),
+        result = work => result,
     }
 }
 

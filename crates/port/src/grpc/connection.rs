@@ -211,14 +211,15 @@ fn dispatch(
             let is_endless = handler.may_wait(request.uri());
             request.extensions_mut().insert(client.clone());
             let (served, output) = (Arc::clone(served), output.clone());
+            let remote = options.remote.clone();
             let answer = async move {
-                http_fallback::serve(handler, &served, request, respond, output).await
+                http_fallback::serve(handler, &served, &remote, request, respond, output).await
             };
             start_request(Box::pin(answer), activity, (!is_endless).then_some(draining));
         }
         None => {
             if let Some((method, call)) =
-                call::begin(handler, client.clone(), request, respond, output.clone(), activity)
+                call::begin(handler, client.clone(), request, respond, output.clone())
             {
                 let is_endless = method.kind() == Kind::BidiStream || method.waits_for_clients();
                 start_request(call, activity, (!is_endless).then_some(draining));

@@ -8,6 +8,7 @@ use h2::{Reason, RecvStream, SendStream};
 use http::{Method, Request};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
+use rpc::api::call::Remote;
 
 use super::body::Body;
 use super::output::{Output, Piece, Respond};
@@ -20,14 +21,18 @@ use crate::system::stall_timer::StallTimer;
 pub async fn serve(
     handler: Rc<impl Handler>,
     options: &HttpOptions,
+    remote: &Remote,
     request: Request<RecvStream>,
     mut stream: Respond,
     output: Output,
 ) {
     let (head, body) = request.into_parts();
     let is_head = head.method == Method::HEAD;
+    let may_wait = handler.may_wait(&head.uri);
     let response = tokio::select! {
         biased;
+        // An open write may keep the connection of a refused certificate.
+        () = remote.dismissed(), if may_wait => return,
         response = handler.respond(options, head, RequestBody::new(Body::new(body))) => response,
         _gone = poll_fn(|context| stream.poll_reset(context)) => return,
     };
@@ -37,8 +42,13 @@ pub async fn serve(
     let Ok(stream) = stream.send_response(http::Response::from_parts(head, ()), is_empty) else {
         return;
     };
+    let is_stream = matches!(answer, ResponseBody::Stream(_));
     if !is_empty {
-        send(&mut answer, stream, &output).await;
+        tokio::select! {
+            biased;
+            () = remote.dismissed(), if is_stream => {}
+            () = send(&mut answer, stream, &output) => {}
+        }
     }
 }
 

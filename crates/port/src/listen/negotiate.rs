@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use super::accept::{AcceptedSocket, Protocols};
 use crate::http::handler::Handler;
-use crate::system::connections::{Activity, Slot};
+use crate::system::connections::Slot;
 use crate::system::drain::Draining;
 use crate::system::gate::Access;
 use crate::{grpc, http};
@@ -146,7 +146,6 @@ where
     let refusal = tls.refusal(&stream);
     let remote = tls.identify(remote, &stream);
     let remote = if refusal.is_some() { remote.dismissible() } else { remote };
-    let activity = Arc::clone(slot.activity());
     // Each future that the stream passes through keeps space for it.
     let stream = Box::new(stream);
     let mut served =
@@ -165,17 +164,17 @@ where
         tokio::select! {
             biased;
             served = served => served,
-            () = Box::pin(last_responses(&activity)) => Ok(()),
+            () = Box::pin(last_responses(&remote)) => Ok(()),
         }
     }))
 }
 
 /// Gives a dismissed connection the time to tell its watchers where to resume, and to answer the
 /// writes that have begun. A balancer would repeat those.
-async fn last_responses(activity: &Activity) {
+async fn last_responses(remote: &Remote) {
     loop {
         tokio::time::sleep(DISMISSAL_TIME).await;
-        if !activity.has_open_write() {
+        if !remote.has_open_write() {
             return;
         }
     }

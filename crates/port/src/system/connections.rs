@@ -65,7 +65,6 @@ pub struct Activity {
     /// Milliseconds from `started` to the start or end of the last request; 0 if there was none.
     last_request_ms: AtomicU64,
     started: Instant,
-    writes: AtomicU32,
 }
 
 /// The slot of one connection; dropping it frees the slot.
@@ -82,10 +81,6 @@ pub struct Slot {
 /// An open request or stream. Its connection is not closed for another one.
 #[derive(Debug)]
 pub struct OpenRequest(Arc<Activity>);
-
-/// A write that has begun, and has no answer yet.
-#[derive(Debug)]
-pub(crate) struct OpenWrite<'a>(&'a Activity);
 
 impl Connections {
     /// Creates a set of at most `max` connections.
@@ -136,7 +131,6 @@ impl Connections {
             requests: AtomicU32::new(0),
             last_request_ms: AtomicU64::new(0),
             started: self.started,
-            writes: AtomicU32::new(0),
         });
         let (sender, close) = oneshot::channel();
         let mut state = self.state.lock();
@@ -211,25 +205,10 @@ impl Activity {
         OpenRequest(Arc::clone(self))
     }
 
-    pub(crate) fn open_write(&self) -> OpenWrite<'_> {
-        self.writes.store(self.writes.load(Relaxed) + 1, Relaxed);
-        OpenWrite(self)
-    }
-
-    pub(crate) fn has_open_write(&self) -> bool {
-        self.writes.load(Relaxed) > 0
-    }
-
     /// Records that a request started or ended now.
     pub fn note_request(&self) {
         let now = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.last_request_ms.store(now.max(1), Relaxed);
-    }
-}
-
-impl Drop for OpenWrite<'_> {
-    fn drop(&mut self) {
-        self.0.writes.store(self.0.writes.load(Relaxed) - 1, Relaxed);
     }
 }
 

@@ -41,6 +41,7 @@ mod recipes;
 mod recovery;
 mod reference;
 mod releases;
+mod repeats;
 mod restore;
 mod slow_log;
 mod transactions;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -35,6 +35,17 @@ pub struct Remote {
 struct Dismissal {
     is_given: AtomicBool,
     given: Event,
+    open_writes: AtomicU32,
+}
+
+/// A write that has begun, and has no answer yet. A dismissed connection stays open for it.
+#[derive(Debug)]
+pub struct OpenWrite<'a>(&'a Dismissal);
+
+impl Drop for OpenWrite<'_> {
+    fn drop(&mut self) {
+        self.0.open_writes.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl Remote {
@@ -78,6 +89,18 @@ impl Remote {
     /// Returns whether the connection must take no further request.
     pub fn is_dismissed(&self) -> bool {
         self.dismissal.as_ref().is_some_and(|it| it.is_given.load(Ordering::Acquire))
+    }
+
+    /// Notes a write, if the connection can be dismissed.
+    pub fn open_write(&self) -> Option<OpenWrite<'_>> {
+        let dismissal = self.dismissal.as_deref()?;
+        dismissal.open_writes.fetch_add(1, Ordering::Relaxed);
+        Some(OpenWrite(dismissal))
+    }
+
+    /// Returns whether there is an [`OpenWrite`].
+    pub fn has_open_write(&self) -> bool {
+        self.dismissal.as_ref().is_some_and(|it| it.open_writes.load(Ordering::Relaxed) > 0)
     }
 
     /// Waits until [`Self::is_dismissed`].

@@ -154,6 +154,7 @@ impl Entry {
         permit: Option<&Permit<'_>>,
     ) -> Result<Outcome, Failure> {
         let in_flight = InFlight::new(context, self.kind);
+        let _open = permit.and_then(|permit| permit.caller().remote().open_write());
         let units = match permit {
             Some(permit) => {
                 match permit.take(context, &context.options.queues.log, self.cost()).await {
