@@ -25,8 +25,6 @@ const (
 	pause   = 250 * time.Millisecond
 	// Longer than any fault, so that no lock ends with its lease.
 	sessionTTL = 120
-	// Longer than a member's request timeout. It only ends calls on a connection that has gone silent.
-	patience = 12 * time.Second
 )
 
 func main() {
@@ -93,12 +91,10 @@ func contend(client *clientv3.Client, name string, holders *atomic.Int64) {
 }
 
 // repeat calls again after Unavailable, which also stands for a closed connection. The gRPC library
-// repeats a call after REFUSED_STREAM by itself.
+// repeats a call after REFUSED_STREAM by itself. There is no deadline, as in Node's etcd3.
 func repeat(call func(context.Context) error) error {
 	for ; ; time.Sleep(pause / 10) {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
-		err := call(ctx)
-		cancel()
+		err := call(context.Background())
 		code := status.Code(err)
 		if known := (rpctypes.EtcdError{}); errors.As(err, &known) {
 			code = known.Code()
