@@ -61,7 +61,7 @@ pub use backend_job::{
     BackendDone, BackendJob, Commit, CompactStep, Defragmentation, JobKind, NewBase, Scrub, Stepped,
 };
 pub use changed_keys::changes_a_key_twice;
-pub use command::{Author, granted_lease, legacy_path, revokes_lease};
+pub use command::{Author, granted_lease, legacy_path, request_id, revokes_lease};
 pub use committed::Committed;
 pub use database::Database;
 pub use fault::{EntryFault, Fault, ReadError};

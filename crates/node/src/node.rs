@@ -217,9 +217,9 @@ impl Node {
             Event::ProposeConfChange { proposal, promotes } => {
                 self.propose_conf_change(proposal, promotes, &mut effects);
             }
-            // With a leader, a client that does not wait for its response still gets its write.
-            Event::Withdraw(_) if self.consensus.status().leader != 0 => {}
-            Event::Withdraw(ids) => self.requests.withdraw(ids, &mut effects),
+            Event::Withdraw(ids) => {
+                self.requests.withdraw(ids, self.consensus.status().leader, &mut effects);
+            }
             Event::MoveLeader { token, to } => self.move_leader(token, to, &mut effects),
             Event::Read(tokens) => {
                 let (reads, now) = (&mut self.requests.reads, self.clock.now());
@@ -816,7 +816,7 @@ impl Node {
             lessor.promote(self.clock.lease_now(), overlap.max(timeout));
             lessor.begin_overlap(overlap);
         }
-        let aborted = self.requests.lost.first_entry_applied(term, &self.requests.proposals);
+        let aborted = self.requests.lost.first_entry_applied(term, &mut self.requests.proposals);
         self.abort(aborted, effects);
     }
 

@@ -47,6 +47,11 @@ impl RequestIds {
     }
 }
 
+/// Returns whether request `id` has the prefix of `member`.
+pub(crate) fn is_of_member(id: u64, member: u64) -> bool {
+    id & !LOW_MASK == member << LOW_BITS
+}
+
 /// Mixes all bits of a word (the finalizer of `splitmix64`).
 pub(crate) fn mix(word: u64) -> u64 {
     let word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -162,6 +162,11 @@ pub(crate) fn decode_committed(data: &Bytes) -> Result<Request, EntryFault> {
     decode(data).or_else(|fault| decode(&Shape::Entry.without_mistyped(data).ok_or(fault)?))
 }
 
+/// Returns the id by which the proposer of an entry finds its caller.
+pub fn request_id(data: &Bytes) -> Option<u64> {
+    Some(decode(data).ok()?.id)
+}
+
 /// Returns the id of the lease that an entry grants.
 pub fn granted_lease(data: &Bytes) -> Option<i64> {
     let (position, bytes) = Envelope::decode(data)?.payload?;

@@ -22,6 +22,7 @@ mod log;
 mod logger;
 mod proposal_buffer;
 mod read_contexts;
+mod removal;
 mod shortcuts;
 mod step_down;
 #[cfg(test)]
@@ -388,11 +389,6 @@ impl Consensus {
         &mut self,
         requests: impl IntoIterator<Item = Bytes>,
     ) -> Result<(), Dropped> {
-        // A request behind the removal would be applied after this member has stopped, and its
-        // caller would repeat it.
-        if self.buffer.leaving_ticks > 0 {
-            return Err(Dropped);
-        }
         let entries = requests
             .into_iter()
             .map(|data| eraftpb::Entry { data, ..Default::default() })
@@ -416,8 +412,9 @@ impl Consensus {
     }
 
     fn propose_entries(&mut self, entries: Vec<eraftpb::Entry>) -> Result<(), Dropped> {
-        if entries.is_empty() {
-            return Ok(());
+        let Some(first) = entries.first() else { return Ok(()) };
+        if self.follows_removal(self.options.id, &first.data) {
+            return Err(Dropped);
         }
         let message = eraftpb::Message {
             msg_type: eraftpb::MessageType::MsgPropose.into(),
@@ -538,12 +535,14 @@ impl Consensus {
     }
 
     fn step_checked(&mut self, message: raftpb::Message) -> Result<(), InvalidMessage> {
-        use raftpb::MessageType::{MsgPreVote, MsgTimeoutNow, MsgVote};
+        use raftpb::MessageType::{MsgPreVote, MsgProp, MsgTimeoutNow, MsgVote};
         let abstains = self.only_candidate.is_some_and(|candidate| match message.r#type() {
             MsgPreVote | MsgVote => message.from != candidate,
             kind => kind == MsgTimeoutNow,
         });
-        if abstains {
+        let is_too_late = message.r#type() == MsgProp
+            && self.follows_removal(message.from, &message.entries[0].data);
+        if abstains || is_too_late {
             return Ok(());
         }
         if let Err(error) = self.raw.step(convert::message_in(message)?) {
@@ -590,8 +589,10 @@ impl Consensus {
     fn release_buffered(&mut self) {
         while self.buffer.first().is_some_and(|message| !self.must_wait(message)) {
             let Some(mut message) = self.buffer.pop() else { return };
-            // The new leader may be the member that it came from.
-            message.from = self.options.id;
+            if self.raw.raft.state != StateRole::Leader {
+                // The new leader may be the member that it came from.
+                message.from = self.options.id;
+            }
             if let Err(reason) = self.step_checked(message) {
                 tracing::warn!(%reason, "dropped a proposal of a peer");
             }

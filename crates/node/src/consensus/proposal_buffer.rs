@@ -20,9 +20,7 @@ pub(super) struct ProposalBuffer {
     bytes: usize,
     /// The number of ticks since the buffer was last empty.
     ticks: usize,
-    /// For so many more ticks, this member's own requests wait too, because it has passed on its removal.
-    pub(super) leaving_ticks: usize,
-    /// Whether this process has been a leader.
+    /// Whether this process has been a leader. Only then does it take proposals of peers.
     pub(super) has_led: bool,
 }
 
@@ -59,7 +57,6 @@ impl ProposalBuffer {
 
     /// Drops all messages after `ticks_max` ticks; returns how many were dropped.
     pub(super) fn tick(&mut self, ticks_max: usize) -> usize {
-        self.leaving_ticks = self.leaving_ticks.saturating_sub(1);
         if self.messages.is_empty() {
             return 0;
         }

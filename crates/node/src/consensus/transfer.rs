@@ -107,7 +107,6 @@ impl Consensus {
             "transferring leadership, because this member is to be removed"
         );
         self.transfer_to(successor);
-        self.buffer.leaving_ticks = self.options.election_ticks;
         true
     }
 

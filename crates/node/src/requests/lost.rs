@@ -10,6 +10,10 @@
 //! Then the proposal is in a log or nowhere, so it is applied before the first entry of a later
 //! term, or never.
 //!
+//! What was lost with this member's own leadership is proposed again, and its caller notices
+//! nothing. The end of another process is seen only through the network, so there the caller gets
+//! an error.
+//!
 //! Callers of membership changes always wait: the removal of a leader causes a new term itself, and
 //! is committed only in that term.
 
@@ -30,7 +34,9 @@ pub(crate) struct LostProposals {
     ended: Option<u64>,
     /// Requests that raft was given before `term`, or before a snapshot.
     earlier: BTreeSet<u64>,
-    /// Those of them that nobody can pass on.
+    /// Those of them that this member has appended as the leader.
+    appended: BTreeSet<u64>,
+    /// Those of them that went to a leader whose process has ended.
     stranded: BTreeSet<u64>,
 }
 
@@ -38,11 +44,13 @@ impl LostProposals {
     /// Takes raft's status, before raft is given anything in a new `term`.
     pub(crate) fn observe(&mut self, term: u64, leader: u64, own: u64, proposals: &Proposals) {
         if self.term != term {
-            let has_proof = self.leader == own || self.ended == Some(self.leader);
+            let has_proof = self.ended == Some(self.leader);
             #[cfg(feature = "planted-faults")]
             let has_proof = has_proof || is_planted(Planted::EarlyFailure);
             let given = proposals.proposed_requests();
-            if has_proof {
+            if self.leader == own {
+                self.appended.extend(given.difference(&self.earlier));
+            } else if has_proof {
                 self.stranded.extend(given.difference(&self.earlier));
             }
             (self.term, self.leader, self.earlier) = (term, 0, given);
@@ -70,17 +78,25 @@ impl LostProposals {
 
     /// Handles the first applied entry of `term`. The member's own requests need no proof, because
     /// they may be applied twice.
-    pub(crate) fn first_entry_applied(&mut self, term: u64, proposals: &Proposals) -> Vec<u64> {
+    pub(crate) fn first_entry_applied(&mut self, term: u64, proposals: &mut Proposals) -> Vec<u64> {
         if term < self.term {
             return Vec::new();
         }
-        let stranded = std::mem::take(&mut self.stranded);
+        let mut stranded = std::mem::take(&mut self.stranded);
+        for id in std::mem::take(&mut self.appended) {
+            if proposals.repeat(id) {
+                self.earlier.remove(&id);
+            } else {
+                stranded.insert(id);
+            }
+        }
         let is_lost = |id: &u64| stranded.contains(id) || proposals.is_internal(*id);
         self.earlier.iter().copied().filter(is_lost).collect()
     }
 
     /// Handles a snapshot, which may contain any proposal without its outcome.
     pub(crate) fn snapshot_installed(&mut self, proposals: &Proposals) -> Vec<u64> {
+        self.appended.clear();
         self.stranded.clear();
         self.earlier = proposals.proposed_requests();
         self.earlier.iter().copied().filter(|id| proposals.is_internal(*id)).collect()

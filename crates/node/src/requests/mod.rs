@@ -70,13 +70,18 @@ impl Requests {
         internal
     }
 
-    /// Fails those of the proposals `ids` that raft has not been given yet.
+    /// Handles callers that have given up. Without a `leader`, fails what raft has not been given yet.
     ///
     /// etcd drops them, too, and clients rely on that. Suppose that an unlock times out at a member without a leader. Its
     /// client unlocks at another member, and locks again. The first unlock must not delete the new key when a leader returns.
-    pub(crate) fn withdraw(&mut self, ids: Vec<u64>, effects: &mut Effects) {
-        let callers = ids.into_iter().filter_map(|id| self.proposals.withdraw(id));
-        effects.fail(callers, Failure::Withdrawn);
+    pub(crate) fn withdraw(&mut self, ids: Vec<u64>, leader: u64, effects: &mut Effects) {
+        for id in ids {
+            self.proposals.abandon(id);
+            // With a leader, a client that does not wait for its response still gets its write.
+            if leader == 0 {
+                effects.fail(self.proposals.withdraw(id), Failure::Withdrawn);
+            }
+        }
     }
 
     /// Fails all requests because the member stops.

@@ -89,8 +89,9 @@ pub(crate) type Queue = VecDeque<(u64, Payload)>;
 struct Pending {
     waiter: Waiter,
     since: Now,
-    bytes: usize,
-    is_conf_change: bool,
+    content: Payload,
+    /// Whether its caller has given up.
+    is_abandoned: bool,
 }
 
 /// The proposals of this member.
@@ -134,8 +135,8 @@ impl Proposals {
             return Err(Failure::TooManyRequests);
         }
         self.bytes += bytes;
-        let is_conf_change = matches!(content, Payload::ConfChange(_));
-        self.pending.insert(id, Pending { waiter, since: now, bytes, is_conf_change });
+        let pending = Pending { waiter, since: now, content: content.clone(), is_abandoned: false };
+        self.pending.insert(id, pending);
         self.order.push_back((now, id));
         self.queue.push_back((id, content));
         Ok(())
@@ -184,7 +185,8 @@ impl Proposals {
     /// Returns the ids of pending requests that raft has been given, without membership changes.
     pub(crate) fn proposed_requests(&self) -> BTreeSet<u64> {
         let queued: BTreeSet<u64> = self.queue.iter().map(|(id, _)| *id).collect();
-        let requests = self.pending.iter().filter(|(_, pending)| !pending.is_conf_change);
+        let requests =
+            self.pending.iter().filter(|(_, it)| matches!(it.content, Payload::Request(_)));
         requests.map(|(id, _)| *id).filter(|id| !queued.contains(id)).collect()
     }
 
@@ -202,6 +204,24 @@ impl Proposals {
             self.order.pop_front();
         }
         Some(pending.waiter)
+    }
+
+    /// Records that the caller of request `id` has given up.
+    pub(crate) fn abandon(&mut self, id: u64) {
+        if let Some(pending) = self.pending.get_mut(&id) {
+            pending.is_abandoned = true;
+        }
+    }
+
+    /// Queues request `id` again if a caller still waits for it. Returns whether one does.
+    pub(crate) fn repeat(&mut self, id: u64) -> bool {
+        let Some(Pending { waiter: Waiter::Caller(_), is_abandoned: false, content, .. }) =
+            self.pending.get(&id)
+        else {
+            return false;
+        };
+        self.queue.push_back((id, content.clone()));
+        true
     }
 
     /// Removes a caller's request `id` if it is in the queue, and returns the caller.
@@ -243,7 +263,7 @@ impl Proposals {
 
     fn remove(&mut self, id: u64) -> Option<Pending> {
         let pending = self.pending.remove(&id)?;
-        self.bytes -= pending.bytes;
+        self.bytes -= pending.content.data().len();
         Some(pending)
     }
 }
@@ -327,6 +347,19 @@ mod tests {
         assert_eq!(proposals.withdraw(2), None);
         assert_eq!(proposals.take_queue(false), [(3, request(1))]);
         assert_eq!(proposals.drain(), [Token(1), Token(3)]);
+    }
+
+    #[test]
+    fn a_proposal_is_repeated_only_for_a_caller_that_waits() {
+        let mut proposals = proposals(10, 1000);
+        let waiters = [caller(1), caller(2), Waiter::Internal(Purpose::Attributes)];
+        for (id, waiter) in (1..).zip(waiters) {
+            assert_eq!(proposals.admit(id, waiter, request(1), 0, at(0)), Ok(()));
+        }
+        proposals.take_queue(true);
+        proposals.abandon(2);
+        assert_eq!([1, 2, 3, 4].map(|id| proposals.repeat(id)), [true, false, false, false]);
+        assert_eq!(proposals.take_queue(false), [(1, request(1))]);
     }
 
     #[test]

@@ -14,10 +14,19 @@ use tokio::task::JoinSet;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_that_fails_at_a_removed_leader_is_not_applied() {
+    remove_under_writes(0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_fails_at_a_removed_follower_is_not_applied() {
+    remove_under_writes(1).await;
+}
+
+async fn remove_under_writes(after_leader: usize) {
     let cluster = Cluster::start_with(3, Timers::Default).await;
-    let leader = cluster.wait_for_leader().await;
-    let (client, other) = (cluster.client(leader).await, cluster.client((leader + 1) % 3).await);
-    let removal = MemberRemoveRequest { id: cluster.id(leader).await };
+    let removed = (cluster.wait_for_leader().await + after_leader) % 3;
+    let (client, other) = (cluster.client(removed).await, cluster.client((removed + 1) % 3).await);
+    let removal = MemberRemoveRequest { id: cluster.id(removed).await };
     let mut writers = JoinSet::new();
     for writer in 0..16 {
         let client = client.clone();
