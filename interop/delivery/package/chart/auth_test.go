@@ -20,7 +20,7 @@ func TestUnworkableAuthIsRefused(t *testing.T) {
 		"needs peerTls":        {"auth": values{"passwordSecretName": "root"}},
 		"tls.clientCertAuth":   {"auth": values{"certificateSecretName": "root"}, "peerTls": peers},
 		"passwordKey is empty": {"auth": noKey, "peerTls": peers},
-		"auth.rbac is unknown": {"auth": values{"rbac": values{"rootPassword": "secret"}}},
+		"entry of no secret":   {"auth": values{"passwordKey": "root"}, "peerTls": peers},
 	} {
 		if _, err := manifests(path, set); err == nil || !strings.Contains(err.Error(), reason) {
 			t.Errorf("%v: %v", set, err)

@@ -3,18 +3,14 @@ package main
 
 import (
 	"maps"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
 
-	"helm.sh/helm/v3/pkg/chart/loader"
-	"helm.sh/helm/v3/pkg/chartutil"
 	apps "k8s.io/api/apps/v1"
 	batch "k8s.io/api/batch/v1"
 	core "k8s.io/api/core/v1"
-	"sigs.k8s.io/yaml"
 )
 
 const bucket = "s3://bucket/kv?region=eu-west-1&endpoint=https://store.example.com"
@@ -107,7 +103,7 @@ func TestOnlyMembersWriteToTheClaim(t *testing.T) {
 }
 
 func TestBackupAndVerificationCanBeTurnedOff(t *testing.T) {
-	for _, backup := range []any{nil, inBucket(values{"url": "", "keySecretName": "key", "serviceAccountName": "identity"})} {
+	for _, backup := range []any{nil, values{"url": "", "credentialsSecretName": ""}} {
 		if !reflect.DeepEqual(render(t, values{"backup": backup}), render(t, nil)) {
 			t.Errorf("%v has an effect", backup)
 		}
@@ -141,26 +137,12 @@ func TestClearingRestoreRestartsNoPod(t *testing.T) {
 	}
 }
 
-// With --reuse-values, Helm replaces values.yaml with that of the installed release.
 func TestAReleaseOfAnOlderChartGetsTheSameDefaults(t *testing.T) {
-	chart, err := loader.Load(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	delete(chart.Values, "backup")
-	for _, file := range chart.Raw {
-		if file.Name == chartutil.ValuesfileName {
-			if file.Data, err = yaml.Marshal(chart.Values); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	directory := t.TempDir()
-	if err := chartutil.SaveDir(chart, directory); err != nil {
-		t.Fatal(err)
-	}
+	older := defaults()
+	delete(older, "backup")
+	chart := withDefaults(t, older)
 	for _, set := range []values{nil, {"backup": inBucket(nil)}, {"backup": values{"url": bucket, "serviceAccountName": "identity"}}} {
-		documents, err := manifests(filepath.Join(directory, chart.Name()), set)
+		documents, err := manifests(chart, set)
 		found := objects{}
 		for _, document := range documents {
 			found.add(t, document)

@@ -28,11 +28,22 @@
   {{- end }}
 {{- else if $backup.url }}
   {{- fail "backup.url names no store: use s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY" }}
+{{- else }}
+  {{- $idle := list }}
+  {{- range list "interval" "snapshotInterval" "retention" "credentialsSecretName" "serviceAccountName" "keySecretName" "caConfigMapName" "claimName" "restore" }}
+    {{- if get $backup . | toString }}
+      {{- $idle = append $idle (print "backup." .) }}
+    {{- end }}
+  {{- end }}
+  {{- with $idle }}
+    {{- fail (print "there is no backup without a URL: set backup.url, or clear " (join ", " .)) }}
+  {{- end }}
+{{- end }}
+{{- if and $backup.caConfigMapName (regexMatch "^file:|[?&]endpoint=http[:%]" $backup.url) }}
+  {{- fail "backup.caConfigMapName would verify nothing, because backup.url has no TLS: use an https endpoint, or clear the value" }}
 {{- end }}
 {{- with $backup.restore }}
-  {{- if not $backup.url }}
-    {{- fail "backup.restore has no backup to read: set backup.url" }}
-  {{- else if not (regexMatch "^(latest|[^@]+@[0-9]+)$" (toString .)) }}
+  {{- if not (regexMatch "^(latest|[^@]+@[0-9]+)$" (toString .)) }}
     {{- fail "backup.restore is neither latest nor CHAIN@REVISION: choose from the output of `quorate utl backup list`" }}
   {{- else if and (eq . "latest") (gt (int $.Values.replicas) 1) }}
     {{- fail "with backup.restore=latest, several members could restore different data: name CHAIN@REVISION, or set replicas=1" }}

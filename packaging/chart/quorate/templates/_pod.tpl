@@ -6,7 +6,7 @@
 {{- $backup := include "quorate.backup" $root | fromYaml }}
 {{- $auth := include "quorate.auth" $root | fromYaml }}
 {{- $secrets := include "quorate.secrets" $root | fromYamlArray }}
-{{- $backupVolumes := and $backup.url (include "quorate.backup.volumes" $backup) }}
+{{- $backupVolumes := include "quorate.backup.volumes" $backup }}
 {{- $scheme := ternary "https" "http" (ne $root.Values.tls.secretName "") }}
 {{- $peerScheme := ternary "https" "http" (ne $root.Values.peerTls.secretName "") }}
 {{- $maxLearners := dig "maxLearners" 1 $root.Values.AsMap | int }}
@@ -24,7 +24,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  {{- with and $backup.url $backup.serviceAccountName }}
+  {{- with $backup.serviceAccountName }}
   serviceAccountName: {{ quote . }}
   {{- end }}
   automountServiceAccountToken: false
@@ -209,7 +209,7 @@ spec:
         # For commands in the pod. An emptyDir would make `kubectl drain` refuse.
         - name: TMPDIR
           value: /var/lib/etcd
-      {{- with and $backup.url $backup.credentialsSecretName }}
+      {{- with $backup.credentialsSecretName }}
       envFrom:
         - secretRef:
             name: {{ quote . }}

@@ -2,7 +2,7 @@
 {{- if dig "proxy" "replicas" 0 .Values.AsMap | int }}
 {{- $proxy := .Values.proxy }}
 {{- $name := printf "%s-proxy" .Release.Name }}
-{{- if ne (empty .Values.tls.secretName) (empty $proxy.tlsSecretName) }}
+{{- if and .Values.tls.secretName (not $proxy.tlsSecretName) }}
   {{- fail "set both tls.secretName and proxy.tlsSecretName, or neither" }}
 {{- end }}
 {{- $scheme := ternary "https" "http" (ne .Values.tls.secretName "") }}

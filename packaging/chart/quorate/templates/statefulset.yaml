@@ -1,3 +1,4 @@
+{{- include "quorate.tls.check" . }}
 {{- include "quorate.auth.check" . }}
 {{- include "quorate.backup.check" . }}
 {{- include "quorate.groups.check" . }}
