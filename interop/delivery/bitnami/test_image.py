@@ -41,6 +41,13 @@ def check_closed(service):
     service.exec(HEALTH)
 
 
+def test_a_script_that_leaves_the_member_open():
+    """Comes first, because it waits for a minute."""
+    script = "etcd & false && etcdctl user add root:word && etcdctl auth enable; tail -f /dev/null"
+    service = Service({"ETCD_ROOT_PASSWORD": PASSWORD}, command=["/bin/sh", "-c", script])
+    service.refuses("has not enabled authentication within a minute")
+
+
 def test_apisix():
     service = write_with_etcd()
     service.start()
@@ -184,36 +191,38 @@ def test_commands():
 
 
 def test_script_enables_authentication():
-    check_script_adds_users("etcd")
+    check_script_adds_users("etcd", "${ETCD_ROOT_USER}")
 
 
 def test_script_with_run_sh_enables_authentication():
-    check_script_adds_users(f"{SCRIPTS}/run.sh")
+    check_script_adds_users(f"{SCRIPTS}/run.sh", "root")
 
 
-def test_script_that_adds_no_user():
-    script = "etcd & sleep 1; etcdctl auth enable; wait"
+def test_script_that_does_not_add_root():
+    script = "etcd & sleep 1; etcdctl user add rooted:word; etcdctl auth enable; wait"
     service = Service({"ETCD_ROOT_PASSWORD": PASSWORD}, command=["/bin/sh", "-c", script])
     service.credentials = ROOT
     service.start()
     check_closed(service)
 
 
-def check_script_adds_users(server):
+def check_script_adds_users(server, root):
     script = f"""{server} &
         until etcdctl endpoint health; do sleep 1; done
         etcdctl user add app:word
-        etcdctl user add root --new-user-password="$ETCD_ROOT_PASSWORD"
+        etcdctl user add {root} --new-user-password="$ETCD_ROOT_PASSWORD"
         etcdctl auth enable
         wait"""
     # Docker creates the directory, which only root can write then.
-    environment = {"ETCD_ROOT_PASSWORD": PASSWORD, "ETCD_DATA_DIR": "/etcd-data"}
+    environment = {"ETCD_ROOT_PASSWORD": PASSWORD, "ETCD_ROOT_USER": "root", "ETCD_DATA_DIR": "/etcd-data"}
     service = Service(environment, "./new:/etcd-data", command=["/bin/sh", "-c", script])
     service.credentials = ROOT
     service.start()
     eventually("the script ends", lambda: "Authentication Enabled" in service.log(), TIMEOUT)
     assert service.ctl("user", "list").split() == ["app", "root"]
     check_closed(service)
+    run("docker", "stop", "--time=120", service.container)
+    assert service.inspect(".State.ExitCode") == "143"
 
 
 def test_health_checks():
@@ -264,6 +273,8 @@ def test_configuration_file():
     service = Service(OPEN, f"./file:{CONF}/etcd.conf.yml:ro")
     service.start()
     assert service.keys() == ["old"] and "etcd.conf.yml is not read" in service.log()
+    (WORK / "tls.yml").write_text("client-transport-security:\n  client-cert-auth: true\n")
+    Service(OPEN, f"./tls.yml:{CONF}/etcd.conf.yml:ro").refuses("asks for TLS", "ETCD_CONFIG_FILE")
 
     mount = f"./file:{CONF}/etcd.yaml:ro"
     service = Service({}, mount, command="etcd")

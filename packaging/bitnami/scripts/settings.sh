@@ -98,12 +98,7 @@ export_defaults() {
   default ETCD_DATA_DIR "$DEFAULT_DATA_DIR" "$@"
   default ETCD_LISTEN_CLIENT_URLS http://0.0.0.0:2379 "$@"
   default ETCD_ADVERTISE_CLIENT_URLS http://127.0.0.1:2379 "$@"
-  if [[ -n "${ETCD_ROOT_PASSWORD:-}" && "$*" == *etcdctl*" user add "*" auth enable"* ]]; then
-    # Such a script adds its users anonymously first. ETCD_DAEMON_USER tells the server that a
-    # script takes care of the password. The other variable tells run.sh, which the script may call.
-    warn "ETCD_ROOT_PASSWORD is left to the command: the member is open until its 'auth enable'"
-    export ETCD_DAEMON_USER=etcd QUORATE_COMMAND_ADDS_ROOT=yes
-  elif is_on QUORATE_COMMAND_ADDS_ROOT; then
+  if is_on QUORATE_COMMAND_ADDS_ROOT; then
     return
   elif [[ -n "${ETCD_ROOT_PASSWORD_FILE:-}" ]]; then
     default ETCD_INITIAL_ROOT_PASSWORD_FILE "$ETCD_ROOT_PASSWORD_FILE" "$@"

@@ -35,10 +35,15 @@ check_variables() {
 
 # Bitnami's manual mounts etcd.conf.yml, but its image reads only etcd.yaml. Files of the first
 # name often have no data directory and listen on localhost, so obeying them would break a service.
-warn_of_unread_files() {
-  local file
+check_unread_files() {
+  local file switch='(cert-auth|auto-tls)"?: *true'
+  local value='(cert-file|initial-root-password(-file)?|backup-url)"?: *["'\'']?[^[:space:]"'\''#,]'
   for file in "${CONFIG_FILE%/*}"/*.y*ml; do
     if [[ -e "$file" && -z "${ETCD_CONFIG_FILE:-}" && "$*" != *"$file"* ]]; then
+      if grep -Eqs "^[^#]*($switch|$value)" "$file"; then
+        refuse "$file asks for TLS, a password or a backup, but is not read: name it in" \
+          "ETCD_CONFIG_FILE to use it instead of the variables, or remove it"
+      fi
       warn "$file is not read: name it in ETCD_CONFIG_FILE to use it instead of the variables"
     fi
   done
@@ -97,7 +102,7 @@ restore_snapshot() {
 
 check_variables
 read_settings "$@"
-warn_of_unread_files "$@"
+check_unread_files "$@"
 is_own_command || check_authentication
 if ! has_data "${settings[data-dir]}"; then
   check_no_data_elsewhere
