@@ -36,6 +36,8 @@ cp -a %{quorate_tree}/. %{buildroot}
 %config(noreplace) /etc/default/quorate
 
 %post
+# The settings may have passwords and cloud keys, and rpm keeps the mode of an edited file.
+[ ! -e /etc/default/quorate ] || chmod 600 /etc/default/quorate
 getent passwd quorate >/dev/null ||
   useradd --system --user-group --no-create-home --home-dir /var/lib/quorate --shell /sbin/nologin quorate
 [ -e /var/lib/quorate/member ] || ls -d /var/lib/quorate/*/member >/dev/null 2>&1 ||

@@ -309,7 +309,11 @@ def test_an_upgrade_and_apt_leave_a_fresh_member_running():
     machine = without_etcd(18)
     machine.write(OWN_DROP_IN, "[Service]\nUser=etcd\n")
     machine.sh(f"{INSTALL}; chown etcd: /var/lib/quorate; systemctl start quorate; etcdctl put key value")
+    mode = "stat --format=%a /etc/default/quorate"
+    assert machine.sh(mode) == "600\n"
+    machine.sh("chmod 644 /etc/default/quorate")
     machine.sh(f"dpkg --install /quorate.deb; systemctl restart quorate; {SERVES}")
+    assert machine.sh(mode) == "600\n"
     offer_etcd_server(machine)
     machine.sh(f"apt-get install --yes etcd-server; {SERVES}")
 

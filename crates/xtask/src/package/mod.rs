@@ -208,11 +208,12 @@ impl Release {
         for link in ETCD_NAMES {
             symlink("quorate", tree.join("usr/bin").join(link))?;
         }
-        for (from, to) in [
-            ("packaging/quorate.service", "usr/lib/systemd/system/quorate.service"),
-            ("packaging/quorate.default", "etc/default/quorate"),
+        for (from, to, mode) in [
+            ("packaging/quorate.service", "usr/lib/systemd/system/quorate.service", 0o644),
+            // Operators add passwords and cloud keys to it.
+            ("packaging/quorate.default", "etc/default/quorate", 0o600),
         ] {
-            install(&workspace::root().join(from), &tree.join(to), 0o644)?;
+            install(&workspace::root().join(from), &tree.join(to), mode)?;
         }
         let licenses = platform.licenses()?;
         write(&tree.join("usr/share/doc/quorate/copyright"), licenses.as_bytes(), 0o644)?;
