@@ -152,7 +152,7 @@ suite("commands", { concurrency: 3 }, () => {
   });
 
   test("doctor finds nothing in a healthy cluster, and names what is planted", async () => {
-    const cluster = await Cluster.of([OURS, OURS, ETCD], FAST, "--cors=http://none.invalid:1");
+    const cluster = await Cluster.of([OURS, OURS, ETCD]);
     await cluster.ctl("put", "key", "value");
     assert.deepEqual(await rules(cluster), []);
     await (await cluster.client()).call("maintenance/alarm", { action: "ACTIVATE", memberID: 1, alarm: "NOSPACE" });
@@ -177,7 +177,7 @@ suite("commands", { concurrency: 3 }, () => {
     const [[ca, caKey], [next]] = [make("old", "-days=20"), make("next", "-days=900")];
     const [crt, key] = make("m1", "-days=900", "-CA", ca, "-CAkey", caKey);
     writeFileSync(ca, readFileSync(next), { flag: "a" });
-    const cluster = await Cluster.of([OURS], FAST, "--enable-v2", `--peer-cert-file=${crt}`, `--peer-key-file=${key}`,
+    const cluster = await Cluster.of([OURS], FAST, "--cors=*", "--enable-v2", `--peer-cert-file=${crt}`, `--peer-key-file=${key}`,
       `--peer-trusted-ca-file=${ca}`, "--quota-backend-bytes=20000000");
     const client = await cluster.client({ localAddress: "127.0.0.9" });
     await request(`${cluster.urls[0]}/v2/keys/a/b?value=plain`, "", { method: "PUT" });
@@ -186,7 +186,7 @@ suite("commands", { concurrency: 3 }, () => {
     await assert.rejects(client.putAll(3000, (number) => [`large/${number}`, randomBytes(10_000)]), /space exceeded/);
     // With v2, the member clears the alarm by itself.
     const found = (await rules(cluster)).filter((rule) => rule !== "alarm");
-    assert.deepEqual(found, ["browsers", "certificate", "open-v2", "quota", "slow-watchers"]);
+    assert.deepEqual(found, ["browsers", "certificate", "no-fsync", "quota", "slow-watchers"]);
     for (const { rule, command } of (await cluster.json("doctor")).findings) if (command && rule !== "alarm") await cluster.paste(command);
     const { watchers: [row], prefixes } = await cluster.json("top", "--by-client=127.0.0.9");
     assert.deepEqual([row.client, row.stalled, prefixes[0].name.text, prefixes[0].errors], ["127.0.0.9", 1, "large/", 1]);
@@ -222,7 +222,7 @@ suite("commands", { concurrency: 3 }, () => {
   });
 
   test("the commands that doctor offers for NOSPACE make both servers writable again", async () => {
-    await Promise.all([[OURS, ["compact", "alarm"]], [ETCD, ["compact", "defrag", "alarm"]]].map(async ([program, steps]) => {
+    await Promise.all([[OURS, ["du", "alarm"]], [ETCD, ["compact", "defrag", "alarm"]]].map(async ([program, steps]) => {
       const cluster = await Cluster.of([program], FAST, "--quota-backend-bytes=4000000");
       const client = await cluster.client();
       // With larger values, etcd's last commits can free so many pages that a defragmentation alone is enough.
@@ -233,7 +233,8 @@ suite("commands", { concurrency: 3 }, () => {
       for (const step of steps) {
         const { command } = (await cluster.json("doctor")).findings.find((finding) => finding.rule === "alarm");
         assert.equal(command.split(" ")[2], step);
-        await cluster.paste(command);
+        const offered = /^ {2}\$ (.* compact .*)/m.exec(await cluster.paste(command));
+        if (step === "du") await cluster.paste(offered[1]);
       }
       await put();
     }));

@@ -165,6 +165,8 @@ suite("doctor", { concurrency: 4 }, () => {
     await eventually(async () => {
       await assert.rejects(client.putAll(50_000, () => [randomBytes(2000), ""]), /short of memory/);
       assert.match(await report(cluster), /m1 is short of memory\n.*memory critical m1: .*refuses puts.* % of 67 MB/s);
+      assert.match((await request(`${cluster.urls[0]}/health`)).text, /SHORT OF MEMORY/);
+      assert.match((await cluster.run("endpoint", "health")).err, /short of memory/);
     });
   });
 

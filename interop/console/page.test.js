@@ -113,6 +113,31 @@ test("a write shows its difference, yields to another client, and keeps the leas
   await click(/deleted/);
   for (const name of ["Bring back the version before", "Write"]) await click(name, "button");
   await eventually(async () => assert.equal((await stored(DEPLOYMENT)).value, before));
+  await shows(/Brought back/);
+});
+
+test("a repeated Enter confirms nothing, and Escape asks before it discards a text", async () => {
+  await client.put("entered", "first");
+  await view("keys", { key: "entered" });
+  await click("Edit", "button");
+  await page.locator("textarea").fill("mine");
+  await page.keyboard.press("Escape");
+  await shows(/Press Escape again/, "dialog");
+  await client.put("entered", "theirs");
+  await page.getByRole("button", { name: "Review" }).focus();
+  for (let count = 0; count < 20; count++) await page.keyboard.press("Enter", { delay: 15 });
+  await shows(/Another client has changed the key/, "dialog");
+  assert.equal((await client.call("kv/range", { key: base64("entered") })).kvs[0].value, base64("theirs"));
+  await page.evaluate(() => document.querySelector("dialog").close());
+});
+
+test("all keys of a large deletion can be listed", async () => {
+  await client.putAll(200, (number) => [`many/${1000 + number}`, ""]);
+  await client.deleteAll("many/");
+  await view("changes", { prefix: "many/" });
+  await click(/200 deleted/);
+  await click("Show them");
+  await shows(/many\/1199/);
 });
 
 test("a part of a name finds keys, and the search says how far it has come", async () => {
@@ -213,6 +238,8 @@ test("at 1280 px, the table of members fits with a wide font", async (context) =
   await click("Cluster");
   const hidden = await page.locator(".scroll:has(.member)").first().evaluate((table) => {
     for (const cell of table.querySelectorAll("th, td")) cell.style.fontFamily = "DejaVu Sans";
+    table.querySelector(".member b").textContent = "ip-10-0-143-211.eu-central-1.compute.internal";
+    table.querySelector(".member small").textContent = "https://ip-10-0-143-211.eu-central-1.compute.internal:2379";
     return table.scrollWidth - table.clientWidth;
   });
   assert.equal(hidden, 0);

@@ -182,6 +182,38 @@ groups:
             {{ if eq $labels.alarm_type "NOSPACE" }}docs/runbooks/nospace.md{{ else
             }}docs/runbooks/corrupt.md{{ end }}
 
+      - alert: QuorateShortOfMemory
+        expr: max_over_time(quorate_memory_pressure[2m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes for lack of memory"
+          description: >-
+            Raise the memory limit, or stop the client that leaks keys, leases or watchers.
+          runbook: docs/runbooks/memory.md
+
+      - alert: QuorateCertificateExpires
+        expr: quorate_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.file }} on {{ $labels.instance }} expires within three weeks"
+          description: >-
+            Connections close when a certificate or its CA expires. Renew the certificate.
+          runbook: docs/runbooks/expired-certificate.md
+
+      - alert: QuorateMixedReleases
+        expr: count by (job) (count by (job, version) (quorate_build_info{job!~".*-proxy"})) > 1
+        for: 24h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The members of {{ $labels.job }} have run different releases for a day"
+          description: >-
+            An upgrade is unfinished. `quorate ctl doctor` shows the release of each member.
+          runbook: docs/runbooks/unfinished-upgrade.md
+
       - alert: QuorateFewDescriptorsLeft
         expr: process_open_fds{job=~".*(quorate|etcd).*"} / process_max_fds{job=~".*(quorate|etcd).*"} > 0.8
         for: 10m

@@ -634,3 +634,47 @@ tests:
                 The output hangs or fails. Calls continue, and their lines are lost once the buffer
                 is full. Free the output's disk, or restart its reader.
               runbook: docs/runbooks/audit-failures.md
+
+  - name: memory, certificates and releases
+    interval: 1m
+    input_series:
+      - series: quorate_memory_pressure{job="quorate", instance="a"}
+        values: 0x10 1 0x10
+      - series: quorate_certificate_expiry_timestamp_seconds{job="quorate", instance="a", file="m1.pem"}
+        values: 1000000x30
+      - series: quorate_certificate_expiry_timestamp_seconds{job="quorate", instance="a", file="ca.pem"}
+        values: 9000000x30
+      - series: quorate_build_info{job="quorate", instance="a", version="1"}
+        values: 1x1500
+      - series: quorate_build_info{job="quorate", instance="b", version="2"}
+        values: 1x1500
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: QuorateShortOfMemory
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: a}
+            exp_annotations:
+              summary: a refuses writes for lack of memory
+              description: >-
+                Raise the memory limit, or stop the client that leaks keys, leases or watchers.
+              runbook: docs/runbooks/memory.md
+      - eval_time: 20m
+        alertname: QuorateCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a, file: m1.pem}
+            exp_annotations:
+              summary: m1.pem on a expires within three weeks
+              description: >-
+                Connections close when a certificate or its CA expires. Renew the certificate.
+              runbook: docs/runbooks/expired-certificate.md
+      - eval_time: 1h
+        alertname: QuorateMixedReleases
+      - eval_time: 24h10m
+        alertname: QuorateMixedReleases
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate}
+            exp_annotations:
+              summary: The members of quorate have run different releases for a day
+              description: >-
+                An upgrade is unfinished. `quorate ctl doctor` shows the release of each member.
+              runbook: docs/runbooks/unfinished-upgrade.md

@@ -3,7 +3,7 @@
 import { changes } from "./changes.js";
 import { cluster, tone, useCluster } from "./cluster.js";
 import { h, patch } from "./dom.js";
-import { dialog } from "./edit.js";
+import { dialog, receipt } from "./edit.js";
 import { counted } from "./format.js";
 import { keys } from "./keys.js";
 import { load } from "./load.js";
@@ -21,7 +21,8 @@ const LOST = {
 
 /** @param {string} chosen */
 function side(chosen) {
-  const [session, health] = [use("session").data, useCluster().data?.health];
+  const [session, report] = [use("session").data, useCluster()];
+  const health = report.error ? undefined : report.data?.health;
   const links = SCREENS.map(({ title, name }, place) =>
     h("a", { "href": link(name), "aria-current": name === chosen && "page", "aria-keyshortcuts": `${place + 1}` },
       icon(name), title, h("kbd", { "aria-hidden": "true" }, `${place + 1}`)));
@@ -53,7 +54,7 @@ function draw() {
   const [focused, before] = [document.activeElement, document.querySelector("main")];
   const lost = connection.status !== "connected" && h("p.notice.critical", { role: "alert" }, icon("critical"), LOST[connection.status]);
   const shown = connection.status === "refused" ? heading("Quorate", "The console of quorate ctl") : content(view);
-  const main = h("main.stack", { "data-key": name }, h("div.slot", {}, lost), h(`div.stack.${lost ? "old" : ""}`, {}, shown));
+  const main = h("main.stack", { "data-key": name }, h("div.slot", {}, lost, receipt()), h(`div.stack.${lost ? "old" : ""}`, {}, shown));
   patch(/** @type {Element} */ (document.getElementById("app")), h("div", { id: "app" }, side(name), main, dialog()));
   document.title = `${title} · Quorate`;
   if (before && !before.isConnected) scrollTo(0, 0);

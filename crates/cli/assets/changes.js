@@ -4,7 +4,7 @@ import { difference } from "./code.js";
 import { h } from "./dom.js";
 import { editButton } from "./edit.js";
 import { counted, decode, number, time } from "./format.js";
-import { LIVE_MS, call, here, link, use } from "./state.js";
+import { LIVE_MS, call, here, link, route, use } from "./state.js";
 import { table } from "./table.js";
 import { badge, byline, caller, card, command, empty, heading, keyLink, loaded, notes, place, tabs } from "./widgets.js";
 
@@ -13,7 +13,7 @@ const PAGE_REVISIONS = 50;
 const TONES = { created: "healthy", updated: "accent", deleted: "critical" };
 
 /** @type {(params: Params) => Child} */
-export function changes({ prefix = "", exact, only, until, key, revision }) {
+export function changes({ prefix = "", exact, only, until, key, revision, all }) {
   const query = { key: prefix, isPrefix: !exact, onlyDeletions: only === "deletions", until, limit: PAGE_REVISIONS };
   /** Searches only the new revisions. @type {(old: Page, signal: AbortSignal) => Promise<Page>} */
   const update = async (old, signal) => {
@@ -33,13 +33,18 @@ export function changes({ prefix = "", exact, only, until, key, revision }) {
   const newest = (only) => link("changes", { prefix, exact, only });
   const kinds = tabs([["All changes", newest(), !only], ["Deletions", newest("deletions"), only === "deletions"]]);
   const state = isLive ? badge("live", "healthy") : h("a.button", { href: newest(only) }, "Follow live");
-  const chosen = history.data?.changes.find((change) => change.revision === revision);
+  const whole = all && revision ? use("history", { ...query, until: revision, limit: 1, hasAllKeys: true }).data : undefined;
+  const chosen = (whole ?? history.data)?.changes.find((change) => change.revision === revision);
+  const own = !prefix && history.error === "this user lacks the permission" ? use("prefixes").data : undefined;
+  const list = own?.length
+    ? empty("This user may read these prefixes:", own.map(({ base64, text }) => h("a.button", { href: here({ prefix: base64 }) }, text)))
+    : loaded(history, (page) => revisions(page, revision), "Searching the history…");
   return [
     heading("Changes", "What has changed, when, and by whom?", kinds),
     place("changes", prefix, { only }),
     h("div.slot", {}, !prefix && loaded(destructive, (found) => [administration(found), notes(found.notes)])),
     h(`div.pair.top.${revision ? "chosen" : ""}`, {},
-      card("Revisions", state, loaded(history, (page) => revisions(page, revision), "Searching the history…")),
+      card("Revisions", state, list),
       details(revision, key ?? chosen?.keys[0]?.key.base64, chosen, calls.find((each) => each.revision === revision))),
   ];
 }
@@ -55,7 +60,7 @@ function administration({ calls, answered, notes: missing }) {
   return table("Large deletions and administration", rows, [
     { title: "Time", value: (row) => new Date(row.timeMs).toISOString(), cell: (row) => time(row.timeMs) },
     { title: "Action", value: (row) => (row.deleted ? `deleted ${row.deleted} keys` : row.method), cell: action },
-    { title: "Request", style: "wrapped.name", value: (row) => row.text },
+    { title: "Request", style: "wrapped.name", value: (row) => row.text, cell: (row) => (row.method === "Txn" ? h("span", { title: row.text }, "a transaction") : row.text) },
     { title: "Caller", value: caller },
     { title: "Member", value: (row) => row.member },
   ], { rowsMax: 3, none });
@@ -64,8 +69,8 @@ function administration({ calls, answered, notes: missing }) {
 /** @type {(page: Page, chosen?: string) => Child} */
 function revisions({ changes, older, compacted, notes: missing }, chosen) {
   const rows = changes.map(({ revision, timeMs, put, deleted, keys: [first] }) => {
-    const action = put + deleted === 1 ? first.action : deleted ? `${number(deleted)} deleted` : `${number(put)} put`;
-    return h("li", {}, h("a", { "href": here({ revision, key: first.key.base64 }), "aria-current": revision === chosen, "title": first.key.text },
+    const action = put + deleted === 1 ? first.action : [put && `${number(put)} put`, deleted && `${number(deleted)} deleted`].filter(Boolean).join(", ");
+    return h("li", {}, h("a", { "href": here({ revision, key: first.key.base64, all: undefined }), "aria-current": revision === chosen, "title": first.key.text },
       h("small", {}, time(timeMs)), badge(action, TONES[deleted ? "deleted" : first.action]), h("span.name", {}, first.key.text), h("small", {}, revision)));
   });
   return [
@@ -87,7 +92,7 @@ function details(revision, key, change, made) {
     made && h("div.inset", {}, h("p", {}, h("b", {}, caller(made)), ` deleted ${counted(made.deleted ?? 0, "key")}.`, made.undo && " To bring them back:"), command(made.undo)),
     keys.length > 0 && h("ul.list.whole", {}, keys.map((each) =>
       h("li", {}, h("a", { "href": here({ key: each.key.base64 }), "aria-current": each.key.base64 === key }, badge(each.action, TONES[each.action]), h("span.name", {}, each.key.text))))),
-    notes([more > 0 && `And ${number(more)} more.`]),
+    more > 0 && h("p.inset", {}, `And ${number(more)} more. `, !route().params.all && h("a.button.quiet", { href: here({ all: "1" }) }, "Show them")),
     h("p.inset", {}, keyLink({ text: decode(key), base64: key })),
     loaded(use("difference", { key, revision }), difference));
 }

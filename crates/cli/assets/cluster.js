@@ -21,6 +21,13 @@ export const cluster = () => [
   loaded(useCluster(), ({ health, charts }) => [
     summary(health),
     h("div.slot", {}, health.findings.length > 0 && card("Findings", null, h("ul.findings", {}, health.findings.map(finding)))),
+    h("div.slot", {}, health.sides.length > 0 && table("Sides", health.sides, [
+      { title: "Side", value: (row) => (row.isShown ? "this console" : "other") },
+      { title: "Members", value: (row) => row.members.join(", ") },
+      { title: "Leader", value: (row) => (row.hasLeader ? "yes" : "no") },
+      { title: "Revision", value: (row) => row.revision },
+      { title: "Endpoints", style: "wrapped.name", value: (row) => row.endpoints.join(", ") },
+    ])),
     h("div.stack", {}, [...new Set(health.members.map((member) => member.zone))].sort().map((zone) => members(health, zone))),
     notes(health.notes),
     lines(health, charts),
@@ -75,7 +82,7 @@ function members({ members, findings }, zone) {
       title: "Role",
       value: (row) => [row.role, row.duty ?? [], row.conditions].flat().join(", "),
       cell: (row) => h("div.badges", {},
-        badge(row.role, { down: "critical", leaderless: "critical", leader: "accent" }[row.role]),
+        badge(row.role, { "down": "critical", "leaderless": "critical", "other side": "critical", "leader": "accent" }[row.role]),
         row.duty && badge(row.duty),
         row.conditions.map((condition) => badge(condition, condition === "slow" ? "warning" : "critical")),
         hasPriorities && row.leaderPriority !== null && badge(`priority ${row.leaderPriority}`)),

@@ -1,7 +1,7 @@
 // Creates and updates all elements. Data only ever becomes text nodes and attribute values.
 
 const SVG = new Set(["svg", "path"]);
-const HANDLERS = ["onclick", "onsubmit", "oninput", "onclose", "onpointermove", "onpointerleave"];
+const HANDLERS = ["onclick", "onsubmit", "oninput", "onclose", "oncancel", "onpointermove", "onpointerleave"];
 
 /**
  * @param {string} selector A tag with classes: `td.number`.

@@ -11,16 +11,24 @@ import { button, notes } from "./widgets.js";
  * `name` is typed after `key` for a new key. `since` is the revision whose text is edited.
  * @typedef {{title: string, key: string, action: {put: string} | {restore: string} | "delete", name?: string, since?: string,
  *   draft?: import("./draft.js").Draft, syntax?: ?Syntax}} Wish
- * @typedef {Wish & {outcome?: Outcome, problem?: string, isBusy?: boolean}} Edit
+ * @typedef {Wish & {outcome?: Outcome, problem?: string, isBusy?: boolean, original?: string}} Edit
  */
+
+const UNSAVED = "Your text is not written. Press Escape again to discard it.";
 
 /** @type {?Edit} */
 let current = null;
+/** The last write, and the view that it was made in. */
+let written = { text: "", address: "" };
+
+/** @returns {Child} */
+export const receipt = () => written.address === location.hash && h("p.notice.healthy", { role: "status" }, written.text);
 
 /** A button that begins a write, if writes are allowed. Only the v2 API can write its keys. @type {(wish: Wish) => Child} */
 export function editButton(wish) {
   const begin = () => {
-    current = { ...wish, action: structuredClone(wish.action) };
+    current = { ...wish, action: structuredClone(wish.action), original: typed(wish)?.put };
+    written = { text: "", address: "" };
     if (!typed(wish)) send(current);
     redraw();
   };
@@ -46,6 +54,8 @@ async function send(edit) {
   try {
     const outcome = await call("write", { key: wholeKey(edit), action, confirmed, since: edit.since });
     if (outcome.isWritten) {
+      const done = edit.action === "delete" ? "Deleted" : text ? "Wrote" : "Brought back";
+      written = { text: `${done} ${decode(wholeKey(edit))}.`, address: location.hash };
       close();
       return reloadAll();
     }
@@ -57,6 +67,8 @@ async function send(edit) {
   }
   edit.isBusy = false;
   redraw();
+  // A second or held Enter must not confirm what the user has not read.
+  if (edit.outcome) requestAnimationFrame(() => document.getElementById("review")?.focus());
 }
 
 /**
@@ -104,13 +116,22 @@ export function dialog() {
     current = null;
     redraw();
   };
+  /** @param {Event} event */
+  const oncancel = (event) => {
+    if (text?.put === edit.original || edit.problem === UNSAVED) return;
+    event.preventDefault();
+    edit.problem = UNSAVED;
+    redraw();
+  };
+  const drawn = edit.outcome;
   /** The second click of a double click on "Review" confirms nothing. @param {MouseEvent} event */
-  const onclick = (event) => event.detail > 1 || send(edit);
-  return h("dialog.card", { "aria-label": edit.title, onclose },
+  const onclick = (event) => event.detail > 1 || edit.outcome !== drawn || send(edit);
+  return h("dialog.card", { "aria-label": edit.title, onclose, oncancel },
     h("div.title", {}, h("h2", {}, `${edit.title}: `, h("span.name", {}, decode(edit.outcome ? wholeKey(edit) : edit.key)))),
     h("div.slot", {}, [edit.problem, warning?.text].map((notice) => notice && h("p.notice.warning", { role: "alert" }, notice))),
-    h("div", {}, edit.outcome ? difference(edit.outcome.difference) : fields),
-    h("div.foot.controls", {}, edit.outcome && text ? button("Back", back) : button("Cancel", close),
+    h("div", { id: "review", tabindex: "-1" }, edit.outcome ? difference(edit.outcome.difference) : fields),
+    h("div.foot.controls", {}, h("small", { role: "status" }, edit.isBusy && "Waiting for the cluster…"),
+      edit.outcome && text ? button("Back", back) : button("Cancel", close),
       h(`button.button.${warning ? "danger" : "primary"}`, { type: "button", onclick },
         !edit.outcome ? "Review" : edit.action === "delete" ? "Delete the key" : warning ? "Write anyway" : "Write")));
 }

@@ -84,6 +84,7 @@ function details({ name, value: current, createRevision, lease, versions, notes:
 
 /** @param {number} skipped */
 const leases = (skipped) => loaded(use("leases", { skipped }), ({ count, page }) => {
+  if (count === null) return card("Leases", null, empty("This user may not list the leases. Each key shows its own lease."));
   const controls = [
     page.length > 0 && h("small", {}, `${number(skipped + 1)} to ${number(skipped + page.length)} of ${number(count)}`),
     skipped > 0 && h("a.button.quiet", { href: here({ leases: String(Math.max(0, skipped - PAGE_LEASES)) }) }, "Previous"),

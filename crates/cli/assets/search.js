@@ -40,6 +40,7 @@ export function matches(prefix, part, from, chosen) {
       h("p.extent", { role: "status" }, `${count} ${next ? "More keys remain to be searched." : "The search has reached the end."}`),
       from && h("a.button.quiet", { href: here({ from: undefined }) }, "First page"),
       next && h("a.button.quiet", { href: here({ from: next.base64 }) }, "Continue the search"),
+      h("a.button.quiet", { href: link("changes", { prefix: prefix || undefined, only: "deletions" }) }, "Deleted keys"),
       prefix && h("a.button.quiet", { href: link("keys", { search: part }) }, "Search all keys")), `Searching… ${pages.length ? count : ""}`),
   ];
 }

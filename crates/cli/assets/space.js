@@ -37,14 +37,16 @@ export function space({ prefix = "" }) {
   return [
     heading("Space", "What fills the database?", h("small", {}, report.data && report.isLoading ? progress : origin), button("Measure again", report.reload)),
     place("space", prefix),
-    loaded(report, (found) => (size(found.total) ? measured(found) : h("div.card", {}, empty("No key has this prefix, now or in the history."))), progress),
+    loaded(report, (found) => (size(found.total) + found.leaseBytes ? measured(found) : h("div.card", {}, empty("No key has this prefix, now or in the history."))), progress),
   ];
 }
 
 /** @param {Space} report */
-function measured({ total, largest, mostRewritten, isPartial, revision }) {
+function measured({ total, largest, mostRewritten, isPartial, revision, leases, leaseBytes, authBytes }) {
   // A prefix with nearly everything, such as /registry/, says nothing: its parts take its place.
-  const rows = total.children.flatMap((row) => (row.children.length > 1 && size(row) > 0.8 * size(total) ? row.children : row));
+  /** @param {SpaceRow} row */
+  const hasParts = (row) => row.children.filter((child) => child.kind === "prefix").length > 1;
+  const rows = total.children.flatMap((row) => (hasParts(row) && size(row) > 0.8 * size(total) ? row.children : row));
   rows.sort((one, other) => size(other) - size(one));
   /** @param {SpaceRow} row */
   const text = (row) => row.name.text + ({ other: " (other)", longKey: "…" }[String(row.kind)] ?? "");
@@ -57,7 +59,8 @@ function measured({ total, largest, mostRewritten, isPartial, revision }) {
     figure("History", (row) => row.oldBytes, bytes, "bytes"),
   ];
   return [
-    notes([isPartial && "A compaction was running, so some records are not counted."]),
+    notes([isPartial && "A compaction was running, so some records are not counted.",
+      leaseBytes + authBytes > 0 && `The quota also counts ${bytes(leaseBytes)} for ${counted(leases, "lease")}, and ${bytes(authBytes)} for users and roles.`]),
     tiles(
       ["Total", bytes(size(total)), `at revision ${revision}`],
       ["Keys", number(total.keys), total.keys > 0 && `${bytes(total.liveBytes / total.keys)} each`],

@@ -11,13 +11,15 @@
  *   fsyncP99Ms: Figure, commitP99Ms: Figure, roundTripMs: Figure, usedBytes: Figure, quotaBytes: Figure, memoryBytes: Figure, keys: Figure,
  *   duty: ?string, zone: ?string, conditions: string[], periodSeconds: Figure, memoryUsedBytes: Figure, memoryLimitBytes: Figure, leaderPriority: Figure}} Member
  * @typedef {{rule: string, severity: string, members: string[], text: string, remedy: string, command: ?string, runbook: ?string}} Finding
- * @typedef {{summary: string, cluster: ?string, revision: ?string, members: Member[], backup: {summary: string},
+ * @typedef {{isShown: boolean, members: string[], endpoints: string[], hasLeader: boolean, revision: string}} Side
+ * @typedef {{summary: string, cluster: ?string, revision: ?string, sides: Side[], members: Member[], backup: {summary: string},
  *   findings: Finding[], notes: string[]}} Health
  * @typedef {{timesMs: number[]} & Record<"requestsPerSecond" | "fsyncP99Ms" | "commitP99Ms" | "usedBytes", Figure[][]>} Charts
  *
  * @typedef {{name: Name, kind: "prefix" | "key" | "longKey" | "other", keys: number, liveBytes: number, oldRevisions: number, oldBytes: number,
  *   children: SpaceRow[]}} SpaceRow
- * @typedef {{member: string, revision: string, isPartial: boolean, total: SpaceRow, largest: SpaceRow[], mostRewritten: SpaceRow[]}} Space
+ * @typedef {{member: string, revision: string, isPartial: boolean, total: SpaceRow, largest: SpaceRow[], mostRewritten: SpaceRow[],
+ *   leases: number, leaseBytes: number, authBytes: number}} Space
  *
  * @typedef {{name: ?Name, requests: number, errors: number, requestsPerSecond: number, receivedBytesPerSecond: number, sentBytesPerSecond: number,
  *   meanMs: number, isEstimate: boolean}} LoadRow
@@ -45,7 +47,7 @@
  *
  * @typedef {{session: {user: ?string, allowsWrites: boolean, showsSecrets: boolean}, cluster: {health: Health, charts: Charts}, space: Space,
  *   progress: {keysRead: number}, load: Load, destructive: Destructive, history: Page, difference: Difference, folder: Folder,
- *   key: {key: ?Key}, leases: {count: number, page: Lease[]}, search: Matches, write: Outcome}} Calls
+ *   key: {key: ?Key}, leases: {count: Figure, page: Lease[]}, prefixes: Name[], search: Matches, write: Outcome}} Calls
  */
 
 /**

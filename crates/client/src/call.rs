@@ -171,7 +171,7 @@ impl Client {
     ) -> Result<Bytes, Status> {
         let path = PathAndQuery::from_static(path);
         let answer = self.stub(link).await?.unary(request, path, Encoded).await;
-        answer.map(Response::into_inner)
+        self.content(answer?)
     }
 
     /// Opens a stream over `link`.
@@ -189,7 +189,14 @@ impl Client {
         let request = self.request(requests, leader);
         let path = PathAndQuery::from_static(path);
         let answer = self.stub(link).await?.streaming(request, path, ProstCodec::default()).await;
-        answer.map(Response::into_inner)
+        self.content(answer?)
+    }
+
+    fn content<T>(&self, response: Response<T>) -> Result<T, Status> {
+        if let Some(binding) = &self.shared.config.binding {
+            binding.learn(response.metadata())?;
+        }
+        Ok(response.into_inner())
     }
 
     async fn stub(&self, link: &Link) -> Result<Grpc<Channel>, Status> {

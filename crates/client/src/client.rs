@@ -216,6 +216,9 @@ impl Client {
         let mut request = Request::new(message);
         let metadata = request.metadata_mut();
         metadata.insert("client-api-version", MetadataValue::from_static(API_VERSION));
+        if let Some(binding) = &self.shared.config.binding {
+            binding.add_to(metadata);
+        }
         if leader == Leader::Required {
             metadata.insert("hasleader", MetadataValue::from_static("true"));
         }

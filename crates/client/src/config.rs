@@ -28,6 +28,8 @@ pub struct Config {
     pub tls: Option<Tls>,
     /// The client's credentials.
     pub credentials: Option<Credentials>,
+    /// If set, calls stay at the cluster and timeline that have answered first.
+    pub binding: Option<crate::Binding>,
 }
 
 impl Config {
@@ -42,6 +44,7 @@ impl Config {
             response_bytes_max: RESPONSE_BYTES_MAX,
             tls: None,
             credentials: None,
+            binding: None,
         }
     }
 }

@@ -8,6 +8,7 @@
 #![warn(missing_docs)]
 
 mod auth;
+mod binding;
 mod call;
 mod claim;
 mod client;
@@ -44,6 +45,7 @@ mod watch;
 #[doc(hidden)]
 pub mod x509;
 
+pub use binding::Binding;
 pub use bytes::Bytes;
 pub use client::Client;
 pub use config::{Config, Credentials, Tls};

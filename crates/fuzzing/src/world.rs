@@ -351,13 +351,7 @@ impl World {
 
     /// What a listener serves.
     pub fn http_options() -> Arc<HttpOptions> {
-        Arc::new(HttpOptions {
-            metrics_only: false,
-            gateway: true,
-            tls: false,
-            origins: port::config::AllowList::Any,
-            hosts: port::config::AllowList::Any,
-        })
+        Arc::new(HttpOptions { metrics_only: false, gateway: true, ..HttpOptions::metrics_only() })
     }
 }
 

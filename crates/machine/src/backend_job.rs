@@ -203,6 +203,11 @@ impl BackendJob {
             }
             Self::ScrubStep(backend) => {
                 let stepped = backend.scrub_step();
+                if matches!(stepped, Ok(true))
+                    && let Err(fault) = backend.remove_original()
+                {
+                    tracing::warn!(%fault, "could not remove etcd's database");
+                }
                 Done::ScrubStep(backend, stepped)
             }
             Self::Checkpoint(NewBase { shared, checkpoint }) => {

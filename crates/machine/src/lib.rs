@@ -51,10 +51,10 @@ mod tests;
 
 pub use apply::{AppliedEntry, Progress};
 pub use auth::password::{
-    PASSWORD_BYTES_MAX, TooLong, encode_hash, hash_password, verify_password,
+    PASSWORD_BYTES_MAX, TooLong, check_new_password, encode_hash, hash_password, verify_password,
 };
 pub use auth::{
-    Access, Auth, GrantEffect, ROOT, RoleOrder, RolesHash, SetupStep, Status as AuthStatus,
+    Access, Auth, GrantEffect, Proof, ROOT, RoleOrder, RolesHash, SetupStep, Status as AuthStatus,
     is_same_secret, token_index,
 };
 pub use backend_job::{

@@ -42,8 +42,27 @@ impl Quota {
 
 /// Returns the live bytes of the leases, users and roles in `backend`.
 pub(crate) fn bytes_beside_keys(backend: &Backend) -> u64 {
-    let auth = [schema::AUTH_USERS, schema::AUTH_ROLES].map(|table| backend.usage(table).bytes);
-    backend.usage(schema::LEASE).records * LEASE_COST + auth.iter().sum::<u64>()
+    let BesideKeys { lease_bytes, auth_bytes, .. } = BesideKeys::of(backend);
+    lease_bytes + auth_bytes
+}
+
+/// What the quota counts beside keys.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct BesideKeys {
+    /// The number of leases.
+    pub leases: u64,
+    /// What they cost.
+    pub lease_bytes: u64,
+    /// The size of users and roles.
+    pub auth_bytes: u64,
+}
+
+impl BesideKeys {
+    pub(crate) fn of(backend: &Backend) -> Self {
+        let auth = [schema::AUTH_USERS, schema::AUTH_ROLES].map(|table| backend.usage(table).bytes);
+        let leases = backend.usage(schema::LEASE).records;
+        Self { leases, lease_bytes: leases * LEASE_COST, auth_bytes: auth.iter().sum() }
+    }
 }
 
 /// Returns the cost of a put.

@@ -159,6 +159,11 @@ impl Reader {
         self.shared().live_bytes()
     }
 
+    /// Returns what the quota counts beside keys, as of the last commit.
+    pub fn beside_keys(&self) -> crate::quota::BesideKeys {
+        crate::quota::BesideKeys::of(&self.shared().backend)
+    }
+
     /// Returns whether a request of `cost` ([`crate::quota`]) fits into this member's store.
     pub fn has_room(&self, cost: u64) -> bool {
         self.quota.has_room(self.live_bytes(), cost)

@@ -119,11 +119,8 @@ impl Stored<'_> {
     /// Reads users, roles, and whether authentication is enabled. A new store gets its first auth
     /// revision.
     fn auth(&self) -> Result<(auth::Store, Vec<(TableId, Op)>), Fault> {
-        let switch = match self.engine.get(schema::AUTH, schema::AUTH_ENABLED)? {
-            None => auth::Switch::NeverEnabled,
-            Some(value) if value == schema::auth_enabled_value(true) => auth::Switch::Enabled,
-            Some(_) => auth::Switch::Disabled,
-        };
+        let switch = self.engine.get(schema::AUTH, schema::AUTH_ENABLED)?;
+        let is_enabled = switch.is_some_and(|value| value == schema::auth_enabled_value(true));
         let users = self.engine.all(schema::AUTH_USERS, "a user does not decode", |_, user| {
             schema::decode_message(Shape::User.without_mistyped(&user)?)
         })?;
@@ -137,7 +134,7 @@ impl Stored<'_> {
             let key = Bytes::from_static(schema::AUTH_REVISION);
             pending.push((schema::AUTH, Op::Put(key, schema::number_value(revision))));
         }
-        Ok((auth::Store::new(switch, revision, users, roles), pending))
+        Ok((auth::Store::new(is_enabled, revision, users, roles), pending))
     }
 
     fn leases(&self) -> Result<Vec<proto::leasepb::Lease>, Fault> {

@@ -7,13 +7,14 @@
 //! In the packages of the log (`raftpb`, `walpb`, `snappb`) scalars are plain and absent means zero.
 //! Those that etcd 3.5 always wrote are always written; see `definitions/raft.proto`.
 //!
-//! [`url`] is written by hand: the URLs in these messages, which members and clients check alike.
+//! [`url`] and [`side`] are written by hand: what members and clients check alike.
 //!
 //! Feature `grpc` adds tonic client stubs (`etcdserverpb::kv_client` and so on).
 
 #![warn(missing_docs)]
 
 mod generated;
+pub mod side;
 pub mod url;
 
 pub use generated::{

@@ -184,6 +184,13 @@ impl Url {
         matches!(self.scheme, Scheme::Unix | Scheme::Unixs)
     }
 
+    /// Returns whether only this machine can reach it.
+    pub fn is_local(&self) -> bool {
+        self.is_unix()
+            || self.host() == "localhost"
+            || self.host().parse().is_ok_and(|address: IpAddr| address.is_loopback())
+    }
+
     /// Returns the address to bind: `host:port`, or the socket file of a Unix URL (host and path text together).
     pub fn address(&self) -> String {
         if self.is_unix() {

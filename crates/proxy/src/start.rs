@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use port::config::AllowList;
 use port::http::HttpOptions;
 use port::listen::accept::{Listener, Protocols};
 use port::listen::serving_thread;
@@ -100,9 +99,7 @@ async fn check_endpoints(cluster: &Cluster) -> Result<(), String> {
 fn listeners(listen: &Listen) -> Result<Vec<(Listener, Protocols)>, String> {
     let tls = server_tls(listen).map_err(|error| error.to_string())?;
     let bind = |url, tls: Option<Arc<ServerTls>>, grpc| {
-        let (origins, hosts) = (AllowList::Any, AllowList::Any);
-        let http =
-            HttpOptions { metrics_only: true, gateway: false, tls: tls.is_some(), origins, hosts };
+        let http = HttpOptions { tls: tls.is_some(), ..HttpOptions::metrics_only() };
         let protocols = Protocols { tls, grpc, http: Some(Arc::new(http)), plain: None };
         Ok((Listener::Tcp(process::bind(url)?), protocols))
     };

@@ -30,7 +30,8 @@ pub(crate) async fn until_ready(
     let (status, began) = (&member.status, Instant::now());
     loop {
         let (change, waited) = (status.next_change(), began.elapsed());
-        if status.leader() != 0 && status.is_announced() && !access.options.auth.awaits_root() {
+        let awaits_root = access.options.auth.awaits_root(member.reader.auth());
+        if status.leader() != 0 && status.is_announced() && !awaits_root {
             return Ok(());
         }
         let membership = member.reader.membership();

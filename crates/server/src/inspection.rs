@@ -4,30 +4,53 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use client::tls::{read_certificates, read_revoked};
+use client::tls::read_certificates;
 use client::x509::{Certificate, Revoked};
 use port::config::AllowList;
+use port::tls::read_revocations;
 use proto::quoratepb::{CertificateFile, InfoResponse, RevocationList};
 use service::Inspection;
 
-use crate::config::Config;
+use crate::config::{Config, TokenKind, Url, equal};
 
 pub(crate) fn new(config: &Config) -> Inspection {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let urls = config.urls.listen_client.iter().chain(&config.urls.listen_client_http);
     let open =
         urls.filter(|url| !(url.is_secure() && config.tls.client.requires_client_certificate()));
+    let is_closed = |url: &Url| url.is_secure() && config.tls.peer.requires_client_certificate();
+    let open_peers = config.urls.listen_peer.iter().filter(|url| !is_closed(url));
     let settings = InfoResponse {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         heartbeat_interval_ms: millis(config.raft.heartbeat_interval),
         open_urls: open.map(ToString::to_string).collect(),
         allows_any_origin: matches!(config.http.cors, AllowList::Any)
             && (config.http.grpc_gateway || config.http.v2),
-        allows_any_host: matches!(config.http.host_whitelist, AllowList::Any),
+        open_peer_urls: open_peers.map(ToString::to_string).collect(),
+        equal_settings: equal::settings(config),
+        skips_fsync: config.store.unsafe_no_fsync,
+        admits_without_password: config.tls.client.client_cert_auth
+            || !matches!(config.auth.token, TokenKind::Simple),
         serves_v2: config.http.v2,
         backup_interval_ms: config.backup.as_ref().map_or(0, |backup| millis(backup.interval)),
         ..InfoResponse::default()
     };
+    let expiries = expiries(config);
+    let client_list = config.tls.client.crl_file.clone();
+    let peer_list = config.tls.peer.crl_file.clone();
+    // The files are read each time, because they are replaced without a restart.
+    Inspection::new(move || InfoResponse {
+        certificates: expiries(),
+        revocation_lists: vec![
+            revocation_list("client", client_list.as_deref()),
+            revocation_list("peer", peer_list.as_deref()),
+        ],
+        ..settings.clone()
+    })
+}
+
+/// Returns a function that reads when each file of certificates expires.
+pub(crate) fn expiries(config: &Config) -> impl Fn() -> Vec<CertificateFile> + Send + Sync + use<> {
     let files = [&config.tls.client, &config.tls.peer].into_iter().flat_map(|tls| {
         [
             (&tls.cert_file, &None),
@@ -37,24 +60,15 @@ pub(crate) fn new(config: &Config) -> Inspection {
     });
     let files: BTreeSet<_> =
         files.filter_map(|(path, own)| Some((path.clone()?, own.clone()))).collect();
-    let client_list = config.tls.client.crl_file.clone();
-    let peer_list = config.tls.peer.crl_file.clone();
-    // The files are read each time, because they are replaced without a restart.
-    Inspection::new(move || InfoResponse {
-        certificates: files.iter().filter_map(|(path, own)| expiry(path, own.as_deref())).collect(),
-        revocation_lists: vec![
-            revocation_list("client", client_list.as_deref()),
-            revocation_list("peer", peer_list.as_deref()),
-        ],
-        ..settings.clone()
-    })
+    move || files.iter().filter_map(|(path, own)| expiry(path, own.as_deref())).collect()
 }
 
 fn revocation_list(port: &str, path: Option<&Path>) -> RevocationList {
     let mut list = RevocationList { port: port.to_owned(), ..RevocationList::default() };
-    match path.map_or_else(|| Ok(Revoked::default()), read_revoked) {
+    match path.map_or_else(|| Ok(Revoked::default()), read_revocations) {
         Ok(revoked) => {
             list.count = revoked.serials().len() as u64;
+            list.kept = revoked.kept() as u64;
             list.digest = revoked.digest().into();
         }
         Err(error) => list.error = error.to_string(),

@@ -91,7 +91,7 @@ impl Endpoints {
         }
         let mut metrics = Vec::new();
         for url in &urls.listen_metrics {
-            let only = HttpOptions { metrics_only: true, ..http_options(config) };
+            let only = HttpOptions::metrics_only();
             metrics.push((url.clone(), protocols(client_tls(url), false, Some(only))));
         }
         Ok(Self { peers, clients, metrics })
@@ -200,6 +200,7 @@ fn http_options(config: &Config) -> HttpOptions {
         tls: false,
         origins: config.http.cors.clone(),
         hosts: config.http.host_whitelist.clone(),
+        advertised: config.urls.advertise_client.iter().map(|url| url.host().to_owned()).collect(),
     }
 }
 

@@ -212,10 +212,7 @@ pub fn node(
 /// No other machine calls a loopback address, so a first try or a test starts at once. A caller still stops it later.
 fn listen_time(config: &Config) -> Duration {
     let is_local = |url: &config::Url| {
-        let address = url.host().parse::<IpAddr>();
-        url.is_unix()
-            || url.host() == "localhost"
-            || address.is_ok_and(|it| it.is_loopback() || it.is_unspecified())
+        url.is_local() || url.host().parse().is_ok_and(|address: IpAddr| address.is_unspecified())
     };
     let listens = config.cluster.auto_repair == node::AutoRepair::Full
         || !config.urls.advertise_peer.iter().all(is_local);

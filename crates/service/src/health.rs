@@ -59,7 +59,7 @@ fn overall(context: &Context) -> ServingStatus {
     let is_defragmenting = context.stats.defragmenting.load(Ordering::Relaxed) > 0;
     let is_down = context.status().shedding().is_some()
         || !context.status().is_announced()
-        || context.options.auth.awaits_root();
+        || context.options.auth.awaits_root(context.reader().auth());
     if is_down || (context.options.reports_defragmenting && is_defragmenting) {
         return ServingStatus::NotServing;
     }

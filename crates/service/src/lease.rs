@@ -58,7 +58,7 @@ pub(crate) async fn revoke(
     request: LeaseRevokeRequest,
 ) -> Result<Payload, Status> {
     // Nodes that an earlier release has written have leases with ordinary IDs.
-    if context.options.v2 {
+    if reserved::is_guarded(context) {
         context.read_index().await?;
         let keys = keys(context, request.id).await?;
         if keys.iter().any(|key| key.starts_with(RESERVED)) {
@@ -84,7 +84,7 @@ pub(crate) async fn time_to_live(
     let MemberResponse::TimeToLive(times) = response else {
         unreachable!("a time-to-live is answered by one, not {response:?}")
     };
-    if context.options.v2 && times.keys.iter().any(|key| key.starts_with(RESERVED)) {
+    if times.keys.iter().any(|key| key.starts_with(RESERVED)) && reserved::is_guarded(context) {
         return Err(errors::RESERVED_LEASE);
     }
     permit.trail.listed(&times.keys);

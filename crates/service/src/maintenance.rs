@@ -15,6 +15,7 @@ use proto::membershippb::DowngradeInfoSetRequest;
 use rpc::api::errors;
 use rpc::api::payload::Payload;
 use rpc::api::status::{Code, Status};
+use rpc::pressure::Level;
 
 use crate::admission::Permit;
 use crate::admission::access::administrator;
@@ -58,6 +59,7 @@ pub(crate) fn status(context: &Context) -> Payload {
     if !status.is_announced() {
         errors.push(errors::CATCHING_UP.message.into_owned());
     }
+    errors.extend(context.check_memory(Level::Low).err().map(|low| low.message.into_owned()));
     errors.extend(reader.alarms().iter().map(alarm_text));
     Payload::of(&StatusResponse {
         header: Some(context.header(reader.revision())),

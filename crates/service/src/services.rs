@@ -403,8 +403,6 @@ impl Services {
                 if self.context.options.v2 {
                     start!(v2::expiry::run);
                     start!(v2::history::run);
-                } else {
-                    start!(auth::enforce::warn_of_unprotected_v2);
                 }
             }
         }

@@ -139,7 +139,7 @@ async fn authorize(
 ) -> Result<(), Status> {
     let (auth, password) = (context.reader().auth(), password::shorten(password));
     if !auth.is_enabled() {
-        let is_admitted = !context.options.v2
+        let is_admitted = !v2::store::is_guarded(context)
             || v2::login::admits_as_root(context, permit, &user, password).await?;
         return if is_admitted { Ok(()) } else { Err(errors::NEEDS_ROOT_OF_V2) };
     }

@@ -111,6 +111,7 @@ def troubleshoot(machines, keys):
         assert alarm in first.run("corrupt")
         first.run(block)
         keys.check()
+    assert "compacted revision" in first.run("compact")
     for machine in machines:
         machine.run("quota")
         status = json.loads(machine.shell("quorate ctl endpoint status -w json"))[0]["Status"]

@@ -57,6 +57,13 @@ pub(super) fn create_parents(root: &Path, file: &ObjectPath) -> io::Result<()> {
     Ok(())
 }
 
+/// Gives a file the mode of its chain, which a copy of the file keeps.
+pub(super) fn make_private(root: &Path, file: &ObjectPath) {
+    let mode = fs::Permissions::from_mode(CHAIN_MODE & 0o666);
+    // Some network file systems have no modes.
+    drop(fs::set_permissions(root.join(file.as_ref()), mode));
+}
+
 /// Returns what to list. A directory may have parts that we cannot read, such as `lost+found`. A chain among them is added
 /// to `listing` as a problem.
 pub(super) fn prefixes(root: &Path, listing: &mut Listing) -> io::Result<Vec<Option<ObjectPath>>> {

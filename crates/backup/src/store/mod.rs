@@ -148,6 +148,9 @@ impl Store {
                 directory::create_parents(root, &path)?;
             }
             store.put(&path, bytes.into()).await?;
+            if let Backend::Directory(root) = &backend {
+                directory::make_private(root, &path);
+            }
             Ok(())
         };
         self.call(("write", file), CALL_TIMEOUT, put).await

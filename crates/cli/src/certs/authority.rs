@@ -57,9 +57,7 @@ impl Authority {
             )
             .into());
         }
-        let mut params = params(Some(name), &BTreeSet::new(), CA_DAYS)?;
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages.extend([KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign]);
+        let params = ca_params(side)?;
         let key = key(folder, record, name)?;
         let mut roots = Roots::default();
         if is_used {
@@ -112,6 +110,11 @@ impl Authority {
         if !self.is_new && record.is_list_current(folder, self.side)? {
             return Ok(());
         }
+        self.write_list(folder, record)
+    }
+
+    /// The list also has what earlier CAs have revoked, because members match by serial number.
+    pub(super) fn write_list(&self, folder: &mut Folder, record: &Record) -> Result<()> {
         let mut revoked_certs = Vec::new();
         for (serial, seconds) in record.revoked(self.side) {
             let time = SystemTime::UNIX_EPOCH + Duration::from_secs(u64::from(*seconds));
@@ -136,6 +139,20 @@ impl Authority {
         folder.add(&self.side.file("crl"), Kind::List, list.der().to_vec());
         Ok(())
     }
+}
+
+pub(super) fn ca_params(side: Side) -> Result<CertificateParams> {
+    let mut params = params(Some(side.ca()), &BTreeSet::new(), CA_DAYS)?;
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages.extend([KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign]);
+    Ok(params)
+}
+
+/// Returns for how many days the certificate `stem` was issued.
+pub(super) fn days(folder: &Folder, stem: &str) -> Option<u32> {
+    let chain = read_certificates(&folder.path(&format!("{stem}.pem"))).ok()?;
+    let seconds = u64::try_from(Certificate::parse(&chain[0]).ok()?.lifetime()).ok()?;
+    u32::try_from((seconds / DAY.as_secs()).max(1)).ok()
 }
 
 /// Refuses a folder without the CA, for commands that must not make one.

@@ -34,7 +34,9 @@ pub(super) enum Kind {
     /// Written first: no certificate may exist that a revocation would miss.
     Record,
     Key,
-    /// Takes the place of a revoked key.
+    /// A CA's file during a replacement. Before its new key, which would otherwise have no CA.
+    Bundle,
+    /// Takes the place of a revoked key, or of an old CA's.
     ReplacementKey,
     Authority,
     List,
@@ -119,7 +121,7 @@ impl Folder {
         file.as_file().sync_all()?;
         match kind {
             Kind::Key | Kind::Authority | Kind::Settings => file.persist_noclobber(path)?,
-            Kind::Record | Kind::ReplacementKey | Kind::List | Kind::Certificate => {
+            Kind::Record | Kind::Bundle | Kind::ReplacementKey | Kind::List | Kind::Certificate => {
                 file.persist(path)?
             }
         };

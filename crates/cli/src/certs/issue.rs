@@ -9,6 +9,7 @@ use super::record::{Entry, Record, now};
 use super::{Options, Report, Result, settings};
 use crate::text::time;
 
+const DAYS: u32 = 365;
 /// Words that would otherwise become the names of members.
 const MISTAKEN_COMMANDS: &str = "add check check-expiration client create delete generate help \
     info init inspect issue list ls remove renew revoke rm rotate show status verify version";
@@ -75,7 +76,10 @@ fn issue(folder: &mut Folder, record: &mut Record, options: &Options) -> Result<
         let ca = Authority::open(folder, record, side)?;
         ca.update_list(folder, record)?;
         for subject in subjects.iter().filter(|subject| subject.role.side() == side) {
-            expiry = expiry.min(ca.issue(folder, record, subject, options.days)?);
+            let stem = subject.role.stem(subject.name);
+            let kept = authority::days(folder, &stem).filter(|_| options.renew);
+            let days = options.days.or(kept).unwrap_or(DAYS);
+            expiry = expiry.min(ca.issue(folder, record, subject, days)?);
         }
     }
     Ok(expiry)

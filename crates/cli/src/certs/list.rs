@@ -5,7 +5,8 @@ use client::x509::Certificate;
 
 use super::folder::Folder;
 use super::names::Side;
-use super::record::{Entry, Hex, Record, now};
+use super::record::{Entry, Hex, Issuer, Record, now};
+use super::rotate::Bundle;
 use super::{Report, Result, authority, settings};
 use crate::text::{columns, time};
 
@@ -21,9 +22,16 @@ pub(super) fn run(folder: &Folder, record: &Record) -> Result<Report> {
         if !folder.has(&file) {
             continue;
         }
+        let old = Bundle::read(folder, side)?.old;
         for der in read_certificates(&folder.path(&file))? {
             let ca = Certificate::parse(&der).map_err(|reason| format!("{file}: {reason}"))?;
-            let state = if ca.not_after() < now() { "expired" } else { "valid" };
+            let state = if ca.not_after() < now() {
+                "expired"
+            } else if old.iter().any(|old| **old == *der) {
+                "valid,replaced"
+            } else {
+                "valid"
+            };
             cas.push(row([side.ca(), "CA", state], ca.not_after(), Hex(ca.serial().to_vec())));
         }
         if record.is_list_current(folder, side)? {
@@ -55,7 +63,9 @@ pub(super) fn table(
         let state = match record.current(folder, &entry.role.stem(&entry.name)) {
             _ if record.is_revoked(entry) => "revoked",
             _ if entry.expires < now() => "expired",
+            _ if entry.issuer == Issuer::Dropped => "untrusted",
             Some(current) if current.serial != entry.serial => "valid,replaced",
+            _ if entry.issuer == Issuer::Old => "valid,old-ca",
             _ => "valid",
         };
         rows.push(row(

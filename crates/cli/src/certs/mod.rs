@@ -10,6 +10,7 @@ mod list;
 mod names;
 mod record;
 mod revoke;
+mod rotate;
 mod settings;
 
 use std::ffi::OsString;
@@ -32,16 +33,19 @@ Examples:
   quorate certs --list
   quorate certs --renew                   all that are not revoked
   quorate certs --renew m1 --client app
-  quorate certs --revoke app";
+  quorate certs --revoke app
+  quorate certs --new-ca                  then --renew, then --drop-old-ca";
 
 /// Makes, lists, renews and revokes the certificates of a cluster with TLS
 #[derive(clap::Parser)]
 #[command(name = "certs", bin_name = "quorate certs")]
 #[command(after_help = EXAMPLES, arg_required_else_help = true)]
+#[expect(clippy::struct_excessive_bools, reason = "they are switches of a command line")]
 pub(crate) struct Options {
     /// Members, each with its IP addresses and host names. The first HOST goes into its URLs
     #[arg(value_name = "NAME[=HOST,...]", value_parser = parse_member)]
-    #[arg(required_unless_present_any = ["clients", "renew", "revoke", "list"])]
+    #[arg(required_unless_present_any =
+        ["clients", "renew", "revoke", "list", "new_ca", "drop_old_ca"])]
     members: Vec<Member>,
     /// Clients to make certificates for. With authentication, NAME is the user name
     #[arg(long = "client", value_name = "NAME,...", value_delimiter = ',')]
@@ -53,9 +57,9 @@ pub(crate) struct Options {
     /// The directory for all files. The settings name files by their path in it
     #[arg(long, default_value = "certs")]
     dir: PathBuf,
-    /// Days for which the certificates are valid. The CAs are valid for ten years
-    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
-    days: u32,
+    /// Days for which the certificates are valid [default: 365; a renewal keeps each lifetime]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=3650))]
+    days: Option<u32>,
     /// Renew the named certificates, or all if none is named. Keys and hosts are kept, and any
     /// given hosts are added
     #[arg(long)]
@@ -67,6 +71,13 @@ pub(crate) struct Options {
     /// Show all certificates with their states and expiry dates
     #[arg(long, conflicts_with_all = ["members", "clients", "days", "renew", "revoke"])]
     list: bool,
+    /// Add new CAs beside the old ones, and sign with them from now on
+    #[arg(long, conflicts_with_all = ["members", "clients", "days", "renew", "revoke", "list"])]
+    new_ca: bool,
+    /// Stop trusting the old CAs, once all certificates are renewed
+    #[arg(long, conflicts_with_all = ["members", "clients", "days", "renew", "revoke", "list"])]
+    #[arg(conflicts_with = "new_ca")]
+    drop_old_ca: bool,
 }
 
 /// Runs a command line that begins with `certs`.
@@ -98,6 +109,10 @@ fn run(options: Options) -> Result<Report> {
     let mut record = Record::read(&folder)?;
     if options.list {
         list::run(&folder, &record)
+    } else if options.new_ca {
+        rotate::add_new(&mut folder, &mut record)
+    } else if options.drop_old_ca {
+        rotate::drop_old(&mut folder, &mut record)
     } else if options.revoke.is_empty() {
         issue::run(&mut folder, &mut record, options)
     } else {

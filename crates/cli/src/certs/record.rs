@@ -42,6 +42,26 @@ pub(super) struct Entry {
     pub(super) expires: i64,
     /// Whether the certificate was issued without the record, so that it may have replaced others.
     pub(super) was_found: bool,
+    #[serde(default, skip_serializing_if = "Issuer::is_present")]
+    pub(super) issuer: Issuer,
+}
+
+/// What has become of the CA that has signed a certificate.
+#[derive(Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Issuer {
+    #[default]
+    Present,
+    /// It is still trusted, beside its successor.
+    Old,
+    Dropped,
+}
+
+impl Issuer {
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it")]
+    pub(super) fn is_present(&self) -> bool {
+        *self == Self::Present
+    }
 }
 
 impl Record {
@@ -129,6 +149,14 @@ impl Record {
         Ok(entries)
     }
 
+    pub(super) fn age_issuer(&mut self, side: Side, from: Issuer, to: Issuer) {
+        for entry in &mut self.certificates {
+            if entry.role.side() == side && entry.issuer == from {
+                entry.issuer = to;
+            }
+        }
+    }
+
     fn revoke_serial(&mut self, side: Side, serial: Hex) -> Result<()> {
         self.revoked.entry(side).or_default().entry(serial).or_insert(now().try_into()?);
         Ok(())
@@ -177,6 +205,7 @@ impl Entry {
             key: fingerprint(public_key_info(der).expect("a parsed certificate has a key")),
             expires: certificate.not_after(),
             was_found: false,
+            issuer: Issuer::Present,
         })
     }
 }

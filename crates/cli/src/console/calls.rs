@@ -44,6 +44,7 @@ impl Console {
             "folder" => json!(cluster.folder(&key, &from).await?),
             "search" => json!(cluster.search(&key, &from, &part).await?),
             "key" => json!({ "key": cluster.key(secrets, key).await? }),
+            "prefixes" => json!(cluster.own_prefixes().await?),
             "leases" => json!(cluster.leases(skipped).await?),
             "write" if self.allows_writes => json!(self.write(parse(body)?).await?),
             _ => return Err(refusal(StatusCode::NOT_FOUND, "there is no such call")),

@@ -63,7 +63,8 @@ impl Console {
                 Some((old.value, old.lease))
             }
         };
-        let is_written = match confirmed.filter(|expected| !is_edit || expected.0 != 0) {
+        let needs_key = is_edit || new.is_none();
+        let is_written = match confirmed.filter(|expected| !needs_key || expected.0 != 0) {
             Some(Revision(expected)) => {
                 self.write_if_unchanged(&key, new.clone(), expected).await?
             }
@@ -78,7 +79,7 @@ impl Console {
             });
         }
         let now = self.cluster.version(&key, 0).await??;
-        if is_edit && now.is_none() {
+        if needs_key && now.is_none() {
             return Err(Problem(
                 "the key was deleted meanwhile, or its lease has expired; nothing was written"
                     .to_owned(),

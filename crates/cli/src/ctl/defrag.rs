@@ -34,7 +34,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         utl::log::start();
         return utl::defrag::run(invocation).await;
     }
-    let context = Context::new(&invocation)?;
+    let context = Context::new(&invocation)?.for_each_endpoint(invocation.values.bool(&CLUSTER));
     let mut failed = false;
     for endpoint in context.endpoints(invocation.values.bool(&CLUSTER)).await? {
         let start = Instant::now();

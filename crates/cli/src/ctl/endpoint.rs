@@ -71,7 +71,7 @@ async fn ask_all<T>(
 }
 
 async fn health(invocation: Invocation) -> Result<(), Failure> {
-    let context = Context::new(&invocation)?;
+    let context = Context::new(&invocation)?.for_each_endpoint(invocation.values.bool(&CLUSTER));
     let checks = ask_all(&context, &invocation, async |client| Ok(check(&context, client).await));
     let health = |(endpoint, checked): (String, Result<_, Error>)| {
         let (took, error) = checked.unwrap_or_else(|error| (String::new(), error.to_string()));
@@ -99,7 +99,7 @@ async fn check(context: &Context, client: &Client) -> (String, String) {
         // Without permission to read this key, the response still shows that there is a quorum.
         Err(error) if !error.is_permission_denied() => error.to_string(),
         Ok(_) | Err(_) => match client.alarm_list().await {
-            Ok(alarms) if alarms.alarms.is_empty() => String::new(),
+            Ok(alarms) if alarms.alarms.is_empty() => memory_error(client).await,
             Ok(alarms) => {
                 let names = alarms.alarms.iter().map(|alarm| match alarm.alarm() {
                     AlarmType::Nospace => "NOSPACE ",
@@ -112,6 +112,16 @@ async fn check(context: &Context, client: &Client) -> (String, String) {
         },
     };
     (took, error)
+}
+
+/// Probes that call `etcdctl` would restart a member that can still serve the deletions it needs.
+async fn memory_error(client: &Client) -> String {
+    if !crate::program::is_quorate() {
+        return String::new();
+    }
+    let errors = client.status().await.map_or_default(|status| status.errors);
+    let is_low = |error: &String| *error == rpc::api::errors::MEMORY_LOW.message;
+    errors.into_iter().find(is_low).unwrap_or_default()
 }
 
 /// Lets a member that refuses the read make the same check itself, and returns what is wrong. `/health` needs no user, and
@@ -132,7 +142,7 @@ async fn ask_for_health(context: &Context, client: &Client, refusal: &Error) -> 
 }
 
 async fn status(invocation: Invocation) -> Result<(), Failure> {
-    let context = Context::new(&invocation)?;
+    let context = Context::new(&invocation)?.for_each_endpoint(invocation.values.bool(&CLUSTER));
     let (mut list, mut failed) = (Vec::new(), false);
     for (endpoint, status) in ask_all(&context, &invocation, Client::status).await? {
         match status {
@@ -159,7 +169,7 @@ pub(super) async fn hash_at(client: &Client, revision: i64) -> Result<HashKvResp
 }
 
 async fn hash_kv(invocation: Invocation) -> Result<(), Failure> {
-    let context = Context::new(&invocation)?;
+    let context = Context::new(&invocation)?.for_each_endpoint(invocation.values.bool(&CLUSTER));
     let (mut list, mut failed) = (Vec::new(), None);
     let revision = invocation.values.int(&REV);
     let hashes = ask_all(&context, &invocation, async |client| hash_at(client, revision).await);

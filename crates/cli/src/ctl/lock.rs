@@ -43,7 +43,6 @@ pub(super) const LOCK: Command = Command {
     short: "Acquires a named lock",
     long: Some(
         "Acquires a named lock, and holds it until an interruption or the end of the command.\n\
-         The command's standard input is empty, so put a whole pipeline into `sh -c`.\n\
          If the cluster does not answer for about two thirds of --ttl, the command is stopped.\n",
     ),
     example: Some("  etcdctl lock nightly -- sh -c 'backup --token $ETCD_LOCK_REV'"),
@@ -146,10 +145,8 @@ impl Holder<'_> {
         let revision = self.mutex.revision().to_string();
         let key = OsStr::from_bytes(self.mutex.key());
         let variables = [("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision.as_ref())];
-        // As with etcdctl, the command does not consume the input of a shell's loop.
-        let input = std::fs::File::open("/dev/null")?;
         let first = deadline(expiry, session.ttl());
-        let mut job = Job::start(command, input, &variables, Some(first))?;
+        let mut job = Job::start(command, &variables, Some(first))?;
         let postpone = job.postponer();
         let renewals = async {
             loop {

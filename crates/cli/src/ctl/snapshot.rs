@@ -141,10 +141,11 @@ async fn fetch_to(client: &Client, endpoint: &str, path: &Path) -> Result<String
     part.push(".part");
     let part = PathBuf::from(part);
     let shown = part.display();
-    let file =
-        OpenOptions::new().write(true).create(true).truncate(true).mode(MODE).open(&part).map_err(
-            |error| format!("could not open {shown} ({})", go::system_text("open", &part, &error)),
-        )?;
+    // A leftover file would keep its mode. If it stays, the next line says why.
+    drop(std::fs::remove_file(&part));
+    let file = OpenOptions::new().write(true).create_new(true).mode(MODE).open(&part).map_err(
+        |error| format!("could not open {shown} ({})", go::system_text("open", &part, &error)),
+    )?;
     log::info("created temporary db file", &[("path", shown.to_string())]);
     let outcome = async {
         let start = Instant::now();

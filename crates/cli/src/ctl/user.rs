@@ -73,6 +73,9 @@ async fn add(invocation: Invocation) -> Result<(), Failure> {
         Some((name, password)) => (name.to_owned(), password.to_owned()),
         None => (given.clone(), new_password(&given, values.bool(&INTERACTIVE))?),
     };
+    if !no_password {
+        check_password(&password)?;
+    }
     let context = Context::new(&invocation)?;
     let request = AuthUserAddRequest {
         name: name.clone(),
@@ -119,6 +122,7 @@ async fn list(invocation: Invocation) -> Result<(), Failure> {
 async fn change_password(invocation: Invocation) -> Result<(), Failure> {
     let [name] = invocation.texts("user passwd command requires user name as its argument")?;
     let password = new_password(&name, invocation.values.bool(&INTERACTIVE_CHANGE))?;
+    check_password(&password)?;
     let context = Context::new(&invocation)?;
     let request = AuthUserChangePasswordRequest { name, password, ..Default::default() };
     let answer = context.waiting_client().await?.user_change_password(request).await?;
@@ -141,6 +145,10 @@ async fn revoke_role(invocation: Invocation) -> Result<(), Failure> {
     let request = AuthUserRevokeRoleRequest { name: name.clone(), role: role.clone() };
     let answer = context.waiting_client().await?.user_revoke_role(request).await?;
     context.show(&Auth::Changed(answer.header, format!("Role {role} is revoked from user {name}")))
+}
+
+pub(super) fn check_password(password: &str) -> Result<(), Failure> {
+    machine::check_new_password(password).map_err(Failure::bad_arguments)
 }
 
 /// Asks for a new password twice at the terminal, or reads one word of standard input.

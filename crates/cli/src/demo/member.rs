@@ -85,9 +85,8 @@ impl Member {
             let repair = if all.len() > 2 { "--auto-repair=full" } else { "--auto-repair=data" };
             command.arg0("quorate").args([ARGUMENT, repair, "--auto-compaction-retention=1h"]);
             if options.command.is_empty() {
-                // A browser runs beside these members, and the console names authors.
-                command.args(["--cors=http://none.invalid:1", "--audit-log"]);
-                command.arg(data_dir.with_extension("audit.log"));
+                // The console names authors.
+                command.arg("--audit-log").arg(data_dir.with_extension("audit.log"));
             }
             // The last flag counts, so the user's cannot move the data or the ports.
             command.args(&options.flags).args([

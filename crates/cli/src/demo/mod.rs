@@ -88,7 +88,7 @@ async fn run(options: Options) -> Result<(), Failure> {
     let endpoints = config.endpoints.join(",");
     if !options.command.is_empty() {
         let variables = [("ETCDCTL_ENDPOINTS", endpoints.as_ref())];
-        let mut job = Job::start(&options.command, std::io::stdin(), &variables, None)?;
+        let mut job = Job::start(&options.command, &variables, None)?;
         return match job.wait(&mut interruption).await? {
             End::Exited(result) => result,
             End::Overdue => unreachable!("the job has no deadline"),

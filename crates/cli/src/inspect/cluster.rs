@@ -1,14 +1,15 @@
 //! Finds the members, and asks each for its state.
 //!
 //! The given endpoints are asked beside the advertised ones, which may be out of reach behind a tunnel. An answer counts for
-//! the member whose id it has, whichever address it came from.
+//! the member whose id it has, whichever address it came from. A survey has the members of one side: the one that the
+//! command is bound to.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use client::{Client, Code};
+use client::{Binding, Client, Code};
 use futures_util::future::join_all;
 use machine::membership::is_self_promoting;
 use proto::etcdserverpb::{self as pb, StatusResponse};
@@ -18,6 +19,7 @@ use rpc::api::{PROXY_CHECK_KEY, errors};
 use super::Problem;
 use super::metrics::{self, Metrics};
 use super::name::escaped;
+use super::sides::ON_OTHER_SIDE;
 use crate::command::Invocation;
 use crate::exit::Failure;
 use crate::session::global::Context;
@@ -36,11 +38,20 @@ const RESPONSE_BYTES_MAX: usize = 256 << 20;
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) context: Context,
-    /// By their endpoints. They have logged in.
-    clients: RefCell<BTreeMap<Vec<String>, Client>>,
+    /// They have logged in.
+    clients: RefCell<BTreeMap<Target, Client>>,
     /// The oldest first.
     surveys: RefCell<VecDeque<Rc<Survey>>>,
     surveying: tokio::sync::Mutex<()>,
+}
+
+/// Whom a client calls.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Target {
+    /// Whoever answers at the endpoint, on any side.
+    Probe(String),
+    /// The command's own side, at these endpoints.
+    Keys(Vec<String>),
 }
 
 /// All members at one moment.
@@ -53,6 +64,8 @@ pub(crate) struct Survey {
     pub(super) given: Vec<(String, Result<u64, Problem>)>,
     /// Of the given endpoints and of the members that those list, whichever cluster they belong to.
     pub(super) answers: Vec<Reading>,
+    /// Those of them that belong to another side.
+    pub(super) apart: Vec<Reading>,
 }
 
 #[derive(Debug)]
@@ -132,9 +145,10 @@ impl Cluster {
     pub(crate) async fn data(&self) -> Result<(Client, bool), Problem> {
         let given = self.context.config.endpoints.clone();
         // A user who may not ask for the status may still read keys.
-        let Ok(survey) = self.recent().await else { return Ok((self.client(given).await?, false)) };
-        let endpoints = survey.substitutes().unwrap_or(given);
-        Ok((self.client(endpoints).await?, !survey.has_leader()))
+        let Ok(survey) = self.recent().await else {
+            return Ok((self.client(Target::Keys(given)).await?, false));
+        };
+        Ok((self.client(Target::Keys(survey.key_endpoints()?)).await?, !survey.has_leader()))
     }
 
     /// Makes a call of the Inspect service to all members. Returns the answers by name, and a sentence for each other member.
@@ -163,31 +177,35 @@ impl Cluster {
         let reading =
             member.reading.as_ref().map_err(|_cause| Problem("it does not answer".to_owned()))?;
         reading.info.as_ref().map_err(Clone::clone)?;
-        self.client(vec![reading.endpoint.clone()]).await
+        self.client(Target::Probe(reading.endpoint.clone())).await
     }
 
     pub(super) fn timeout(&self) -> Duration {
         if self.context.is_timeout_given { self.context.command_timeout } else { TIMEOUT }
     }
 
-    async fn client(&self, endpoints: Vec<String>) -> Result<Client, Problem> {
-        if let Some(client) = self.clients.borrow().get(&endpoints) {
+    async fn client(&self, target: Target) -> Result<Client, Problem> {
+        if let Some(client) = self.clients.borrow().get(&target) {
             return Ok(client.clone());
         }
-        let client = self.open(endpoints.clone())?;
+        let client = self.open(target.clone())?;
         Box::pin(client.log_in(self.timeout())).await.map_err(|error| match error.code() {
-            Some(Code::InvalidArgument) => error.into(),
+            Some(Code::InvalidArgument | Code::FailedPrecondition) => error.into(),
             _ => Problem(format!(
                 "{} (a login with a password needs a quorum; one with a certificate does not)",
                 Problem::from(error).0
             )),
         })?;
-        self.clients.borrow_mut().insert(endpoints, client.clone());
+        self.clients.borrow_mut().insert(target, client.clone());
         Ok(client)
     }
 
-    fn open(&self, endpoints: Vec<String>) -> Result<Client, client::Error> {
-        Client::open(client::Config { endpoints, ..self.context.config.clone() })
+    fn open(&self, target: Target) -> Result<Client, client::Error> {
+        let config = self.context.config.clone();
+        Client::open(match target {
+            Target::Probe(url) => client::Config { endpoints: vec![url], binding: None, ..config },
+            Target::Keys(endpoints) => client::Config { endpoints, ..config },
+        })
     }
 
     async fn ask_everywhere(&self) -> Result<Survey, Problem> {
@@ -213,49 +231,52 @@ impl Cluster {
                 .collect();
             let answers = join_all(new.values().map(|endpoint| self.probe(endpoint))).await;
             probed.extend(new.into_keys().map(str::to_owned).zip(answers));
-            // An advertised address may lead to another cluster from here.
-            let is_known =
-                |reading: &&Reading| listed.iter().any(|member| member.id == reading.id());
-            let lists = at(given, &probed)
-                .chain(probed.values().flatten().filter(is_known))
-                .filter(|reading| !reading.members.is_empty());
-            if let Some(newest) = lists.max_by_key(|reading| reading.status.raft_applied_index) {
-                listed.clone_from(&newest.members);
-            }
+            self.take_list(&probed, &mut listed);
         }
-        if listed.is_empty() {
-            let cause = |answer: &Probed| match answer {
-                Ok(reading) if reading.is_stalled() => {
-                    "its disk is stalled; add other members to --endpoints".to_owned()
-                }
-                Ok(reading) if reading.shedding().is_some() => {
-                    "it is cut off; add other members to --endpoints".to_owned()
-                }
-                Ok(_) => "it does not list the members".to_owned(),
-                Err(Problem(why)) if why.to_lowercase().contains("connection refused") => format!(
-                    "{why} (it is stopped or repairs itself; add other members to --endpoints)"
-                ),
-                Err(Problem(why)) if why.contains("no answer to a new connection") => {
-                    format!("{why} (if it waits for other members to start, its log names them)")
-                }
-                Err(cause) => cause.0.clone(),
-            };
-            let causes: Vec<_> = probed
-                .iter()
-                .map(|(endpoint, answer)| format!("{endpoint}: {}", cause(answer)))
-                .collect();
-            return Err(Problem(format!("no member reports its state. {}", causes.join("; "))));
+        check_answers(&probed, &listed)?;
+        let answers = answers(given, &listed, &probed);
+        let is_apart = |reading: &Reading| reading.is_apart_from(self.binding().side(), &listed);
+        let apart = answers.iter().filter(|reading| is_apart(reading)).cloned().collect();
+        for answer in probed.values_mut().filter(|answer| answer.as_ref().is_ok_and(is_apart)) {
+            *answer = Err(Problem(ON_OTHER_SIDE.to_owned()));
         }
         let id_at =
             |url: &str| probed[address(url)].as_ref().map(Reading::id).map_err(Clone::clone);
-        let answers = answers(given, &probed);
         let given = given.iter().map(|url| (url.clone(), id_at(url))).collect();
         listed.sort_by(|one, other| one.name.cmp(&other.name));
         let members = listed
             .into_iter()
             .map(|listed| Member { reading: reading_of(&listed, &probed), listed })
             .collect();
-        Ok(Survey { ended: Instant::now(), time_ms, members, given, answers })
+        Ok(Survey { ended: Instant::now(), time_ms, members, given, answers, apart })
+    }
+
+    fn binding(&self) -> &Binding {
+        self.context.config.binding.as_ref().expect("reports are about one cluster")
+    }
+
+    /// Takes the newest member list of this command's side. The first survey chooses the side: that
+    /// of the first given endpoint with a leader.
+    fn take_list(&self, probed: &BTreeMap<String, Probed>, listed: &mut Vec<pb::Member>) {
+        let given = &self.context.config.endpoints;
+        let mut first: Vec<&Reading> = at(given, probed).collect();
+        first.sort_by_key(|reading| (reading.members.is_empty(), reading.status.leader == 0));
+        for reading in &first {
+            self.binding().adopt(reading.side());
+        }
+        let side = self.binding().side();
+        if listed.is_empty()
+            && let Some(reading) = first.iter().find(|reading| !reading.side().contradicts(side))
+        {
+            listed.clone_from(&reading.members);
+        }
+        // An advertised address may lead to another cluster from here.
+        let is_known = |reading: &&Reading| listed.iter().any(|member| member.id == reading.id());
+        let lists = first.into_iter().chain(probed.values().flatten().filter(is_known));
+        let lists = lists.filter(|it| !it.members.is_empty() && !it.is_apart_from(side, listed));
+        if let Some(newest) = lists.max_by_key(|reading| reading.status.raft_applied_index) {
+            listed.clone_from(&newest.members);
+        }
     }
 
     async fn probe(&self, endpoint: &str) -> Probed {
@@ -273,7 +294,8 @@ impl Cluster {
 
     /// A member that is stalled or sheds its clients takes no login, but its metrics need none. Returns `None` for others.
     async fn read_without_login(&self, endpoint: &str) -> Option<Reading> {
-        let client = self.open(vec![endpoint.to_owned()]).ok()?.with_timeout(self.timeout());
+        let client =
+            self.open(Target::Probe(endpoint.to_owned())).ok()?.with_timeout(self.timeout());
         let page = page::get(&self.context, &client, endpoint, "/metrics").await.ok()?;
         let metrics = Metrics::parse(&page);
         let reading = Reading {
@@ -290,7 +312,8 @@ impl Cluster {
 
     /// Returns what the readiness probe says of a member that has not served since its start, and so takes no login.
     async fn why_not_ready(&self, endpoint: &str) -> Option<Problem> {
-        let client = self.open(vec![endpoint.to_owned()]).ok()?.with_timeout(self.timeout());
+        let client =
+            self.open(Target::Probe(endpoint.to_owned())).ok()?.with_timeout(self.timeout());
         let page = page::get(&self.context, &client, endpoint, "/health").await.ok()?;
         let health: serde_json::Value = serde_json::from_str(&page).ok()?;
         match health["reason"].as_str()? {
@@ -301,7 +324,8 @@ impl Cluster {
     }
 
     async fn ask(&self, endpoint: &str) -> Probed {
-        let client = self.client(vec![endpoint.to_owned()]).await?.with_timeout(self.timeout());
+        let client =
+            self.client(Target::Probe(endpoint.to_owned())).await?.with_timeout(self.timeout());
         let status = client.status().await?;
         let time_ms = jiff::Timestamp::now().as_millisecond();
         let metrics = page::get(&self.context, &client, endpoint, "/metrics");
@@ -369,6 +393,38 @@ impl Cluster {
     }
 }
 
+/// Fails if no member is known, or if the members refuse the caller, which is no fault of theirs.
+fn check_answers(probed: &BTreeMap<String, Probed>, listed: &[pb::Member]) -> Result<(), Problem> {
+    if !listed.is_empty() {
+        let refusal = probed.values().find_map(|it| it.as_ref().err().filter(|it| it.is_refusal()));
+        return match refusal.filter(|_| probed.values().all(Result::is_err)) {
+            Some(Problem(why)) => Err(Problem(format!(
+                "the members refuse this login now ({why}). Start the command again with a valid one"
+            ))),
+            None => Ok(()),
+        };
+    }
+    let cause = |answer: &Probed| match answer {
+        Ok(reading) if reading.is_stalled() => {
+            "its disk is stalled; add other members to --endpoints".to_owned()
+        }
+        Ok(reading) if reading.shedding().is_some() => {
+            "it is cut off; add other members to --endpoints".to_owned()
+        }
+        Ok(_) => "it does not list the members".to_owned(),
+        Err(Problem(why)) if why.to_lowercase().contains("connection refused") => {
+            format!("{why} (it is stopped or repairs itself; add other members to --endpoints)")
+        }
+        Err(Problem(why)) if why.contains("no answer to a new connection") => {
+            format!("{why} (if it waits for other members to start, its log names them)")
+        }
+        Err(cause) => cause.0.clone(),
+    };
+    let causes: Vec<_> =
+        probed.iter().map(|(endpoint, answer)| format!("{endpoint}: {}", cause(answer))).collect();
+    Err(Problem(format!("no member reports its state. {}", causes.join("; "))))
+}
+
 pub(super) fn address(endpoint: &str) -> &str {
     endpoint.trim_start_matches("http://").trim_start_matches("https://")
 }
@@ -381,9 +437,13 @@ fn at<'a>(
 }
 
 /// Leaves out the advertised addresses of a member that has answered elsewhere: from here, they may lead to another server.
-fn answers(given: &[String], probed: &BTreeMap<String, Probed>) -> Vec<Reading> {
+fn answers(
+    given: &[String],
+    listed: &[pb::Member],
+    probed: &BTreeMap<String, Probed>,
+) -> Vec<Reading> {
     let mut found: Vec<&Reading> = at(given, probed).collect();
-    for member in at(given, probed).flat_map(|reading| &reading.members) {
+    for member in at(given, probed).flat_map(|reading| &reading.members).chain(listed) {
         if found.iter().all(|it| it.id() != member.id) {
             found.extend(at(&member.client_urls, probed).max_by_key(|it| it.id() == member.id));
         }
@@ -411,6 +471,10 @@ fn reading_of(member: &pb::Member, probed: &BTreeMap<String, Probed>) -> Result<
     })
 }
 
+pub(super) fn is_other_side(why: &Problem) -> bool {
+    why.0 == ON_OTHER_SIDE
+}
+
 impl Survey {
     pub(super) fn up(&self) -> impl Iterator<Item = (&Member, &Reading)> + Clone {
         self.members.iter().filter_map(|member| Some((member, member.reading.as_ref().ok()?)))
@@ -423,20 +487,21 @@ impl Survey {
         })
     }
 
-    /// Returns the endpoints of connected voters, if the given ones cannot serve keys.
-    ///
-    /// After a split, the member list may be that of the other side. A given member that the list
-    /// lacks gets no substitute, because that would read and write another cluster's keys.
-    pub(super) fn substitutes(&self) -> Option<Vec<String>> {
+    /// Returns the given endpoints on this side, or those of connected voters if the given ones
+    /// cannot serve keys.
+    pub(super) fn key_endpoints(&self) -> Result<Vec<String>, Problem> {
         let voters = self.connected().filter(|(member, _)| !member.listed.is_learner);
-        for id in self.given.iter().flat_map(|(_, id)| id) {
-            let is_listed = self.members.iter().any(|member| member.listed.id == *id);
-            if !is_listed || voters.clone().any(|(member, _)| member.listed.id == *id) {
-                return None;
-            }
+        let own = self.given.iter().filter(|(_, id)| !id.as_ref().is_err_and(is_other_side));
+        let mut ids = own.clone().flat_map(|(_, id)| id);
+        let is_served = ids.any(|id| voters.clone().any(|(member, _)| member.listed.id == *id));
+        let mut endpoints: Vec<_> = voters.map(|(_, reading)| reading.endpoint.clone()).collect();
+        if is_served || endpoints.is_empty() {
+            endpoints = own.map(|(endpoint, _)| endpoint.clone()).collect();
         }
-        let endpoints: Vec<String> = voters.map(|(_, reading)| reading.endpoint.clone()).collect();
-        (!endpoints.is_empty()).then_some(endpoints)
+        if endpoints.is_empty() {
+            return Err(Problem(proto::side::OTHER_SIDE.to_owned()));
+        }
+        Ok(endpoints)
     }
 
     pub(super) fn committed(&self) -> Option<u64> {
@@ -457,6 +522,10 @@ impl Survey {
 }
 
 impl Member {
+    pub(super) fn is_on_other_side(&self) -> bool {
+        self.reading.as_ref().is_err_and(is_other_side)
+    }
+
     /// A member without a leader refuses logins, so that error may be its only answer.
     pub(super) fn is_leaderless(&self) -> bool {
         self.reading

@@ -9,6 +9,7 @@ use super::cluster::{Cluster, Member, Reading, Survey};
 use super::metrics::{self, Quantile};
 use super::name::{Revision, escaped};
 use super::rules::{self, Finding};
+use super::sides::{self, SideHealth};
 
 /// The period of rates and percentiles. In a longer one, earlier fast syncs would hide a disk that has become slow.
 pub(super) const WINDOW_MS: i64 = 10_000;
@@ -21,6 +22,8 @@ pub(crate) struct Health {
     pub(crate) summary: String,
     pub(crate) cluster: Option<String>,
     pub(crate) revision: Option<Revision>,
+    /// Empty unless the members are split.
+    pub(crate) sides: Vec<SideHealth>,
     pub(crate) members: Vec<MemberHealth>,
     pub(crate) backup: Backup,
     pub(crate) findings: Vec<Finding>,
@@ -33,7 +36,7 @@ pub(crate) struct MemberHealth {
     pub(crate) id: String,
     pub(crate) name: String,
     pub(crate) endpoint: String,
-    /// `leader`, `follower`, `learner`, `leaderless` or `down`.
+    /// `leader`, `follower`, `learner`, `leaderless`, `down` or `other side`.
     pub(crate) role: &'static str,
     /// `arbiter` or `replica`.
     pub(crate) duty: Option<String>,
@@ -143,6 +146,7 @@ impl<'a> Moment<'a> {
                 .find_map(|reading| reading.status.header.filter(|header| header.cluster_id != 0))
                 .map(|header| format!("{:x}", header.cluster_id)),
             revision: up.map(|reading| Revision(reading.revision())).max(),
+            sides: sides::all(self.now),
             members: self.now.members.iter().map(|member| self.member(member)).collect(),
             backup: Backup::of(self),
             findings: rules::findings(self),
@@ -211,6 +215,7 @@ impl<'a> Moment<'a> {
             endpoint: endpoint.map_or_default(|endpoint| escaped(endpoint.as_bytes())),
             role: match reading {
                 _ if member.is_leaderless() => "leaderless",
+                None if member.is_on_other_side() => "other side",
                 None => "down",
                 Some(_) if member.listed.is_learner => "learner",
                 Some(reading) if reading.status.leader == member.listed.id => "leader",

@@ -23,7 +23,8 @@ use crate::session::range::range;
 
 pub(crate) const REVISIONS_MAX: usize = 200;
 /// Keys that are named for one revision.
-const KEYS_MAX: usize = 5;
+const KEYS_NAMED: usize = 5;
+const KEYS_MAX: usize = 10_000;
 const WINDOW_GROWTH: i64 = 8;
 /// After this time no further window is begun, and the page says where it has stopped.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
@@ -44,6 +45,8 @@ pub(crate) struct Query {
     /// Only later revisions are looked at.
     pub(crate) after: Revision,
     pub(crate) limit: usize,
+    /// Whether a revision has more than its first few keys.
+    pub(crate) has_all_keys: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -135,6 +138,7 @@ impl Cluster {
                 WatchCreateRequest { start_revision: first, ..watch.clone() },
                 last,
                 limit - page.changes.len(),
+                if query.has_all_keys && limit == 1 { KEYS_MAX } else { KEYS_NAMED },
             );
             let timeout =
                 if self.context.is_timeout_given { self.timeout() } else { WINDOW_TIMEOUT };
@@ -279,6 +283,7 @@ async fn window(
     watch: WatchCreateRequest,
     last: i64,
     limit: usize,
+    keys_max: usize,
 ) -> Result<Result<VecDeque<Change>, Revision>, client::Error> {
     let stream = client.watch_stream(false);
     let (mut watcher, mut changes) = (stream.create(watch).await, VecDeque::new());
@@ -300,7 +305,7 @@ async fn window(
             .chunk_by(|one, other| revision(one) == revision(other))
             .filter(|events| revision(&events[0]) <= last)
         {
-            changes.push_back(Change::new(revision(&events[0]), events));
+            changes.push_back(Change::new(revision(&events[0]), events, keys_max));
             changes.drain(..changes.len().saturating_sub(limit));
         }
         if response
@@ -315,10 +320,10 @@ async fn window(
 }
 
 impl Change {
-    fn new(revision: i64, events: &[Event]) -> Self {
+    fn new(revision: i64, events: &[Event], keys_max: usize) -> Self {
         let deleted = events.iter().filter(|event| event.r#type() == EventType::Delete).count();
         let keys =
-            events.iter().take(KEYS_MAX).filter_map(|event| event.kv.as_ref()).map(|found| {
+            events.iter().take(keys_max).filter_map(|event| event.kv.as_ref()).map(|found| {
                 let action = match found.version {
                     0 => "deleted",
                     1 => "created",

@@ -72,7 +72,8 @@ struct Version {
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Leases {
-    count: usize,
+    /// None if the user may not list them.
+    count: Option<usize>,
     page: Vec<Lease>,
 }
 
@@ -145,16 +146,30 @@ impl Cluster {
         }))
     }
 
+    /// Returns the prefixes that the user's roles may read.
+    pub(crate) async fn own_prefixes(&self) -> Result<Vec<Name>, Problem> {
+        let Some(user) = self.user() else { return Ok(Vec::new()) };
+        let client = self.data().await?.0.with_timeout(self.context.command_timeout);
+        let ranges = readable(&client, user, remaining(&Name::default(), &Name::default())).await?;
+        let prefixes = ranges.into_iter().filter(|(start, end)| prefix_end(start) == end);
+        Ok(prefixes.map(|(start, _)| Name(start)).collect())
+    }
+
     pub(crate) async fn leases(&self, skipped: usize) -> Result<Leases, Problem> {
         let client = self.data().await?.0.with_timeout(self.context.command_timeout);
-        let mut ids: Vec<i64> =
-            client.lease_leases().await?.leases.iter().map(|lease| lease.id).collect();
+        let all = match client.lease_leases().await {
+            Err(error) if error.is_permission_denied() => {
+                return Ok(Leases { count: None, page: Vec::new() });
+            }
+            all => all?,
+        };
+        let mut ids: Vec<i64> = all.leases.iter().map(|lease| lease.id).collect();
         ids.sort_unstable();
         // A few at a time, because each answer has all keys of its lease.
         let page = stream::iter(ids.iter().skip(skipped).take(LEASES_MAX))
             .map(|id| self.lease(*id, true))
             .buffered(4);
-        Ok(Leases { count: ids.len(), page: page.try_collect().await? })
+        Ok(Leases { count: Some(ids.len()), page: page.try_collect().await? })
     }
 
     async fn lease(&self, id: i64, with_keys: bool) -> Result<Lease, Problem> {

@@ -26,6 +26,7 @@ names! { SUMMED:
     SLOW_WATCHERS = "etcd_debugging_mvcc_slow_watcher_total",
     KEYS = "etcd_debugging_mvcc_keys_total",
     COMPACTED = "etcd_debugging_mvcc_compact_revision",
+    COMPACTED_AT = "etcd_debugging_mvcc_db_compaction_last",
     QUOTA = "etcd_server_quota_backend_bytes",
     STARTED = "process_start_time_seconds",
     MEMORY = "process_resident_memory_bytes",

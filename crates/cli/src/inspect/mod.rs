@@ -20,6 +20,7 @@ pub(crate) mod name;
 mod quota;
 pub(crate) mod rules;
 mod search;
+pub(crate) mod sides;
 pub(crate) mod space;
 pub(crate) mod syntax;
 pub(crate) mod value;
@@ -33,13 +34,23 @@ use crate::exit::{ERROR, Failure};
 #[derive(Debug, Clone)]
 pub(crate) struct Problem(pub(crate) String);
 
+impl Problem {
+    const NEEDS_LOGIN: &str =
+        "authentication is enabled: log in with --user, or with --cert and --key";
+    const LACKS_PERMISSION: &str = "this user lacks the permission";
+
+    /// Returns whether a member has refused the caller.
+    fn is_refusal(&self) -> bool {
+        [Self::NEEDS_LOGIN, Self::LACKS_PERMISSION, &rpc::api::errors::AUTH_FAILED.message]
+            .contains(&&*self.0)
+    }
+}
+
 impl From<client::Error> for Problem {
     fn from(error: client::Error) -> Self {
         Self(match &error {
-            _ if error.is_user_missing() => {
-                "authentication is enabled: log in with --user, or with --cert and --key".to_owned()
-            }
-            _ if error.is_permission_denied() => "this user lacks the permission".to_owned(),
+            _ if error.is_user_missing() => Self::NEEDS_LOGIN.to_owned(),
+            _ if error.is_permission_denied() => Self::LACKS_PERMISSION.to_owned(),
             client::Error::Refused { text, .. } => {
                 name::escaped(text.trim_start_matches("context deadline exceeded: ").as_bytes())
             }

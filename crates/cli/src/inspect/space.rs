@@ -6,12 +6,16 @@ use proto::quoratepb::{self as pb, UsageRequest};
 use serde::Serialize;
 
 use super::Problem;
-use super::cluster::{Cluster, Member};
+use super::cluster::{Cluster, Member, Survey};
 use super::health::is_quorate;
 use super::name::{Name, Revision};
+use super::rules::QUOTA_WARNING;
+use crate::offer;
 
 /// A member that is further behind would report an old state.
 const LAG_MAX: u64 = 1000;
+/// A compaction that frees less is not worth the history.
+pub(super) const OLD_SHARE_MIN: f64 = 0.1;
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -20,6 +24,12 @@ pub(crate) struct Space {
     pub(crate) revision: Revision,
     pub(crate) is_partial: bool,
     pub(crate) total: Row,
+    /// What the quota counts beside keys. 0 for a prefix.
+    pub(crate) leases: u64,
+    pub(crate) lease_bytes: u64,
+    pub(crate) auth_bytes: u64,
+    /// The command that frees the history, if the quota is nearly full and that would help.
+    pub(crate) compaction: Option<String>,
     pub(crate) largest: Vec<Row>,
     pub(crate) most_rewritten: Vec<Row>,
 }
@@ -80,7 +90,13 @@ impl Cluster {
                     .await?)
             };
             match Box::pin(asked).await {
-                Ok(response) => return Ok(Space::new(member.name(), response)),
+                Ok(response) => {
+                    let mut space = Space::new(member.name(), response);
+                    if prefix.0.is_empty() && space.needs_compaction(&survey) {
+                        space.compaction = Some(offer::ctl(&compaction(space.revision.0), &[]));
+                    }
+                    return Ok(space);
+                }
                 Err(Problem(why)) => causes.push(format!("{}: {why}", member.name())),
             }
         }
@@ -95,7 +111,22 @@ impl Cluster {
     }
 }
 
+pub(super) fn compaction(revision: i64) -> String {
+    format!("compact --physical {revision} --command-timeout 10m")
+}
+
 impl Space {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.total.bytes().saturating_add(self.lease_bytes).saturating_add(self.auth_bytes)
+    }
+
+    fn needs_compaction(&self, survey: &Survey) -> bool {
+        let bytes = self.bytes() as f64;
+        let mut quotas = survey.up().map(|(_, reading)| reading.status.db_size_quota as f64);
+        quotas.any(|quota| quota > 0.0 && bytes > QUOTA_WARNING * quota)
+            && self.total.old_bytes as f64 > OLD_SHARE_MIN * bytes
+    }
+
     fn new(member: String, response: pb::UsageResponse) -> Self {
         let [largest, most_rewritten] = [response.largest, response.most_rewritten]
             .map(|rows| rows.into_iter().map(Row::new).collect());
@@ -104,6 +135,10 @@ impl Space {
             revision: Revision(response.revision),
             is_partial: response.is_partial,
             total: Row::new(response.total.unwrap_or_default()),
+            leases: response.leases,
+            lease_bytes: response.lease_bytes,
+            auth_bytes: response.auth_bytes,
+            compaction: None,
             largest,
             most_rewritten,
         }

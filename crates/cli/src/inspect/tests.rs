@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use proptest::prelude::*;
 use proto::etcdserverpb::{self as pb, StatusResponse};
-use proto::quoratepb::{CertificateFile, InfoResponse};
+use proto::quoratepb::{CertificateFile, InfoResponse, RevocationList, Setting};
 
 use super::Problem;
 use super::calls::undo;
@@ -57,7 +57,7 @@ impl Answers {
             time_ms: NOW_MS,
             heartbeat_interval_ms: 100,
             is_auth_enabled: true,
-            allows_any_host: true,
+            equal_settings: vec![Setting { name: "election-timeout".into(), value: "1000".into() }],
             open_urls,
             certificates,
             ..Default::default()
@@ -136,7 +136,14 @@ fn between(before: &[Answers], now: &[Answers]) -> Health {
 fn survey(time_ms: i64, all: &[Answers]) -> Rc<Survey> {
     let members: Vec<_> = all.iter().map(|answers| answers.member(time_ms)).collect();
     let answers = members.iter().filter_map(|member| member.reading.clone().ok()).collect();
-    Rc::new(Survey { ended: Instant::now(), time_ms, members, given: Vec::new(), answers })
+    Rc::new(Survey {
+        ended: Instant::now(),
+        time_ms,
+        members,
+        given: Vec::new(),
+        answers,
+        apart: Vec::new(),
+    })
 }
 
 fn rules(size: u64, change: impl Fn(&mut [Answers])) -> Vec<(&'static str, Severity)> {
@@ -159,13 +166,15 @@ fn no_rule_fires_on_a_healthy_cluster_or_on_missing_metrics() {
 #[test]
 fn each_rule_fires_alone_in_its_case() {
     type Change = fn(&mut Answers);
-    let cases: [(&str, Severity, Change); 22] = [
+    let cases: [(&str, Severity, Change); 26] = [
         ("member-down", Critical, |it| it.is_down = true),
         ("cut-off", Critical, |it| it.status.leader = 0),
         ("alarm", Critical, |it| it.status.errors.push("memberID:1 alarm:NOSPACE".into())),
         ("alarm", Critical, |it| it.status.errors.push("memberID:1 alarm:CORRUPT".into())),
         ("quota", Warning, |it| it.add(metrics::LIVE_BYTES, 7 * GB)),
-        ("quota", Critical, |it| (it.is_etcd, it.status.db_size_quota) = (true, 2 * GB)),
+        ("quota", Critical, |it| {
+            (it.is_etcd, it.status.db_size, it.status.db_size_in_use) = (true, 8 * GB, 7 * GB)
+        }),
         ("history", Warning, |it| it.add(metrics::KEYS, -300)),
         ("free-space", Warning, |it| it.status.db_size = 5 * GB),
         ("free-space", Warning, |it| (it.is_etcd, it.status.db_size) = (true, 3 * GB)),
@@ -184,7 +193,13 @@ fn each_rule_fires_alone_in_its_case() {
             (it.info.is_auth_enabled, it.info.allows_any_origin, it.info.open_urls[0]) =
                 (false, true, "http://[::1]:1".into())
         }),
-        ("open-v2", Warning, |it| it.info.serves_v2 = true),
+        ("open-peer-port", Warning, |it| it.info.open_peer_urls = vec!["http://0.0.0.0:1".into()]),
+        ("no-fsync", Warning, |it| it.info.skips_fsync = true),
+        ("settings", Warning, |it| it.info.equal_settings[0].value = "5000".into()),
+        ("settings", Warning, |it| (it.is_etcd, it.status.db_size_quota) = (true, 7 * GB)),
+        ("revocation", Warning, |it| {
+            it.info.revocation_lists.push(RevocationList { kept: 1, ..Default::default() })
+        }),
     ];
     for (rule, severity, change) in cases {
         assert_eq!(rules(3, |all| change(&mut all[1])), [(rule, severity)]);
@@ -192,6 +207,37 @@ fn each_rule_fires_alone_in_its_case() {
     assert_eq!(rules(1, |all| all[0].status.leader = 0), [("no-leader", Critical)]);
     assert_eq!(rules(4, |_| ()), [("even-voters", Warning)]);
     assert_eq!(rules(5, |all| all[4].is_down = true), [("member-down", Warning)]);
+}
+
+#[test]
+fn a_day_without_a_compaction_is_reported_unless_a_retention_is_set() {
+    let found = |retention: &str, compacted_at| {
+        rules(1, |all| {
+            all[0].status.header.as_mut().unwrap().revision = 20_000;
+            all[0].add(metrics::KEYS, 15_000);
+            all[0].add(metrics::STARTED, -2 * 86_400);
+            all[0].add(metrics::COMPACTED_AT, compacted_at);
+            let name = "auto-compaction-retention".into();
+            all[0].info.equal_settings.push(Setting { name, value: retention.into() });
+        })
+    };
+    assert_eq!(found("unset", 0), [("no-compaction", Warning)]);
+    assert_eq!((found("72h0m0s", 0), found("unset", NOW_MS / 1000 - 300)), (vec![], vec![]));
+}
+
+#[test]
+fn no_compaction_is_offered_for_a_full_quota_without_history() {
+    let command = |is_etcd, keys| {
+        let Health { mut findings, .. } = health(1, |all| {
+            all[0].status.errors.push("memberID:1 alarm:NOSPACE".into());
+            (all[0].status.db_size, all[0].status.db_size_in_use) = (8 * GB, 8 * GB);
+            all[0].is_etcd = is_etcd;
+            all[0].add(metrics::KEYS, keys);
+        });
+        findings.remove(0).command.unwrap_or_default()
+    };
+    assert_eq!((&*command(false, 0), &*command(true, 490)), ("quorate ctl du", ""));
+    assert!(command(true, 0).contains("compact"));
 }
 
 #[test]
@@ -390,7 +436,8 @@ fn objects_of_kubernetes_have_lists_and_only_the_zeros_that_were_set() {
 
 #[test]
 fn secrets_are_in_no_value_and_no_difference_unless_they_are_asked_for() {
-    let cases: [(&str, &[u8]); 11] = [
+    let cases: [(&str, &[u8]); 12] = [
+        ("a", br#"{"name":"x","m":[{"manifest":{"kind":"Secret","data":{"p":"planted"}}}]}"#),
         ("a", br#"{"type":"ADDED","object":{"kind":"Secret","data":"planted"}}"#),
         ("a", br#"{"manifest":"{\"kind\":\"Secret\",\"data\":\"planted\"}"}"#),
         ("/registry/secrets/a", b"planted"),

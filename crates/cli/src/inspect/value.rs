@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde_json::Value as Json;
 use similar::{ChangeTag, TextDiff};
 
 use super::kubernetes;
@@ -145,23 +146,11 @@ fn has_private_key(value: &[u8]) -> bool {
 }
 
 fn is_of_kind_secret(value: &[u8]) -> bool {
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Object {
-        kind: String,
-        items: Vec<Self>,
-        #[serde(rename = "object")]
-        wrapped: Option<Box<Self>>,
-    }
-    let is_secret = |kind: &str| matches!(kind, "Secret" | "SecretList");
     if let Some(kind) = kubernetes::kind(value) {
-        return is_secret(&kind);
+        return is_secret_kind(&kind);
     }
-    let json = serde_json::from_slice::<Object>(value).ok();
-    let mut objects = json
-        .iter()
-        .flat_map(|object| object.items.iter().chain([object]).chain(object.wrapped.as_deref()));
-    if objects.any(|object| is_secret(&object.kind)) {
+    let json = serde_json::from_slice::<Json>(value).ok();
+    if json.as_ref().is_some_and(has_secret) {
         return true;
     }
     // In YAML, CBOR, damaged JSON or a string, the kind follows its field after a few marks. Other fields of JSON are references.
@@ -169,6 +158,25 @@ fn is_of_kind_secret(value: &[u8]) -> bool {
     text.split("kind").skip(1).filter(|rest| json.is_none() || !rest.starts_with('"')).any(|rest| {
         rest.trim_start_matches(['"', '\'', '\\', ':', ' ', '\t', 'f', 'F']).starts_with("Secret")
     })
+}
+
+fn is_secret_kind(kind: &str) -> bool {
+    matches!(kind, "Secret" | "SecretList")
+}
+
+/// Looks at every level. A reference to a Secret has its kind too, but none of these fields.
+fn has_secret(json: &Json) -> bool {
+    match json {
+        Json::Object(fields) => {
+            let is_secret = json["kind"].as_str().is_some_and(is_secret_kind)
+                && ["data", "stringData", "items", "metadata"]
+                    .iter()
+                    .any(|it| fields.contains_key(*it));
+            is_secret || fields.values().any(has_secret)
+        }
+        Json::Array(items) => items.iter().any(has_secret),
+        _ => false,
+    }
 }
 
 fn of_key(key: &Name, value: &[u8]) -> Value {

@@ -10,7 +10,7 @@ mod protocol;
 mod witness;
 
 use std::ffi::{OsStr, OsString};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -52,15 +52,14 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    /// Starts `command` with that standard `input`, and with further `variables`.
+    /// Starts `command` with the standard input of this process, and with further `variables`.
     pub(crate) fn start(
         command: &[OsString],
-        input: impl AsFd,
         variables: &[(&str, &OsStr)],
         deadline: Option<Deadline>,
     ) -> Result<Self, Failure> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
-        descriptor::send(&ours, input.as_fd())?;
+        descriptor::send(&ours, std::io::stdin().as_fd())?;
         let (orders, reports) = protocol::open(ours)?;
         orders.send(&Order::Start(deadline));
         let witness = Witness::start();

@@ -22,6 +22,17 @@ struct Reached {
 }
 
 impl Context {
+    /// Lets calls go to any cluster. Otherwise a command stays at the one that answers first.
+    pub(crate) fn unbound(mut self) -> Self {
+        self.config.binding = None;
+        self
+    }
+
+    /// For a command that asks each endpoint by itself. The given ones may be of several clusters.
+    pub(crate) fn for_each_endpoint(self, of_cluster: bool) -> Self {
+        if of_cluster { self } else { self.unbound() }
+    }
+
     /// A client of all endpoints, without a deadline.
     pub(crate) async fn client(&self) -> Result<Client, Failure> {
         self.connect(self.config.clone()).await

@@ -204,6 +204,7 @@ fn client_config(values: &Values) -> Result<client::Config, Failure> {
         config.response_bytes_max = limit;
     }
     config.tls = tls(values)?;
+    config.binding = Some(client::Binding::default());
     config.credentials = match values.text(&AUTH_JWT_TOKEN) {
         "" => credentials(values, (&USER, &PASSWORD), "Password: ")?,
         token => Some(client::Credentials::Token(token.to_owned())),

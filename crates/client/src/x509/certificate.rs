@@ -106,6 +106,16 @@ impl<'a> Certificate<'a> {
         self.not_after
     }
 
+    /// Returns for how many seconds it is valid.
+    pub fn lifetime(&self) -> i64 {
+        self.not_after - self.not_before
+    }
+
+    /// Returns the serial number in hexadecimal digits.
+    pub fn serial_text(&self) -> String {
+        self.serial.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
+    }
+
     /// Returns the last common name of the subject, or an empty text.
     pub fn common_name(&self) -> &str {
         &self.common_name

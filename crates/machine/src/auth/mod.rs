@@ -48,51 +48,56 @@ pub struct Status {
     pub revision: u64,
 }
 
-/// Whether authentication is enabled. Like etcd, a store has no record of that until `auth enable`.
+/// The auth revisions at which a user's logins have last ended. etcd's buckets have no place for
+/// them, so they begin with the revision that was loaded.
+#[derive(Debug, Clone, Copy)]
+struct Since {
+    /// Ends all logins, because an earlier user may have had the name.
+    created: u64,
+    /// Ends the logins by token.
+    password: u64,
+}
+
+/// How a caller has shown who it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Switch {
-    NeverEnabled,
-    Enabled,
-    Disabled,
+pub enum Proof {
+    /// A simple or signed token.
+    Token,
+    /// The name in a certificate.
+    Certificate,
 }
 
 /// See the module's documentation.
 #[derive(Debug)]
 pub(crate) struct Store {
-    switch: Switch,
+    is_enabled: bool,
     revision: u64,
     users: BTreeMap<Bytes, User>,
     roles: BTreeMap<Bytes, Role>,
     /// The permissions of each user, computed on first use after a change.
     permissions: BTreeMap<Bytes, OnceLock<Permissions>>,
     tokens: Tokens,
-    /// For each user, a revision since which its password is unchanged. etcd's buckets have no place for it, so it begins with
-    /// the revision that was loaded.
-    same_password_since: BTreeMap<Bytes, u64>,
+    since: BTreeMap<Bytes, Since>,
 }
 
 /// Changes of the backend.
 type Ops = Vec<(TableId, Op)>;
 
 impl Store {
-    pub(crate) fn new(switch: Switch, revision: u64, users: Vec<User>, roles: Vec<Role>) -> Self {
+    pub(crate) fn new(is_enabled: bool, revision: u64, users: Vec<User>, roles: Vec<Role>) -> Self {
         let users: BTreeMap<_, _> =
             users.into_iter().map(|user| (user.name.clone(), user)).collect();
         let roles = roles.into_iter().map(|role| (role.name.clone(), role)).collect();
         let (permissions, tokens) = (BTreeMap::new(), Tokens::default());
-        let same_password_since = users.keys().map(|name| (name.clone(), revision)).collect();
-        let mut store =
-            Self { switch, revision, users, roles, permissions, tokens, same_password_since };
+        let loaded = Since { created: revision, password: revision };
+        let since = users.keys().map(|name| (name.clone(), loaded)).collect();
+        let mut store = Self { is_enabled, revision, users, roles, permissions, tokens, since };
         store.forget_permissions();
         store
     }
 
-    fn is_enabled(&self) -> bool {
-        self.switch == Switch::Enabled
-    }
-
     fn status(&self) -> Status {
-        Status { is_enabled: self.is_enabled(), revision: self.revision }
+        Status { is_enabled: self.is_enabled, revision: self.revision }
     }
 
     /// Applies a request of the entry at `index`, and adds its changes of the backend to `ops`. A
@@ -137,7 +142,7 @@ impl Store {
         index: u64,
         request: pb::InternalAuthenticateRequest,
     ) -> Result<u64, AuthRefusal> {
-        if !self.is_enabled() {
+        if !self.is_enabled {
             return Err(AuthRefusal::NotEnabled);
         }
         let user = self.users.get(request.name.as_bytes()).filter(|user| has_password(user));
@@ -149,7 +154,7 @@ impl Store {
 
     /// Does not change the auth revision.
     fn enable(&mut self, ops: &mut Ops) -> Result<(), AuthRefusal> {
-        if self.is_enabled() {
+        if self.is_enabled {
             return Ok(());
         }
         let root = self.users.get(ROOT.as_bytes()).ok_or(AuthRefusal::RootUserNotFound)?;
@@ -161,7 +166,7 @@ impl Store {
     }
 
     fn disable(&mut self, ops: &mut Ops) {
-        if self.is_enabled() {
+        if self.is_enabled {
             self.set_enabled(false, ops);
             self.commit_revision(ops);
             self.tokens = Tokens::default();
@@ -169,7 +174,7 @@ impl Store {
     }
 
     fn set_enabled(&mut self, is_enabled: bool, ops: &mut Ops) {
-        self.switch = if is_enabled { Switch::Enabled } else { Switch::Disabled };
+        self.is_enabled = is_enabled;
         let key = Bytes::from_static(schema::AUTH_ENABLED);
         ops.push((schema::AUTH, Op::Put(key, schema::auth_enabled_value(is_enabled))));
     }
@@ -197,7 +202,8 @@ impl Store {
         let name = user.name.clone();
         self.tokens.remove_user(&name);
         self.put_user(user, ops);
-        self.same_password_since.insert(name, self.revision);
+        let now = Since { created: self.revision, password: self.revision };
+        self.since.entry(name).or_insert(now).password = self.revision;
     }
 
     fn put_role(&mut self, role: Role, ops: &mut Ops) {
@@ -242,12 +248,12 @@ impl Store {
     }
 
     fn delete_user(&mut self, name: &str, ops: &mut Ops) -> Result<(), AuthRefusal> {
-        if self.is_enabled() && name == ROOT {
+        if self.is_enabled && name == ROOT {
             return Err(AuthRefusal::InvalidManagement);
         }
         let user = self.users.remove(name.as_bytes()).ok_or(AuthRefusal::UserNotFound)?;
         self.tokens.remove_user(&user.name);
-        self.same_password_since.remove(&user.name);
+        self.since.remove(&user.name);
         ops.push((schema::AUTH_USERS, Op::Delete(user.name)));
         self.commit_revision(ops);
         Ok(())
@@ -282,7 +288,7 @@ impl Store {
     }
 
     fn revoke_role(&mut self, user: &str, role: &str, ops: &mut Ops) -> Result<(), AuthRefusal> {
-        if self.is_enabled() && user == ROOT && role == ROOT_ROLE {
+        if self.is_enabled && user == ROOT && role == ROOT_ROLE {
             return Err(AuthRefusal::InvalidManagement);
         }
         let mut user = self.user(user)?;
@@ -307,7 +313,7 @@ impl Store {
 
     /// Deletes a role and revokes it from all users.
     fn delete_role(&mut self, name: &str, ops: &mut Ops) -> Result<(), AuthRefusal> {
-        if self.is_enabled() && name == ROOT_ROLE {
+        if self.is_enabled && name == ROOT_ROLE {
             return Err(AuthRefusal::InvalidManagement);
         }
         let role = self.roles.remove(name.as_bytes()).ok_or(AuthRefusal::RoleNotFound)?;

@@ -26,6 +26,32 @@ const HASH_LEN: usize = 31;
 #[error("bcrypt: password length exceeds 72 bytes")]
 pub struct TooLong;
 
+/// Refuses a new password that nobody can have meant. The API takes any password, as etcd's does.
+pub fn check_new_password(password: &str) -> Result<(), &'static str> {
+    if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) || password.contains(char::is_control) {
+        return Err("give a password of one line, with 1 to 72 bytes");
+    }
+    if is_placeholder(password.trim()) {
+        return Err(
+            "this is what a template or script writes for a missing password; give a real one",
+        );
+    }
+    Ok(())
+}
+
+/// For example, `jq -r` writes `null` for a missing field. Each client with the same script could
+/// log in, so nobody would notice.
+fn is_placeholder(text: &str) -> bool {
+    const WORDS: [&str; 9] =
+        ["", "~", "null", "nil", "none", "undefined", "<nil>", "<no value>", "<none>"];
+    const BRACKETS: [(&str, char); 3] = [("${", '}'), ("$(", ')'), ("{{", '}')];
+    let is_variable =
+        |name: &str| name.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'));
+    WORDS.iter().any(|word| text.eq_ignore_ascii_case(word))
+        || BRACKETS.iter().any(|(start, end)| text.starts_with(start) && text.contains(*end))
+        || text.strip_prefix('$').is_some_and(is_variable)
+}
+
 /// Hashes a new password. Takes long: about 60 ms with a cost of 10, and twice as long with each
 /// further step.
 pub fn hash_password(password: &str, salt: [u8; 16], cost: u32) -> Result<String, TooLong> {
@@ -131,6 +157,18 @@ mod tests {
         }
         for damaged in ["", "$2a$", &secret[1..], &secret[..59], "$2a$99$", "$3a$04$"] {
             assert!(!verify_password("secret", damaged.as_bytes()), "{damaged}");
+        }
+    }
+
+    #[test]
+    fn the_words_for_a_missing_password_are_no_password() {
+        for text in
+            ["", " ", "a\nb", "null", "NULL", "None", "<no value>", "$PW", "${pw}", "{{ pw }}"]
+        {
+            assert!(check_new_password(text).is_err(), "{text}");
+        }
+        for text in ["nullable", "$ecret", "${x9!", "two words", "ö"] {
+            assert_eq!(check_new_password(text), Ok(()), "{text}");
         }
     }
 

@@ -1,8 +1,8 @@
-//! How far the first setup of authentication has come.
+//! How far the setup of authentication has come.
 
-use super::{ROOT, ROOT_ROLE, Store, Switch, has_root_role};
+use super::{ROOT, ROOT_ROLE, Store, has_root_role};
 
-/// The requests that enable authentication for the first time, in their order.
+/// The requests that enable authentication, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SetupStep {
     /// Add the user `root`.
@@ -16,9 +16,9 @@ pub enum SetupStep {
 }
 
 impl Store {
-    /// Returns the next step, or `None` if authentication has ever been enabled.
+    /// Returns the next step, or `None` if authentication is enabled.
     pub(super) fn setup_step(&self) -> Option<SetupStep> {
-        if self.switch != Switch::NeverEnabled {
+        if self.is_enabled {
             return None;
         }
         Some(match self.users.get(ROOT.as_bytes()) {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::check::Access;
 use super::{
-    GrantEffect, Ops, ROOT, ROOT_ROLE, RoleOrder, SetupStep, Status, Store, Switch, has_password,
+    GrantEffect, Ops, Proof, ROOT, ROOT_ROLE, RoleOrder, SetupStep, Status, Store, has_password,
     is_valid_range, tokens,
 };
 use crate::command::{AuthRequest, Author, Command};
@@ -72,22 +72,20 @@ impl Auth {
         self.store.read().check(author, command, lessor)
     }
 
-    /// Takes over the state of `other`, which comes from a snapshot. Tokens stay valid only at the same auth revision: two
-    /// states do not show whether an entry between them has ended a token.
+    /// Takes over the state of `other`, which comes from a snapshot. Logins stay valid only at the same auth revision: two
+    /// states do not show whether an entry between them has ended a login.
     pub(crate) fn replace(&self, mut other: Store) {
         let mut store = self.store.write();
         if other.status() == store.status() {
             std::mem::swap(&mut other.tokens, &mut store.tokens);
+            std::mem::swap(&mut other.since, &mut store.since);
         }
         self.publish(other.status());
         *store = other;
     }
 
     pub(crate) fn take(&self) -> Store {
-        std::mem::replace(
-            &mut *self.store.write(),
-            Store::new(Switch::NeverEnabled, 0, vec![], vec![]),
-        )
+        std::mem::replace(&mut *self.store.write(), Store::new(false, 0, vec![], vec![]))
     }
 
     fn publish(&self, status: Status) {
@@ -110,7 +108,7 @@ impl Auth {
         self.store.read().status()
     }
 
-    /// Returns what the first setup of authentication still needs. `None` is final.
+    /// Returns what is still needed to enable authentication.
     pub fn setup_step(&self) -> Option<SetupStep> {
         self.store.read().setup_step()
     }
@@ -144,11 +142,20 @@ impl Auth {
         self.store.read().users.contains_key(name)
     }
 
+    /// Returns the auth revision before which a user's logins have ended; `None` if there is no such user.
+    pub fn logins_since(&self, user: &[u8], proof: Proof) -> Option<u64> {
+        let since = *self.store.read().since.get(user)?;
+        Some(match proof {
+            Proof::Token => since.password,
+            Proof::Certificate => since.created,
+        })
+    }
+
     /// Refuses the author of a signed token whose user was deleted since, or may have got another password. One with a later
     /// revision passes: its user may not be applied here yet.
     pub fn check_signed(&self, author: &Author) -> Result<(), AuthRefusal> {
-        self.checked(|store| match store.same_password_since.get(&author.username) {
-            Some(since) if *since <= author.revision => Ok(()),
+        self.checked(|store| match store.since.get(&author.username) {
+            Some(since) if since.password <= author.revision => Ok(()),
             _ if author.revision > store.revision => Ok(()),
             None if author.revision == store.revision => Err(AuthRefusal::UserNotFound),
             Some(_) | None => Err(AuthRefusal::RevisionOld),
@@ -198,13 +205,13 @@ impl Auth {
         check: impl FnOnce(&Store) -> Result<(), AuthRefusal>,
     ) -> Result<(), AuthRefusal> {
         let store = self.store.read();
-        if store.is_enabled() { check(&store) } else { Ok(()) }
+        if store.is_enabled { check(&store) } else { Ok(()) }
     }
 
     /// Returns the password hash of a user, and the auth revision.
     pub fn password_hash(&self, user: &str) -> Result<(Bytes, u64), AuthRefusal> {
         let store = self.store.read();
-        if !store.is_enabled() {
+        if !store.is_enabled {
             return Err(AuthRefusal::NotEnabled);
         }
         let user = store.users.get(user.as_bytes()).ok_or(AuthRefusal::AuthenticationFailed)?;
@@ -253,7 +260,7 @@ impl Auth {
     /// Returns the roles of a user. Only administrators may ask for another one.
     pub fn roles_of(&self, author: &Author, user: &str) -> Result<Vec<String>, AuthRefusal> {
         let store = self.store.read();
-        if store.is_enabled() && author.username != user {
+        if store.is_enabled && author.username != user {
             store.check_admin(author)?;
         }
         store.user(user).map(|user| user.roles)
@@ -270,7 +277,7 @@ impl Auth {
             let user = store.users.get(&author.username);
             user.is_some_and(|user| user.roles.iter().any(|granted| granted == role))
         };
-        if store.is_enabled() && !has_role(author) {
+        if store.is_enabled && !has_role(author) {
             store.check_admin(author)?;
         }
         let permissions = store.role(role)?.key_permission;
@@ -299,7 +306,7 @@ mod tests {
     #[test]
     fn tokens_outlive_a_snapshot_only_at_the_same_auth_revision() {
         const SECRET: &str = "abcdefghijklmnop";
-        let store = |revision| Store::new(Switch::Enabled, revision, Vec::new(), Vec::new());
+        let store = |revision| Store::new(true, revision, Vec::new(), Vec::new());
         let mut before = store(1);
         before.tokens.add(7, SECRET.to_owned(), "root".into());
         let auth = Auth::new(before);
@@ -308,5 +315,19 @@ mod tests {
             auth.author_of(&format!("{SECRET}.7"), Duration::ZERO).is_some()
         });
         assert_eq!(is_valid, [true, false]);
+    }
+
+    #[test]
+    fn a_snapshot_with_other_users_ends_all_logins() {
+        let ann = proto::authpb::User { name: "ann".into(), ..Default::default() };
+        let store = |revision| Store::new(true, revision, vec![ann.clone()], Vec::new());
+        let auth = Auth::new(store(1));
+        let role = proto::etcdserverpb::AuthRoleAddRequest { name: "other".into() };
+        auth.apply(9, AuthRequest::RoleAdd(role), &mut Vec::new()).unwrap();
+        let since = [2, 3].map(|revision| {
+            auth.replace(store(revision));
+            auth.logins_since(b"ann", Proof::Certificate)
+        });
+        assert_eq!(since, [Some(1), Some(3)]);
     }
 }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | etcd's database is copied into `db.converted` | the next start begins again: etcd may have run since |
 //! | a database that etcd has received and not installed takes the place of `db`, as when etcd starts | the same |
-//! | `db` is renamed to `db.etcd`, where it stays until the operator removes it | the next start does the last step |
+//! | `db` is renamed to `db.etcd`, where it stays until a scrub has found the new one intact | the next start does the last step |
 //! | `db.converted` is renamed to `db` | |
 //!
 //! What a restore has made and no etcd has served is not kept: the last step replaces it.
@@ -141,7 +141,7 @@ pub(super) fn set_aside(
         disk.sync_dir(data_dir.snap()).or_fault("sync", data_dir.snap())?;
         let kept = data_dir.snap().join("db.etcd");
         rename(disk, &database, &kept)?;
-        tracing::info!(kept = %kept.display(), "converted etcd's database; the file of etcd is kept");
+        tracing::info!(kept = %kept.display(), "converted etcd's database; the file of etcd is kept until the first scrub");
     }
     Ok(())
 }

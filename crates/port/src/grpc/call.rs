@@ -14,6 +14,7 @@ pub(super) use client::frames::is_grpc;
 use h2::{RecvStream, SendStream};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use http::{Request, Response, StatusCode};
+use proto::side::{self, Side};
 use rpc::Caller;
 use rpc::api::errors;
 use rpc::api::method::{Kind, Method};
@@ -28,7 +29,7 @@ use super::message::{Ended, MessageReader, MessageWriter};
 use super::output::{Output, Piece, Respond};
 use crate::http::connection::{self, Connection};
 use crate::http::handler::Handler;
-use crate::http::timeout;
+use crate::http::{header_value, timeout};
 use crate::metrics::GrpcMetrics;
 use crate::spans::CallSpan;
 use crate::system::pauses;
@@ -70,8 +71,9 @@ pub fn begin(
     };
     handler.grpc_metrics().started(method);
     let open = Open::read(&head.headers, &connection);
+    let side = head.headers.get(side::HEADER).and_then(|it| Some((it, handler.side()?)));
     let span = handler.spans().and_then(|spans| spans.begin(method, &head.headers));
-    let mut call = Call { handler, method, respond, output, started, span };
+    let mut call = Call { handler, method, respond, output, started, span, side: None };
     let Open { encoding, timeout, caller } = match open {
         Ok(open) => open,
         Err(status) => {
@@ -80,6 +82,13 @@ pub fn begin(
             return None;
         }
     };
+    if let Some((wanted, own)) = side {
+        if wanted.to_str().ok().and_then(Side::parse).is_some_and(|it| it.contradicts(own)) {
+            call.end(Err(Status::fixed(Code::FailedPrecondition, side::OTHER_SIDE)));
+            return None;
+        }
+        call.side = Some(Box::new(own));
+    }
     if caller.remote().is_dismissed() {
         call.end(Err(errors::NO_CONNECTION.with_goaway()));
         return None;
@@ -122,6 +131,8 @@ struct Call<H> {
     output: Output,
     started: Instant,
     span: Option<Box<CallSpan>>,
+    /// Set if the client has asked for it.
+    side: Option<Box<Side>>,
 }
 
 // Futures are pinned where they are created and passed by reference: each move into an `async fn` would double their
@@ -205,7 +216,7 @@ impl<H: Handler> Call<H> {
         };
         drop((large, open_write));
         self.handler.grpc_metrics().sent(self.method, payload.message_len());
-        let stream = send_headers(&mut self.respond)?;
+        let stream = send_headers(&mut self.respond, self.side.as_deref())?;
         let mut writer = MessageWriter::new(stream, self.output.clone());
         match writer.send_only(payload).await {
             Ok(()) => {
@@ -227,8 +238,14 @@ impl<H: Handler> Call<H> {
     ) -> Result<Code, Status> {
         let (message, _) = reader.only_message(false).await?;
         self.received(&message);
-        let Self { handler, method, respond, output, .. } = self;
-        let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
+        let Self { handler, method, respond, output, side, .. } = self;
+        let mut writer = LazyWriter::new(
+            respond,
+            handler.grpc_metrics(),
+            *method,
+            output.clone(),
+            side.as_deref(),
+        );
         let result = {
             let served = pin!(handler.server_stream(*method, caller, message, &mut writer));
             unless_dismissed(caller, served).await
@@ -241,8 +258,14 @@ impl<H: Handler> Call<H> {
         caller: &Caller,
         reader: &mut MessageReader,
     ) -> Result<Code, Status> {
-        let Self { handler, method, respond, output, .. } = self;
-        let mut writer = LazyWriter::new(respond, handler.grpc_metrics(), *method, output.clone());
+        let Self { handler, method, respond, output, side, .. } = self;
+        let mut writer = LazyWriter::new(
+            respond,
+            handler.grpc_metrics(),
+            *method,
+            output.clone(),
+            side.as_deref(),
+        );
         let result = {
             let served = pin!(handler.bidi_stream(*method, caller, reader, &mut writer));
             // A watch ends by itself, after it has told its watchers where to resume.
@@ -275,7 +298,7 @@ async fn unless_dismissed<T>(
 ) -> Result<T, Status> {
     tokio::select! {
         biased;
-        () = caller.remote().dismissed() => Err(errors::PERMISSIONS_CHANGED),
+        () = caller.remote().dismissed() => Err(errors::OPEN_NEW_STREAM),
         result = work => result,
     }
 }
@@ -303,6 +326,7 @@ pub struct LazyWriter<'a> {
     metrics: &'a GrpcMetrics,
     method: Method,
     output: Output,
+    side: Option<&'a Side>,
 }
 
 impl<'a> LazyWriter<'a> {
@@ -311,15 +335,17 @@ impl<'a> LazyWriter<'a> {
         metrics: &'a GrpcMetrics,
         method: Method,
         output: Output,
+        side: Option<&'a Side>,
     ) -> Self {
-        Self { respond, writer: None, metrics, method, output }
+        Self { respond, writer: None, metrics, method, output, side }
     }
 
     fn begun(&mut self) -> Result<&mut MessageWriter, Disconnected> {
         match &mut self.writer {
             Some(writer) => Ok(writer),
             empty => {
-                let stream = send_headers(self.respond).map_err(|_status| Disconnected)?;
+                let stream =
+                    send_headers(self.respond, self.side).map_err(|_status| Disconnected)?;
                 let mut writer = MessageWriter::new(stream, self.output.clone());
                 // Watches may be idle, and snapshots have their own timeout.
                 if self.method == Method::RangeStream {
@@ -333,7 +359,7 @@ impl<'a> LazyWriter<'a> {
     fn end(self, result: Result<(), Status>) -> Result<Code, Status> {
         let Some(writer) = self.writer else {
             result?;
-            let writer = MessageWriter::new(send_headers(self.respond)?, self.output);
+            let writer = MessageWriter::new(send_headers(self.respond, self.side)?, self.output);
             writer.finish(trailers(None));
             return Ok(Code::Ok);
         };
@@ -406,9 +432,12 @@ fn check_http(head: &http::request::Parts) -> Result<(), (StatusCode, String)> {
     Ok(())
 }
 
-fn send_headers(respond: &mut Respond) -> Result<SendStream<Piece>, Status> {
+fn send_headers(respond: &mut Respond, side: Option<&Side>) -> Result<SendStream<Piece>, Status> {
     let mut response = Response::new(());
     response.headers_mut().insert(CONTENT_TYPE, CONTENT_TYPE_GRPC);
+    if let Some(side) = side {
+        response.headers_mut().insert(side::HEADER, header_value(&side.to_string()));
+    }
     respond.send_response(response, false).map_err(|_closed| errors::CANCELED)
 }
 

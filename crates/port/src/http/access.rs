@@ -1,17 +1,24 @@
 //! Checks of host names and origins (`docs/etcd/http-api.md` §1.3).
 
-use http::header::{
-    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
-    HeaderMap, HeaderValue, ORIGIN,
-};
+use std::net::IpAddr;
 
+use http::header::{
+    ACCEPT_LANGUAGE, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
+    ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN,
+    SEC_WEBSOCKET_KEY, USER_AGENT,
+};
+use http::request::Parts;
+
+use super::{HttpOptions, asks_for_websocket};
 use crate::config::AllowList;
+
+const FOREIGN_ORIGIN: &str = "the Origin is not listed in --cors";
+const FOREIGN_HOST: &str = "the Host of a browser's request is not listed in --host-whitelist";
 
 /// Checks the `Host` of a plain-text request against `allowed`, and returns the text of the refusal. Protects browsers
 /// from DNS rebinding.
 pub fn check_host(headers: &HeaderMap, allowed: &AllowList) -> Result<(), String> {
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let host = without_port(host);
+    let host = without_port(text(headers, HOST));
     if allowed.allows(host) {
         return Ok(());
     }
@@ -31,13 +38,58 @@ fn without_port(host: &str) -> &str {
     host.split_once(':').map_or(host, |(name, _)| name)
 }
 
-/// Returns false for the request of a page whose origin is not listed. CORS headers only keep the response from the page.
-pub fn has_allowed_origin(headers: &HeaderMap, allowed: &AllowList) -> bool {
-    let Some(origin) = headers.get(ORIGIN) else { return true };
-    let origin = origin.to_str().unwrap_or_default();
+/// Refuses the request of a web page that may not call the APIs. CORS headers would only keep the response from the page.
+pub fn check_page(head: &Parts, options: &HttpOptions) -> Result<(), &'static str> {
+    let AllowList::Only(listed) = &options.origins else { return Ok(()) };
+    let headers = &head.headers;
+    let is_own_host = options.tls || is_own_name(without_port(text(headers, HOST)), options);
+    if !is_from_page(headers) {
+        return if is_own_host || !is_plain_browser_get(headers) {
+            Ok(())
+        } else {
+            Err(FOREIGN_HOST)
+        };
+    }
+    let origin = text(headers, ORIGIN);
     // `--cors` needs a port, and browsers leave out the default one.
     let default_port = if origin.starts_with("https:") { 443 } else { 80 };
-    allowed.allows(origin) || allowed.allows(&format!("{origin}:{default_port}"))
+    let is_admitted = listed.contains(origin)
+        || listed.contains(&format!("{origin}:{default_port}"))
+        || (is_own_host && is_same_origin(headers))
+        || (listed.is_empty() && is_websocket_of_program(head));
+    if is_admitted { Ok(()) } else { Err(FOREIGN_ORIGIN) }
+}
+
+/// Returns false for a name that another site could have pointed at this member (DNS rebinding).
+fn is_own_name(host: &str, options: &HttpOptions) -> bool {
+    host == "localhost"
+        || host.parse::<IpAddr>().is_ok()
+        || options.advertised.iter().any(|name| name.eq_ignore_ascii_case(host))
+        || matches!(&options.hosts, AllowList::Only(listed) if listed.contains(host))
+}
+
+/// A page sends no `Origin` with a GET for its own host. But it can neither remove the first of these headers, nor add the
+/// second, which browsers send only over TLS or to loopback names. The `fetch` of Node.js has both.
+fn is_plain_browser_get(headers: &HeaderMap) -> bool {
+    headers.contains_key(ACCEPT_LANGUAGE) && !headers.contains_key("sec-fetch-mode")
+}
+
+/// Python's libraries send the address that they call as the `Origin`, and behind a reverse proxy that is no name of the
+/// member. A page has no influence on the headers of a WebSocket, so their absence shows a program.
+fn is_websocket_of_program(head: &Parts) -> bool {
+    asks_for_websocket(head)
+        && head.headers.contains_key(SEC_WEBSOCKET_KEY)
+        && !head.headers.contains_key(ACCEPT_LANGUAGE)
+        && !text(&head.headers, USER_AGENT).starts_with("Mozilla/")
+}
+
+/// Returns whether a browser may have sent a request, for a port that only members call.
+pub fn is_from_browser(headers: &HeaderMap) -> bool {
+    is_from_page(headers) || headers.contains_key(ACCEPT_LANGUAGE)
+}
+
+fn text(headers: &HeaderMap, name: HeaderName) -> &str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
 /// Returns whether a page in a browser has made the request. The browser adds its client certificate to the requests of any
@@ -48,10 +100,8 @@ pub fn is_from_page(headers: &HeaderMap) -> bool {
 
 /// Returns whether a request comes from no page, or from one of the host that it is sent to.
 pub fn is_same_origin(headers: &HeaderMap) -> bool {
-    let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
-    text(ORIGIN).is_none_or(|origin| {
-        origin.split_once("://").is_some_and(|(_, host)| Some(host) == text(HOST))
-    })
+    let origin = text(headers, ORIGIN).split_once("://");
+    !is_from_page(headers) || origin.is_some_and(|(_, host)| host == text(headers, HOST))
 }
 
 /// Adds the CORS headers for a browser from `request`'s origin.
@@ -79,7 +129,7 @@ pub fn add_cors(request: &HeaderMap, allowed: &AllowList, response: &mut HeaderM
 mod tests {
     use super::*;
 
-    fn headers(name: http::HeaderName, value: &'static str) -> HeaderMap {
+    fn headers(name: HeaderName, value: &'static str) -> HeaderMap {
         HeaderMap::from_iter([(name, HeaderValue::from_static(value))])
     }
 
@@ -93,13 +143,49 @@ mod tests {
         assert_eq!(check_host(&HeaderMap::new(), &AllowList::Any), Ok(()));
     }
 
+    fn passes(origins: &[&str], lines: &str) -> bool {
+        let mut request = http::Request::builder();
+        for (name, value) in lines.split("; ").filter_map(|line| line.split_once(": ")) {
+            request = request.header(name, value);
+        }
+        let options = HttpOptions {
+            origins: AllowList::Only(origins.iter().map(ToString::to_string).collect()),
+            advertised: vec!["m1.example".into()],
+            ..HttpOptions::metrics_only()
+        };
+        check_page(&request.body(()).unwrap().into_parts().0, &options).is_ok()
+    }
+
     #[test]
     fn an_origin_may_leave_out_its_default_port() {
-        let allowed = AllowList::Only(["https://a:443".into(), "http://b:8080".into()].into());
-        let passes = |origin| has_allowed_origin(&headers(ORIGIN, origin), &allowed);
+        let passes =
+            |origin| passes(&["https://a:443", "http://b:8080"], &format!("origin: {origin}"));
         assert!(passes("https://a") && passes("http://b:8080"));
         assert!(!passes("http://a") && !passes("http://b") && !passes("null"));
-        assert!(has_allowed_origin(&HeaderMap::new(), &allowed));
+    }
+
+    #[test]
+    fn by_default_programs_pass_and_foreign_pages_do_not() {
+        const SOCKET: &str = "upgrade: websocket; sec-websocket-key: a";
+        for lines in [
+            "host: tunnel.example",
+            "host: tunnel.example; accept-language: *; sec-fetch-mode: cors",
+            "host: localhost:2379; accept-language: en",
+            "host: [::1]:2379; origin: http://[::1]:2379",
+            "host: M1.example:2379; origin: http://M1.example:2379",
+            &format!("host: 10.0.0.1:2379; origin: https://proxy.example; {SOCKET}"),
+        ] {
+            assert!(passes(&[], lines), "{lines}");
+        }
+        for lines in [
+            "host: localhost:2379; origin: http://localhost:8080",
+            "host: localhost:2379; origin: null",
+            "host: rebound.example; origin: http://rebound.example",
+            "host: rebound.example; accept-language: en",
+            &format!("host: localhost; origin: http://a; user-agent: Mozilla/5.0; {SOCKET}"),
+        ] {
+            assert!(!passes(&[], lines), "{lines}");
+        }
     }
 
     #[test]

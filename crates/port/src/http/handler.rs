@@ -39,6 +39,11 @@ pub trait Handler: 'static {
         &OPEN
     }
 
+    /// Returns the cluster and timeline, if calls are served by a member.
+    fn side(&self) -> Option<proto::side::Side> {
+        None
+    }
+
     /// Serves a unary method.
     fn unary(
         &self,

@@ -41,6 +41,22 @@ pub struct HttpOptions {
     pub origins: AllowList,
     /// `--host-whitelist`.
     pub hosts: AllowList,
+    /// The hosts in `--advertise-client-urls`.
+    pub advertised: Vec<String>,
+}
+
+impl HttpOptions {
+    /// Returns those of a listener for metrics, without TLS.
+    pub fn metrics_only() -> Self {
+        Self {
+            metrics_only: true,
+            gateway: false,
+            tls: false,
+            origins: AllowList::Any,
+            hosts: AllowList::Any,
+            advertised: Vec::new(),
+        }
+    }
 }
 
 /// Converts text to a header value. Text that is not allowed in a header becomes an empty value.

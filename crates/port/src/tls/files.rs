@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use ::client::tls::{
-    RuleVerifier, Rules, read_pair, read_revoked, read_roots, read_whole_roots, system_roots,
-};
+use ::client::tls::{RuleVerifier, Rules, read_pair, read_roots, read_whole_roots, system_roots};
 use ::client::x509::{Revoked, Roots};
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
@@ -19,7 +17,7 @@ use tracing::info;
 
 use super::content::{CHECK_WAIT, Content, Reading};
 use super::open::OpenConnections;
-use super::{Error, Pair};
+use super::{Error, Pair, read_revocations};
 use crate::config::TlsInfo;
 
 /// Time between two checks of the files, and of the certificates of open connections.
@@ -116,7 +114,7 @@ impl<T: Send + Sync + 'static> Configured<T> {
         });
         let revoked = info.crl_file.clone();
         let revoked =
-            revoked.map(|path| Content::new(vec![path.clone()], move |_| read_revoked(&path)));
+            revoked.map(|path| Content::new(vec![path.clone()], move |_| read_revocations(&path)));
         let has_files = pair.is_some() || roots.is_some() || revoked.is_some();
         let configured = Arc::new(Self {
             pair: pair.transpose()?,

@@ -12,6 +12,7 @@ mod generate;
 mod open;
 mod own;
 mod pace;
+mod revocations;
 mod server;
 mod suites;
 mod upstream;
@@ -28,6 +29,7 @@ use crate::config::{Tls, TlsInfo, TlsVersion};
 use crate::logging::io_text;
 use proto::url::Url;
 
+pub use self::revocations::read_revocations;
 pub use client::ClientTls;
 pub use files::CHECK_INTERVAL;
 pub use generate::self_signed;

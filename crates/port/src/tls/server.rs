@@ -98,8 +98,11 @@ impl ServerTls {
     }
 
     /// Adds the name in the client's certificate. Only `--client-cert-auth` makes that name a user.
-    pub fn identify<S>(&self, remote: rpc::Remote, stream: &TlsStream<S>) -> rpc::Remote {
+    pub fn identify<S>(&self, mut remote: rpc::Remote, stream: &TlsStream<S>) -> rpc::Remote {
         let connection = stream.get_ref().1;
+        let leaf = connection.peer_certificates().and_then(<[_]>::first);
+        remote.serial =
+            leaf.and_then(|der| Some(Certificate::parse(der).ok()?.serial_text().into()));
         match client_common_name(connection) {
             Some(name) => remote.with_common_name(Some(name.into()), self.names_users),
             // This text stands in for the name in the audit log, and is never a user.

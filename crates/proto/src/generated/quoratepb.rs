@@ -23,6 +23,13 @@ pub struct UsageResponse {
     pub largest: ::prost::alloc::vec::Vec<Space>,
     #[prost(message, repeated, tag = "6")]
     pub most_rewritten: ::prost::alloc::vec::Vec<Space>,
+    /// What the quota counts beside keys. Set for the empty prefix.
+    #[prost(uint64, tag = "7")]
+    pub leases: u64,
+    #[prost(uint64, tag = "8")]
+    pub lease_bytes: u64,
+    #[prost(uint64, tag = "9")]
+    pub auth_bytes: u64,
 }
 /// A prefix or a key. Bytes are those that the quota counts.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -227,8 +234,6 @@ pub struct InfoResponse {
     pub open_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "7")]
     pub allows_any_origin: bool,
-    #[prost(bool, tag = "8")]
-    pub allows_any_host: bool,
     #[prost(bool, tag = "9")]
     pub serves_v2: bool,
     #[prost(message, repeated, tag = "10")]
@@ -241,6 +246,27 @@ pub struct InfoResponse {
     /// One for each port. A port without a list has an empty one.
     #[prost(message, repeated, tag = "13")]
     pub revocation_lists: ::prost::alloc::vec::Vec<RevocationList>,
+    /// The settings that must be equal on all members.
+    #[prost(message, repeated, tag = "14")]
+    pub equal_settings: ::prost::alloc::vec::Vec<Setting>,
+    #[prost(bool, tag = "15")]
+    pub skips_fsync: bool,
+    /// Peer URLs that need no certificate.
+    #[prost(string, repeated, tag = "16")]
+    pub open_peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether a certificate or a signed token can name a user.
+    #[prost(bool, tag = "17")]
+    pub admits_without_password: bool,
+    #[prost(bool, tag = "18")]
+    pub has_root_without_password: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Setting {
+    /// The flag, without hyphens before it.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevocationList {
@@ -255,6 +281,9 @@ pub struct RevocationList {
     /// Why the file cannot be used. The count and the digest then say nothing.
     #[prost(string, tag = "4")]
     pub error: ::prost::alloc::string::String,
+    /// Entries that the file has lost with the list of their CA, and that count until a restart.
+    #[prost(uint64, tag = "5")]
+    pub kept: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeerRepair {

@@ -194,7 +194,7 @@ fn reopens(proxy: &Proxy, caller: &Caller, status: &Status, has_begun: bool) -> 
         return has_begun && !proxy.shared.cluster.lacks_leader();
     }
     // Only the client can log in.
-    is_transient(status) && *status != errors::PERMISSIONS_CHANGED
+    is_transient(status) && *status != errors::OPEN_NEW_STREAM
 }
 
 /// Makes a call with one request. Only a read is sent again after a member may have executed it.

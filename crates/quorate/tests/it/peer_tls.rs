@@ -100,8 +100,9 @@ async fn certificates_and_authorities_are_replaced_while_members_serve() {
             format!("using changed TLS files\",\"files\":\"{}", old.path(&place.name).display());
         server.wait_for_line(&name);
     }
-    // Streams that show the former certificates are renewed now.
-    tokio::time::sleep(Duration::from_secs(7)).await;
+    // The first member may have renewed its streams before the last had its new certificate.
+    old.write("ca.pem", &format!("{new_ca}{old_ca}"));
+    tokio::time::sleep(Duration::from_secs(12)).await;
     old.write("ca.pem", &new_ca);
     tokio::time::sleep(Duration::from_secs(12)).await;
     ended.store(true, Ordering::Relaxed);

@@ -38,11 +38,11 @@ async fn remove_under_writes(after_leader: usize) {
             (format!("{writer}"), format!("{number}"))
         });
     }
-    until("writes", async || other.get("15").await.unwrap().is_some()).await;
+    until("writes", async || other.get("15").await.expect("a quorum").is_some()).await;
     // A cluster refuses removals in its first seconds.
     until("the removal", async || other.cluster().member_remove(removal).await.is_ok()).await;
     for (key, failed) in in_time("the failures", writers.join_all()).await {
-        assert_ne!(other.get(key).await.unwrap().unwrap(), failed);
+        assert_ne!(other.get(key).await.expect("a quorum").expect("a value"), failed);
     }
 }
 

@@ -26,6 +26,8 @@ pub struct Remote {
     common_name: Option<Arc<str>>,
     /// Whether that name counts as a user.
     names_user: bool,
+    /// That of its certificate, in hexadecimal digits.
+    pub serial: Option<Arc<str>>,
     /// Only a connection with a certificate has one.
     dismissal: Option<Arc<Dismissal>>,
 }

@@ -16,6 +16,7 @@ mod command_line;
 mod data_dir;
 mod document;
 mod environment;
+pub(crate) mod equal;
 mod exit;
 mod features;
 mod file;

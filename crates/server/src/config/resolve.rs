@@ -63,8 +63,8 @@ pub(super) fn config(
         http: Http {
             grpc_gateway: values.bool("enable-grpc-gateway"),
             v2: values.bool("enable-v2"),
-            cors: allow_list(values.words("cors")),
-            host_whitelist: allow_list(values.words("host-whitelist")),
+            cors: allow_list(values.words("cors"), AllowList::Only(BTreeSet::new())),
+            host_whitelist: allow_list(values.words("host-whitelist"), AllowList::Any),
             reuse_port: values.bool("socket-reuse-port"),
         },
         tls: tls(values).map_err(Exit::invalid)?,
@@ -409,8 +409,11 @@ fn limits(values: &Values, notices: &mut Vec<Notice>) -> Limits {
     }
 }
 
-fn allow_list(words: Vec<String>) -> AllowList {
-    if words.is_empty() || words.iter().any(|word| word == "*") {
+fn allow_list(words: Vec<String>, if_empty: AllowList) -> AllowList {
+    if words.iter().all(String::is_empty) {
+        return if_empty;
+    }
+    if words.iter().any(|word| word == "*") {
         return AllowList::Any;
     }
     AllowList::Only(words.into_iter().collect::<BTreeSet<_>>())

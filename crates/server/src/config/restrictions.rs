@@ -169,7 +169,9 @@ pub(super) fn check_replaced(
                 }
                 _ => differs && (DATA.contains(&flag) || !file.is_default(flag)),
             };
-            !source.is_default(flag) && (is_contradicted || !is_in_force(file, flag))
+            // Without `--cors=*`, a member admits less.
+            let opens = flag == "cors" && source.words(flag) == ["*"];
+            !source.is_default(flag) && !opens && (is_contradicted || !is_in_force(file, flag))
         };
         let is_variable_dropped = |text: &String| {
             let mut parsed = Values::default();
@@ -227,8 +229,18 @@ pub(super) fn check_variables(environment: &Environment, values: &Values) -> Res
 pub(super) fn check_listeners(config: &Config, notices: &mut Vec<Notice>) -> Result<(), String> {
     let urls = &config.urls;
     let clients = [&urls.listen_client, &urls.listen_client_http, &urls.listen_metrics];
-    check_side(&config.tls.client, false, clients.into_iter().flatten().any(Url::is_secure))?;
+    let has_tls = clients.into_iter().flatten().any(Url::is_secure);
+    check_side(&config.tls.client, false, has_tls)?;
     check_side(&config.tls.peer, true, urls.listen_peer.iter().any(Url::is_secure))?;
+    // A certificate without any URL for it asks for TLS in vain.
+    let TlsInfo { cert_file, auto, .. } = &config.tls.client;
+    let unused = [("cert-file", cert_file.is_some()), ("auto-tls", *auto)];
+    let unused = unused.into_iter().find_map(|(flag, is_set)| (is_set && !has_tls).then_some(flag));
+    let client_flag = given(&config.tls.client, false).next().or(unused);
+    check_plain_urls(client_flag, urls.listen_client.iter().chain(&urls.listen_client_http))?;
+    // Outgoing connections need the other flags while members change to TLS one by one.
+    let peer_flag = config.tls.peer.client_cert_auth.then_some("peer-client-cert-auth");
+    check_plain_urls(peer_flag, urls.listen_peer.iter())?;
     if given(&config.tls.peer, true).next().is_some() {
         for url in urls.listen_peer.iter().filter(|url| !url.is_secure()) {
             let text = "scheme is http or unix; certificates of peers are not checked on this URL";
@@ -236,6 +248,19 @@ pub(super) fn check_listeners(config: &Config, notices: &mut Vec<Notice>) -> Res
         }
     }
     Ok(())
+}
+
+/// Refuses a URL at which other machines would bypass the TLS that `flag` asks for.
+fn check_plain_urls<'a>(
+    flag: Option<&str>,
+    mut urls: impl Iterator<Item = &'a Url>,
+) -> Result<(), String> {
+    let open = urls.find(|url| !url.is_secure() && !url.is_local());
+    let (Some(flag), Some(url)) = (flag, open) else { return Ok(()) };
+    Err(format!(
+        "--{flag} would have no effect at {url}, which admits everyone. Use https there, or a \
+         loopback address. Probes can use --listen-metrics-urls"
+    ))
 }
 
 fn check_side(info: &TlsInfo, is_peer: bool, has_tls: bool) -> Result<(), String> {
@@ -306,6 +331,23 @@ mod tests {
         let error = loaded(words, file).err().unwrap_or_else(|| panic!("{words} {file} starts"));
         let is_named = error.contains(setting) && error.contains("would have no effect");
         assert!(is_named && error.contains(reason), "{words} {file}: {error}");
+    }
+
+    #[test]
+    fn only_local_urls_and_metrics_may_lack_the_tls_that_checks_certificates() {
+        let flags = "--cert-file=c --key-file=k --client-cert-auth --trusted-ca-file=a \
+            --advertise-client-urls=https://a:1 --listen-metrics-urls=http://0.0.0.0:3";
+        let beside = |url| format!("{flags} --listen-client-urls=https://0.0.0.0:1,{url}");
+        for url in ["http://127.0.0.1:2", "http://localhost:2", "http://[::1]:2", "unix://a:2"] {
+            loaded(&beside(url), "").unwrap();
+        }
+        assert_refused(&beside("http://0.0.0.0:2"), "", "--client-cert-auth", "admits everyone");
+        let plain = "--cert-file=c --key-file=k --listen-client-urls=http://0.0.0.0:2 \
+            --advertise-client-urls=http://a:2";
+        assert_refused(plain, "", "--cert-file", "admits everyone");
+        let peers = "--peer-cert-file=c --peer-key-file=k --peer-client-cert-auth \
+            --listen-peer-urls=https://0.0.0.0:4,http://10.0.0.1:5";
+        assert_refused(peers, "", "--peer-client-cert-auth", "admits everyone");
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use machine::{PASSWORD_BYTES_MAX, ROOT};
+use machine::{ROOT, check_new_password};
 use port::logging::{Level, Notice, io_text};
 use service::InitialRoot;
 
@@ -72,9 +72,7 @@ fn read(path: &Path) -> Result<String, String> {
 /// Drops the end of the line, which editors and `echo` add.
 fn checked(text: &str) -> Result<String, String> {
     let password = text.trim_end_matches(['\r', '\n']);
-    if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) || password.contains(char::is_control) {
-        return Err(format!("give a password of one line, with 1 to {PASSWORD_BYTES_MAX} bytes"));
-    }
+    check_new_password(password)?;
     let flag = password.strip_prefix("--").and_then(|rest| rest.split('=').next());
     if flag.and_then(table::find).is_some() {
         return Err("another flag stands in the place of the password; give a password".to_owned());

@@ -319,8 +319,8 @@ const SECURITY: &[Flag] = flags! {
     "peer-crl-file": Text = "", Nowhere, "Revocation list (PEM or DER) of peers' certificates.";
     "cipher-suites": Words = "", Top,
         "TLS 1.2 cipher suites by their Go names; empty for a good choice.";
-    "cors": Origins = "*", Translated,
-        "Origins that browsers may call from; * for all. See docs/concepts/security.md.";
+    "cors": Origins = "", Translated,
+        "Origins of web pages that may call the APIs; * for all. See docs/concepts/security.md.";
     "host-whitelist": Hosts = "*", Translated,
         "Host headers accepted on listeners without TLS; * for all.";
     "tls-min-version": Text = "TLS1.2", Top, "Lowest TLS version: TLS1.2 or TLS1.3.";
@@ -505,8 +505,8 @@ const AUDIT: &[Flag] = flags! {
 const ROOT: &[Flag] = flags! {
     "initial-root-password": Text = "", Top,
         "Add the user root with this password, and enable authentication, before the first client \
-         is served. Later changes of root and `auth disable` stay in force. Prefer the variable or \
-         a file, because `ps` shows flags. See docs/guides/users.md.";
+         is served. Each start enables it again, and keeps an existing password. Prefer the \
+         variable or a file, because `ps` shows flags. See docs/guides/users.md.";
     "initial-root-password-file": Text = "", Top,
         "Like --initial-root-password, with the password in this file.";
     "initial-root-cert-auth": Bool = "false", Top,

@@ -332,7 +332,7 @@ fn defaults_are_those_of_etcd() {
     assert_eq!(config.limits.concurrent_streams_max, u32::MAX);
     assert_eq!(config.limits.keepalive_interval, Some(Duration::from_hours(2)));
     assert_eq!(config.limits.watch_progress_interval, Duration::from_mins(10));
-    assert_eq!(config.http.cors, AllowList::Any);
+    assert_eq!(config.http.cors, AllowList::Only([].into()));
     assert_eq!(config.auth.token, TokenKind::Simple);
     assert_eq!(config.monitoring.warning_unary_request_duration, Duration::from_millis(300));
     assert_eq!(config.memory.value_cache_bytes, 24 << 20);

@@ -112,7 +112,9 @@ impl Values {
 pub(super) fn default_of(flag: &Flag) -> Value {
     match flag.kind {
         Kind::Urls if flag.default.is_empty() => Value::Urls(Vec::new()),
-        Kind::Words | Kind::RepeatedWords | Kind::UniqueWords if flag.default.is_empty() => {
+        Kind::Words | Kind::RepeatedWords | Kind::UniqueWords | Kind::Origins
+            if flag.default.is_empty() =>
+        {
             Value::Words(Vec::new())
         }
         _ => flag

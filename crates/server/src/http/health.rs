@@ -9,8 +9,10 @@ use node::{HealthStatus, Shedding};
 use port::http::body::ResponseBody;
 use port::http::health::report;
 use port::http::text;
+use port::system::memory;
 use proto::etcdserverpb::{AlarmType, RangeRequest};
 use rpc::api::errors;
+use rpc::pressure::Level;
 
 use super::serving::Serving;
 
@@ -62,6 +64,9 @@ impl Check {
             Self::SerializableRead if gate.shedding() == Some(Shedding::Stalled) => {
                 Err(errors::DISK_STALLED.message.into_owned())
             }
+            Self::SerializableRead if memory::current_level() >= Level::Critical => {
+                Err(errors::MEMORY_LOW.message.into_owned())
+            }
             Self::Alive | Self::SerializableRead => probe(serving, true).await,
             Self::LinearizableRead => probe(serving, false).await,
         }
@@ -72,7 +77,8 @@ impl Check {
 async fn probe(serving: &Serving, serializable: bool) -> Result<(), String> {
     check_alive(serving)?;
     let status = serving.services.status();
-    if !serializable && (!status.is_announced() || serving.services.options().auth.awaits_root()) {
+    let awaits_root = serving.services.options().auth.awaits_root(serving.services.reader().auth());
+    if !serializable && (!status.is_announced() || awaits_root) {
         return Err(errors::CATCHING_UP.message.into_owned());
     }
     let request = RangeRequest {
@@ -139,6 +145,11 @@ async fn is_unhealthy(serving: &Serving, query: &str) -> Option<String> {
         }
     }
     let serializable = is_serializable(query);
+    // As with NOSPACE, writes fail, and a liveness probe must not restart the member for that.
+    let minds_space = !serializable && !parameters(query, "exclude").any(|it| it == "NOSPACE");
+    if minds_space && memory::current_level() >= Level::Low {
+        return Some("SHORT OF MEMORY".into());
+    }
     if !serializable && serving.services.status().leader() == 0 {
         return Some("RAFT NO LEADER".into());
     }

@@ -67,10 +67,10 @@ pub async fn respond(
     let mut response = if head.method == Method::OPTIONS {
         Response::new(ResponseBody::from(Bytes::new()))
     } else if is_api(head.uri.path())
-        && !access::has_allowed_origin(&head.headers, &options.origins)
+        && let Err(reason) = access::check_page(&head, options)
     {
-        audit_denial(&serving, &head, "the Origin is not listed in --cors");
-        text(StatusCode::FORBIDDEN, "the Origin of the request is not listed in --cors\n")
+        audit_denial(&serving, &head, reason);
+        text(StatusCode::FORBIDDEN, format!("{reason}\n"))
     } else {
         routed(serving, options, &head, body).await
     };

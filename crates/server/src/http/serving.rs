@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Response, Uri};
+use machine::History;
 use port::http::HttpOptions;
 use port::http::body::{RequestBody, ResponseBody};
 use port::http::handler::Handler;
@@ -15,6 +16,7 @@ use port::metrics::GrpcMetrics;
 use port::spans::Spans;
 use port::system::drain::Draining;
 use port::system::gate::Gate;
+use proto::side::Side;
 use rpc::Caller;
 use rpc::api::method::Method;
 use rpc::api::payload::Payload;
@@ -53,6 +55,12 @@ impl Handler for Serving {
 
     fn spans(&self) -> Option<&Spans> {
         self.spans.as_ref()
+    }
+
+    fn side(&self) -> Option<Side> {
+        let status = self.services.status();
+        let (cluster, History { origin, first_request }) = (status.cluster(), status.history());
+        Some(Side { cluster, origin: origin.into(), first_request: first_request.into() })
     }
 
     fn gate(&self) -> &Gate {

@@ -156,6 +156,8 @@ pub(super) fn fixed(config: &Config) -> Vec<Family> {
     families! {
         gauges "etcd_server_version" = [(labels(&[("server_version", ETCD_VERSION)]), 1.0)],
             "Which version is running. 1 for 'server_version' label with current version.";
+        gauges "quorate_build_info" = [(labels(&[("version", env!("CARGO_PKG_VERSION"))]), 1.0)],
+            "Quorate's release, in the label version.";
         gauges "etcd_server_feature_enabled" = features,
             "Whether or not a feature is enabled. 1 is enabled, 0 is not.";
     }

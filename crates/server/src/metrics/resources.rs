@@ -1,4 +1,4 @@
-//! Metrics of what a member can run out of: memory, disk space and client connections.
+//! Metrics of what a member can run out of: memory, disk space, client connections, and the time of its certificates.
 
 #![expect(clippy::cast_precision_loss, reason = "sizes stay below 2^53")]
 
@@ -11,12 +11,14 @@ use parking_lot::Mutex;
 use port::metrics::family::{Family, families, labels};
 use port::system::connections::Connections;
 use port::system::memory;
+use proto::quoratepb::CertificateFile;
 use storage::Disk as _;
 use storage::os::OsDisk;
 
 use crate::config::{Config, Memory};
 
 const SPACE_INTERVAL: Duration = Duration::from_secs(2);
+const CERTIFICATES_INTERVAL: Duration = Duration::from_secs(30);
 /// An older measurement is shown as NaN, so that a hung file system does not look as if it had room.
 const SPACE_AGE_MAX: Duration = Duration::from_secs(6);
 
@@ -31,6 +33,7 @@ pub struct Resources {
     first_memory_limit: usize,
     /// By the label `directory`.
     spaces: Vec<(&'static str, Arc<Space>)>,
+    certificates: Arc<Mutex<Vec<CertificateFile>>>,
 }
 
 impl Resources {
@@ -41,7 +44,12 @@ impl Resources {
             spaces.push(("wal", watch_space(wal.clone())?));
         }
         let connections = Connections::of_clients(serving_threads, limit_bytes);
-        Ok(Self { connections, first_memory_limit: limit_bytes, spaces })
+        let expiries = crate::inspection::expiries(config);
+        let certificates = match expiries() {
+            none if none.is_empty() => Arc::default(),
+            first => watch("certificates", CERTIFICATES_INTERVAL, first, expiries)?,
+        };
+        Ok(Self { connections, first_memory_limit: limit_bytes, spaces, certificates })
     }
 
     pub(super) fn families(&self) -> Vec<Family> {
@@ -54,7 +62,13 @@ impl Resources {
         });
         let (open, open_max) = self.connections.usage();
         let memory_limit = memory::current_limit().unwrap_or(self.first_memory_limit);
+        let certificates = self.certificates.lock();
+        let expiries = certificates
+            .iter()
+            .map(|file| (labels(&[("file", &file.path)]), file.expires_ms as f64 / 1000.0));
         families! {
+            gauges "quorate_certificate_expiry_timestamp_seconds" = expiries,
+                "When the certificate or CA in a file expires.";
             gauge "quorate_memory_used_bytes" = memory::anonymous_bytes() as f64,
                 "Resident anonymous memory, which the memory limit counts.";
             gauge "quorate_memory_limit_bytes" = memory_limit as f64,
@@ -71,18 +85,27 @@ impl Resources {
     }
 }
 
-/// Measures on a thread of its own until the result is dropped, because a scrape must not wait for a hung file system.
 fn watch_space(directory: PathBuf) -> io::Result<Arc<Space>> {
     let measure =
         move || OsDisk.available_bytes(&directory).ok().map(|bytes| (Instant::now(), bytes));
-    let space = Arc::new(Mutex::new(measure()));
-    let shared = Arc::downgrade(&space);
-    std::thread::Builder::new().name("disk-space".to_owned()).spawn(move || {
-        while let Some(space) = shared.upgrade() {
-            std::thread::sleep(SPACE_INTERVAL);
+    watch("disk-space", SPACE_INTERVAL, measure(), measure)
+}
+
+/// Measures on a thread of its own until the result is dropped, because a scrape must not wait for a hung file system.
+fn watch<T: Send + 'static>(
+    name: &str,
+    interval: Duration,
+    first: T,
+    measure: impl Fn() -> T + Send + 'static,
+) -> io::Result<Arc<Mutex<T>>> {
+    let result = Arc::new(Mutex::new(first));
+    let shared = Arc::downgrade(&result);
+    std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+        while let Some(result) = shared.upgrade() {
+            std::thread::sleep(interval);
             let measured = measure();
-            *space.lock() = measured;
+            *result.lock() = measured;
         }
     })?;
-    Ok(space)
+    Ok(result)
 }

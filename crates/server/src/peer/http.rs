@@ -23,7 +23,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use jiff::Timestamp;
 use node::SnapshotFormat;
 use port::http::body::ResponseBody;
-use port::http::{JSON, answer, header_value, method_not_allowed, text};
+use port::http::{JSON, access, answer, header_value, method_not_allowed, text};
 use port::logging::rate_limit::RateLimit;
 use port::system::descriptors;
 use port::tls::ServerTls;
@@ -261,6 +261,9 @@ impl PeerHttp {
         let path = head.uri.path();
         let stream = path.strip_prefix(STREAM_PATH);
         let answered = match (method_of(path), stream) {
+            _ if access::is_from_browser(&head.headers) => {
+                Err(Refused::new(StatusCode::FORBIDDEN, "the peer port serves no browser"))
+            }
             (Some(method), _) if head.method != method => {
                 Ok(method_not_allowed(method).map(Either::Left))
             }

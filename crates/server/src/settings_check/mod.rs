@@ -53,12 +53,6 @@ fn check(config: &Config, environment: &Environment) -> Result<(), Exit> {
              removes no member"
         );
     }
-    if config.auth.root.is_some() && wal::exists(&OsDisk, data_dir.wal()).map_err(start_failed)? {
-        tracing::warn!(
-            "this check does not read the users: despite --initial-root-*, an open cluster stays \
-             open after `auth disable`; run `ctl auth status` after the start"
-        );
-    }
     match holder {
         Holder::Nobody => rehearse(config, ReadOnlyDisk { has_writer: false }),
         Holder::Etcd => rehearse_beside_etcd(config),

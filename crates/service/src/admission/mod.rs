@@ -186,7 +186,9 @@ pub(crate) async fn admit<'a>(
                 return Err(errors::PERMISSION_DENIED);
             }
         }
-        Route::Rpc(method) if context.options.v2 && reserved::bypasses_v2_auth(method) => {
+        Route::Rpc(method)
+            if reserved::bypasses_v2_auth(method) && reserved::is_guarded(context) =>
+        {
             Box::pin(reserved::authorize(context, &permit)).await?;
         }
         Route::Rpc(method) if outlasts_tokens(method) => {
@@ -200,7 +202,7 @@ pub(crate) async fn admit<'a>(
 /// Checks the caller of a long call again, once its result is fixed.
 pub(crate) async fn confirm(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {
     authorize(context, permit)?;
-    if context.options.v2 { reserved::authorize(context, permit).await } else { Ok(()) }
+    if reserved::is_guarded(context) { reserved::authorize(context, permit).await } else { Ok(()) }
 }
 
 /// Waits for a leader if the caller wants one, and until this member knows the current users if that matters.

@@ -1,4 +1,4 @@
-//! Keeps clients of v3 from the keys, leases and users of the v2 API. Members of the same cluster without `--enable-v2` do not.
+//! Keeps clients of v3 from the keys, leases and users of the v2 API.
 //!
 //! No client of v3 changes these keys or uses these leases. While authentication of v2 is enabled, only an administrator sees the
 //! keys, or calls what would get around it: one of v3 if that has authentication, otherwise one of v2.
@@ -19,6 +19,7 @@ use super::identity::author;
 use super::{Permit, Route};
 use crate::auth::v2::login::is_root;
 use crate::auth::v2::store::Store;
+pub(crate) use crate::auth::v2::store::is_guarded;
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
@@ -43,7 +44,7 @@ pub fn lease_id(request_id: u64) -> i64 {
 
 /// Returns whether a lease belongs to the v2 API.
 pub(crate) fn is_lease(context: &Context, id: i64) -> bool {
-    context.options.v2 && has_lease_prefix(id)
+    has_lease_prefix(id) && is_guarded(context)
 }
 
 /// Returns whether a lease ID is among those of the v2 API.

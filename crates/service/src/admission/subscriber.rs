@@ -4,31 +4,35 @@
 //! A call gets no data while its user lacks the permission, but does not end at once. An operator
 //! narrows a role from `readwrite` to `read` by a revocation and a grant. If a watch ended between
 //! the two, its client could not open it again, and Go's `Barrier.Wait` would report success.
+//!
+//! The end of the login ends the call at once. The store records that, because a check could miss
+//! it: a script deletes a user, and adds the name again with another password.
 
 use std::cell::Cell;
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use machine::{Access, Auth, Author};
+use machine::{Access, Auth, Author, Proof};
 use node::Now;
 use rpc::api::errors;
 use rpc::api::status::Status;
 
 use super::Permit;
-use super::identity::{Login, author};
+use super::identity::author;
 use crate::context::Context;
 use crate::into_status::IntoStatus;
 
 /// Time between two checks of a suspended permission.
 const SUSPENDED_POLL: Duration = Duration::from_millis(250);
 
-/// A user who gets the data of a range while it may read them, whatever becomes of its token.
+/// A user who gets the data of a range while it may read them, also after its token has expired.
 #[derive(Debug)]
 pub(crate) struct Subscriber {
     /// Empty for a caller who came without a certificate while authentication was disabled.
     name: Bytes,
-    login: Option<Rc<Login>>,
+    proof: Proof,
+    /// The auth revision of the login. Unknown until the user of a certificate is added.
+    logged_in_at: Cell<Option<u64>>,
     key: Box<[u8]>,
     range_end: Box<[u8]>,
     /// The result of the last check.
@@ -58,9 +62,11 @@ impl Subscriber {
         if is_by_token && author.revision < context.reader().auth().revision() {
             return Err(errors::AUTH_REVISION_OLD);
         }
+        let is_known = is_by_token || context.reader().auth().has_user(&author.username);
         Ok(Self {
             name: author.username,
-            login: permit.login.clone(),
+            proof: if is_by_token { Proof::Token } else { Proof::Certificate },
+            logged_in_at: Cell::new(is_known.then_some(author.revision)),
             key: key.into(),
             range_end: range_end.into(),
             permission: Cell::new(None),
@@ -76,12 +82,11 @@ impl Subscriber {
         let auth = context.reader().auth();
         let timeout = context.options.auth.regrant_timeout;
         let permission = match (self.check_range(auth), self.permission.get()) {
-            (Ok(()), None | Some(Permission::Held)) => Permission::Held,
-            (Err(denied), None) => return Err(denied),
-            (checked, Some(_)) if self.is_locked_out(auth) => {
-                return Err(checked.err().unwrap_or(errors::PERMISSION_DENIED));
+            (checked, _) if self.has_login_ended(auth) => {
+                return Err(checked.err().unwrap_or(errors::AUTH_REVISION_OLD));
             }
-            (Ok(()), Some(Permission::Suspended { .. })) => Permission::Held,
+            (Ok(()), _) => Permission::Held,
+            (Err(denied), None) => return Err(denied),
             (Err(_), Some(Permission::Held)) => Permission::Suspended { since: context.now() },
             (Err(denied), Some(Permission::Suspended { since })) => {
                 if context.since(since) >= timeout {
@@ -122,9 +127,10 @@ impl Subscriber {
             .map_err(IntoStatus::into_status)
     }
 
-    /// Returns whether the caller could not log in again. A later grant is not meant for it then.
-    fn is_locked_out(&self, auth: &Auth) -> bool {
-        let has_old_password = self.login.as_ref().is_some_and(|it| it.author(auth).is_none());
-        auth.is_enabled() && (has_old_password || !auth.has_user(&self.name))
+    /// A later grant is not meant for a caller whose login has ended.
+    fn has_login_ended(&self, auth: &Auth) -> bool {
+        let since = auth.logins_since(&self.name, self.proof);
+        self.logged_in_at.set(self.logged_in_at.get().or(since));
+        auth.is_enabled() && (since.is_none() || since > self.logged_in_at.get())
     }
 }

@@ -62,7 +62,7 @@ pub(crate) fn kind_of(caller: &Caller) -> ClientKind {
 
 fn state(context: &Context) -> State {
     let status = context.status();
-    if context.options.auth.awaits_root() {
+    if context.options.auth.awaits_root(context.reader().auth()) {
         return State::AwaitsRoot;
     }
     if !status.is_announced()

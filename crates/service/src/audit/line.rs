@@ -139,6 +139,7 @@ impl Line {
         out.text("user", &author.user);
         out.text("certificate", author.certificate.as_deref().unwrap_or_default());
         if let Some(remote) = &self.remote {
+            out.text("serial", remote.serial.as_deref().unwrap_or_default());
             out.push(format_args!(",\"address\":\"{remote}\""));
         }
         out.text("claimedUser", &self.claimed_user);

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::v2::store::{Store, Version};
+use super::v2::store::Version;
 use crate::context::Context;
 use crate::watch;
 
@@ -19,23 +19,6 @@ pub(crate) async fn end_waits(context: &Rc<Context>) {
         let current = Some((context.reader().auth().status(), Version::current(context)));
         if std::mem::replace(&mut checked, current) != current {
             context.auth.changed.notify();
-        }
-    }
-}
-
-/// Warns while a member without `--enable-v2` serves data that the users of v2 are meant to protect.
-pub(crate) async fn warn_of_unprotected_v2(context: &Context) {
-    let mut checked = Version::default();
-    loop {
-        context.sleep(INTERVAL).await;
-        let current = Version::current(context);
-        if std::mem::replace(&mut checked, current) != current
-            && Store::current(context).await.is_ok_and(|store| store.is_enabled)
-        {
-            tracing::warn!(
-                "authentication of the v2 API is enabled, but clients of v3 can read and change its nodes and users \
-                 through this member: start it with --enable-v2"
-            );
         }
     }
 }

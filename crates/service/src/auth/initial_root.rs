@@ -18,12 +18,11 @@ use rpc::api::status::{Code, Status};
 use crate::context::Context;
 use crate::write::{log_request, propose};
 
-/// Time between two checks whether the member can propose.
-const POLL: Duration = Duration::from_millis(5);
 /// Time after a failed step, and between two checks of an obstacle.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The first administrator, and whether this process still waits for authentication.
+/// The first administrator, and whether this process has yet to find authentication enabled at the
+/// end of the log.
 pub struct InitialRoot {
     password: Option<String>,
     accepts_certificate: bool,
@@ -58,10 +57,10 @@ pub(crate) async fn run(context: &Context) {
     let Some(root) = &context.options.auth.initial_root else { return };
     let auth = context.reader().auth();
     let mut has_warned = false;
+    // Until then, the rest of the log may still have an `auth disable`.
+    context.status().until(|| context.status().is_announced()).await;
     while let Some(step) = auth.setup_step() {
-        if !context.status().is_announced() {
-            context.sleep(POLL).await;
-        } else if let Some(obstacle) = obstacle(context, root) {
+        if let Some(obstacle) = obstacle(context, root) {
             if !std::mem::replace(&mut has_warned, true) {
                 tracing::warn!("{obstacle}");
             }
@@ -75,13 +74,6 @@ pub(crate) async fn run(context: &Context) {
     }
     root.is_pending.store(false, Ordering::Release);
     context.status().wake_waiters();
-    context.status().until(|| context.status().is_announced()).await;
-    if !auth.is_enabled() {
-        tracing::warn!(
-            "authentication stays off despite --initial-root-*, because `auth disable` was run; \
-             run `auth enable`, or remove the setting"
-        );
-    }
 }
 
 /// Returns why this member must not enable authentication.
@@ -115,7 +107,7 @@ async fn take_step(context: &Context, root: &InitialRoot, step: SetupStep) -> Re
         }
         SetupStep::Enable => log_request!(auth_enable, AuthEnableRequest {}),
     };
-    // A member that lags behind must not repeat a step that an operator has undone since.
+    // Another member may have taken the step.
     context.read_index().await?;
     if context.reader().auth().setup_step() == Some(step) && obstacle(context, root).is_none() {
         propose(context, None, request).await?;

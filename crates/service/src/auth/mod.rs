@@ -61,8 +61,8 @@ pub struct Options {
 
 impl Options {
     /// Returns whether the member must serve no client yet, because authentication is to come.
-    pub fn awaits_root(&self) -> bool {
-        self.initial_root.as_ref().is_some_and(|root| root.is_pending())
+    pub fn awaits_root(&self, auth: &machine::Auth) -> bool {
+        self.initial_root.as_ref().is_some_and(|root| root.is_pending() && !auth.is_enabled())
     }
 }
 

@@ -152,6 +152,7 @@ pub(crate) async fn unary(
         _ => Payload::of(&InfoResponse {
             time_ms: unix_ms(context),
             is_auth_enabled: context.reader().auth().is_enabled(),
+            has_root_without_password: context.reader().auth().has_root_without_password(),
             repairs: context.peers.repairs(&context.cluster()),
             ..context.workers.short.run(move || describe(&inspection)).await?
         }),

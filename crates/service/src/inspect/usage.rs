@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
 
+use machine::quota::BesideKeys;
 use prost::Message as _;
 use proto::quoratepb::{UsageRequest, UsageResponse};
 use rpc::api::errors;
@@ -62,8 +63,19 @@ async fn measure(
         }
         keys_read.set(tree.keys_read);
     }
-    let response =
-        UsageResponse { revision: walk.revision(), is_partial: walk.is_partial(), ..tree.finish() };
+    let BesideKeys { leases, lease_bytes, auth_bytes } = if request.prefix.is_empty() {
+        context.reader().beside_keys()
+    } else {
+        BesideKeys::default()
+    };
+    let response = UsageResponse {
+        revision: walk.revision(),
+        is_partial: walk.is_partial(),
+        leases,
+        lease_bytes,
+        auth_bytes,
+        ..tree.finish()
+    };
     admission::confirm(context, permit).await?;
     let held = context.reserve_response(permit.responses(), response.encoded_len()).await?;
     Ok(Payload::of(&response).holding(Some(held)))

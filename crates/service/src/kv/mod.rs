@@ -84,7 +84,8 @@ async fn timed_range(
     let answer = match ReadRight::to_read(context, permit, &request.key, &request.range_end) {
         Ok(right) => match permit {
             Some(permit)
-                if context.options.v2 && reserved::overlaps(&request.key, &request.range_end) =>
+                if reserved::overlaps(&request.key, &request.range_end)
+                    && reserved::is_guarded(context) =>
             {
                 Box::pin(read_with_v2(context, permit, right, request)).await
             }
@@ -244,8 +245,8 @@ pub(crate) async fn delete_range(
     request: DeleteRangeRequest,
 ) -> Result<Payload, Status> {
     validate::delete_range(&request)?;
-    if context.options.v2
-        && let Some(parts) = reserved::split_delete(&request)
+    if let Some(parts) = reserved::split_delete(&request)
+        && reserved::is_guarded(context)
     {
         return delete_parts(context, permit, request, parts).await;
     }
@@ -290,7 +291,7 @@ pub(crate) async fn txn(
             // The permission may have been granted through another member, and not have been applied here yet.
             context.read_index().await?;
         }
-        if context.options.v2 && reserved::is_compared_by(&request) {
+        if reserved::is_compared_by(&request) && reserved::is_guarded(context) {
             Box::pin(check_compares_of_v2(context, permit)).await?;
         }
         if reads_at_revision(&request) && is_before_3_7(context) {
@@ -362,8 +363,8 @@ async fn read_only_txn(
         context.read_index().await?;
     }
     let mut right = ReadRight::to_execute(context, permit, request)?;
-    let reader = if context.options.v2
-        && (reserved::is_read_by(request) || reserved::is_compared_by(request))
+    let reader = if (reserved::is_read_by(request) || reserved::is_compared_by(request))
+        && reserved::is_guarded(context)
     {
         Box::pin(right.reader_of_v2(context, permit)).await.map(Cow::into_owned)?
     } else {

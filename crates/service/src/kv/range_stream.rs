@@ -40,11 +40,12 @@ pub(crate) async fn stream(
         context.read_index().await?;
     }
     let mut right = ReadRight::to_read(context, Some(permit), &request.key, &request.range_end)?;
-    let reader = if context.options.v2 && reserved::overlaps(&request.key, &request.range_end) {
-        right.reader_of_v2(context, permit).await?
-    } else {
-        Cow::Borrowed(context.reader())
-    };
+    let reader =
+        if reserved::overlaps(&request.key, &request.range_end) && reserved::is_guarded(context) {
+            right.reader_of_v2(context, permit).await?
+        } else {
+            Cow::Borrowed(context.reader())
+        };
     if !request.count_only && !RangePager::can_page(&request) {
         return stream_sorted(context, &reader, &request, permit, right, out).await;
     }

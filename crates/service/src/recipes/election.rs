@@ -89,7 +89,7 @@ pub(crate) async fn observe(
     let leaders = send_leaders(context, &subscriber, &request.name, current, out);
     match unless(leaders, subscriber.lost(context)).await.unwrap_or_else(Err) {
         // Authentication was enabled, and a client with a password can log in now.
-        Err(status) if status == errors::USER_EMPTY => Err(errors::PERMISSIONS_CHANGED),
+        Err(status) if status == errors::USER_EMPTY => Err(errors::OPEN_NEW_STREAM),
         ended => ended,
     }
 }

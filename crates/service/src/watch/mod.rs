@@ -190,7 +190,7 @@ pub(crate) async fn serve(
     let mut progress = Progress::new(context, permit.caller());
     let mut leader_lost = pin!(leader_lost(context, permit.caller()));
     let mut dismissed = pin!(permit.caller().remote().dismissed());
-    let mut end = errors::PERMISSIONS_CHANGED;
+    let mut end = errors::OPEN_NEW_STREAM;
     let mut has_sent = false;
     let mut v2_sight = V2Sight::default();
     let mut postponed: Option<LocalFuture<Bytes>> = None;
@@ -208,7 +208,7 @@ pub(crate) async fn serve(
                     return Poll::Ready(Turn::End(end.clone()));
                 }
                 if dismissed.as_mut().poll(task).is_ready() {
-                    return Poll::Ready(Turn::Move(errors::PERMISSIONS_CHANGED));
+                    return Poll::Ready(Turn::Move(errors::OPEN_NEW_STREAM));
                 }
                 if let Some(Poll::Ready(message)) =
                     postponed.as_mut().map(|it| it.as_mut().poll(task))
@@ -321,7 +321,7 @@ impl OpenStream {
         // a notification get one. A watcher with recent events gets it only from the second report.
         self.report_progress();
         self.report_progress();
-        rights::withdraw(&self.context, self.id);
+        rights::end(&self.context, self.id);
     }
 
     /// Ready when the hub has something for the stream.
@@ -423,7 +423,9 @@ impl OpenStream {
             while bytes < TURN_BYTES
                 && let Some(answer) = self.next_answer()
             {
-                let answer = if self.context.options.v2 && answer.events().iter().any(is_of_v2) {
+                let answer = if answer.events().iter().any(is_of_v2)
+                    && crate::admission::reserved::is_guarded(&self.context)
+                {
                     Box::pin(v2_sight.filter(&self.context, permit, answer)).await?
                 } else {
                     Some(answer)

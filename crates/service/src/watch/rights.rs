@@ -82,7 +82,7 @@ pub(super) fn check(
 }
 
 /// Ends a stream like one that has lost a permission, so that its watchers learn where to resume.
-pub(super) fn withdraw(context: &Context, stream: StreamId) {
+pub(super) fn end(context: &Context, stream: StreamId) {
     let Watches { hub, rights, reader, .. } = &mut *context.watches.borrow_mut();
     hub.prepare_end(stream, reader);
     rights.lost.insert(stream);

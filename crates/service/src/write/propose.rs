@@ -83,11 +83,13 @@ impl Entry {
     ) -> Result<Self, Status> {
         // The v2 API has checked its own users.
         let permit = permit.filter(|permit| permit.route != Route::V2);
-        let guards_v2 = context.options.v2 && permit.is_some();
-        if guards_v2 {
-            reserved::check(&request)?;
+        let guards_v2 = || permit.is_some() && reserved::is_guarded(context);
+        if let Err(refusal) = reserved::check(&request)
+            && guards_v2()
+        {
+            return Err(refusal);
         }
-        let reads_v2 = guards_v2 && request.txn.as_ref().is_some_and(reserved::is_read_by);
+        let reads_v2 = request.txn.as_ref().is_some_and(reserved::is_read_by) && guards_v2();
         let (Author { username, revision }, refusal) = match author(context, permit) {
             // The check below cannot be made yet. Without a user, all members refuse the
             // transaction if authentication is enabled before they apply it.

@@ -13,7 +13,7 @@ use rpc::api::errors;
 
 use super::Counts;
 use super::calls::{self, Answer, Credentials, Op};
-use super::model::Model;
+use super::model::{Model, Users};
 use crate::check::{ObservedEntry, Violation, check};
 use crate::client::connection::Connection;
 use crate::cluster::Process;
@@ -61,7 +61,27 @@ pub(super) struct Checker {
     revisions: BTreeMap<i64, u64>,
     /// The last entry that any member has applied.
     applied: u64,
+    skipped: BTreeMap<usize, Skipped>,
     rng: Rng,
+}
+
+/// The entries that a member has not applied one by one. A snapshot with other users ends all logins.
+#[derive(Debug, Default)]
+struct Skipped {
+    /// The index of its last snapshot.
+    until: u64,
+    /// The last entry that it has applied, or that snapshot.
+    observed: u64,
+}
+
+impl Skipped {
+    /// Notes that the member had the state at `index` before it applied the entries up to `observed`.
+    fn skip_to(&mut self, index: u64, observed: u64) {
+        if index > self.observed {
+            self.until = index;
+        }
+        self.observed = observed;
+    }
 }
 
 impl Checker {
@@ -77,6 +97,7 @@ impl Checker {
             proposals: BTreeMap::new(),
             revisions: BTreeMap::new(),
             applied: 0,
+            skipped: BTreeMap::new(),
             rng,
         }
     }
@@ -192,6 +213,8 @@ impl Checker {
         clock: Duration,
     ) -> Result<bool, Violation> {
         let call @ Call { credentials, op, .. } = &self.calls[watch.call];
+        let has_right =
+            |users: &Users| users.knows(credentials, *op) && users.allows(credentials, *op);
         while let Some(message) = watch.connection.next_response() {
             let response = WatchResponse::decode(message).unwrap_or_default();
             if response.canceled {
@@ -205,23 +228,22 @@ impl Checker {
             for kv in response.events.into_iter().filter_map(|event| event.kv) {
                 self.counts.events += 1;
                 let index = self.revisions.get(&kv.mod_revision).copied().unwrap_or(self.applied);
-                let had_right = self.model.since(index).any(|users| users.allows(credentials, *op));
+                let had_right = self.model.since(index).any(has_right);
                 check(had_right, || {
                     format!("{call:?} gets the event of entry {index} without the right")
                 })?;
             }
         }
-        if watch.connection.ended() == Some(Err(errors::PERMISSIONS_CHANGED)) {
+        if watch.connection.ended() == Some(Err(errors::OPEN_NEW_STREAM)) {
             self.counts.canceled += 1;
             // A token names no user while authentication is disabled.
             let has_token = matches!(credentials, Credentials::Token { .. });
             let mut since = self.model.since(call.local_index);
-            let had_reason = since
-                .any(|users| !users.allows(credentials, *op) || has_token && !users.is_enabled);
+            let had_reason = since.any(|users| !has_right(users) || has_token && !users.is_enabled)
+                || self.model.has_change(call.local_index, self.skipped[&call.member].until);
             check(had_reason, || format!("{call:?} is ended in spite of the right"))?;
         }
-        let is_allowed =
-            self.model.since(applied).next().is_some_and(|users| users.allows(credentials, *op));
+        let is_allowed = self.model.since(applied).next().is_some_and(has_right);
         if let Some(allowed_at) = &mut watch.allowed_at {
             *allowed_at = if is_allowed { clock } else { *allowed_at };
             check(clock < *allowed_at + CANCEL_TIME_MAX, || {
@@ -235,7 +257,7 @@ impl Checker {
 impl Clients for Checker {
     fn observe(
         &mut self,
-        _member: usize,
+        member: usize,
         process: &mut Process,
         completions: Vec<Completion>,
     ) -> Result<(), Violation> {
@@ -243,10 +265,13 @@ impl Clients for Checker {
             process.serving.complete(completion);
         }
         for entry in process.observer.take(process.node.machine().has_unfinished()) {
+            self.skipped.entry(member).or_default().skip_to(entry.index - 1, entry.index);
             if entry.index > self.applied {
                 self.apply(entry)?;
             }
         }
+        let applied = process.node.machine().applied().index;
+        self.skipped.entry(member).or_default().skip_to(applied, applied);
         Ok(())
     }
 

@@ -125,6 +125,11 @@ impl Model {
             .map(|(_, users)| users)
     }
 
+    /// Returns whether an entry after `from` and up to `until` has changed the users.
+    pub(super) fn has_change(&self, from: u64, until: u64) -> bool {
+        self.0.range(from + 1..).next().is_some_and(|(index, _)| *index <= until)
+    }
+
     /// Applies the request of the entry at `index`, which has taken effect.
     pub(super) fn apply(&mut self, index: u64, op: Op) {
         if matches!(op, Op::Change(_) | Op::V2Change(_)) {

@@ -311,6 +311,12 @@ impl Backend {
         beside.map_or(Ok(()), |beside| remove_if_exists(&*self.shared.home.disk, &beside))
     }
 
+    /// Removes etcd's database that a conversion has kept. It has all that is deleted later.
+    pub fn remove_original(&self) -> Result<(), Fault> {
+        let home = &self.shared.home;
+        remove_if_exists(&*home.disk, &home.path.with_added_extension("etcd"))
+    }
+
     /// Applies `batch` atomically: it is durable on return, and without effect after a fault or an
     /// earlier crash. After a fault the backend refuses further commits until it is reopened.
     ///

@@ -15,8 +15,6 @@ use crate::transfer::{self, Format, Options, at_line};
 /// Joins nested names. A user's name may have slashes, but no text has this byte.
 const SEPARATOR: u8 = 0xff;
 const ENTRY_BYTES_MAX: usize = 64 << 10;
-/// The limit of bcrypt.
-const PASSWORD_BYTES_MAX: usize = 72;
 const PERMISSION: &str = "a role is a list of permissions, each with `access` (read, write or \
                           readwrite) and one of `prefix`, `key`, `from` (and `to`), or `keys: all`";
 const USER: &str = "a user has a list `roles`, and one of `password`, `password-file`, \
@@ -116,9 +114,6 @@ impl File {
                 return Ok(());
             }
             (["no-password"], "true") => Login::Certificate,
-            (["password"], _) if is_placeholder(value) => {
-                return Err("this looks like a missing password; use `password-env`".to_owned());
-            }
             (["password"], _) => password(value)?,
             (["password-env"], name) => {
                 let unset = |_error| format!("the variable {name:?} is not set, or is no text");
@@ -126,8 +121,9 @@ impl File {
             }
             (["password-file"], name) => {
                 let path = path.parent().unwrap_or(path).join(name);
-                let text = read_text(&path).map_err(|it| format!("{}: {it}", path.display()))?;
-                password(text.trim_end_matches(['\r', '\n']))?
+                let text = read_text(&path).map_err(|error| error.to_string());
+                let login = text.and_then(|text| password(text.trim_end_matches(['\r', '\n'])));
+                login.map_err(|why| format!("{}: {why}", path.display()))?
             }
             _ => return Err(USER.to_owned()),
         };
@@ -168,19 +164,8 @@ fn is_number(word: &str) -> bool {
     word.parse::<usize>().is_ok()
 }
 
-/// As a password, `$APP_PASSWORD` would lock the user out, and admit each reader of the file.
-fn is_placeholder(text: &str) -> bool {
-    let is_variable =
-        |name: &str| name.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'));
-    matches!(text, "null" | "~")
-        || ["${", "$(", "{{"].iter().any(|start| text.starts_with(start))
-        || text.strip_prefix('$').is_some_and(is_variable)
-}
-
 fn password(text: &str) -> Result<Login, String> {
-    if !(1..=PASSWORD_BYTES_MAX).contains(&text.len()) || text.contains(['\r', '\n', '\0']) {
-        return Err(format!("a password is one line of 1 to {PASSWORD_BYTES_MAX} bytes"));
-    }
+    machine::check_new_password(text)?;
     Ok(Login::Password(text.to_owned()))
 }
 

@@ -13,8 +13,9 @@ use proto::etcdserverpb::{
 
 use super::AUTHENTICATION;
 use crate::command::{Command, Invocation, run};
-use crate::exit::Failure;
+use crate::exit::{ERROR, Failure};
 use crate::printer::Auth;
+use crate::program::is_quorate;
 use crate::session::context::Context;
 use crate::session::print;
 
@@ -47,6 +48,16 @@ async fn enable(invocation: Invocation) -> Result<(), Failure> {
     let [] = invocation.texts("auth enable command does not accept any arguments")?;
     let context = Context::new(&invocation)?;
     let client = context.hurried_client().await?;
+    // Cilium's cluster mesh calls `etcdctl` for this before its member has certificates.
+    if is_quorate()
+        && let Ok(info) = client.inspect_info().await
+        && info.has_root_without_password
+        && !info.admits_without_password
+    {
+        let text = "root has no password, and this member has no --client-cert-auth, so nobody \
+            could log in. Set that flag first, or delete root and add it with a password";
+        return Err(Failure::new(ERROR, text));
+    }
     while let Err(error) = client.auth_enable(AuthEnableRequest {}).await {
         if !error.is_root_role_missing() {
             return Err(error.into());

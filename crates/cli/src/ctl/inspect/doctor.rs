@@ -9,6 +9,7 @@ use crate::inspect::Problem;
 use crate::inspect::cluster::Cluster;
 use crate::inspect::health::{Health, MemberHealth};
 use crate::inspect::rules::{Finding, Severity};
+use crate::inspect::sides::SideHealth;
 use crate::progress::while_waiting;
 use crate::text::{columns, grouped, milliseconds, rounded, size};
 
@@ -72,12 +73,34 @@ fn text(health: &Health) -> String {
     let mut members: Vec<_> = health.members.iter().collect();
     members.sort_by_key(|member| &member.zone);
     let table = columns(headings, members.into_iter().map(row)) + &period.unwrap_or_default();
-    let mut parts =
-        vec![format!("{}.", health.summary), table, format!("{}.", health.backup.summary)];
+    let mut parts = vec![
+        format!("{}.", health.summary),
+        sides(&health.sides),
+        table,
+        format!("{}.", health.backup.summary),
+    ];
     parts.extend(health.findings.iter().map(finding));
     parts.extend(health.findings.is_empty().then(|| "No findings.".to_owned()));
     parts.push(health.notes.join("\n"));
     paragraphs(parts)
+}
+
+fn sides(sides: &[SideHealth]) -> String {
+    if sides.is_empty() {
+        return String::new();
+    }
+    let row = |side: &SideHealth| {
+        [
+            if side.is_shown { "shown below" } else { "other" }.to_owned(),
+            side.members.join(", "),
+            if side.has_leader { "yes" } else { "no" }.to_owned(),
+            side.revision.0.to_string(),
+            side.cluster.clone(),
+            side.endpoints.join(","),
+        ]
+    };
+    let headings = ["SIDE", "MEMBERS", "LEADER", ">REVISION", "CLUSTER", "ENDPOINTS"];
+    columns(headings, sides.iter().map(row)) + "To check another side, give only its endpoints."
 }
 
 fn row(

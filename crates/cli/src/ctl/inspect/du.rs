@@ -44,7 +44,14 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
 
 fn text(space: &Space, keys: usize) -> String {
     let mut rows = Vec::new();
-    add_prefixes(&mut rows, &space.total, 0, space.total.bytes());
+    add_prefixes(&mut rows, &space.total, 0, space.bytes());
+    let leases = format!("({})", counted(space.leases, "lease"));
+    for (bytes, label) in [(space.lease_bytes, &*leases), (space.auth_bytes, "(users and roles)")] {
+        let [size, share] = [si_bytes(bytes), share(bytes, space.bytes())];
+        let cells = [&*size, &share, "-", &size, "-", "-", label];
+        rows.extend((bytes > 0).then(|| cells.map(str::to_owned)));
+    }
+    let offer = "The quota is nearly full. This frees the history, and cannot be undone:";
     let top = |title, rows: &[Row]| {
         let cells = |row: &Row| {
             [
@@ -76,14 +83,18 @@ fn text(space: &Space, keys: usize) -> String {
         top("LARGEST KEYS", &space.largest),
         top("MOST REWRITTEN KEYS", &space.most_rewritten),
         format!("Measured on {} at revision {}.{caveat}", space.member, space.revision.0),
+        space.compaction.as_ref().map_or_default(|command| format!("{offer}\n  $ {command}")),
     ])
 }
 
+fn share(bytes: u64, total: u64) -> String {
+    format!("{} %", (200 * bytes / total.max(1)).div_ceil(2))
+}
+
 fn add_prefixes(rows: &mut Vec<[String; 7]>, row: &Row, level: usize, total: u64) {
-    let share = format!("{} %", (200 * row.bytes() / total.max(1)).div_ceil(2));
     rows.push([
         si_bytes(row.bytes()),
-        share,
+        share(row.bytes(), total),
         grouped(row.keys),
         si_bytes(row.live_bytes),
         grouped(row.old_revisions),

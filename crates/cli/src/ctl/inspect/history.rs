@@ -60,6 +60,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         None => None,
     };
     let query = Query {
+        has_all_keys: false,
         is_prefix: invocation.arguments.is_empty() || values.bool(&PREFIX),
         key: Name(key.clone().unwrap_or_default()),
         only_deletions: values.bool(&DELETIONS),

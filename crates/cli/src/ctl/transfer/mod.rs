@@ -44,6 +44,10 @@ const IGNORE_QUOTA: Flag =
     Flag::switch("ignore-quota", "Write even if the keys seem to exceed a member's quota");
 const LIMIT: Flag =
     Flag::with("limit", Kind::Uint, "50", "How many changes of each kind to show, 0 for all");
+const SHOW_VALUES: Flag = Flag::switch(
+    "show-values",
+    "Show values even if the output is no terminal, except those that look like secrets",
+);
 const MAX_TXN_OPS: Flag = Flag::with(
     "max-txn-ops",
     Kind::Uint,
@@ -79,11 +83,11 @@ pub(super) const IMPORT: Command =
     .example("  etcdctl import /app/ config/\n  etcdctl export /staging/ | etcdctl import /app/ - --delete --apply")
     .flags(&[
         ALL_FILES, APPLY, ATOMIC, DELETE, DELETE_MOST, EXCLUDE, FORMAT, HIDE, IGNORE_QUOTA, LIMIT,
-        MAX_TXN_OPS, PROFILE, REV, SHOW_SECRETS,
+        MAX_TXN_OPS, PROFILE, REV, SHOW_SECRETS, SHOW_VALUES,
     ]);
 pub(super) const DIFF: Command = command("diff <prefix> <path>", "Compares the keys with a prefix to a file or a folder", run!(diff))
     .long("Compares the keys with a prefix to a file or a folder. Exits with 1 if they differ, and with 2 if it cannot tell.")
-    .flags(&[ALL_FILES, EXCLUDE, FORMAT, HIDE, LIMIT, PROFILE, REV, SHOW_SECRETS])
+    .flags(&[ALL_FILES, EXCLUDE, FORMAT, HIDE, LIMIT, PROFILE, REV, SHOW_SECRETS, SHOW_VALUES])
     .misuse_code(TROUBLE);
 
 const fn command(

@@ -1,8 +1,10 @@
 //! How a file differs from the cluster, for people and as JSON.
 
+use std::io::IsTerminal as _;
+
 use serde::Serialize;
 
-use super::APPLY;
+use super::{APPLY, SHOW_VALUES};
 use crate::command::Values;
 use crate::ctl::inspect::secrets;
 use crate::exit::Failure;
@@ -154,8 +156,9 @@ impl Report {
     }
 }
 
-/// Decides what a report shows of values. It withholds more than the console does, because these
-/// commands run in pipelines, whose logs many can read.
+/// Decides what a report shows of values. No rule recognizes every secret, so a pipeline, whose log
+/// many can read, gets values only on request. Some pipelines have a terminal, so even there a
+/// report withholds more than the console does.
 pub(super) struct Disclosure {
     secrets: Secrets,
     shows_values: bool,
@@ -165,7 +168,9 @@ pub(super) struct Disclosure {
 impl Disclosure {
     pub(super) fn new(values: &Values, format: Format) -> Self {
         let secrets = secrets(values);
-        Self { shows_values: secrets.are_shown || !values.bool(&APPLY), secrets, format }
+        let is_asked = secrets.are_shown || values.bool(&SHOW_VALUES);
+        let is_review = !values.bool(&APPLY) && std::io::stdout().is_terminal();
+        Self { shows_values: is_asked || is_review, secrets, format }
     }
 
     fn lines(&self, key: &Name, before: Option<&[u8]>, after: &[u8]) -> Vec<String> {

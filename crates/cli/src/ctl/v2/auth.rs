@@ -144,6 +144,7 @@ async fn add_user(call: Call) -> Result<(), Failure> {
         Some((name, password)) => (name, password.to_owned()),
         None => (given, prompt::password("New password: ")?),
     };
+    crate::ctl::user::check_password(&password)?;
     USERS.put(&call, name, json!({ "password": password })).await?;
     print(&format!("User {name} created\n"))
 }
@@ -165,7 +166,9 @@ async fn change_roles(call: Call, change: &str) -> Result<(), Failure> {
 
 async fn change_password(call: Call) -> Result<(), Failure> {
     let name = USERS.name(&call)?;
-    USERS.put(&call, name, json!({ "password": prompt::password("New password: ")? })).await?;
+    let password = prompt::password("New password: ")?;
+    crate::ctl::user::check_password(&password)?;
+    USERS.put(&call, name, json!({ "password": password })).await?;
     print("Password updated\n")
 }
 

@@ -1,15 +1,19 @@
 //! Rules about the stored data: its size and its integrity.
 
-use super::{Case, Finding, Runbook, cases, warning};
+use super::{Case, Finding, HOUR_MS, Runbook, cases, settings, warning};
+use crate::inspect::cluster::Reading;
 use crate::inspect::health::is_quorate;
 use crate::inspect::metrics;
 use crate::inspect::name::{Name, escaped};
+use crate::inspect::space::{OLD_SHARE_MIN, compaction};
 use crate::text::size;
 
-const QUOTA_WARNING: f64 = 0.8;
+pub(in crate::inspect) const QUOTA_WARNING: f64 = 0.8;
 const QUOTA_CRITICAL: f64 = 0.95;
 /// Below this size, space is not worth an operator's time.
 const LARGE_BYTES: f64 = 256e6;
+/// Fewer revisions are those of a store that is hardly written.
+const UNCOMPACTED_MIN: f64 = 10_000.0;
 const REPAIR_AGE_SECONDS_MAX: f64 = 7.0 * 86_400.0;
 
 /// Offers the next step only: the alarm returns if it is cleared too early, and a needless compaction loses the history.
@@ -38,19 +42,54 @@ pub(super) fn no_space(case: &Case<'_>) -> Option<Finding> {
             which pauses each etcd member in turn. If that frees too little, delete keys and \
             compact, or raise --quota-backend-bytes. Then clear the alarm with `alarm disarm`.";
         found(remedy).command("defrag --cluster --command-timeout 10m")
-    } else if is_compacted {
-        found(
-            "The current keys fill most of the quota. Delete keys and compact, or raise \
-             --quota-backend-bytes. Then clear the alarm with `alarm disarm`.",
-        )
-        .command("du")
-    } else {
+    } else if is_quorate(reading) {
+        let remedy = "Find what takes the space, and free it or raise --quota-backend-bytes. `du` \
+            offers a compaction if that would help. Then clear the alarm with `alarm disarm`.";
+        found(remedy).command("du")
+    } else if old_share(reading).is_some_and(|share| share > OLD_SHARE_MIN) {
         let remedy = "First compact, which discards all history, or raise --quota-backend-bytes. \
             An etcd member also needs a defragmentation. Then clear the alarm with `alarm disarm`. \
             Run `doctor` after each step to see the next command.";
-        found(remedy)
-            .command(&format!("compact --physical {} --command-timeout 10m", reading.revision()))
+        found(remedy).command(&compaction(reading.revision()))
+    } else {
+        found(
+            "Few records are old revisions. Delete keys or revoke leases and then compact, or \
+             raise --quota-backend-bytes. Then clear the alarm with `alarm disarm`.",
+        )
     })
+}
+
+/// Returns the least share of the records that are old. Each revision has a record, and each key
+/// only one that is current. So this needs no walk over the database.
+fn old_share(reading: &Reading) -> Option<f64> {
+    let revisions = uncompacted(reading).filter(|revisions| *revisions > 0.0)?;
+    Some(1.0 - reading.metrics.get(metrics::KEYS)? / revisions)
+}
+
+fn uncompacted(reading: &Reading) -> Option<f64> {
+    Some(reading.revision() as f64 - reading.metrics.get(metrics::COMPACTED)?.max(0.0))
+}
+
+/// For example, an API server without the role root is denied each compaction.
+pub(super) fn no_compaction(Case { moment, .. }: &Case<'_>) -> Option<Finding> {
+    let mut readings = moment.now.up().map(|(_, reading)| reading);
+    // A long retention compacts rarely.
+    let has_retention =
+        |it| settings::value(it, "auto-compaction-retention").is_some_and(|value| value != "unset");
+    if readings.clone().any(has_retention) {
+        return None;
+    }
+    let day_ago = (moment.now.time_ms - 24 * HOUR_MS) as f64 / 1000.0;
+    let is_stale = |reading: &Reading| {
+        let is_old = |name| reading.metrics.get(name).is_some_and(|seconds| seconds < day_ago);
+        is_old(metrics::STARTED)
+            && is_old(metrics::COMPACTED_AT)
+            && uncompacted(reading) > Some(UNCOMPACTED_MIN)
+    };
+    let text = "Nothing has compacted the history for a day, so it grows until the quota is full";
+    let remedy = "Set --auto-compaction-retention. A client that compacts, such as Kubernetes, \
+        needs the role root for that.";
+    readings.any(is_stale).then(|| warning("no-compaction", text, remedy).command("du"))
 }
 
 pub(super) fn corrupt(case: &Case<'_>) -> Option<Finding> {
@@ -81,10 +120,8 @@ pub(super) fn quota(case: &Case<'_>) -> Option<Finding> {
     (share > QUOTA_WARNING).then(|| found.critical_if(share > QUOTA_CRITICAL, Runbook::NOSPACE))
 }
 
-/// Each revision has a record, and each key only one that is current. So this needs no walk over the database.
-pub(super) fn history(Case { reading, figures, .. }: &Case<'_>) -> Option<Finding> {
-    let revisions = reading.revision() as f64 - reading.metrics.get(metrics::COMPACTED)?.max(0.0);
-    let (share, bytes) = (1.0 - figures.keys? / revisions, reading.status.db_size_in_use as f64);
+pub(super) fn history(Case { reading, .. }: &Case<'_>) -> Option<Finding> {
+    let (share, bytes) = (old_share(reading)?, reading.status.db_size_in_use as f64);
     let text = format!(
         "At least {:.0} % of the records in {} are old revisions",
         (100.0 * share).floor(),
@@ -92,8 +129,7 @@ pub(super) fn history(Case { reading, figures, .. }: &Case<'_>) -> Option<Findin
     );
     let remedy =
         "Set or shorten --auto-compaction-retention, or look for the keys that are rewritten most.";
-    (bytes > LARGE_BYTES && revisions > 0.0 && share > 0.5)
-        .then(|| warning("history", text, remedy).command("du"))
+    (bytes > LARGE_BYTES && share > 0.5).then(|| warning("history", text, remedy).command("du"))
 }
 
 pub(super) fn free_space(Case { reading, .. }: &Case<'_>) -> Option<Finding> {

@@ -7,6 +7,7 @@ mod quorum;
 mod resources;
 mod runbook;
 mod security;
+mod settings;
 mod sites;
 mod speed;
 mod split;
@@ -16,6 +17,7 @@ use serde::Serialize;
 
 use super::cluster::Reading;
 use super::health::{Figures, Moment, WINDOW_MS};
+pub(super) use data::QUOTA_WARNING;
 pub(crate) use runbook::Runbook;
 pub(super) use split::split;
 pub(super) use unchecked::notes;
@@ -81,9 +83,11 @@ const MEMBER_RULES: &[Rule] = &[
     sites::replica_votes,
     security::certificate,
     security::unreadable_list,
+    security::lost_revocations,
     security::open_access,
     security::browsers,
-    security::open_v2,
+    security::open_peer_port,
+    settings::no_fsync,
 ];
 /// Rules that any member can answer for all.
 const CLUSTER_RULES: &[Rule] = &[
@@ -93,6 +97,7 @@ const CLUSTER_RULES: &[Rule] = &[
     quorum::even_voters,
     sites::learner_limit,
     data::history,
+    data::no_compaction,
     quorum::leader_changes,
     backup::stale,
     backup::window,
@@ -110,7 +115,8 @@ pub(super) fn findings(moment: Moment<'_>) -> Vec<Finding> {
     findings.extend(
         CLUSTER_RULES.iter().filter_map(|rule| cases.iter().find_map(|(_, case)| rule(case))),
     );
-    findings.extend(sites::zones(moment));
+    findings.extend(sites::zones(moment).into_iter().filter(|_| !is_split));
+    findings.extend(settings::differences(moment));
     for rule in MEMBER_RULES {
         let all = cases.iter().filter_map(|(name, case)| {
             let mut found = rule(case)?;

@@ -3,7 +3,7 @@
 use rpc::api::errors;
 
 use super::{Case, Finding, HOUR_MS, Runbook, warning};
-use crate::inspect::cluster::{Reading, Survey, address};
+use crate::inspect::cluster::{Reading, Survey, address, is_other_side};
 use crate::inspect::health::Moment;
 use crate::inspect::metrics;
 use crate::inspect::name::escaped;
@@ -30,7 +30,8 @@ const STANDBY_REMEDY: &str = "Start a majority of the voters, and check that the
 
 pub(super) fn members_down(moment: Moment<'_>) -> impl Iterator<Item = Finding> {
     let (voters, up) = moment.voters();
-    moment.now.members.iter().filter_map(move |member| {
+    let members = moment.now.members.iter().filter(|member| !member.is_on_other_side());
+    members.filter_map(move |member| {
         let why = &member.reading.as_ref().err()?.0;
         let (found, runbook) = if let Some((_, doing)) = why.split_once(errors::REPAIRING_PREFIX) {
             let text = format!("Repairs itself: {doing}");
@@ -42,7 +43,8 @@ pub(super) fn members_down(moment: Moment<'_>) -> impl Iterator<Item = Finding> 
             (warning("cut-off", CUT_OFF, CUT_OFF_REMEDY), Runbook::NO_LEADER)
         } else if member.is_leaderless() {
             let text = "Runs, but has no leader, so a login with a password fails";
-            (warning("no-leader", text, no_leader_remedy(moment)), Runbook::NO_LEADER)
+            let (remedy, runbook) = no_leader_remedy(moment);
+            (warning("no-leader", text, remedy), runbook)
         } else {
             let text = format!("Is down or out of reach ({why})");
             (warning("member-down", text, DOWN_REMEDY), Runbook::MEMBER_DOWN)
@@ -60,6 +62,7 @@ pub(super) fn strange_endpoints(survey: &Survey) -> impl Iterator<Item = Finding
         let mut listed = survey.members.iter().flat_map(|member| &member.listed.client_urls);
         let why = match answer {
             Ok(id) if survey.reading(*id).is_none() => "it belongs to another cluster",
+            Err(why) if is_other_side(why) => return None,
             Err(why) if !listed.any(|url| address(url) == address(endpoint)) => &why.0,
             _ => return None,
         };
@@ -98,18 +101,25 @@ fn is_cut(survey: &Survey, ids: [u64; 2]) -> bool {
 
 pub(super) fn no_leader(case: &Case<'_>) -> Option<Finding> {
     // A new cluster would lack what the stalled members have acknowledged.
-    let remedy = if case.moment.now.up().any(|(_, reading)| reading.is_stalled()) {
-        "A member with a stalled disk cannot vote. Repair the stalled disks first."
+    let (remedy, runbook) = if case.moment.now.up().any(|(_, reading)| reading.is_stalled()) {
+        let remedy = "A member with a stalled disk cannot vote. Repair the stalled disks first.";
+        (remedy, Runbook::NO_LEADER)
     } else {
         no_leader_remedy(case.moment)
     };
     let text = "There is no leader, so writes and linearizable reads fail";
     (!case.moment.now.has_leader())
-        .then(|| warning("no-leader", text, remedy).critical_if(true, Runbook::NO_LEADER))
+        .then(|| warning("no-leader", text, remedy).critical_if(true, runbook))
 }
 
 /// Unlike a forced cluster, a promoted one has a new id and a higher revision, and leaves the voters' data alone.
-fn no_leader_remedy(moment: Moment<'_>) -> &'static str {
+fn no_leader_remedy(moment: Moment<'_>) -> (&'static str, Runbook) {
+    if !moment.now.apart.is_empty() {
+        return (
+            "That is so only on this side of the split. Resolve the split first.",
+            Runbook::SPLIT_BRAIN,
+        );
+    }
     let mut running =
         moment.now.members.iter().filter(|it| it.reading.is_ok() || it.is_leaderless());
     // A learner whose role cannot be read may be a replica.
@@ -118,9 +128,9 @@ fn no_leader_remedy(moment: Moment<'_>) -> &'static str {
             || it.reading.as_ref().ok().is_none_or(|it| it.metrics.is_empty())
     });
     if has_replica && running.all(|it| it.listed.is_learner) {
-        STANDBY_REMEDY
+        (STANDBY_REMEDY, Runbook::LOST_REGION)
     } else {
-        NO_LEADER_REMEDY
+        (NO_LEADER_REMEDY, Runbook::NO_LEADER)
     }
 }
 

@@ -1,7 +1,6 @@
 //! Rules about certificates, and about who can reach the keys.
 
 use std::cmp::Reverse;
-use std::net::IpAddr;
 
 use proto::quoratepb::RevocationList;
 use proto::url::Url;
@@ -63,6 +62,19 @@ pub(super) fn unreadable_list(Case { reading, .. }: &Case<'_>) -> Option<Finding
     Some(found.detail(escaped(list.error.as_bytes())))
 }
 
+pub(super) fn lost_revocations(Case { reading, .. }: &Case<'_>) -> Option<Finding> {
+    let list = revocation_lists(reading).iter().find(|list| list.kept > 0)?;
+    let remedy = "The member refuses them only until it restarts. Add the former CA's list to the \
+        file again, unless that CA is no longer trusted.";
+    let found =
+        warning("revocation", "The list of another CA has replaced its revocations", remedy);
+    Some(found.detail(format!(
+        "{} on the {} port",
+        counted(list.kept, "certificate"),
+        escaped(list.port.as_bytes())
+    )))
+}
+
 /// Returns nothing for etcd and release 0.10.0, which do not report their lists.
 pub(super) fn revocation_lists(reading: &Reading) -> &[RevocationList] {
     match &reading.info {
@@ -72,12 +84,8 @@ pub(super) fn revocation_lists(reading: &Reading) -> &[RevocationList] {
 }
 
 pub(super) fn open_access(Case { reading, .. }: &Case<'_>) -> Option<Finding> {
-    let is_local = |url: Url| {
-        url.host() == "localhost"
-            || url.host().parse().is_ok_and(|address: IpAddr| address.is_loopback())
-    };
     let remedy = "Enable authentication, or require client certificates with --client-cert-auth and --trusted-ca-file.";
-    (!reading.is_auth_enabled? && !open_urls(reading).all(is_local)).then(|| {
+    (!reading.is_auth_enabled? && !open_urls(reading).all(|url| url.is_local())).then(|| {
         warning(
             "open-access",
             "Anyone who can reach the client port can read and change all keys",
@@ -88,7 +96,7 @@ pub(super) fn open_access(Case { reading, .. }: &Case<'_>) -> Option<Finding> {
 
 pub(super) fn browsers(Case { reading, .. }: &Case<'_>) -> Option<Finding> {
     let info = reading.info.as_ref().ok()?;
-    let remedy = "Enable authentication, or name the allowed origins with --cors and the member's own names with --host-whitelist.";
+    let remedy = "Enable authentication, or replace the * in --cors by the allowed origins.";
     (!info.is_auth_enabled && info.allows_any_origin && open_urls(reading).next().is_some()).then(
         || {
             warning(
@@ -100,18 +108,16 @@ pub(super) fn browsers(Case { reading, .. }: &Case<'_>) -> Option<Finding> {
     )
 }
 
-pub(super) fn open_v2(Case { reading, .. }: &Case<'_>) -> Option<Finding> {
+/// Without protection of the client port, `open-access` says it all.
+pub(super) fn open_peer_port(Case { reading, .. }: &Case<'_>) -> Option<Finding> {
     let info = reading.info.as_ref().ok()?;
-    let remedy = "Serve clients over TLS only, or list the member's own names in --host-whitelist.";
-    (info.serves_v2 && info.allows_any_host && open_urls(reading).any(|url| !url.is_secure())).then(
-        || {
-            warning(
-                "open-v2",
-                "The v2 API is served without TLS under any host name, which allows DNS rebinding",
-                remedy,
-            )
-        },
-    )
+    let is_protected = info.is_auth_enabled || open_urls(reading).all(|url| url.is_local());
+    let is_open =
+        info.open_peer_urls.iter().flat_map(|url| Url::parse(url)).any(|it| !it.is_local());
+    let text = "Anyone who can reach the peer port can read and change all keys";
+    let remedy = "Require peer certificates with --peer-client-cert-auth, unless a firewall admits \
+        only the members.";
+    (is_protected && is_open).then(|| warning("open-peer-port", text, remedy))
 }
 
 /// Returns the TCP listeners that need no client certificate. Of etcd, only the one that has let this command in is known.

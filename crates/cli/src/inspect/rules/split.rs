@@ -6,8 +6,8 @@
 use super::{Finding, Runbook, warning};
 use crate::inspect::cluster::{Reading, Survey, address};
 use crate::inspect::health::Moment;
+use crate::inspect::member_lists;
 use crate::inspect::name::escaped;
-use crate::inspect::{member_lists, metrics};
 
 const TWO_CLUSTERS: &str = "If an endpoint is wrong, correct it here and in all clients. Otherwise \
     there are two clusters, and both may accept writes and grant the same locks. Choose the side \
@@ -25,7 +25,7 @@ pub(in crate::inspect) fn split(moment: Moment<'_>) -> Option<Finding> {
         let pair = pairs(moment.now).find(|[one, other]| shows(one, other))?;
         let text = format!("{text}: {}", pair.map(describe).join("; "));
         let found = warning("split", text, remedy).critical_if(true, Runbook::SPLIT_BRAIN);
-        Some(Finding { members: pair.map(name).into(), ..found })
+        Some(Finding { members: pair.map(Reading::name).into(), ..found })
     };
     let find_lasting = |text, remedy, shows: &dyn Fn(Series<'_>, Series<'_>) -> bool| {
         find(text, remedy, &|one, other| {
@@ -45,6 +45,17 @@ pub(in crate::inspect) fn split(moment: Moment<'_>) -> Option<Finding> {
             let text = "They have different revisions at one applied index";
             find_lasting(text, TWO_STATES, &revisions_differ)
         })
+        .or_else(|| changed_sides(moment.now))
+}
+
+/// Reports another side where no pair of members shows it, as when the first side is gone.
+fn changed_sides(survey: &Survey) -> Option<Finding> {
+    let text = "Belongs to another cluster or timeline than the one that this command saw first";
+    let remedy = "If the cluster was restored or forced on purpose, start this command again. \
+        Otherwise there are two clusters: choose the side to keep.";
+    let found = warning("split", text, remedy).critical_if(true, Runbook::SPLIT_BRAIN);
+    let members: Vec<String> = survey.apart.iter().map(Reading::name).collect();
+    (!members.is_empty()).then_some(Finding { members, ..found })
 }
 
 /// Returns whether members differ in a way that only a third survey can decide.
@@ -61,13 +72,8 @@ fn clusters_differ(one: &Reading, other: &Reading) -> bool {
     cluster(one) != cluster(other)
 }
 
-/// A member leaves out the parts that it does not know yet.
 fn histories_differ(one: &Reading, other: &Reading) -> bool {
-    let [ours, theirs] = [one, other].map(|reading| {
-        let label = |key| reading.metrics.active(metrics::CLUSTER, key);
-        label("part").zip(label("value")).collect::<Vec<_>>()
-    });
-    ours.iter().any(|(part, value)| theirs.iter().any(|it| it.0 == *part && it.1 != *value))
+    one.side().contradicts(other.side())
 }
 
 /// A deposed leader that is cut off or hangs still calls itself the leader, but it has an older term and no majority.
@@ -128,11 +134,6 @@ fn describe(reading: &Reading) -> String {
         reading.revision(),
         cluster(reading)
     )
-}
-
-fn name(reading: &Reading) -> String {
-    let own = reading.members.iter().find(|it| it.id == reading.id() && !it.name.is_empty());
-    own.map_or_else(|| format!("{:x}", reading.id()), |own| escaped(own.name.as_bytes()))
 }
 
 fn cluster(reading: &Reading) -> u64 {

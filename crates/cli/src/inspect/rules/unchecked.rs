@@ -23,13 +23,15 @@ fn unchecked<'a>(case: &Case<'a>) -> Vec<(&'a str, &'static str)> {
     let mut rules = Vec::new();
     let mut add = |is_missing: bool, why, rule| rules.extend(is_missing.then_some((why, rule)));
     if let Err(why) = &reading.info {
-        add(true, &*why.0, "certificate, revocation, browsers, open-v2");
+        add(true, &*why.0, "certificate, revocation, browsers, open-peer-port, settings, no-fsync");
         add(reading.is_auth_enabled.is_none(), &why.0, "open-access");
         add(!is_young(moment.now, reading), &why.0, "earlier leader-changes");
     } else if revocation_lists(reading).is_empty() {
         let mut lists = moment.now.up().flat_map(|(_, other)| revocation_lists(other));
         add(lists.any(|list| list.count > 0), "its release reports no lists", "revocation");
     }
+    let lacks_settings = reading.info.as_ref().is_ok_and(|info| info.equal_settings.is_empty());
+    add(lacks_settings, "its release reports no settings", "open-peer-port, settings, no-fsync");
     if reading.metrics.is_empty() {
         let all = "disk, network, memory, connections, queues, watchers, history, backup";
         add(true, "/metrics cannot be read at the client port", all);

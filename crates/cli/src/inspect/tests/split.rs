@@ -35,14 +35,16 @@ fn history(answers: &mut Answers, part: &str, value: u32) {
 fn keys_are_not_read_from_the_other_side() {
     let mut all = [1, 2, 3].map(Answers::healthy);
     all[2].status.leader = 0;
-    let substitutes = |given| {
-        let mut survey = std::rc::Rc::into_inner(survey(NOW_MS, &all)).unwrap();
-        survey.given = vec![("given".to_owned(), Ok(given))];
-        survey.substitutes().map(|endpoints| endpoints.len())
+    let endpoints = |all: &[Answers], given| {
+        let mut survey = std::rc::Rc::into_inner(survey(NOW_MS, all)).unwrap();
+        survey.given = vec![("given".to_owned(), given)];
+        survey.key_endpoints().ok().map(|endpoints| endpoints.len())
     };
-    assert_eq!(substitutes(1), None, "a connected voter");
-    assert_eq!(substitutes(3), Some(2), "a voter that is cut off");
-    assert_eq!(substitutes(4), None, "a member that the list lacks");
+    let other_side = || Err(super::Problem(crate::inspect::sides::ON_OTHER_SIDE.to_owned()));
+    assert_eq!(endpoints(&all, Ok(1)), Some(1), "a connected voter");
+    assert_eq!(endpoints(&all, Ok(3)), Some(2), "a voter that is cut off");
+    assert_eq!(endpoints(&all, other_side()), Some(2), "the rest of the first side");
+    assert_eq!(endpoints(&[], other_side()), None, "the first side is gone");
 }
 
 #[test]

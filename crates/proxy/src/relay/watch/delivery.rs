@@ -147,7 +147,7 @@ impl<'a, O: ResponseStream> Delivery<'a, O> {
         tokio::select! {
             biased;
             () = self.stream.caller.remote().dismissed(), if !self.is_partial => {
-                Err(End::ClientResumes(errors::PERMISSIONS_CHANGED))
+                Err(End::ClientResumes(errors::OPEN_NEW_STREAM))
             }
             result = read => result.map_err(End::Member),
             () = self.out.gone() => Err(End::Final(errors::CANCELED)),

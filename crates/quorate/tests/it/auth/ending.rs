@@ -102,8 +102,7 @@ async fn a_stream_takes_new_watches_after_its_token_but_not_after_the_password()
     let root = token(&place.client, "root").await;
     let change = signed(&root, new_password("ann"));
     place.client.auth().user_change_password(change).await.expect("root may");
-    create().await;
-    assert!(reason().await.contains("invalid auth token"));
+    assert_refused(in_time("its end", responses.message()).await, "open a new stream");
 }
 
 /// Waits for the end of a token with a TTL of 2 s. Each use renews it, so the pauses are longer.
@@ -268,4 +267,29 @@ async fn pages_in_a_browser_need_a_listed_origin_and_do_not_get_the_certificate(
     let token = token(&client, "root").await;
     let token = token.to_str().expect("text");
     assert_eq!(put(&format!("{listed}\r\nAuthorization: {token}")).await, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_ends_with_its_login_even_if_the_user_is_back_at_once() {
+    let place = Place::start().await;
+    let (mut auth, root) = (place.client.auth(), &place.root);
+    for (name, is_deleted) in [("ann", true), ("bob", false)] {
+        let token = place.add_user(name, &[(Type::Read, "a", "")]).await;
+        let create = WatchCreateRequest { key: "a".into(), ..Default::default() };
+        let request_union = Some(watch_request::RequestUnion::CreateRequest(create));
+        let requests = signed(&token, tokio_stream::once(WatchRequest { request_union }));
+        let mut responses = place.client.watch().watch(requests).await.unwrap().into_inner();
+        responses.message().await.expect("it is created");
+        if is_deleted {
+            let delete = AuthUserDeleteRequest { name: name.into() };
+            auth.user_delete(signed(root, delete)).await.unwrap();
+            auth.user_add(signed(root, user(name))).await.unwrap();
+            auth.user_grant_role(signed(root, role(name, name))).await.unwrap();
+        } else {
+            auth.user_change_password(signed(root, new_password(name))).await.unwrap();
+        }
+        let put = PutRequest { key: "a".into(), ..PutRequest::default() };
+        place.client.kv().put(signed(root, put)).await.unwrap();
+        assert_refused(in_time("its end", responses.message()).await, "open a new stream");
+    }
 }

@@ -282,7 +282,7 @@ async fn a_lock_needs_the_rights_to_its_keys() {
 
 /// Unlike in an etcd.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_wait_for_a_lock_outlasts_its_token() {
+async fn the_wait_for_a_lock_ends_with_the_password() {
     let place = Place::start().await;
     let user = place.add_user("ann", &[(Type::Readwrite, "a/", "a0")]).await;
     let lock = |token| signed(token, LockRequest { name: "a".into(), lease: 0 });
@@ -297,7 +297,7 @@ async fn the_wait_for_a_lock_outlasts_its_token() {
     let change = AuthUserChangePasswordRequest { name: "ann".into(), ..Default::default() };
     place.client.auth().user_change_password(signed(&place.root, change)).await.expect("root may");
     place.client.lock().unlock(signed(&place.root, UnlockRequest { key })).await.expect("root may");
-    in_time("the lock", waiting).await.expect("no panic").expect("the user still has the right");
+    assert_refused(in_time("the lock", waiting).await.expect("no panic"), "auth store is old");
 }
 
 /// Unlike in an etcd.

@@ -216,6 +216,7 @@ fn a_worker_cleans_up_under_the_lock_after_a_signal_has_ended_its_parent() {
                   while :; do sleep 0.1; done";
     for signal in [Signal::INT, Signal::TERM] {
         let mut holder = ctl.in_group(&["lock", "job", "--", "xargs", "sh", "-c", worker]);
+        drop(holder.child.stdin.take());
         holder.wait_for("working", 1);
         if lab::testing::server::portable().is_some() {
             // Without adoption, the guard learns of the worker from its next list of processes.
@@ -256,4 +257,11 @@ fn a_wait_for_an_ordinary_key_is_explained() {
     eventually("a note", || waiter.read("err").contains("\"/app/level\", which has no lease"));
     ctl.ok("del /app/level");
     assert_eq!(waiter.wait().code, Some(0));
+}
+
+#[test]
+fn a_command_gets_the_standard_input() {
+    let server = Setup::new().start();
+    let ended = Ctl::at(server.url()).spawn(&["lock", "job", "--", "cat"], b"piped").wait();
+    assert_eq!((ended.code, &*ended.out), (Some(0), "piped"));
 }

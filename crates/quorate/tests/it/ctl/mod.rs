@@ -12,6 +12,7 @@ mod probes;
 mod resumed;
 mod revocation;
 mod scripts;
+mod sides;
 mod snapshots;
 mod transfer;
 mod typed;

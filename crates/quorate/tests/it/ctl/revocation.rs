@@ -275,3 +275,46 @@ fn with_auth_only_root_has_access_from_the_first_request_and_at_later_members() 
     site.ctl("app", 1).fails("get a --consistency=s", "permission denied");
     assert_eq!(site.ctl("root", 1).ok("get a"), "a\n1\n");
 }
+
+#[test]
+fn a_revoked_key_stays_out_while_the_ca_is_replaced() {
+    let site = Site::new("node0 --client root,app");
+    let _member = site.setup(0).start();
+    let port = site.ports[0].client;
+    site.certs.fails("--drop-old-ca", "begin with --new-ca");
+    let stolen = site.holder("app", "client-ca.pem");
+    site.certs.ok("--revoke app");
+    site.certs.ok("--new-ca");
+    site.certs.fails("--new-ca", "has new CAs already");
+    let old_root = site.holder("root", "client-ca.pem");
+    assert!(old_root.gets_in(port) && !stolen.gets_in(port));
+    site.certs.fails("--drop-old-ca", "certificates for node0, root;");
+    site.certs.ok("--renew --client root");
+    site.certs.ok("--revoke root");
+    site.certs.ok("--client root,late --days 7");
+    let late = site.holder("late", "client-ca.pem");
+    assert!(late.gets_in(port) && !stolen.gets_in(port));
+    site.certs.ok("--renew");
+    site.certs.ok("--drop-old-ca");
+    site.ctl("root", 0).ok("put a b");
+    for file in ["client-ca.pem", "peer-ca.pem"] {
+        assert_eq!(read_certificates(&site.path(file)).expect("a CA").len(), 1);
+    }
+    assert!(site.certs.ok("--list").contains("untrusted"));
+    let chain = read_certificates(&site.path("late.pem")).expect("a certificate");
+    let lifetime = client::x509::Certificate::parse(&chain[0]).expect("valid").lifetime();
+    assert_eq!(lifetime / 86_400, 7, "a renewal keeps it");
+}
+
+#[test]
+fn the_list_of_another_ca_lifts_no_revocation() {
+    let (site, next) = (Site::new("node0 --client root,app"), Site::new("--client root"));
+    let _member = site.setup(0).start();
+    let stolen = site.holder("app", "client-ca.pem");
+    site.certs.ok("--revoke app");
+    assert!(!stolen.gets_in(site.ports[0].client));
+    fs::copy(next.path("client-ca.crl"), site.path("new")).expect("a list");
+    fs::rename(site.path("new"), site.path("client-ca.crl")).expect("a list");
+    assert!(!stolen.gets_in(site.ports[0].client));
+    assert!(site.ctl("root", 0).ok("doctor").contains("has replaced its revocations"));
+}

@@ -32,7 +32,7 @@ fn an_import_shows_its_changes_and_overwrites_no_later_write() {
         ctl.ok(line);
     }
     let file = r#"{"a": "new", "secrets/b": "hunter2"}"#;
-    let shown = piped(&ctl, "import /app/ -", file).out;
+    let shown = piped(&ctl, "import /app/ - --show-values", file).out;
     assert!(
         shown.starts_with("update /app/a\n    -old\n    +new\n") && !shown.contains("hunter2"),
         "{shown}"
@@ -195,10 +195,16 @@ fn secrets_stay_out_of_the_output() {
         "pem": "-----BEGIN EC PRIVATE KEY-----\nhunter2", "file": "api-key: hunter2",
         "env": [{"name": "DB_PASSWORD", "value": "hunter2"}], "pass": "hunter2",
         "dsn": "u:hunter2@tcp(h)/", "binary": "\u0000hunter2"}"#;
-    for line in ["import /a/ -", "diff /a/ - -w json", "import /a/ - --apply"] {
+    for line in [
+        "import /a/ -",
+        "diff /a/ -",
+        "import /a/ - --show-values",
+        "diff /a/ - -w json --show-values",
+        "import /a/ - --apply",
+    ] {
         let ended = format!("{:?}", piped(&ctl, line, file));
         assert!(ended.contains("/a/pem") && !ended.contains("hunter2"), "{ended}");
-        assert_eq!(ended.contains("verbose"), !line.contains("--apply"));
+        assert_eq!(ended.contains("verbose"), line.contains("--show-values"));
     }
     assert_eq!(piped(&ctl, "diff /b/ - --show-secrets", file).out.matches("hunter2").count(), 7);
 }

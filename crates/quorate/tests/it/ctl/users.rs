@@ -194,7 +194,7 @@ fn a_bad_or_dangerous_file_changes_nothing() {
         ("users: {a: {}, c: {}}", "the new user \"c\" needs a password"),
         ("users:\n  a: {roles: [typo]}", "line 2: add the role \"typo\""),
         ("users:\n  a: {secret: hunter2}", "line 2: a user has"),
-        ("users:\n  a: {password: ''}", "line 2: a password is one line"),
+        ("users:\n  a: {password: ''}", "line 2: give a password of one line"),
         ("users:\n  a: {password: null}", "line 2: this looks like a missing password"),
         ("users:\n  a: {password: $A_PASSWORD}", "line 2: this looks like a missing password"),
         ("users:\n  a: {password: '{{ a }}'}", "line 2: this looks like a missing password"),
@@ -240,4 +240,17 @@ fn the_file_of_the_manual_closes_a_new_cluster() {
     let app = ctl.with("--user=app:from-windows");
     app.ok("put /app/a 1");
     app.fails("put /shared/flags 1", "permission denied");
+}
+
+#[test]
+fn only_etcdctl_enables_authentication_for_a_root_who_cannot_log_in() {
+    let server = Setup::new().start();
+    let ctl = Ctl::at(server.url());
+    for password in ["", "null", "${PASSWORD}"] {
+        ctl.fails(&format!("user add root:{password}"), "password");
+    }
+    ctl.ok("user add root --no-password");
+    ctl.fails("auth enable", "nobody could log in");
+    Ctl::at(server.url()).etcdctl().ok("auth enable");
+    ctl.fails("get a", "user name is empty");
 }

@@ -54,14 +54,6 @@ fn a_check_follows_the_link_to_an_audit_log() {
 }
 
 #[test]
-fn a_check_does_not_promise_that_existing_data_gets_closed() {
-    let data = TempDir::new().unwrap();
-    let setup = Setup::new().data_dir(data.path());
-    setup.start().kill();
-    check(&setup.flag("--initial-root-password=secret"), 0, "an open cluster stays open");
-}
-
-#[test]
 fn a_check_after_a_flag_without_its_value_starts_no_member() {
     check(&Setup::new().flag("--initial-cluster-token"), 2, "initial-cluster-token");
 }

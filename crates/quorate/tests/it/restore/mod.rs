@@ -191,5 +191,5 @@ async fn a_data_directory_goes_to_the_format_of_etcd_and_back() {
     assert_eq!(fs::read(&database).expect("there")[16..20], 0xED0C_DAED_u32.to_le_bytes());
     let server = setup.start();
     assert_eq!(state(&Client::connect(&server).await).await, expected);
-    assert!(dir.path().join("member/snap/db.etcd").exists(), "the operator removes it");
+    assert!(dir.path().join("member/snap/db.etcd").exists(), "until the first scrub");
 }

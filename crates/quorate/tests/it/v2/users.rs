@@ -281,8 +281,14 @@ async fn a_wait_ends_with_its_user_and_failed_logins_are_logged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_without_the_flag_warns_that_it_protects_nothing() {
+async fn a_member_without_the_flag_protects_the_nodes_too() {
     let data = tempfile::tempdir().expect("a directory");
     with_users(Setup::new().data_dir(data.path())).await.kill();
-    Setup::new().data_dir(data.path()).start().wait_for_line("start it with --enable-v2");
+    let server = Setup::new().data_dir(data.path()).start();
+    let ctl = lab::testing::ctl::Ctl::at(server.url());
+    let run = |words: &[&str]| ctl.spawn(words, b"").wait().out;
+    assert_eq!(run(&["get", "", "--prefix"]), "");
+    assert_eq!(run(&["del", "", "--prefix"]), "0\n");
+    ctl.fails("endpoint hashkv", "root");
+    assert!(run(&["--user=root:p", "get", "", "--prefix", "--keys-only"]).contains("secret"));
 }

@@ -54,7 +54,7 @@ pub(crate) async fn token_of_root(
     name: &str,
     password: &str,
 ) -> Result<Option<String>, Status> {
-    if !context.options.v2 {
+    if !super::store::is_guarded(context) {
         return Ok(None);
     }
     // A snapshot is needed most when the cluster has lost its quorum.

@@ -137,6 +137,22 @@ impl Version {
     }
 }
 
+/// Returns whether clients of v3 are kept from the data of the v2 API. A member without
+/// `--enable-v2` does that too while v2 has authentication, because the flag may be forgotten.
+pub(crate) fn is_guarded(context: &Context) -> bool {
+    if context.options.v2 {
+        return true;
+    }
+    if Version::current(context) == Version::default() {
+        return false;
+    }
+    // Only a store that has had users of v2 is read from the disk here.
+    let request = RangeRequest { key: STATE, ..RangeRequest::default() };
+    let Ok((_, state)) = context.reader().range(&request) else { return true };
+    let text = state.kvs.first().map(|state| text_of(&record_of(state).ok()?).ok());
+    text.flatten().is_some_and(|text| text == ENABLED)
+}
+
 /// Writes whether authentication is enabled.
 pub(crate) fn write_state(is_enabled: bool) -> RequestOp {
     let text = Bytes::from_static(if is_enabled { ENABLED } else { b"false" });

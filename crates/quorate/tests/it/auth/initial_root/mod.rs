@@ -48,17 +48,17 @@ async fn a_restart_keeps_a_new_password() {
 }
 
 #[test]
-fn a_restart_neither_enables_authentication_again_nor_adds_a_deleted_root() {
+fn each_start_enables_authentication_again() {
     let data = TempDir::new().unwrap();
     let setup = Setup::new().data_dir(data.path()).flag(ROOT);
-    as_root(&setup.start(), "secret").ok("auth disable");
-    for line in ["user delete root", "role delete root", "put key value"] {
+    for line in ["put key value", "user delete root", "role delete root"] {
         let server = setup.start();
-        server.wait_for_line("authentication stays off");
-        let anonymous = Ctl::at(server.url());
-        anonymous.ok(line);
-        assert_eq!(anonymous.ok("user list").trim(), "");
+        as_root(&server, "secret").ok("auth disable");
+        Ctl::at(server.url()).ok(line);
     }
+    let server = setup.start();
+    Ctl::at(server.url()).fails("get key", "user name is empty");
+    as_root(&server, "secret").ok("get key");
 }
 
 #[test]
