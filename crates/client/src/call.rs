@@ -193,7 +193,7 @@ impl Client {
     }
 
     fn content<T>(&self, response: Response<T>) -> Result<T, Status> {
-        if let Some(binding) = &self.shared.config.binding {
+        if let Some(binding) = &self.binding {
             binding.learn(response.metadata())?;
         }
         Ok(response.into_inner())

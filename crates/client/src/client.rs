@@ -12,7 +12,7 @@ use crate::call::Retry;
 use crate::codec::{decode, encode};
 use crate::error::DEADLINE_BECAUSE;
 use crate::link::Links;
-use crate::{Config, Credentials, Error};
+use crate::{Binding, Config, Credentials, Error};
 
 /// The API version that this client reports.
 const API_VERSION: &str = "3.7";
@@ -22,6 +22,7 @@ const API_VERSION: &str = "3.7";
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
     pub(crate) deadline: Option<Instant>,
+    pub(crate) binding: Option<Binding>,
 }
 
 #[derive(Debug)]
@@ -63,7 +64,7 @@ impl Client {
         }
         let links = Links::open(&config)?;
         let shared = Shared { config, links, token: Mutex::new(None), names_causes };
-        Ok(Self { shared: Arc::new(shared), deadline: None })
+        Ok(Self { shared: Arc::new(shared), deadline: None, binding: None })
     }
 
     async fn logged_in(self) -> Result<Self, Error> {
@@ -79,20 +80,26 @@ impl Client {
 
     /// Returns the same client with a deadline `timeout` from now.
     pub fn with_timeout(&self, timeout: Duration) -> Self {
-        Self { shared: Arc::clone(&self.shared), deadline: Some(Instant::now() + timeout) }
+        Self { deadline: Some(Instant::now() + timeout), ..self.clone() }
     }
 
     /// Returns the same client without a deadline.
     pub fn without_timeout(&self) -> Self {
-        Self { shared: Arc::clone(&self.shared), deadline: None }
+        Self { deadline: None, ..self.clone() }
+    }
+
+    /// Returns the same client, whose calls stay at the cluster and timeline of `binding`.
+    pub fn with_binding(self, binding: Option<Binding>) -> Self {
+        Self { binding, ..self }
     }
 
     /// Returns a client of `endpoint` alone, with the same configuration.
     pub async fn at(&self, endpoint: &str) -> Result<Self, Error> {
         let mut config = self.shared.config.clone();
         config.endpoints = vec![endpoint.to_owned()];
-        let client = Self::new(config, self.shared.names_causes)?.logged_in().await?;
-        Ok(Self { deadline: self.deadline, ..client })
+        let client =
+            Self::new(config, self.shared.names_causes)?.with_binding(self.binding.clone());
+        Ok(Self { deadline: self.deadline, ..client.logged_in().await? })
     }
 
     /// Returns the endpoints as configured.
@@ -216,7 +223,7 @@ impl Client {
         let mut request = Request::new(message);
         let metadata = request.metadata_mut();
         metadata.insert("client-api-version", MetadataValue::from_static(API_VERSION));
-        if let Some(binding) = &self.shared.config.binding {
+        if let Some(binding) = &self.binding {
             binding.add_to(metadata);
         }
         if leader == Leader::Required {

@@ -28,8 +28,6 @@ pub struct Config {
     pub tls: Option<Tls>,
     /// The client's credentials.
     pub credentials: Option<Credentials>,
-    /// If set, calls stay at the cluster and timeline that have answered first.
-    pub binding: Option<crate::Binding>,
 }
 
 impl Config {
@@ -44,7 +42,6 @@ impl Config {
             response_bytes_max: RESPONSE_BYTES_MAX,
             tls: None,
             credentials: None,
-            binding: None,
         }
     }
 }

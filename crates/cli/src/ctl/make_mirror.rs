@@ -95,7 +95,6 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     let config = client::Config {
         endpoints: vec![destination],
         tls: tls(values),
-        binding: Some(client::Binding::default()),
         credentials: credentials(values, (&DEST_USER, &DEST_PASSWORD), "Destination Password: ")?,
         ..context.config.clone()
     };

@@ -122,8 +122,13 @@ async fn run(options: Options) -> Result<(), Failure> {
 async fn serve_console(config: Config) -> Result<String, Failure> {
     // The variables of `ctl` are not read: they may name a real cluster.
     let printer = Printer { format: Format::Simple, is_hex: false, values_only: false };
-    let context =
-        Context { config, printer, command_timeout: CALL_TIMEOUT, is_timeout_given: false };
+    let context = Context {
+        config,
+        binding: Some(client::Binding::default()),
+        printer,
+        command_timeout: CALL_TIMEOUT,
+        is_timeout_given: false,
+    };
     let console = Console::new(Cluster::of(context), Secrets::default(), true)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = format!("http://{}/#token={}", listener.local_addr()?, console.token());

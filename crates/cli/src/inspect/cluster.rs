@@ -201,11 +201,12 @@ impl Cluster {
     }
 
     fn open(&self, target: Target) -> Result<Client, client::Error> {
-        let config = self.context.config.clone();
-        Client::open(match target {
-            Target::Probe(url) => client::Config { endpoints: vec![url], binding: None, ..config },
-            Target::Keys(endpoints) => client::Config { endpoints, ..config },
-        })
+        let (endpoints, binding) = match target {
+            Target::Probe(url) => (vec![url], None),
+            Target::Keys(endpoints) => (endpoints, self.context.binding.clone()),
+        };
+        let config = client::Config { endpoints, ..self.context.config.clone() };
+        Ok(Client::open(config)?.with_binding(binding))
     }
 
     async fn ask_everywhere(&self) -> Result<Survey, Problem> {
@@ -252,7 +253,7 @@ impl Cluster {
     }
 
     fn binding(&self) -> &Binding {
-        self.context.config.binding.as_ref().expect("reports are about one cluster")
+        self.context.binding.as_ref().expect("reports are about one cluster")
     }
 
     /// Takes the newest member list of this command's side. The first survey chooses the side: that

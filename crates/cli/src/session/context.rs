@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Write as _};
 use std::time::{Duration, Instant};
 
-use client::{Client, Code, Error};
+use client::{Binding, Client, Code, Error};
 
 pub(crate) use super::global::Context;
 use crate::exit::{BAD_ARGUMENTS, BAD_CONNECTION, BAD_FEATURE, ERROR, Failure};
@@ -22,25 +22,20 @@ struct Reached {
 }
 
 impl Context {
-    /// Lets calls go to any cluster. Otherwise a command stays at the one that answers first.
-    pub(crate) fn unbound(mut self) -> Self {
-        self.config.binding = None;
-        self
-    }
-
     /// For a command that asks each endpoint by itself. The given ones may be of several clusters.
     pub(crate) fn for_each_endpoint(self, of_cluster: bool) -> Self {
-        if of_cluster { self } else { self.unbound() }
+        Self { binding: self.binding.filter(|_| of_cluster), ..self }
     }
 
     /// A client of all endpoints, without a deadline.
     pub(crate) async fn client(&self) -> Result<Client, Failure> {
-        self.connect(self.config.clone()).await
+        Ok(self.log_in(&self.config, self.binding.as_ref()).await?.client)
     }
 
     /// A client whose calls end with the command's timeout.
     pub(crate) async fn hurried_client(&self) -> Result<Client, Failure> {
-        let Reached { client, time_left } = self.log_in(&self.config).await?;
+        let Reached { client, time_left } =
+            self.log_in(&self.config, self.binding.as_ref()).await?;
         Ok(client.with_timeout(time_left))
     }
 
@@ -54,13 +49,18 @@ impl Context {
         if self.is_timeout_given { client.with_timeout(self.command_timeout) } else { client }
     }
 
-    /// Connects to a cluster and logs in.
+    /// Connects to another cluster and logs in.
     pub(crate) async fn connect(&self, config: client::Config) -> Result<Client, Failure> {
-        Ok(self.log_in(&config).await?.client)
+        Ok(self.log_in(&config, Some(&Binding::default())).await?.client)
     }
 
-    async fn log_in(&self, config: &client::Config) -> Result<Reached, Failure> {
-        let reached = self.reach(config).await?;
+    async fn log_in(
+        &self,
+        config: &client::Config,
+        binding: Option<&Binding>,
+    ) -> Result<Reached, Failure> {
+        let mut reached = self.reach(config).await?;
+        reached.client = reached.client.with_binding(binding.cloned());
         let client = &reached.client;
         // The other members may have to elect a leader first.
         let timeout = match client.dial_timeout() {
@@ -105,7 +105,7 @@ impl Context {
         let config = client::Config { endpoints: vec![endpoint.to_owned()], ..self.config.clone() };
         let opened = Instant::now();
         let client = match Client::open(config) {
-            Ok(client) => client,
+            Ok(client) => client.with_binding(self.binding.clone()),
             Err(error @ Error::Endpoint { .. }) => return Ok(Err(error)),
             Err(error) => return Err(bad_config(error)),
         };
@@ -143,7 +143,7 @@ impl Context {
         if !of_cluster {
             return Ok(self.config.endpoints.clone());
         }
-        let reached = self.log_in(&self.config).await;
+        let reached = self.log_in(&self.config, self.binding.as_ref()).await;
         let Reached { client, time_left } =
             reached.map_err(|failure| Failure { code: ERROR, ..failure })?;
         let timeout = time_left / 2;

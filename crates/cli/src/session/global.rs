@@ -110,6 +110,8 @@ const WATCH_VARIABLES: &[&str] = &["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) config: client::Config,
+    /// The cluster and timeline that have answered first.
+    pub(crate) binding: Option<client::Binding>,
     pub(crate) printer: Printer,
     pub(crate) command_timeout: Duration,
     /// Whether a timeout was given.
@@ -128,6 +130,7 @@ impl Context {
         let is_timeout_given = values.is_set(COMMAND_TIMEOUT.name);
         Ok(Self {
             config: client_config(&values)?,
+            binding: Some(client::Binding::default()),
             printer: printer(&values)?,
             command_timeout: values.duration(&COMMAND_TIMEOUT),
             is_timeout_given,
@@ -204,7 +207,6 @@ fn client_config(values: &Values) -> Result<client::Config, Failure> {
         config.response_bytes_max = limit;
     }
     config.tls = tls(values)?;
-    config.binding = Some(client::Binding::default());
     config.credentials = match values.text(&AUTH_JWT_TOKEN) {
         "" => credentials(values, (&USER, &PASSWORD), "Password: ")?,
         token => Some(client::Credentials::Token(token.to_owned())),

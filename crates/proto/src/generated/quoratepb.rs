@@ -234,6 +234,9 @@ pub struct InfoResponse {
     pub open_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "7")]
     pub allows_any_origin: bool,
+    /// Always false: members refuse browsers under foreign host names.
+    #[prost(bool, tag = "8")]
+    pub allows_any_host: bool,
     #[prost(bool, tag = "9")]
     pub serves_v2: bool,
     #[prost(message, repeated, tag = "10")]

@@ -164,6 +164,7 @@ impl Remote {
         let credentials =
             Some(Credentials::Password { user: user.to_owned(), password: password.to_owned() });
         let client = Client::open(Config { credentials, ..self.context.config.clone() })?;
+        let client = client.with_binding(self.context.binding.clone());
         client.log_in(self.context.command_timeout).await?;
         Ok(client)
     }

@@ -251,8 +251,7 @@ async fn cancel(invocation: Invocation) -> Result<(), Failure> {
 /// Also returns whether the output is JSON.
 fn connect(invocation: &Invocation) -> Result<(Replicas, bool), Failure> {
     let [] = invocation.texts("standby takes no arguments: name the replicas with --endpoints")?;
-    // A promotion changes the cluster, and its plan names both.
-    let context = Context::new(invocation)?.unbound();
+    let context = Context::new(invocation)?;
     let is_json = is_json(context.printer.format)?;
     Ok((Replicas::open(context)?, is_json))
 }
