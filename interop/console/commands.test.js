@@ -133,7 +133,7 @@ suite("commands", { concurrency: 3 }, () => {
     start(OURS, ["grpc-proxy", "start", `--endpoints=${cluster.urls}`, `--listen-addr=${proxy}`]);
     await eventually(async () => assert.match(await cluster.ctl("doctor", `--endpoints=${proxy}`), /^The only voter is up.*it is a proxy/s));
     const { code, out } = await cluster.run("doctor", `--endpoints=${other.urls}`);
-    assert.match(out, /^The members are split.*CRITICAL.*different cluster IDs.*another cluster/s);
+    assert.match(out, /^The members are split.*shown below.*other.*CRITICAL.*different cluster IDs/s);
     assert.equal(code, 1);
   });
 

@@ -110,7 +110,8 @@ def discover(kind, service, port, own_flags, flags_of_clients):
     for member, (name, host) in enumerate(zip(cluster.names, cluster.hosts)):
         certificate = issue(name, "ca", f"DNS:{name},IP:127.0.0.1" + (",DNS:test" if member == 0 else ""))
         listen = ["--listen-client-urls=http://0.0.0.0:2379,https://0.0.0.0:2479", "--listen-peer-urls=http://0.0.0.0:2380"]
-        cluster.launch([*host.enter, OURS], *listen, *server_flags(certificate), "--client-cert-auth", member=member)
+        pair = ["--cert-file", certificate / "tls.crt", "--key-file", certificate / "tls.key"]
+        cluster.launch([*host.enter, OURS], *listen, *pair, member=member)
     cluster.wait()
     ids = member_ids(cluster)
     start(kind, "--discovery-srv=test", *own_flags, "--insecure-discovery", port=OTHER_PORT)

@@ -51,6 +51,11 @@ impl Marks {
         self
     }
 
+    /// Returns the mark of the last forced start.
+    pub fn last_force(&self) -> Option<u32> {
+        self.forces.marks().next()
+    }
+
     /// Adds the marks of `other`.
     pub fn merged(mut self, other: Self) -> Self {
         other.tokens.marks().for_each(|mark| self.tokens.insert(mark));

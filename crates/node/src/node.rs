@@ -950,6 +950,10 @@ impl Node {
     fn publish(&self) {
         let (status, applied, reader) =
             (self.consensus.status(), self.machine.applied(), self.reader());
+        // Not only at the next tick: the first clients bind themselves to the history.
+        if self.status.history() != self.machine.history() {
+            self.status.publish_identity(&self.machine, self.consensus.log_status());
+        }
         self.status.publish(StatusUpdate {
             now: self.clock.now(),
             term: status.term,

@@ -10,6 +10,7 @@ use identity::LogStatus;
 use machine::membership::{Membership, is_self_promoting};
 use machine::{History, Label, Machine};
 use parking_lot::Mutex;
+use proto::side::Side;
 
 use crate::standby::Standby;
 use crate::{
@@ -265,6 +266,19 @@ impl SharedStatus {
     pub fn label(&self) -> Label {
         let published = *self.cluster.label.lock();
         published.unwrap_or_else(|| Label::new(self.member, self.cluster(), self.history()))
+    }
+
+    /// Returns the member's side at the last tick.
+    pub fn side(&self) -> Side {
+        let Label { history, marks, .. } = self.label();
+        // A member that joins gets the marks together with the history.
+        let never_forced = u32::from(history.first_request != 0);
+        Side {
+            cluster: self.cluster(),
+            origin: history.origin.into(),
+            first_request: history.first_request.into(),
+            force: marks.last_force().unwrap_or(never_forced).into(),
+        }
     }
 
     /// Returns the state of its log at the last tick.

@@ -18,6 +18,8 @@ pub struct Side {
     pub origin: u64,
     /// The checksum of its first request.
     pub first_request: u64,
+    /// The last `--force-new-cluster`, which changes no other part; 1 if there was none.
+    pub force: u64,
 }
 
 impl Side {
@@ -28,6 +30,7 @@ impl Side {
             cluster: parts.next()??,
             origin: parts.next()??,
             first_request: parts.next()??,
+            force: parts.next()??,
         })
     }
 
@@ -37,6 +40,7 @@ impl Side {
         differ(self.cluster, other.cluster)
             || differ(self.origin, other.origin)
             || differ(self.first_request, other.first_request)
+            || differ(self.force, other.force)
     }
 
     /// Takes the parts that are not known from `other`.
@@ -46,13 +50,15 @@ impl Side {
             cluster: or(self.cluster, other.cluster),
             origin: or(self.origin, other.origin),
             first_request: or(self.first_request, other.first_request),
+            force: or(self.force, other.force),
         }
     }
 }
 
 impl fmt::Display for Side {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:x}-{:x}-{:x}", self.cluster, self.origin, self.first_request)
+        let Self { cluster, origin, first_request, force } = self;
+        write!(f, "{cluster:x}-{origin:x}-{first_request:x}-{force:x}")
     }
 }
 

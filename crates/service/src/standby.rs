@@ -109,6 +109,9 @@ fn check(context: &Context, method: Method, plan: &PromotionPlan) -> Result<(), 
         && plan.members.iter().all(|it| it.id != 0 && !it.peer_urls.is_empty());
     if !found.is_replica {
         Err(refusal("this member is no replica"))
+    } else if context.cluster().member(context.status().member()).is_none() {
+        // It lacks the users too, so it has admitted anyone.
+        Err(refusal("this replica has no data yet"))
     } else if !is_valid {
         Err(refusal("the plan is not for this replica"))
     } else if method == Method::StandbyDetach && found.leaderless_ms < found.leaderless_min_ms {

@@ -7,6 +7,7 @@ import pathlib
 import re
 import urllib.request
 
+from authority import issue
 from clusters import OURS, WORK, Cluster, eventually, page
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
@@ -19,9 +20,11 @@ MIXIN = {
     "grpc_server_handled_total", "grpc_server_handling_seconds",
 }
 
-# Some metrics exist only with a backup, with an audit log, or after a repair.
+# Some metrics exist only with a backup, with an audit log, with a certificate, or after a repair.
 (WORK / "store").mkdir()
 cluster, options = Cluster("monitored", 3), [f"--backup-url={WORK}/store", "--audit-log=stdout"]
+certificate = issue("peer", "ca", "IP:127.0.0.1")
+options += [f"--peer-cert-file={certificate}/tls.crt", f"--peer-key-file={certificate}/tls.key"]
 cluster.start([OURS], *options)
 cluster.stop(members=[0])
 with open(cluster.dirs[0] / "member/snap/db", "r+b") as database:

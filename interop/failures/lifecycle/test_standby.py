@@ -41,7 +41,7 @@ def test_replicas_of_two_clusters() -> None:
     other.add(3, "replica")
     for command in (["standby", "status"], ["compare"]):
         done = cluster.ours(*command, members=[1, 3])
-        assert done.returncode == 1 and "different clusters" in done.stderr, done
+        assert done.returncode == 1 and re.search("different clusters|another cluster", done.stderr), done
 
 
 def test_compare_with_a_plain_learner() -> None:

@@ -75,7 +75,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     };
     if let Err(failure) = locked {
         // Releases the lock. If that fails, it is released when the lease ends.
-        drop(mutex.unlock().await);
+        drop(unlock(&mut mutex, &session).await);
         return Err(failure);
     }
     if let command @ [_, ..] = &invocation.arguments[1..] {
@@ -88,8 +88,17 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     }
     context.show(&held)?;
     tokio::select! {
-        () = interruption.wait() => Ok(mutex.unlock().await?),
+        () = interruption.wait() => unlock(&mut mutex, &session).await,
         () = mutex.lost() => Err(Failure::new(ERROR, "session expired")),
+    }
+}
+
+/// Waits for a cluster that is down only as long as the lease lasts.
+async fn unlock(mutex: &mut Mutex<'_>, session: &Session) -> Result<(), Failure> {
+    tokio::select! {
+        biased;
+        unlocked = mutex.unlock() => Ok(unlocked?),
+        () = session.lost() => Err(Failure::new(ERROR, "session expired")),
     }
 }
 

@@ -65,6 +65,10 @@ async fn add(invocation: Invocation) -> Result<(), Failure> {
     let values = &invocation.values;
     let no_password = values.bool(&NO_PASSWORD);
     let (name, password) = match given.split_once(':') {
+        _ if no_password && !values.text(&NEW_USER_PASSWORD).is_empty() => {
+            return Err(Failure::bad_arguments("give --no-password or a password, not both"));
+        }
+        // A colon may be part of a certificate's name, as in `system:node`.
         _ if no_password => (given.clone(), String::new()),
         _ if !values.text(&NEW_USER_PASSWORD).is_empty() => {
             (given.clone(), values.text(&NEW_USER_PASSWORD).to_owned())

@@ -299,6 +299,10 @@ pub(super) async fn readable(
 ) -> Result<Vec<Range>, client::Error> {
     let mut granted = Vec::new();
     for role in client.user_get(AuthUserGetRequest { name }).await?.roles {
+        // This role reads everything, even if nobody has added it.
+        if role == machine::ROOT {
+            return Ok(vec![(start, end)]);
+        }
         granted.extend(client.role_get(AuthRoleGetRequest { role }).await?.perm);
     }
     let readable = [Type::Read, Type::Readwrite].map(i32::from);

@@ -32,18 +32,23 @@ impl Reading {
             found.and_then(|(_, value)| u64::from_str_radix(value, 16).ok()).unwrap_or_default()
         };
         let cluster = self.status.header.unwrap_or_default().cluster_id;
-        Side { cluster, origin: part("origin"), first_request: part("first_request") }
+        Side {
+            cluster,
+            origin: part("origin"),
+            first_request: part("first_request"),
+            force: part("force"),
+        }
     }
 
     /// Returns whether this is no member of the cluster with that `side` and those members.
     ///
-    /// etcd keeps the cluster's ID after `--force-new-cluster`, and has no timeline. Such a member
+    /// etcd keeps the cluster's ID after `--force-new-cluster`, and names no force. Such a member
     /// shows only by leading a cluster that lacks most of the voters.
     pub(super) fn is_apart_from(&self, side: Side, listed: &[pb::Member]) -> bool {
         let own = self.side();
         let voters = listed.iter().filter(|member| !member.is_learner);
         let lost = voters.clone().filter(|voter| self.members.iter().all(|it| it.id != voter.id));
-        let has_left = (own.origin == 0 || side.origin == 0)
+        let has_left = (own.force == 0 || side.force == 0)
             && self.status.leader == self.id()
             && !self.members.is_empty()
             && lost.count() > voters.count() / 2;

@@ -42,8 +42,19 @@ pub fn check_new_password(password: &str) -> Result<(), &'static str> {
 /// For example, `jq -r` writes `null` for a missing field. Each client with the same script could
 /// log in, so nobody would notice.
 fn is_placeholder(text: &str) -> bool {
-    const WORDS: [&str; 9] =
-        ["", "~", "null", "nil", "none", "undefined", "<nil>", "<no value>", "<none>"];
+    const WORDS: [&str; 11] = [
+        "",
+        "\"\"",
+        "''",
+        "~",
+        "null",
+        "nil",
+        "none",
+        "undefined",
+        "<nil>",
+        "<no value>",
+        "<none>",
+    ];
     const BRACKETS: [(&str, char); 3] = [("${", '}'), ("$(", ')'), ("{{", '}')];
     let is_variable =
         |name: &str| name.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'));

@@ -118,6 +118,11 @@ impl Auth {
         self.store.read().users.get(ROOT.as_bytes()).is_some_and(|root| !has_password(root))
     }
 
+    /// Returns the hash of root's password, also while authentication is off.
+    pub fn root_hash(&self) -> Option<Bytes> {
+        self.store.read().users.get(ROOT.as_bytes()).map(|root| root.password.clone())
+    }
+
     /// Returns the author that a valid token stands for now, and notes that the token was used.
     pub fn author_of(&self, token: &str, now: Duration) -> Option<Author> {
         let store = self.store.read();

@@ -50,11 +50,7 @@ pub fn check_page(head: &Parts, options: &HttpOptions) -> Result<(), &'static st
             Err(FOREIGN_HOST)
         };
     }
-    let origin = text(headers, ORIGIN);
-    // `--cors` needs a port, and browsers leave out the default one.
-    let default_port = if origin.starts_with("https:") { 443 } else { 80 };
-    let is_admitted = listed.contains(origin)
-        || listed.contains(&format!("{origin}:{default_port}"))
+    let is_admitted = listed.contains(text(headers, ORIGIN))
         || (is_own_host && is_same_origin(headers))
         || (listed.is_empty() && is_websocket_of_program(head));
     if is_admitted { Ok(()) } else { Err(FOREIGN_ORIGIN) }
@@ -154,14 +150,6 @@ mod tests {
             ..HttpOptions::metrics_only()
         };
         check_page(&request.body(()).unwrap().into_parts().0, &options).is_ok()
-    }
-
-    #[test]
-    fn an_origin_may_leave_out_its_default_port() {
-        let passes =
-            |origin| passes(&["https://a:443", "http://b:8080"], &format!("origin: {origin}"));
-        assert!(passes("https://a") && passes("http://b:8080"));
-        assert!(!passes("http://a") && !passes("http://b") && !passes("null"));
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Flags and the conversion of their values, in the syntax of Go's `flag` and `strconv`, which etcd's users rely on
 //! (`0x10`, `1_000`, `T`).
 
+use std::collections::BTreeSet;
+
 use proto::url::Url;
 use rpc::go_duration::GoDuration;
 use rpc::go_values::{IntegerError, parse_bool, parse_signed, parse_unsigned};
@@ -156,8 +158,8 @@ impl Kind {
             Self::Urls => Value::Urls(unique(Url::parse_list(text).map_err(|e| e.to_string())?)),
             Self::Origins if text == "*" => Value::Words(vec![text.to_owned()]),
             Self::Origins => {
-                let urls = unique(Url::parse_list(text).map_err(|e| e.to_string())?);
-                Value::Words(urls.iter().map(ToString::to_string).collect())
+                let origins: Result<BTreeSet<_>, _> = text.split(',').map(origin).collect();
+                Value::Words(origins?.into_iter().collect())
             }
             Self::Words => Value::Words(text.split(',').map(str::to_owned).collect()),
             Self::RepeatedWords => {
@@ -197,6 +199,18 @@ impl Kind {
 /// Returns the environment variable of a flag.
 pub(super) fn variable(name: &str) -> String {
     format!("ETCD_{}", name.replace('-', "_").to_uppercase())
+}
+
+/// Returns an origin as browsers send it: in lower case, and without the scheme's default port.
+fn origin(given: &str) -> Result<String, String> {
+    let text = given.trim().to_ascii_lowercase();
+    let port = if text.starts_with("https:") { ":443" } else { ":80" };
+    if let Err(error) = Url::parse(given)
+        && Url::parse(&format!("{text}{port}")).is_err()
+    {
+        return Err(error.to_string());
+    }
+    Ok(text.strip_suffix(port).unwrap_or(&text).to_owned())
 }
 
 fn unique<T: PartialEq>(mut sorted: Vec<T>) -> Vec<T> {

@@ -231,15 +231,17 @@ pub(super) fn check_listeners(config: &Config, notices: &mut Vec<Notice>) -> Res
     let clients = [&urls.listen_client, &urls.listen_client_http, &urls.listen_metrics];
     let has_tls = clients.into_iter().flatten().any(Url::is_secure);
     check_side(&config.tls.client, false, has_tls)?;
-    check_side(&config.tls.peer, true, urls.listen_peer.iter().any(Url::is_secure))?;
+    let peers_have_tls = urls.listen_peer.iter().any(Url::is_secure);
+    check_side(&config.tls.peer, true, peers_have_tls)?;
     // A certificate without any URL for it asks for TLS in vain.
     let TlsInfo { cert_file, auto, .. } = &config.tls.client;
     let unused = [("cert-file", cert_file.is_some()), ("auto-tls", *auto)];
     let unused = unused.into_iter().find_map(|(flag, is_set)| (is_set && !has_tls).then_some(flag));
     let client_flag = given(&config.tls.client, false).next().or(unused);
     check_plain_urls(client_flag, urls.listen_client.iter().chain(&urls.listen_client_http))?;
-    // Outgoing connections need the other flags while members change to TLS one by one.
-    let peer_flag = config.tls.peer.client_cert_auth.then_some("peer-client-cert-auth");
+    // While members change to TLS one by one, those without it need these files to reach the rest.
+    let peer_flag = given(&config.tls.peer, true)
+        .find(|flag| peers_have_tls || !["peer-trusted-ca-file", "peer-crl-file"].contains(flag));
     check_plain_urls(peer_flag, urls.listen_peer.iter())?;
     if given(&config.tls.peer, true).next().is_some() {
         for url in urls.listen_peer.iter().filter(|url| !url.is_secure()) {
@@ -348,6 +350,10 @@ mod tests {
         let peers = "--peer-cert-file=c --peer-key-file=k --peer-client-cert-auth \
             --listen-peer-urls=https://0.0.0.0:4,http://10.0.0.1:5";
         assert_refused(peers, "", "--peer-client-cert-auth", "admits everyone");
+        let peers = peers.replace("--peer-client-cert-auth", "--peer-trusted-ca-file=a");
+        assert_refused(&peers, "", "--peer-trusted-ca-file", "admits everyone");
+        let names = "--peer-cert-allowed-cn=a --listen-peer-urls=http://10.0.0.1:5";
+        assert_refused(names, "", "--peer-cert-allowed-cn", "admits everyone");
     }
 
     #[test]

@@ -361,7 +361,7 @@ fn flags_become_values() {
         "--max-snapshots=0",
         "--heartbeat-interval=0x10",
         "--auto-compaction-retention=5",
-        "--cors=http://b:1,http://a:1",
+        "--cors=http://b:1,http://a:1,https://D.test,http://e:80",
         "--host-whitelist=x,y,x",
         "--pre-vote=F",
         "--warning-unary-request-duration=0",
@@ -379,6 +379,7 @@ fn flags_become_values() {
     let five_hours = Duration::from_hours(5);
     assert_eq!(config.store.auto_compaction, AutoCompaction::Periodic(five_hours));
     assert!(config.http.cors.allows("http://a:1") && !config.http.cors.allows("http://c:1"));
+    assert!(config.http.cors.allows("https://d.test") && config.http.cors.allows("http://e"));
     assert_eq!(config.http.host_whitelist.texts(), ["x", "y"]);
     assert!(!config.raft.pre_vote);
     assert_eq!(config.monitoring.warning_unary_request_duration, Duration::from_millis(300));

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Response, Uri};
-use machine::History;
 use port::http::HttpOptions;
 use port::http::body::{RequestBody, ResponseBody};
 use port::http::handler::Handler;
@@ -58,9 +57,7 @@ impl Handler for Serving {
     }
 
     fn side(&self) -> Option<Side> {
-        let status = self.services.status();
-        let (cluster, History { origin, first_request }) = (status.cluster(), status.history());
-        Some(Side { cluster, origin: origin.into(), first_request: first_request.into() })
+        Some(self.services.status().side())
     }
 
     fn gate(&self) -> &Gate {

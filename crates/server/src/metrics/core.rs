@@ -132,11 +132,12 @@ fn membership(services: &Services, metrics: &Metrics) -> Vec<Family> {
 
 /// Has a series for each part, because a member may not know all of its history yet.
 fn identity(services: &Services) -> Vec<Family> {
-    let (id, history) = (services.status().cluster(), services.status().history());
+    let side = services.status().side();
     let parts = [
-        ("id", id),
-        ("origin", history.origin.into()),
-        ("first_request", history.first_request.into()),
+        ("id", side.cluster),
+        ("origin", side.origin),
+        ("first_request", side.first_request),
+        ("force", side.force),
     ];
     let known = parts.into_iter().filter(|(_, value)| *value != 0);
     let series = known

@@ -87,6 +87,7 @@ pub(crate) fn verdict(state: State, class: Class, client: ClientKind) -> Verdict
     match (state, class) {
         (State::Serving, _)
         | (State::AwaitsRoot, Probe)
+        | (State::Joining, Standby)
         | (State::CatchingUp, Probe | Standby | Diagnosis)
         | (State::Stalled | State::CutOff, Probe | Standby | Diagnosis | Inspection) => {
             Verdict::Serve

@@ -11,7 +11,8 @@ use std::time::Duration;
 use machine::{ROOT, SetupStep};
 use proto::authpb::UserAddOptions;
 use proto::etcdserverpb::{
-    AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest,
+    AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserChangePasswordRequest,
+    AuthUserGrantRoleRequest,
 };
 use rpc::api::status::{Code, Status};
 
@@ -99,11 +100,27 @@ fn obstacle(context: &Context, root: &InitialRoot) -> Option<&'static str> {
 async fn take_step(context: &Context, root: &InitialRoot, step: SetupStep) -> Result<(), Status> {
     let name = || ROOT.to_owned();
     let request = match step {
-        SetupStep::AddUser => log_request!(auth_user_add, new_user(context, root).await?),
+        SetupStep::AddUser => {
+            let options = Some(UserAddOptions { no_password: !root.has_password() });
+            let hashed_password = hashed_password(context, root).await?;
+            let user =
+                AuthUserAddRequest { name: name(), options, hashed_password, ..Default::default() };
+            log_request!(auth_user_add, user)
+        }
         SetupStep::AddRole => log_request!(auth_role_add, AuthRoleAddRequest { name: name() }),
         SetupStep::GrantRole => {
             let grant = AuthUserGrantRoleRequest { user: name(), role: name() };
             log_request!(auth_user_grant_role, grant)
+        }
+        // `etcdctl user add root:$UNSET` leaves such a root, as whom anyone could log in.
+        SetupStep::Enable if has_empty_password(context).await? => {
+            let hashed_password = hashed_password(context, root).await?;
+            let change = AuthUserChangePasswordRequest {
+                name: name(),
+                hashed_password,
+                ..Default::default()
+            };
+            log_request!(auth_user_change_password, change)
         }
         SetupStep::Enable => log_request!(auth_enable, AuthEnableRequest {}),
     };
@@ -116,16 +133,18 @@ async fn take_step(context: &Context, root: &InitialRoot, step: SetupStep) -> Re
     Ok(())
 }
 
-async fn new_user(context: &Context, root: &InitialRoot) -> Result<AuthUserAddRequest, Status> {
-    let options = Some(UserAddOptions { no_password: !root.has_password() });
-    let mut user = AuthUserAddRequest { name: ROOT.to_owned(), options, ..Default::default() };
-    if let Some(password) = root.password.clone() {
-        let salt = context.auth.secrets.salt();
-        let cost = context.options.auth.bcrypt_cost;
-        let hash = move || machine::hash_password(&password, salt, cost);
-        let hash = context.workers.passwords.run(hash).await?;
-        let hash = hash.map_err(|too_long| Status::new(Code::Unknown, too_long.to_string()))?;
-        user.hashed_password = machine::encode_hash(&hash);
-    }
-    Ok(user)
+async fn has_empty_password(context: &Context) -> Result<bool, Status> {
+    let hash = context.reader().auth().root_hash().unwrap_or_default();
+    context.workers.passwords.run(move || machine::verify_password("", &hash)).await
+}
+
+/// Without a password, returns an empty hash, which no password matches.
+async fn hashed_password(context: &Context, root: &InitialRoot) -> Result<String, Status> {
+    let Some(password) = root.password.clone() else { return Ok(String::new()) };
+    let salt = context.auth.secrets.salt();
+    let cost = context.options.auth.bcrypt_cost;
+    let hash = move || machine::hash_password(&password, salt, cost);
+    let hash = context.workers.passwords.run(hash).await?;
+    let hash = hash.map_err(|too_long| Status::new(Code::Unknown, too_long.to_string()))?;
+    Ok(machine::encode_hash(&hash))
 }

@@ -21,6 +21,22 @@ fn a_watch_does_not_resume_at_another_cluster_at_its_address() {
 }
 
 #[test]
+fn a_watch_does_not_resume_after_a_force() {
+    let directory = tempfile::tempdir().unwrap();
+    let setup = Setup::new().client_url(format!("http://127.0.0.1:{}", free_port()));
+    let setup = setup.data_dir(&directory.path().join("data"));
+    let mut first = setup.start();
+    let ctl = Ctl::at(first.url());
+    ctl.ok("put key first");
+    let mut watch = ctl.start("watch key --rev=1");
+    watch.wait_for("first", 1);
+    first.kill();
+    let _forced = setup.flag("--force-new-cluster").start();
+    let ended = watch.wait();
+    assert!(ended.err.contains("another cluster or timeline"), "{ended:?}");
+}
+
+#[test]
 fn doctor_shows_each_side_and_the_status_asks_all_endpoints() {
     let servers = [(); 2].map(|()| Setup::new().start());
     let ctl = Ctl::at(&format!("{},{}", servers[0].url(), servers[1].url()));

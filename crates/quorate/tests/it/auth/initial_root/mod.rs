@@ -109,6 +109,20 @@ fn a_root_without_a_password_is_not_locked_out() {
     Ctl::at(server.url()).ok("user delete root");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_password_of_root_is_replaced() {
+    let data = TempDir::new().unwrap();
+    let setup = Setup::new().data_dir(data.path());
+    let mut server = setup.start();
+    let added = http1::post(server.address(), "/v3/auth/user/add", r#"{"name":"root"}"#).await;
+    assert_eq!(added.status, 200);
+    server.kill();
+    let server = setup.flag(ROOT).start();
+    as_root(&server, "secret").ok("put key value");
+    let login = http1::post(server.address(), "/v3/auth/authenticate", r#"{"name":"root"}"#).await;
+    assert_eq!(login.status, 400);
+}
+
 #[test]
 fn the_data_of_an_open_etcd_is_closed() {
     let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/etcd/3.4.23-restored");
