@@ -89,7 +89,7 @@ def test_renewal(server):
 
 def test_certs(server: str) -> None:
     """The printed start command finds its data from any folder, and the member obeys the list."""
-    page = blocks("certificates")
+    revoke = blocks("certificates")["tls-revoke"]
     printed = run(OURS, "certs", "m1", "--client", "root,app")
     [start] = re.findall(r"\((set -a; .*)\)", printed)
     start = start.replace("exec quorate", f"exec {SERVERS[server]}")
@@ -100,11 +100,6 @@ def test_certs(server: str) -> None:
     first.process.wait()
     second = Process("second", "bash", "-c", f"mkdir other; cd other; {start}")
     second.prints("ready to serve client requests")
-    shell("revoke", page["tls-revoke"] + ". certs/app.env; ! quorate ctl get a")
+    shell("revoke", revoke + ". certs/app.env; ! quorate ctl get a")
     second.prints("revoked")
     shell("get", ". certs/root.env; quorate ctl get a").prints("kept")
-    for step in ("tls-new-ca", "tls-renew", "tls-drop-ca"):
-        since = len(second.log.read_text())
-        shell(step, page[step])
-        second.prints("using changed TLS files", since)
-        shell(f"after-{step}", ". certs/root.env; quorate ctl get a; . certs/app.env; ! quorate ctl get a").prints("kept")

@@ -84,6 +84,8 @@ def expired_certificates(subnet: int) -> None:
 
     issuer.run("extend-ca", "cd certs; CA=peer-ca")
     assert "Renewed m2." in issuer.shell(blocks("certificates")["tls-renew"])
+    # A renewal keeps the lifetime, which was cut above.
+    issuer.shell("quorate certs --renew m2 --days 365")
     issuer.run("sign-again", "cd certs; NAME=m1 CA=client-ca")
     install()
     # Only new connections show that the members accept each other's new files.

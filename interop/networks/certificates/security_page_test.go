@@ -73,7 +73,23 @@ func TestSecurityPage(t *testing.T) {
 	if output, err := asApp("--command-timeout=1s get /app/greeting"); err == nil || !strings.Contains(output, "remote error: tls") {
 		t.Errorf("app is not refused: %s", output)
 	}
-	shell(t, directory, block("tls-renew")+client, path)
+	for _, name := range []string{"tls-new-ca", "tls-renew", "tls-drop-ca"} {
+		changes := func(log string) int {
+			return strings.Count(string(must(os.ReadFile(log))), "using changed TLS files")
+		}
+		before := map[string]int{}
+		for _, log := range logs {
+			before[log] = changes(log)
+		}
+		shell(t, directory, block(name), path)
+		for _, log := range logs {
+			eventually(t, "the member has the files of "+name, func() bool { return changes(log) > before[log] })
+		}
+		shell(t, directory, client, path)
+	}
+	if output, err := asApp("--command-timeout=1s get /app/greeting"); err == nil {
+		t.Errorf("the new CA lets app in again: %s", output)
+	}
 	for _, log := range logs {
 		if text := string(must(os.ReadFile(log))); strings.Contains(text, "own certificate will be refused") {
 			t.Errorf("a member warns about its certificate:\n%s", text)
