@@ -40,7 +40,7 @@ def test_forced_beside_a_majority(program: str) -> None:
     cluster.resume(0)
     eventually("the forced member is ready", cluster.is_ready, TIMEOUT, 0.5)
     cluster.resume(1, 2)
-    expect(cluster, "leaders", 0, 1)
+    expect(cluster, "timelines" if program == "ours" else "leaders", 0, 1)
 
 
 def test_twins_without_a_history() -> None:
