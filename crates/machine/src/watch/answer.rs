@@ -126,6 +126,14 @@ impl Events {
         }
     }
 
+    /// Keeps the first `count` events; `None` if that leaves nothing.
+    pub(super) fn first(mut self, count: usize) -> Option<Self> {
+        if let Self::Many(events) = &mut self {
+            events.truncate(count);
+        }
+        (count > 0).then_some(self)
+    }
+
     /// Adds an event to those that a watcher already gets, if there are any.
     pub(super) fn with(events: Option<Self>, event: Delivered) -> Self {
         match events {

@@ -1,8 +1,11 @@
 //! Reads history for watchers that lag behind, in bounded pieces, away from the serving thread.
 //!
-//! A piece serves many watchers that need about the same revisions. It ends when a watcher has as
-//! many revisions as one answer may contain, when enough bytes are collected, or when enough
-//! history was read; always at the end of a revision.
+//! A piece begins at the lowest revision that a waiting watcher needs, and the others join as it
+//! reaches theirs. So one pass serves all, such as the watchers of quiet keys that resume after a
+//! restart, each at another revision. Two more [`Turn`]s keep anyone from waiting for that pass.
+//!
+//! A piece ends when a watcher has as many revisions as one answer may contain, before a revision
+//! that would exceed its bytes, or when enough history was read; always at the end of a revision.
 
 use super::answer::{Answer, Body, Delivered, Events};
 use super::hub::{Hub, StreamId};
@@ -12,8 +15,7 @@ use super::watcher::{Flags, State, Truncation};
 use super::{Event, EventKind, History, HistoryBounds};
 use crate::{Fault, Pin, ReadError, Record, Refusal};
 
-/// Maximum number of revisions in one answer. Watchers whose next revisions are within this
-/// distance share a piece.
+/// Maximum number of revisions in one answer.
 const ANSWER_REVISIONS_MAX: i64 = 1000;
 /// Maximum number of revisions in one read of the store.
 const READ_REVISIONS_MAX: usize = 1000;
@@ -24,6 +26,18 @@ const READ_BYTES_MAX: usize = 1 << 20;
 const READS_MAX: usize = 16;
 /// Number of unsynced watchers that are considered for a piece.
 const LOOKED_AT_MAX: usize = 4096;
+
+/// Where a piece begins.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) enum Turn {
+    /// At the lowest revision.
+    #[default]
+    Oldest,
+    /// Near the highest one: a watcher that is five revisions behind is served at once.
+    Newest,
+    /// At the watcher that has waited longest, which new ones at old revisions would starve.
+    Queued,
+}
 
 /// A piece of history to read for some watchers. [`CatchUp::run`] may be called on any thread; its
 /// result must be passed to [`Hub::finish_catch_up`], because the hub makes no other piece before.
@@ -78,6 +92,8 @@ struct Want {
     revisions: i64,
     /// The last one of them.
     last: i64,
+    /// The number of events in `found` before that one.
+    before_last: usize,
 }
 
 impl Hub {
@@ -88,23 +104,28 @@ impl Hub {
         if self.is_reading || self.unsynced.is_empty() {
             return None;
         }
-        let mut from = None;
         let mut chosen = Vec::new();
         let mut full = Vec::new();
         for (&ticket, &slot) in self.unsynced.iter().take(LOOKED_AT_MAX) {
             let watcher = &self.watchers[slot as usize];
-            if !self.has_room(StreamId(watcher.stream)) {
-                full.push((ticket, slot));
-                continue;
-            }
-            let from = *from.get_or_insert(watcher.next);
-            if (from..from.saturating_add(ANSWER_REVISIONS_MAX)).contains(&watcher.next) {
+            if self.has_room(StreamId(watcher.stream)) {
                 chosen.push((ticket, slot));
-            }
-            if chosen.len() >= self.options.catch_up_watchers_max {
-                break;
+            } else {
+                full.push((ticket, slot));
             }
         }
+        let next = |&(_, slot): &(u64, u32)| self.watchers[slot as usize].next;
+        let (from, turn) = match self.turn {
+            Turn::Oldest => (None, Turn::Newest),
+            Turn::Newest => {
+                let newest = chosen.iter().map(next).max();
+                (newest.map(|newest| newest - ANSWER_REVISIONS_MAX), Turn::Queued)
+            }
+            Turn::Queued => (chosen.first().map(next), Turn::Oldest),
+        };
+        chosen.retain(|watcher| Some(next(watcher)) >= from);
+        self.turn = turn;
+        chosen.truncate(self.options.catch_up_watchers_max);
         for (ticket, slot) in full {
             self.unsynced.remove(&ticket);
             self.stall(slot);
@@ -153,6 +174,7 @@ impl Hub {
             found: None,
             revisions: 0,
             last: 0,
+            before_last: 0,
         }
     }
 
@@ -166,6 +188,12 @@ impl Hub {
         }
         if is_compacted {
             return self.cancel_compacted(slot, oldest.compacted);
+        }
+        if want.next == watcher.next && want.next <= self.current {
+            // The piece has not reached the watcher, which keeps its place in the queue.
+            self.watchers[slot as usize].state = State::Unsynced;
+            self.unsynced.insert(want.serial, slot);
+            return;
         }
         if let Some(found) = want.found {
             self.push_events(slot, current, found);
@@ -211,7 +239,7 @@ impl CatchUp {
         let Self { mut wants, bytes_max } = self;
         let current = history.current();
         let oldest = Oldest::read(history);
-        let mut reading = Reading { index: Index::default(), bytes_left: bytes_max };
+        let mut reading = Reading { index: Index::default(), bytes: 0, bytes_max, is_full: false };
         let mut from = i64::MAX;
         for (place, want) in (0..).zip(&wants) {
             if want.next >= oldest.of(want) {
@@ -221,7 +249,7 @@ impl CatchUp {
         }
         let mut fault = None;
         let mut reads = 0;
-        while from <= current && reads < READS_MAX && reading.bytes_left > 0 {
+        while from <= current && reads < READS_MAX && !reading.is_full {
             reads += 1;
             match reading.read(&mut wants, from, current, history) {
                 Ok(next) => from = next,
@@ -251,7 +279,10 @@ impl Spans for [Want] {
 /// The state during reading.
 struct Reading {
     index: Index,
-    bytes_left: usize,
+    /// The size of the events found.
+    bytes: usize,
+    bytes_max: usize,
+    is_full: bool,
 }
 
 impl Reading {
@@ -267,9 +298,14 @@ impl Reading {
         let batch = history.read(from, to, bounds)?;
         let mut next = batch.last() + 1;
         for (revision, events) in batch.revisions() {
-            let is_full = self.share_out(wants, events, history)?;
-            if is_full || self.bytes_left == 0 {
-                self.bytes_left = 0;
+            if !self.share_out(wants, events, history)? {
+                for want in wants.iter_mut().filter(|want| want.last == revision) {
+                    want.found = want.found.take().and_then(|found| found.first(want.before_last));
+                }
+                (next, self.is_full) = (revision, true);
+                break;
+            }
+            if self.is_full {
                 next = revision + 1;
                 break;
             }
@@ -280,15 +316,16 @@ impl Reading {
         Ok(next)
     }
 
-    /// Assigns the events of a revision to the watchers of their keys; returns whether one of them
-    /// has enough.
+    /// Assigns the events of a revision to the watchers of their keys. Returns false, with a
+    /// part of them assigned, if the revision has to wait for the next piece: clients accept 4 MiB
+    /// by default, which two revisions may exceed although neither does.
     fn share_out(
         &mut self,
         wants: &mut [Want],
         events: &[Event],
         history: &impl History,
     ) -> Result<bool, ReadError> {
-        let mut is_full = false;
+        let is_first = self.bytes == 0;
         let mut truncation = Truncation::default();
         for (number, event) in (0..).zip(events) {
             let main = event.revision.main;
@@ -313,19 +350,26 @@ impl Reading {
             let previous = if asked { previous(event, history)? } else { None };
             for place in takers {
                 let want = &mut wants[place];
-                want.revisions += i64::from(want.last != main);
-                want.last = main;
-                is_full |= want.revisions >= ANSWER_REVISIONS_MAX;
+                if want.last != main {
+                    want.revisions += 1;
+                    want.last = main;
+                    want.before_last = want.found.as_ref().map_or(0, |it| it.as_slice().len());
+                }
+                self.is_full |= want.revisions >= ANSWER_REVISIONS_MAX;
                 // A new watcher does not see what is retained for others.
                 let gets_previous = want.flags.has(Flags::PREVIOUS)
                     && want.pinned.is_none_or(|pinned| pinned < main);
                 let previous = previous.as_ref().filter(|_| gets_previous).cloned();
                 let delivered = Delivered { is_delete, record: event.record.clone(), previous };
-                self.bytes_left = self.bytes_left.saturating_sub(delivered.bytes());
+                self.bytes += delivered.bytes();
                 want.found = Some(Events::with(want.found.take(), delivered));
             }
+            if !is_first && self.bytes > self.bytes_max {
+                return Ok(false);
+            }
         }
-        Ok(is_full)
+        self.is_full |= self.bytes >= self.bytes_max;
+        Ok(true)
     }
 }
 

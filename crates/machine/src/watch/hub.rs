@@ -13,6 +13,7 @@ use proto::etcdserverpb::WatchCreateRequest;
 use slab::Slab;
 
 use super::answer::{Answer, Body, NO_WATCH, Refused};
+use super::catch_up::Turn;
 use super::deliver::Scratch;
 use super::index::Index;
 use super::span::Span;
@@ -41,7 +42,7 @@ impl Default for Options {
             queue_bytes_max: 4 << 20,
             queue_answers_max: 1 << 15,
             recent_bytes_max: 1 << 20,
-            catch_up_watchers_max: 512,
+            catch_up_watchers_max: 4096,
             catch_up_bytes_max: 2 << 20,
         }
     }
@@ -120,6 +121,7 @@ pub struct Hub {
     pub(super) recent_bytes: usize,
     /// Whether a [`super::CatchUp`] is in progress.
     pub(super) is_reading: bool,
+    pub(super) turn: Turn,
     pub(super) pins: Pins,
     ready: Vec<StreamId>,
     waiting_for_progress: BTreeSet<u32>,

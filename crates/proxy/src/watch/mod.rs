@@ -142,8 +142,6 @@ fn hub_options() -> Options {
         queue_bytes_max: memory::fitted(QUEUE_BYTES_MAX),
         // History is read on the hub's own thread, so a watcher does not fall behind again while it catches up.
         recent_bytes_max: 0,
-        // The clients of a lost proxy all arrive at once.
-        catch_up_watchers_max: 4096,
         ..Options::default()
     }
 }

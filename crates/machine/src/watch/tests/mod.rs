@@ -22,6 +22,32 @@ const HEADER: Header = Header { cluster_id: 1 << 63, member_id: 7, raft_term: 3 
 
 type Ran = Result<String, Box<dyn Error>>;
 
+#[test]
+fn watchers_at_different_revisions_share_their_reads() {
+    let mut store = Store::default();
+    for _ in 0..100_000 {
+        store.write([("busy", Some(""))]);
+    }
+    let mut hub = Hub::new(Options::default(), store.current());
+    let stream = hub.open_stream();
+    for number in 0..100 {
+        let (key, start_revision) = ("quiet".into(), 2 + number * 37 % 100 * 1000);
+        hub.create(
+            stream,
+            &WatchCreateRequest { key, start_revision, ..Default::default() },
+            &store,
+        );
+    }
+    let mut pieces = 0;
+    while let Some(piece) = hub.next_catch_up() {
+        hub.finish_catch_up(piece.run(&store), &store).unwrap();
+        hub.check();
+        pieces += 1;
+    }
+    // One pass has 7 pieces.
+    assert!(pieces <= 21 && hub.stats().slow_watchers == 0, "{pieces} pieces");
+}
+
 struct Runner {
     store: Store,
     hub: Hub,
