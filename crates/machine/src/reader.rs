@@ -172,22 +172,13 @@ impl Reader {
     /// Answers a range; the first part of the result is `header.revision`. May read the disk, and
     /// holds the whole answer in memory: use [`Reader::pager`] for ranges that may be large.
     pub fn range(&self, request: &RangeRequest) -> Result<(i64, RangeReply), ReadError> {
-        self.range_within(request, &mut range::unbounded)
-    }
-
-    /// Like [`Reader::range`], and asks `room` before it uses memory for the answer.
-    pub fn range_within(
-        &self,
-        request: &RangeRequest,
-        room: &mut Room<'_>,
-    ) -> Result<(i64, RangeReply), ReadError> {
         let shared = self.shared();
         shared.counters.range();
         let _pin = shared.pin(request.revision);
         self.admit(&shared, request)?;
         let current = shared.current();
         let mut view = View::of_request(&shared, current, request.revision)?.hiding(self.hidden);
-        Ok((current, range::range(&mut view, request, room)?))
+        Ok((current, range::range(&mut view, request, &mut range::unbounded)?))
     }
 
     /// Refuses a new read at a compacted revision.

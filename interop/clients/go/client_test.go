@@ -89,7 +89,7 @@ func TestKeyValues(t *testing.T) {
 func TestRangeStream(t *testing.T) {
 	client, ctx := start(t)
 	for range 25 {
-		must[*clientv3.PutResponse](t)(client.Put(ctx, "stream/"+time.Now().Format(time.RFC3339Nano), "x"))
+		must[*clientv3.PutResponse](t)(client.Put(ctx, "stream/"+time.Now().Format(time.RFC3339Nano), string(make([]byte, 60_000))))
 	}
 	want := must[*clientv3.GetResponse](t)(client.Get(ctx, "stream/", clientv3.WithPrefix()))
 	stub := etcdserverpb.NewKVClient(client.ActiveConnection())

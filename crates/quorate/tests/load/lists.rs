@@ -161,6 +161,18 @@ async fn streams_without_order_are_sorted_by_their_target() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_has_small_chunks_where_large_values_follow_small_ones() {
+    let server = Setup::new().flag("--answer-memory-bytes=33554432").start();
+    let client = Client::connect(&server).await;
+    fill(&client, "list/a", 700, 2000).await;
+    for number in 0..60 {
+        client.put(format!("list/b{number}"), vec![number; 400_000]).await.expect("put");
+    }
+    let streamed = stream(&client, list(SortOrder::None, SortTarget::Key)).await;
+    assert_eq!((streamed.kvs.len(), streamed.count), (760, 760));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_memory_of_responses_is_limited() {
     let server = Setup::new().flag("--answer-memory-bytes=16777216").start();
     let client = Client::connect(&server).await;

@@ -145,7 +145,7 @@ async fn send_in_pages(
 }
 
 /// Waits for the turn of a page. It is read even if the queue gives up on it: failing would break off a response that has begun.
-pub(crate) async fn wait_for_page(context: &Context, permit: &Permit<'_>) {
+async fn wait_for_page(context: &Context, permit: &Permit<'_>) {
     drop(permit.take(context, &context.queues.pages, PAGE_COST).await);
 }
 

@@ -12,7 +12,7 @@
 //! | after the client's deadline | `DeadlineExceeded`, without text | clients do not see it: etcd resets the stream, or says that the context was canceled |
 //! | ranges in an order other than by key, also in transactions | elements that are equal in that order, in any order | etcd's sort is not stable |
 //! | ranges of keys only, also in transactions | without values | the reference was asked for them: see [`super::rephrase`] |
-//! | `RangeStream` of keys only | all chunks as one | for the same reason, they are cut elsewhere |
+//! | `RangeStream` | all chunks as one | etcd's chunks are bounded in keys, ours in bytes |
 
 use bytes::Bytes;
 use lab::grpc;
@@ -110,7 +110,7 @@ fn same_messages(call: &Call, reference: &[Bytes], subject: &[Bytes]) -> bool {
         let same = |request: &RangeRequest| {
             Some(same_range(request, whole_stream(reference)?, &whole_stream(subject)?))
         };
-        return request.is_ok_and(|request| request.keys_only && same(&request) == Some(true));
+        return request.is_ok_and(|request| same(&request) == Some(true));
     }
     reference.len() == subject.len()
         && reference
