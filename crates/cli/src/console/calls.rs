@@ -1,5 +1,7 @@
 //! The calls of the page. It names no address and no RPC, so the console is no proxy.
 
+use std::time::Duration;
+
 use http::StatusCode;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -10,6 +12,8 @@ use crate::inspect::name::{Name, Revision, escaped};
 
 /// The map shows two levels, and skips one that has a single prefix.
 const SPACE_DEPTH: u32 = 3;
+/// How long a page of changes is searched before it is shown.
+const SEARCH_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -39,7 +43,7 @@ impl Console {
             "progress" => json!({ "keysRead": self.keys_read.get() }),
             "load" => json!(cluster.load(parse(body)?).await?),
             "destructive" => json!(cluster.destructive().await?),
-            "history" => json!(cluster.history(&parse(body)?).await?),
+            "history" => json!(cluster.history(&parse(body)?, SEARCH_TIME).await?),
             "difference" => json!(cluster.difference(secrets, &key, revision).await?),
             "folder" => json!(cluster.folder(&key, &from).await?),
             "search" => json!(cluster.search(&key, &from, &part).await?),

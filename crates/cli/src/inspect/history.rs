@@ -26,8 +26,6 @@ pub(crate) const REVISIONS_MAX: usize = 200;
 const KEYS_NAMED: usize = 5;
 const KEYS_MAX: usize = 10_000;
 const WINDOW_GROWTH: i64 = 8;
-/// After this time no further window is begun, and the page says where it has stopped.
-const SEARCH_TIME: Duration = Duration::from_secs(2);
 /// Unless `--command-timeout` is given.
 const WINDOW_TIMEOUT: Duration = Duration::from_secs(30);
 const SILENT: &str = "the search has timed out. Raise --command-timeout, or name a member in --endpoints: etcd's proxy does not say where a history ends";
@@ -94,7 +92,13 @@ pub(crate) struct Changed {
 }
 
 impl Cluster {
-    pub(crate) async fn history(&self, query: &Query) -> Result<Page, Problem> {
+    /// After `search_time` no further window is begun, and the page says where it has stopped. The
+    /// next page begins with a small window again, and each window reads on to the next match.
+    pub(crate) async fn history(
+        &self,
+        query: &Query,
+        search_time: Duration,
+    ) -> Result<Page, Problem> {
         let ((client, serializable), started) = (self.data().await?, Instant::now());
         let (key, range_end) = range(query.key.0.clone(), None, query.is_prefix, false);
         let probe = RangeRequest {
@@ -128,7 +132,7 @@ impl Cluster {
         let (mut floor, mut last) = (query.after.0.saturating_add(1).max(2), until);
         while last >= floor
             && page.changes.len() < limit
-            && (last == until || started.elapsed() < SEARCH_TIME)
+            && (last == until || started.elapsed() < search_time)
         {
             let first = last
                 .saturating_sub((until - last).max(32).saturating_mul(WINDOW_GROWTH))

@@ -1,11 +1,12 @@
 //! `history`.
 
+use std::time::Duration;
+
 use serde::Serialize;
 
 use super::{HIDE, SHOW_SECRETS, V2, command, key, paragraphs, secrets, show};
 use crate::command::{Command, Flag, Invocation, Kind, run};
 use crate::exit::Failure;
-use crate::inspect::Problem;
 use crate::inspect::calls::{self, Call};
 use crate::inspect::cluster::Cluster;
 use crate::inspect::history::{Change, Page, Query, REVISIONS_MAX};
@@ -68,7 +69,8 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         after: after.unwrap_or_default(),
         limit,
     };
-    let mut page = while_waiting("searching", Box::pin(search(&cluster, &query))).await?;
+    let mut page =
+        while_waiting("searching", Box::pin(cluster.history(&query, Duration::MAX))).await?;
     if since.is_some() && after.is_none() {
         page.notes.push(
             "Changes before --since are not left out: no member knows the revision at that time."
@@ -136,28 +138,6 @@ async fn undo(cluster: &Cluster, query: &Query, page: &Page, calls: &[Call]) -> 
         .find(|call| (call.revision, call.deleted) == (Some(*revision), Some(*deleted)));
     let (key, range_end) = range(query.key.0.clone(), None, true, false);
     whole.and_then(|call| call.undo.clone()).or_else(|| calls::undo(&key, &range_end, revision.0))
-}
-
-/// Goes on where a page has run out of time.
-async fn search(cluster: &Cluster, query: &Query) -> Result<Page, Problem> {
-    let mut page = cluster.history(query).await?;
-    while page.older.is_some() && page.changes.len() < query.limit {
-        let next = cluster
-            .history(&Query {
-                until: page.older,
-                limit: query.limit - page.changes.len(),
-                ..query.clone()
-            })
-            .await?;
-        page.changes.extend(next.changes);
-        page = Page {
-            older: next.older,
-            compacted: next.compacted,
-            notes: page.notes.max(next.notes),
-            ..page
-        };
-    }
-    Ok(page)
 }
 
 fn text(History { page, calls, undo }: &History) -> String {
