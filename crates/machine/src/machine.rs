@@ -288,9 +288,10 @@ impl Machine {
         self.tail_bytes() >= self.applier.options.tail_bytes_max.max(2 * self.commit_bytes_min())
     }
 
-    /// Returns the size of the write-behind tail.
+    /// Returns the size of the write-behind tail, and of the users and roles that wait with it.
     pub fn tail_bytes(&self) -> usize {
-        self.shared().state.read().tail.bytes()
+        let auth = usize::try_from(self.applier.pending_auth_bytes).expect("they are in memory");
+        self.shared().state.read().tail.bytes() + auth
     }
 
     /// Returns the number of records in the write-behind tail.
@@ -346,6 +347,7 @@ impl Machine {
         let applied = self.applied();
         let previous_index = std::mem::replace(&mut self.committed, applied).index;
         let mut ops = std::mem::take(&mut self.applier.pending);
+        self.applier.pending_auth_bytes = 0;
         let meta = |key, value| (schema::META, Op::Put(Bytes::from_static(key), value));
         gofail::reach("commitBeforePreCommitHook");
         ops.push(meta(schema::CONSISTENT_INDEX, schema::number_value(applied.index)));

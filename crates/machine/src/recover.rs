@@ -91,6 +91,7 @@ pub(crate) fn recover(
         checkpoint: Arc::new(Checkpoint::resume(records.journal, records.changes)),
         applied,
         pending,
+        pending_auth_bytes: 0,
         pending_revisions: Vec::new(),
         uncertain_learners: Vec::new(),
         exceeds_quota: false,

@@ -150,7 +150,11 @@ pub(super) fn change_auth(
     request: AuthRequest,
 ) -> Result<Reply, Refusal> {
     let was_enabled = applier.auth.is_enabled();
+    let before = applier.pending.len();
     let result = applier.auth.apply(index, request, &mut applier.pending);
+    for (_, op) in &applier.pending[before..] {
+        applier.pending_auth_bytes += op.bytes();
+    }
     let is_enabled = applier.auth.is_enabled();
     if is_enabled != was_enabled {
         let change = if is_enabled { "enabled" } else { "disabled" };

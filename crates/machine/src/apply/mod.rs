@@ -106,6 +106,8 @@ pub(crate) struct Applier {
     pub(crate) unfinished: Option<(EntryHeader, Work)>,
     /// Changes of the small buckets since the last commit was taken.
     pub(crate) pending: Vec<(TableId, Op)>,
+    /// The size of the users and roles in `pending`. Each grant adds its whole role.
+    pub(crate) pending_auth_bytes: u64,
     /// For the first of `pending`: the revision after the entry that made it.
     pub(crate) pending_revisions: Vec<i64>,
     /// Whether a request has exceeded this member's quota since the node last asked.

@@ -567,3 +567,20 @@ fn the_tail_grows_with_the_database_only_as_far_as_it_may() {
     assert_eq!(puts_until_full(4, 12 << 20), Some(4));
     assert_eq!(puts_until_full(1, 12 << 20), Some(1));
 }
+
+#[test]
+fn the_copies_of_a_growing_role_fill_the_tail() {
+    let mut lab = Lab::new(Options { tail_bytes_max: 1 << 20, ..Options::default() });
+    let auth_role_add = Some(pb::AuthRoleAddRequest { name: "role".into() });
+    lab.apply(pb::InternalRaftRequest { auth_role_add, ..Default::default() });
+    let is_full = (0..100).any(|number| {
+        let key = vec![number; 10_000].into();
+        let perm = Some(proto::authpb::Permission { key, ..Default::default() });
+        let auth_role_grant_permission =
+            Some(pb::AuthRoleGrantPermissionRequest { name: "role".into(), perm });
+        lab.apply(pb::InternalRaftRequest { auth_role_grant_permission, ..Default::default() });
+        lab.machine.tail_is_full()
+    });
+    lab.commit();
+    assert!(is_full && !lab.machine.tail_is_full());
+}
