@@ -43,17 +43,23 @@ pub async fn serve(
         return;
     };
     let is_stream = matches!(answer, ResponseBody::Stream(_));
+    // As over gRPC, the reader of a watch may take its time.
+    let unread = (!may_wait).then(|| StallTimer::new(UNREAD_TIMEOUT));
     if !is_empty {
         tokio::select! {
             biased;
             () = remote.dismissed(), if is_stream => {}
-            () = send(&mut answer, stream, &output) => {}
+            () = send(&mut answer, stream, &output, unread) => {}
         }
     }
 }
 
-async fn send(answer: &mut ResponseBody, mut stream: SendStream<Piece>, output: &Output) {
-    let mut unread = StallTimer::new(UNREAD_TIMEOUT);
+async fn send(
+    answer: &mut ResponseBody,
+    mut stream: SendStream<Piece>,
+    output: &Output,
+    mut unread: Option<StallTimer>,
+) {
     loop {
         let frame = tokio::select! {
             biased;
@@ -65,7 +71,11 @@ async fn send(answer: &mut ResponseBody, mut stream: SendStream<Piece>, output: 
         let Ok(mut data) = frame.into_data() else { continue };
         while !data.is_empty() {
             stream.reserve_capacity(data.len());
-            let capacity = unread.wait(poll_fn(|context| stream.poll_capacity(context))).await;
+            let capacity = poll_fn(|context| stream.poll_capacity(context));
+            let capacity = match &mut unread {
+                Some(unread) => unread.wait(capacity).await,
+                None => Some(capacity.await),
+            };
             let capacity = match capacity {
                 Some(Some(Ok(capacity))) => capacity,
                 Some(_gone) => return,

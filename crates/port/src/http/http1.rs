@@ -92,14 +92,8 @@ where
             Ok(response.map(|body| body.map_err(hold)))
         }
     });
-    let mut connection = http1::Builder::new()
-        // It would also run between requests, and fail one that is sent at that moment. A connection without a
-        // request is closed when another one needs its slot.
-        .header_read_timeout(None)
-        .max_buf_size(HEAD_BYTES_MAX)
-        // Go's spelling, which scripts search for.
-        .title_case_headers(true)
-        .serve_connection(TokioIo::new(Transport::new(io, owed)), service);
+    let transport = Transport::new(io, owed, Rc::clone(&last_is_endless));
+    let mut connection = builder().serve_connection(TokioIo::new(transport), service);
     let served = tokio::select! {
         served = &mut connection => Some(served),
         () = draining.clone().wait() => None,
@@ -118,6 +112,18 @@ where
     let Some((head, handler)) = upgraded.take().map(|handshake| *handshake) else { return Ok(()) };
     let (parts, _open) = (connection.into_parts(), own_activity.open_request());
     Box::pin(handler.websocket(parts.io.into_inner(), parts.read_buf, head)).await
+}
+
+fn builder() -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder
+        // It would also run between requests, and fail one that is sent at that moment. A connection without a
+        // request is closed when another one needs its slot.
+        .header_read_timeout(None)
+        .max_buf_size(HEAD_BYTES_MAX)
+        // Go's spelling, which scripts search for.
+        .title_case_headers(true);
+    builder
 }
 
 /// Gives a watch the time to send its end, which follows the last response of the process.

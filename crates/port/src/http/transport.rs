@@ -1,6 +1,7 @@
 //! The transport of an HTTP/1.1 connection. It closes the connection if the client stops reading, because unlike in HTTP/2
 //! there are no streams that could be reset. And it lets a client that has only stopped sending (`nc -N`) get its response.
 
+use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -16,6 +17,9 @@ use crate::system::stall_timer::StallTimer;
 pub(super) struct Transport<T> {
     io: T,
     timer: StallTimer,
+    /// Whether the last request is a watch or the like. Its reader may take its time, as over gRPC:
+    /// the watch has a bounded queue, and holds no memory that other responses wait for.
+    is_endless: Rc<Cell<bool>>,
     /// Has a clone for each response that is owed.
     owed: Owed,
     has_unflushed: bool,
@@ -29,10 +33,11 @@ pub(super) type Owed = Rc<()>;
 
 impl<T> Transport<T> {
     /// Wraps `io`.
-    pub(super) fn new(io: T, owed: Owed) -> Self {
+    pub(super) fn new(io: T, owed: Owed, is_endless: Rc<Cell<bool>>) -> Self {
         Self {
             io,
             timer: StallTimer::new(UNREAD_TIMEOUT),
+            is_endless,
             owed,
             has_unflushed: false,
             hides_end: false,
@@ -49,7 +54,7 @@ impl<T> Transport<T> {
         context: &mut Context<'_>,
         written: Poll<io::Result<R>>,
     ) -> Poll<io::Result<R>> {
-        if written.is_ready() {
+        if written.is_ready() || self.is_endless.get() {
             self.timer.progressed();
             return written;
         }
@@ -108,5 +113,29 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Transport<T> {
 
     fn is_write_vectored(&self) -> bool {
         self.io.is_write_vectored()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_reader_of_an_endless_response_may_take_its_time() {
+        for is_endless in [false, true] {
+            let (io, _client) = tokio::io::duplex(1);
+            let mut transport = Transport::new(io, Owed::default(), Rc::new(Cell::new(is_endless)));
+            transport.timer = StallTimer::new(Duration::ZERO);
+            let written = transport.write_all(b"more than fits");
+            let patience = if is_endless { Duration::from_millis(50) } else { Duration::MAX };
+            match tokio::time::timeout(patience, written).await {
+                Ok(written) => assert!(!is_endless && written.is_err()),
+                Err(_elapsed) => assert!(is_endless),
+            }
+        }
     }
 }
