@@ -156,7 +156,7 @@ async fn authorize(
             .to_owned()
     } else {
         let (hash, _) = auth.password_hash(&user).map_err(IntoStatus::into_status)?;
-        if !password::is_known(context, caller, password, hash).await? {
+        if !password::is_right(context, caller, password, hash).await? {
             password::log_failure(caller, &user);
             permit.trail.checked_password(&user, false);
             return Err(errors::AUTH_FAILED);

@@ -12,7 +12,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 #[derive(Debug)]
 pub struct LongThreads {
     count: usize,
-    /// Taken only to end them: the threads for steps, and the one for passwords.
+    /// Taken only to end them: the threads for steps, and those for passwords.
     runtimes: Option<[Runtime; 2]>,
 }
 
@@ -21,18 +21,18 @@ pub struct LongThreads {
 pub struct LongHandle {
     /// Those for work that comes in steps.
     pub(super) steps: Handle,
-    /// The one that hashes passwords, which takes longer than a step.
+    /// Those that hash passwords, which takes longer than a step.
     pub(super) passwords: Handle,
 }
 
 impl LongThreads {
-    /// Creates one thread for two processors, as they are needed: some are left for requests.
+    /// Creates the threads as they are needed. Steps leave half of the processors for requests.
     pub fn new() -> io::Result<Self> {
-        let count =
-            thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
-        let steps = pool("long-work", count).on_thread_start(scheduling::background).build()?;
+        let processors = thread::available_parallelism().map_or(1, usize::from);
+        let count = processors.div_ceil(2);
+        let steps = pool("long-work", count).build()?;
         // Clients give a login two seconds. It must not wait behind lists and snapshots.
-        let passwords = pool("passwords", 1).build()?;
+        let passwords = pool("passwords", processors).build()?;
         Ok(Self { count, runtimes: Some([steps, passwords]) })
     }
 
@@ -57,7 +57,7 @@ impl Drop for LongThreads {
 
 fn pool(name: &str, threads: usize) -> Builder {
     let mut builder = Builder::new_current_thread();
-    builder.thread_name(name).max_blocking_threads(threads);
+    builder.thread_name(name).max_blocking_threads(threads).on_thread_start(scheduling::background);
     builder
 }
 

@@ -1,9 +1,11 @@
-//! Hashing of passwords, which takes long: a thread of its own does it, for one connection after the other. It also signs tokens.
+//! Hashing of passwords, which takes long: threads of their own do it, for one connection after
+//! the other. They also sign tokens.
 
-use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rpc::api::call::Caller;
 use rpc::api::errors;
 use rpc::api::status::{Code, Status};
@@ -11,14 +13,14 @@ use rpc::api::status::{Code, Status};
 use crate::context::Context;
 
 /// Passwords that each thread remembers.
-const KNOWN_MAX: usize = 64;
+const KNOWN_MAX: usize = 1024;
 /// What the log shows of a name, which any client can choose.
 const LOGGED_NAME_BYTES_MAX: usize = 256;
 
 /// Passwords that were right a short time ago, as digests that only this process can compute. A password that has been changed
 /// since has another hash, and so another digest.
 #[derive(Debug, Default)]
-pub(crate) struct KnownPasswords(RefCell<VecDeque<[u8; 32]>>);
+pub(crate) struct KnownPasswords(Arc<Mutex<VecDeque<[u8; 32]>>>);
 
 /// Drops the part of a password that cannot change its hash, so that it takes little memory while
 /// it waits. One that is too long for a new password remains so.
@@ -47,17 +49,9 @@ pub(crate) async fn hash(
 }
 
 /// Returns whether `password` has the stored `hash`.
-pub(super) async fn is_right(
-    context: &Context,
-    caller: &Caller,
-    password: String,
-    hash: Bytes,
-) -> Result<bool, Status> {
-    run(context, caller, move || machine::verify_password(&password, &hash)).await
-}
-
-/// Like [`is_right`], for clients that send their password with every request.
-pub(crate) async fn is_known(
+///
+/// The v2 API sends a password with every request, and Go's client logs in for every stream.
+pub(crate) async fn is_right(
     context: &Context,
     caller: &Caller,
     password: String,
@@ -65,19 +59,27 @@ pub(crate) async fn is_known(
 ) -> Result<bool, Status> {
     let digest = context.auth.secrets.digest(&hash, &password);
     let known = &context.auth.known_passwords.0;
-    if known.borrow().contains(&digest) {
+    if known.lock().contains(&digest) {
         return Ok(true);
     }
-    let is_right = is_right(context, caller, password, hash).await?;
-    if is_right {
-        let mut known = known.borrow_mut();
-        known.truncate(KNOWN_MAX - 1);
-        known.push_front(digest);
-    }
-    Ok(is_right)
+    let known = Arc::clone(known);
+    let verify = move || {
+        // After a restart, many clients of one user wait here together.
+        if known.lock().contains(&digest) {
+            return true;
+        }
+        let is_right = machine::verify_password(&password, &hash);
+        if is_right {
+            let mut known = known.lock();
+            known.truncate(KNOWN_MAX - 1);
+            known.push_front(digest);
+        }
+        is_right
+    };
+    run(context, caller, verify).await
 }
 
-/// Runs `step` on that thread.
+/// Runs `step` on one of those threads.
 pub(super) async fn run<T: Send + 'static>(
     context: &Context,
     caller: &Caller,

@@ -116,7 +116,7 @@ async fn has_password(
     user: &User,
     password: String,
 ) -> Result<bool, Status> {
-    let is_right = password::is_known(
+    let is_right = password::is_right(
         context,
         permit.caller(),
         password,
