@@ -131,6 +131,26 @@ fn only_earlier_watchers_read_retained_history_until_their_pins_expire() {
     assert_eq!(drain(&mut hub, stuck, &lab), None);
 }
 
+#[test]
+fn the_watcher_of_a_quiet_key_skips_to_its_change() {
+    let mut lab = new_lab(0);
+    put(&mut lab, 0..2);
+    (0..20).for_each(|_| put(&mut lab, 1..2));
+    put(&mut lab, 0..1);
+    let reader = lab.machine.reader();
+    let (last, next) =
+        (reader.revision(), |n, from| watch::History::next_change(&reader, &key(n), from));
+    assert_eq!(
+        [next(0, 2), next(0, 4), next(0, last), next(1, last), next(7, 2)],
+        [2, last, last, i64::MAX, i64::MAX]
+    );
+    let mut hub = Hub::new(watch::Options::default(), last);
+    let stream = hub.open_stream();
+    let request = pb::WatchCreateRequest { key: key(0), prev_kv: true, ..Default::default() };
+    hub.create(stream, &pb::WatchCreateRequest { start_revision: 4, ..request }, &reader);
+    assert_eq!(drain(&mut hub, stream, &lab), Some(vec![true]));
+}
+
 /// Returns what members compare, and what a snapshot and the quota see.
 fn stored(lab: &Lab) -> impl PartialEq + std::fmt::Debug + use<> {
     let reader = lab.machine.reader();

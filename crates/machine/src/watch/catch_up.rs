@@ -3,12 +3,13 @@
 //! A piece begins at the lowest revision that a waiting watcher needs, and the others join as it
 //! reaches theirs. So one pass serves all, such as the watchers of quiet keys that resume after a
 //! restart, each at another revision. Two more [`Turn`]s keep anyone from waiting for that pass.
+//! The watcher of one key first skips to its next change, which the key index knows.
 //!
 //! A piece ends when a watcher has as many revisions as one answer may contain, before a revision
 //! that would exceed its bytes, or when enough history was read; always at the end of a revision.
 
 use super::answer::{Answer, Body, Delivered, Events};
-use super::hub::{Hub, StreamId};
+use super::hub::{Hub, StreamId, slot};
 use super::index::{Index, Spans};
 use super::span::Span;
 use super::watcher::{Flags, State, Truncation};
@@ -241,11 +242,16 @@ impl CatchUp {
         let oldest = Oldest::read(history);
         let mut reading = Reading { index: Index::default(), bytes: 0, bytes_max, is_full: false };
         let mut from = i64::MAX;
-        for (place, want) in (0..).zip(&wants) {
-            if want.next >= oldest.of(want) {
-                from = from.min(want.next);
-                reading.index.insert(&wants[..], place);
+        for place in 0..wants.len() {
+            let want = &mut wants[place];
+            if want.next < oldest.of(want) {
+                continue;
             }
+            if let Span::Key(key) = &want.span {
+                want.next = history.next_change(key, want.next).min(current + 1).max(want.next);
+            }
+            from = from.min(want.next);
+            reading.index.insert(&wants[..], slot(place));
         }
         let mut fault = None;
         let mut reads = 0;

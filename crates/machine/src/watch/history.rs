@@ -36,6 +36,12 @@ pub trait History {
     /// is below [`Self::retained`], which the caller has to check again after the read.
     fn read(&self, from: i64, to: i64, bounds: HistoryBounds) -> Result<EventBatch, ReadError>;
 
+    /// Returns a main revision, at least `from`, before which `key` has no change from `from` on.
+    /// It may be beyond the current one, and then holds up to that.
+    fn next_change(&self, _key: &[u8], from: i64) -> i64 {
+        from
+    }
+
     /// Reads the record that `key` had at main revision `main − 1`; `None` if it did not exist or
     /// is not retained. May read the disk.
     fn before(&self, key: &[u8], main: i64) -> Result<Option<Record>, ReadError>;

@@ -1,5 +1,7 @@
 //! Implements the history of watchers with the store.
 
+use std::ops::ControlFlow;
+
 use super::{Event, EventBatch, EventKind, History, HistoryBounds};
 use crate::fault::ReadError;
 use crate::mvcc::history::{self, Bounds};
@@ -59,6 +61,23 @@ impl History for Reader {
         }
         batch.cover(to);
         Ok(batch)
+    }
+
+    fn next_change(&self, key: &[u8], from: i64) -> i64 {
+        let shared = self.shared();
+        let state = shared.state.read();
+        // The index may lack a deletion of the oldest revision itself.
+        if from <= shared.retention.oldest() {
+            return from;
+        }
+        let mut next = i64::MAX;
+        state.index.changes((key, Revision::end_of(from - 1)), &mut |changed, revision, _| {
+            if changed == key {
+                next = revision.main;
+            }
+            ControlFlow::Break(())
+        });
+        next
     }
 
     fn before(&self, key: &[u8], main: i64) -> Result<Option<Record>, ReadError> {
