@@ -240,6 +240,7 @@ impl Checker {
             let has_token = matches!(credentials, Credentials::Token { .. });
             let mut since = self.model.since(call.local_index);
             let had_reason = since.any(|users| !has_right(users) || has_token && !users.is_enabled)
+                || self.model.has_deletion(call.local_index, credentials)
                 || self.model.has_change(call.local_index, self.skipped[&call.member].until);
             check(had_reason, || format!("{call:?} is ended in spite of the right"))?;
         }

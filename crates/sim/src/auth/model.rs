@@ -125,6 +125,14 @@ impl Model {
             .map(|(_, users)| users)
     }
 
+    /// Returns whether an entry after `from` has deleted the user of a certificate. That ends its
+    /// login also while authentication is disabled.
+    pub(super) fn has_deletion(&self, from: u64, credentials: &Credentials) -> bool {
+        let Credentials::Certificate(user) = credentials else { return false };
+        let exists = self.since(from).map(|users| users.passwords.contains_key(user));
+        exists.skip_while(|exists| !exists).any(|exists| !exists)
+    }
+
     /// Returns whether an entry after `from` and up to `until` has changed the users.
     pub(super) fn has_change(&self, from: u64, until: u64) -> bool {
         self.0.range(from + 1..).next().is_some_and(|(index, _)| *index <= until)
