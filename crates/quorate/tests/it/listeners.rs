@@ -100,10 +100,10 @@ async fn hosts_and_origins_are_checked() {
         let head = format!("{method} /version HTTP/1.1\r\nHost: {host}\r\nOrigin: {origin}");
         http1::request(server.address(), &head, "").await
     };
-    let good = ask("good.example:2379", "http://page.example:80", "GET").await;
+    let good = ask("good.example:2379", "http://page.example", "GET").await;
     assert_eq!(good.status, 200);
-    assert_eq!(good.header("access-control-allow-origin"), Some("http://page.example:80"));
-    let preflight = ask("good.example", "http://page.example:80", "OPTIONS").await;
+    assert_eq!(good.header("access-control-allow-origin"), Some("http://page.example"));
+    let preflight = ask("good.example", "http://page.example", "OPTIONS").await;
     assert_eq!((preflight.status, &*preflight.body), (200, ""));
     assert_eq!(
         preflight.header("access-control-allow-methods"),
@@ -111,7 +111,7 @@ async fn hosts_and_origins_are_checked() {
     );
     let unknown = ask("127.0.0.1", "http://unknown.example", "GET").await;
     assert_eq!((unknown.status, unknown.header("access-control-allow-origin")), (200, None));
-    let rebound = ask("evil.example", "http://page.example:80", "GET").await;
+    let rebound = ask("evil.example", "http://page.example", "GET").await;
     assert_eq!(rebound.status, 421);
     assert!(rebound.body.contains("--host-whitelist \"evil.example\""), "{}", rebound.body);
     // gRPC on a plain port is not looked at.
