@@ -178,7 +178,7 @@ mod tests {
         {
             assert!(check_new_password(text).is_err(), "{text}");
         }
-        for text in ["nullable", "$ecret", "${x9!", "two words", "ö"] {
+        for text in ["nullable", "$3cr3t", "${x9!", "two words", "ö"] {
             assert_eq!(check_new_password(text), Ok(()), "{text}");
         }
     }

@@ -131,8 +131,8 @@ mod tests {
             let mut transport = Transport::new(io, Owed::default(), Rc::new(Cell::new(is_endless)));
             transport.timer = StallTimer::new(Duration::ZERO);
             let written = transport.write_all(b"more than fits");
-            let patience = if is_endless { Duration::from_millis(50) } else { Duration::MAX };
-            match tokio::time::timeout(patience, written).await {
+            let timeout = if is_endless { Duration::from_millis(50) } else { Duration::MAX };
+            match tokio::time::timeout(timeout, written).await {
                 Ok(written) => assert!(!is_endless && written.is_err()),
                 Err(_elapsed) => assert!(is_endless),
             }
