@@ -1,7 +1,7 @@
 //! `cluster-health`: whether there is a leader, the log grows, and the leader hears from the other members.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http::Method;
 use serde::Deserialize;
@@ -14,7 +14,7 @@ use crate::command::Flag;
 use crate::exit::Failure;
 use crate::session::print;
 
-/// Time in which the log has to grow.
+/// Time between two looks at the log.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Time between two checks with `--forever`.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -63,15 +63,7 @@ async fn check(cluster: &Cluster) -> Result<(), Failure> {
     // Waits for the next leader if the last one has just failed.
     cluster.choose(cluster.timeout).await;
     let Some(before) = find_leader(cluster).await else { return unhealthy() };
-    let first = progress(cluster).await;
-    tokio::time::sleep(PAUSE).await;
-    let second = progress(cluster).await;
-    let has_grown = first.zip(second).is_some_and(|((term, index), (later_term, later_index))| {
-        term == later_term && index != later_index
-    });
-    let Some(after) = find_leader(cluster).await.filter(|_| has_grown) else {
-        return unhealthy();
-    };
+    let Some(after) = leader_after_growth(cluster).await else { return unhealthy() };
     let mut members = BTreeMap::from([(&after.leader, true)]);
     for (id, follower) in &before.followers {
         let Some(later) = after.followers.get(id) else {
@@ -84,6 +76,26 @@ async fn check(cluster: &Cluster) -> Result<(), Failure> {
         format!("member {id} is {}\n", if *is_healthy { "healthy" } else { "unhealthy" })
     });
     print(&format!("cluster is healthy\n{}", members.collect::<String>()))
+}
+
+/// Returns the leader's view once the log has grown within one term; `None` if the log does not.
+///
+/// An idle member adds an entry half a second after a request for that view. With a slow disk, one
+/// pause may be too short for the entry, so the check goes on until `--timeout`.
+async fn leader_after_growth(cluster: &Cluster) -> Option<Leader> {
+    let (term, index) = progress(cluster).await?;
+    let started = Instant::now();
+    loop {
+        tokio::time::sleep(PAUSE).await;
+        let (later_term, later_index) = progress(cluster).await?;
+        let leader = find_leader(cluster).await.filter(|_| later_term == term)?;
+        if later_index != index {
+            return Some(leader);
+        }
+        if started.elapsed() >= cluster.timeout {
+            return None;
+        }
+    }
 }
 
 /// Makes the leader the present member, and returns its view. Only that one answers.
