@@ -145,9 +145,9 @@ impl Federation {
 }
 
 fn read_text(path: &str) -> Result<String, String> {
-    let text =
-        std::fs::read_to_string(path).map_err(|error| format!("cannot read {path}: {error}"))?;
-    Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
+    let bytes = client::tls::read_file(path.as_ref())
+        .map_err(|error| format!("cannot read {path}: {}", error.reason))?;
+    Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').trim().to_owned())
 }
 
 fn token(document: &Value, field: &str) -> Result<String, String> {

@@ -1,6 +1,6 @@
 //! `put`.
 
-use std::io::Read as _;
+use std::io::{self, Read as _};
 
 use bytes::Bytes;
 use proto::etcdserverpb::PutRequest;
@@ -10,6 +10,7 @@ use crate::command::{Command, Flag, Invocation, Kind};
 use crate::exit::Failure;
 use crate::go;
 use crate::session::context::Context;
+use crate::session::input;
 
 const IGNORE_LEASE: Flag = Flag::switch("ignore-lease", "updates the key using its current lease");
 const IGNORE_VALUE: Flag = Flag::switch("ignore-value", "updates the key using its current value");
@@ -61,7 +62,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
 /// Builds the request from options and arguments; `missing` returns the value if none is given.
 pub(super) fn request(
     invocation: &Invocation,
-    missing: impl FnOnce() -> Option<Bytes>,
+    missing: impl FnOnce() -> io::Result<Bytes>,
 ) -> Result<PutRequest, Failure> {
     let values = &invocation.values;
     let key = invocation.bytes(0).ok_or_else(|| Failure::bad_arguments(MISSING))?;
@@ -75,7 +76,9 @@ pub(super) fn request(
         }
         (true, None) => Bytes::new(),
         (false, Some(value)) => value,
-        (false, None) => missing().ok_or_else(|| Failure::bad_arguments(MISSING))?,
+        (false, None) => Some(missing()?)
+            .filter(|it| !it.is_empty())
+            .ok_or_else(|| Failure::bad_arguments(MISSING))?,
     };
     let lease = go::parse_hex(values.text(&LEASE)).map_err(|error| {
         Failure::bad_arguments(format!("bad lease ID ({error}), expecting ID in Hex"))
@@ -90,9 +93,8 @@ pub(super) fn request(
     })
 }
 
-/// Reads standard input to its end. Returns `None` if it is empty.
-fn from_stdin() -> Option<Bytes> {
+fn from_stdin() -> io::Result<Bytes> {
     let mut value = Vec::new();
-    std::io::stdin().lock().read_to_end(&mut value).ok()?;
-    if value.is_empty() { None } else { Some(Bytes::from(value)) }
+    input::stdin().read_to_end(&mut value)?;
+    Ok(value.into())
 }

@@ -64,7 +64,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     let context = Context::new(&invocation)?;
     let client = context.client().await?;
     let is_interactive = invocation.values.bool(&INTERACTIVE);
-    let request = read(&mut std::io::stdin().lock(), is_interactive).await?;
+    let request = read(&mut crate::session::input::stdin(), is_interactive).await?;
     let answer = context.with_given_timeout(client).txn(request).await?;
     context.show(&answer)
 }
@@ -117,7 +117,7 @@ async fn operation(line: impl AsRef<[u8]>) -> Result<Operation, Failure> {
     };
     Ok(match invocation.path.command().name() {
         "get" => Operation::RequestRange(get::request(&invocation)?),
-        "put" => Operation::RequestPut(put::request(&invocation, || None)?),
+        "put" => Operation::RequestPut(put::request(&invocation, || Ok(Bytes::new()))?),
         _ => Operation::RequestDeleteRange(del::request(&invocation).await?),
     })
 }

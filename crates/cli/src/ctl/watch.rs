@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use client::{WatchStream, Watcher};
 use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
-use tokio::io::AsyncBufReadExt as _;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _};
 use tokio::sync::mpsc;
 
 use super::{KEY_VALUE, words};
@@ -14,6 +14,7 @@ use crate::command::{Command, Flag, Invocation, Values, parse};
 use crate::exit::{ERROR, Failure, INTERRUPTED, INVALID_INPUT};
 use crate::go::quote;
 use crate::session::context::Context;
+use crate::session::input::{INPUT_BYTES_MAX, too_long};
 use crate::session::range::range;
 use crate::session::{complain, print};
 
@@ -249,8 +250,9 @@ async fn interactive(invocation: &Invocation, defaults: Defaults) -> Result<(), 
     let stream = context.client().await?.watch_stream(true);
     // A failed watcher ends the command, even if more lines follow.
     let (failed, mut failures) = mpsc::channel(1);
-    let mut lines = tokio::io::BufReader::new(tokio::io::stdin());
+    let mut lines = tokio::io::BufReader::new(tokio::io::stdin()).take(0);
     loop {
+        lines.set_limit(INPUT_BYTES_MAX);
         let mut line = Vec::new();
         let read = tokio::select! {
             read = lines.read_until(b'\n', &mut line) => read,
@@ -261,6 +263,7 @@ async fn interactive(invocation: &Invocation, defaults: Defaults) -> Result<(), 
                 obey(&line[..line.len() - 1], &defaults, &context, &stream, &failed).await?;
                 continue;
             }
+            Ok(_) if lines.limit() == 0 => too_long().to_string(),
             Ok(_) => "EOF".to_owned(),
             Err(error) => error.to_string(),
         };

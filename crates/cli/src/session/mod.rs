@@ -4,6 +4,7 @@ pub(crate) mod completion;
 pub(crate) mod context;
 pub(crate) mod global;
 pub(crate) mod help;
+pub(crate) mod input;
 pub(crate) mod log;
 pub(crate) mod page;
 pub(crate) mod pages;

@@ -4,12 +4,13 @@ use std::io::{self, BufRead as _, Write as _};
 
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
+use super::input;
 use crate::exit::Failure;
 
 /// Reads the first word of a line of standard input.
 pub(crate) fn word() -> Result<String, Failure> {
     let mut line = String::new();
-    io::stdin().lock().read_line(&mut line)?;
+    input::stdin().read_line(&mut line)?;
     Ok(line.split_whitespace().next().unwrap_or_default().to_owned())
 }
 
@@ -26,7 +27,7 @@ pub(crate) fn password(question: &str) -> Result<String, Failure> {
         tcsetattr(&stdin, OptionalActions::Flush, &hidden).map_err(io::Error::from)?;
     }
     let mut line = String::new();
-    let read = stdin.lock().read_line(&mut line);
+    let read = input::stdin().read_line(&mut line);
     if let Some(shown) = &shown {
         tcsetattr(&stdin, OptionalActions::Flush, shown).map_err(io::Error::from)?;
         err.write_all(b"\n")?;

@@ -17,6 +17,9 @@ use crate::go::quote;
 /// The link that Kubernetes replaces to change all files of a volume at once.
 const VOLUME_LINK: &str = "..data";
 const READS_MAX: usize = 20;
+/// How often links may lead to a folder again. Thirty folders that each link twice to the one before
+/// have a billion paths.
+const REVISITS_MAX: usize = 10_000;
 
 /// Returns whether other programs put such files into a folder: Git, the Finder, and Kubernetes in a mounted volume.
 fn is_foreign(name: &[u8]) -> bool {
@@ -34,6 +37,8 @@ pub(super) fn read(path: &Path, options: &Options) -> io::Result<Collector> {
             left: vec![PathBuf::new()],
             ignored: BTreeSet::new(),
             git_error: None,
+            folders: BTreeSet::new(),
+            revisits: 0,
         };
         let result = walk.run();
         if walk.versions.iter().all(|version| *version == Version::of(&version.path)) {
@@ -69,6 +74,9 @@ struct Walk<'a> {
     /// What Git ignores in the checkouts that were entered so far.
     ignored: BTreeSet<PathBuf>,
     git_error: Option<io::Error>,
+    /// The device and inode of each visited folder.
+    folders: BTreeSet<(u64, u64)>,
+    revisits: usize,
 }
 
 impl Walk<'_> {
@@ -99,6 +107,12 @@ impl Walk<'_> {
         }
         let metadata = path.metadata()?;
         if metadata.is_dir() {
+            self.revisits += usize::from(!self.folders.insert((metadata.dev(), metadata.ino())));
+            if self.revisits > REVISITS_MAX {
+                return Err(io::Error::other(format!(
+                    "links lead to the same folders more than {REVISITS_MAX} times; remove them, or give --exclude"
+                )));
+            }
             let version = Version::of(&path.join(VOLUME_LINK));
             self.versions.extend(version.link.is_some().then_some(version));
             let reads_git = !self.options.takes_all_files;

@@ -157,6 +157,26 @@ fn links_are_followed_only_within_the_folder() {
 }
 
 #[test]
+fn links_and_merges_that_multiply_are_refused() {
+    let root = tempfile::tempdir().unwrap();
+    fs::create_dir(root.path().join("0")).unwrap();
+    for level in 1..30 {
+        let folder = root.path().join(level.to_string());
+        fs::create_dir(&folder).unwrap();
+        for name in ["a", "b"] {
+            std::os::unix::fs::symlink(format!("../{}", level - 1), folder.join(name)).unwrap();
+        }
+    }
+    let error = keys_at(root.path(), Format::Folder).unwrap_err();
+    assert!(error.contains("links lead to the same folders"), "{error}");
+
+    let names = (0..2000).map(|number| format!("  k{number}: 1\n")).collect::<Vec<_>>().concat();
+    let text = format!("a: &a\n{names}b:\n  <<: [{}]\n", "*a,".repeat(20_000));
+    let error = parse(Format::Yaml, text.as_bytes()).unwrap_err();
+    assert!(error.contains("merge each mapping once"), "{error}");
+}
+
+#[test]
 fn an_export_refuses_a_dangling_link_and_names_a_missing_folder() {
     let root = tempfile::tempdir().unwrap();
     let (link, missing) = (root.path().join("link"), root.path().join("missing"));

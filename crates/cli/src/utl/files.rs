@@ -105,7 +105,8 @@ impl Offline {
     ) -> Result<(), ImageError> {
         let temporary = self.data_dir.snap().join("db.tmp.utl");
         remove_if_exists(&*self.disk, &temporary)?;
-        write(&temporary)?;
+        // The first error is the one to report.
+        write(&temporary).inspect_err(|_| drop(remove_if_exists(&*self.disk, &temporary)))?;
         self.finish_install()?;
         Ok(rename(&*self.disk, &temporary, &self.data_dir.database())?)
     }

@@ -41,7 +41,8 @@ fn unusable(path: &Path, reason: impl Into<String>) -> FileError {
     FileError { path: path.to_owned(), reason: reason.into() }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, FileError> {
+/// Reads a file with keys, certificates or the like, and refuses one that is too large for that.
+pub fn read_file(path: &Path) -> Result<Vec<u8>, FileError> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
@@ -69,7 +70,7 @@ fn blocks(bytes: &[u8]) -> Vec<Result<(SectionKind, Vec<u8>), pem::Error>> {
 
 /// Reads the certificates of a PEM file. Like Go, it skips damaged blocks.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    certificates(path, &read(path)?)
+    certificates(path, &read_file(path)?)
 }
 
 fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, FileError> {
@@ -94,12 +95,12 @@ fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>
 
 /// Reads the trusted certificates of a file. Those that cannot be used are skipped with a warning, unless all are.
 pub fn read_roots(path: &Path) -> Result<Roots, FileError> {
-    roots(path, &read(path)?)
+    roots(path, &read_file(path)?)
 }
 
 /// Like [`read_roots`], but refuses a file that ends within a block, as after a write to a full disk.
 pub fn read_whole_roots(path: &Path) -> Result<Roots, FileError> {
-    let bytes = read(path)?;
+    let bytes = read_file(path)?;
     if let Some(Err(error)) = blocks(&bytes).last() {
         return Err(unusable(path, pem_text(error)));
     }
@@ -131,7 +132,7 @@ pub fn system_roots() -> Roots {
 
 /// Reads revocation lists, PEM or DER. Any damage is an error, because it might hide a revocation.
 pub fn read_revoked(path: &Path) -> Result<Revoked, FileError> {
-    let (mut revoked, bytes) = (Revoked::default(), read(path)?);
+    let (mut revoked, bytes) = (Revoked::default(), read_file(path)?);
     let Err(reason) = revoked.add(&bytes) else { return Ok(revoked) };
     let blocks = blocks(&bytes).into_iter().collect::<Result<Vec<_>, _>>();
     let mut lists = blocks.map_err(|error| unusable(path, pem_text(&error)))?;
@@ -194,7 +195,7 @@ pub fn read_pair(
     let chain = read_certificates(cert)?;
     let public =
         public_key_info(&chain[0]).ok_or_else(|| unusable(cert, "malformed certificate"))?;
-    let private = private_key(&read(key)?).map_err(|reason| unusable(key, reason))?;
+    let private = private_key(&read_file(key)?).map_err(|reason| unusable(key, reason))?;
     let private = provider.key_provider.load_private_key(private).map_err(|_unspecific| {
         // The library does not say why, but the certificate usually does.
         let reason = Key::parse(public).and_then(Key::check_length).err();

@@ -17,8 +17,8 @@ use crate::{Error, Tls};
 #[expect(deprecated, reason = "programs keep compiling")]
 pub use deprecated::{AcceptAny, Verifier, is_trusted};
 pub use files::{
-    FileError, private_key, public_key, read_certificates, read_pair, read_revoked, read_roots,
-    read_whole_roots, system_roots,
+    FileError, private_key, public_key, read_certificates, read_file, read_pair, read_revoked,
+    read_roots, read_whole_roots, system_roots,
 };
 pub use verifier::{RuleVerifier, Rules};
 

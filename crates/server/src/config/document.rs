@@ -2,11 +2,13 @@
 
 use std::fmt;
 
-use serde::de::{MapAccess, Visitor};
+use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value as Json};
 
 const MERGE: &str = "<<";
+/// A configuration takes a few kilobytes.
+const EXPANDED_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Deserialize)]
 #[serde(untagged)]
@@ -64,6 +66,86 @@ impl Node {
             }
             _ => visit(path, self.resolved().unwrap_or_default()),
         }
+    }
+}
+
+/// Fails if the documents of `text` are too large with their aliases written out. The parser
+/// limits only how often aliases are followed, not what they stand for.
+pub(super) fn check_size(text: &str) -> Result<(), String> {
+    let mut size = Size(0);
+    for document in yaml_serde::Deserializer::from_str(text) {
+        // Other errors are found again, and may be in a document that does not count.
+        if (&mut size).deserialize(document).is_err() {
+            break;
+        }
+    }
+    if size.0 > EXPANDED_BYTES_MAX {
+        let mebibytes = EXPANDED_BYTES_MAX >> 20;
+        return Err(format!(
+            "its aliases expand to more than {mebibytes} MiB; write the settings out"
+        ));
+    }
+    Ok(())
+}
+
+/// Adds up the memory for the values of a document, and stops beyond the limit.
+struct Size(usize);
+
+impl Size {
+    fn add<E: de::Error>(&mut self, text_bytes: usize) -> Result<(), E> {
+        self.0 += size_of::<Node>() + text_bytes;
+        if self.0 > EXPANDED_BYTES_MAX { Err(E::custom("too large")) } else { Ok(()) }
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for &mut Size {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        self.add(0)?;
+        deserializer.deserialize_any(self)
+    }
+}
+
+/// Implements methods of [`Visitor`] for values that need no further memory.
+macro_rules! fixed_size {
+    ($($method:ident($($kind:ty)?)),*) => {$(
+        fn $method<E: de::Error>(self $(, _: $kind)?) -> Result<(), E> {
+            Ok(())
+        }
+    )*};
+}
+
+impl<'de> Visitor<'de> for &mut Size {
+    type Value = ();
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("any value")
+    }
+
+    fixed_size!(
+        visit_unit(),
+        visit_none(),
+        visit_bool(bool),
+        visit_i64(i64),
+        visit_u64(u64),
+        visit_f64(f64)
+    );
+
+    fn visit_str<E: de::Error>(self, v: &str) -> Result<(), E> {
+        self.add(v.len())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<(), A::Error> {
+        while seq.next_element_seed(&mut *self)?.is_some() {}
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        while map.next_key_seed(&mut *self)?.is_some() {
+            map.next_value_seed(&mut *self)?;
+        }
+        Ok(())
     }
 }
 

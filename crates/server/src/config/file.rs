@@ -63,6 +63,7 @@ pub fn decode(bytes: &[u8]) -> Option<String> {
 /// Decodes a document into settings.
 fn parse(text: &str, notices: &mut Vec<Notice>) -> Result<Values, Exit> {
     let invalid = |error| Exit::invalid(format!("error converting YAML to JSON: yaml: {error}"));
+    super::document::check_size(text).map_err(invalid)?;
     let mut documents = yaml_serde::Deserializer::from_str(text).map(Node::deserialize);
     let written = documents.next().unwrap_or(Ok(Node::Scalar(Json::Null)));
     let written = written.map_err(|error| invalid(error.to_string()))?;

@@ -430,7 +430,7 @@ const MEMORY: &[Flag] = flags! {
          there are many slow streams. The default shrinks with less than 2 GiB of memory.";
     "answer-memory-bytes": Size = "268435456", Top,
         "Total memory for large responses that clients have not read yet. Raise it if concurrent \
-         lists fail with ResourceExhausted. The default shrinks with less than 2 GiB of memory.";
+         lists wait for each other. The default shrinks with less than 2 GiB of memory.";
     "serving-threads": Uint = "0", Top,
         "Threads that serve clients; 0 for one per CPU, as far as memory and descriptors allow. \
          Lower it to leave CPUs to other programs.";

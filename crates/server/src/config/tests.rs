@@ -663,6 +663,13 @@ fn a_file_that_does_not_end_is_not_read_to_its_end() {
 }
 
 #[test]
+fn aliases_that_multiply_are_refused() {
+    let text = format!("a: &a [{}]\nb: [{}]\n", "1,".repeat(20_000), "*a,".repeat(20_000));
+    let error = error_of(&load_file(&text).unwrap_err());
+    assert!(error.contains("its aliases expand to more than 64 MiB"), "{error}");
+}
+
+#[test]
 fn files_are_refused_in_the_words_of_go() {
     let decoding = "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal ";
     for (text, error) in WRONG_TYPES {

@@ -86,8 +86,8 @@ impl WebTokens {
         let (mut method, mut ttl) = ("", TTL_DEFAULT);
         let (mut public, mut private) = (None, None);
         let read = |name: &str, path: &str| {
-            let text = std::fs::read(Path::new(path));
-            text.map_err(|error| Error::Option(format!("{name}={path}: {error}")))
+            let text = client::tls::read_file(Path::new(path));
+            text.map_err(|error| Error::Option(format!("{name}={path}: {}", error.reason)))
         };
         for option in options.split(',').filter(|option| !option.is_empty()) {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));

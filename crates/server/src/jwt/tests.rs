@@ -196,7 +196,7 @@ fn unusable_options_are_refused() {
     assert!(refusal("sign-method=none").starts_with("auth: invalid auth signature method"));
     assert!(refusal("sign-method=ES256").starts_with("auth: missing key data"));
     assert!(refusal("sign-method=HS256").starts_with("auth: missing key data"));
-    assert!(refusal("sign-method=ES256,pub-key=/none").contains("pub-key=/none: No such file"));
+    assert!(refusal("sign-method=ES256,pub-key=/none").contains("pub-key=/none: no such file"));
     assert!(refusal(&format!("sign-method=ES256,{key}")).contains("priv-key: "));
     assert!(refusal("sign-method=HS256,ttl=soon").contains("ttl=soon"));
     let [private, _] = pair(&directory, "wrong", &rcgen::PKCS_ECDSA_P384_SHA384);

@@ -170,9 +170,10 @@ fn value(call: &Call) -> Result<String, Failure> {
         return Ok(value.clone());
     }
     let mut value = Vec::new();
-    match std::io::stdin().lock().read_to_end(&mut value) {
+    match crate::session::input::stdin().read_to_end(&mut value) {
         Ok(1..) => Ok(String::from_utf8_lossy(&value).into_owned()),
-        Ok(0) | Err(_) => Err(error(REFUSED, "Value required")),
+        Ok(0) => Err(error(REFUSED, "Value required")),
+        Err(cause) => Err(error(REFUSED, &cause.to_string())),
     }
 }
 

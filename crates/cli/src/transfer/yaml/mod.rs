@@ -19,6 +19,8 @@ use source::{FLOW_LETTERS_MAX, Source};
 const SIMPLE_KEY_BYTES_MAX: usize = 1000;
 const NO_MAPPING: &str = "expected a mapping of names to values, such as `name: value`";
 const NO_NAME: &str = "expected a name; put it in quotes, or render the template if this is one";
+/// Merged values that may be dropped because their mapping has the name already.
+const SKIPPED_MAX: usize = 1_000_000;
 const NO_MERGE: &str = "<< takes aliases of mappings; write other entries out";
 /// The tags that do not change what a text means.
 const PLAIN_TAGS: [&str; 7] = ["str", "int", "float", "bool", "null", "map", "seq"];
@@ -41,7 +43,8 @@ pub(super) fn read(mut input: impl BufRead, entries: &mut Collector) -> io::Resu
             source.borrow_mut().release(span.end.index());
         }
     });
-    let result = Reader { events, entries, anchors: BTreeMap::new(), line: 1 }.documents();
+    let result =
+        Reader { events, entries, anchors: BTreeMap::new(), line: 1, skipped: 0 }.documents();
     source.into_inner().finish(result)
 }
 
@@ -51,6 +54,8 @@ struct Reader<'a, E> {
     anchors: BTreeMap<usize, Rc<Anchor>>,
     /// Of the last event.
     line: usize,
+    /// Merged values whose names their mapping had already. They cost time, but make no key.
+    skipped: usize,
 }
 
 struct Anchor {
@@ -195,7 +200,15 @@ impl<'text, E: Iterator<Item = Result<(Event<'text>, Span), ScanError>>> Reader<
                     let start = entries.all.len();
                     entries.copy(source, &name, line)?;
                     values.push(entries.end_value(&name, start, line)?);
+                } else {
+                    self.skipped += 1;
                 }
+            }
+            if self.skipped > SKIPPED_MAX {
+                return Err(at_line(
+                    self.line,
+                    "<< repeats the same names too often; merge each mapping once",
+                ));
             }
         }
         Ok(())

@@ -94,3 +94,16 @@ fn bash_completes_the_name_that_was_called() {
     );
     assert!(!Ctl::tool("ctl").ok("completion --help").contains("/quorate ctl"));
 }
+
+#[test]
+fn endless_input_is_refused() {
+    let server = Setup::new().start();
+    for line in ["put key", "txn", "watch -i", "user add name --interactive=false"] {
+        let mut command = std::process::Command::new(lab::testing::server::binary());
+        command.args(["ctl", "--endpoints", server.url()]).args(line.split(' '));
+        let zeros = std::fs::File::open("/dev/zero").expect("a device");
+        let output = command.stdin(zeros).output().expect("the command runs");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains("more than 256 MiB"), "{line}: {error}");
+    }
+}
