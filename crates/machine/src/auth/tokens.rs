@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-/// Tokens that are kept; beyond them the oldest one becomes invalid.
+/// Tokens that are kept; beyond them those that were not used for longest become invalid.
 const TOKENS_MAX: usize = 100_000;
 /// Length of the random part. A shorter one, which could be guessed, is not registered: members that
 /// are configured for signed tokens send an empty one.
@@ -39,7 +39,22 @@ impl Tokens {
         let token = Token { secret, user, last_used: AtomicU64::new(NEW) };
         self.by_number.insert(number, token);
         if self.by_number.len() > TOKENS_MAX {
-            self.by_number.pop_first();
+            self.evict();
+        }
+    }
+
+    /// Removes a tenth of the tokens. Go's client logs in for every stream and uses most tokens
+    /// once, whereas others log in once and never again. So age is no sign that a token is unused.
+    fn evict(&mut self) {
+        let last_use = |token: &Token| match token.last_used.load(Ordering::Relaxed) {
+            NEW => u64::MAX,
+            last_used => last_used,
+        };
+        let mut order: Vec<(u64, u64)> =
+            self.by_number.iter().map(|(number, token)| (last_use(token), *number)).collect();
+        let (unused, ..) = order.select_nth_unstable(TOKENS_MAX / 10);
+        for (_, number) in unused {
+            self.by_number.remove(number);
         }
     }
 
@@ -160,12 +175,15 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_bounded() {
+    fn a_flood_of_logins_does_not_end_a_token_that_is_in_use() {
         let mut tokens = Tokens::default();
-        for number in 0..=TOKENS_MAX as u64 {
+        for number in 0..3 * TOKENS_MAX as u64 {
             tokens.add(number, "abcdefghijklmnop".to_owned(), "ann".into());
+            let now = Duration::from_millis(number);
+            assert!(tokens.user_of(&format!("abcdefghijklmnop.{number}"), now).is_some());
+            assert!(tokens.user_of("abcdefghijklmnop.0", now).is_some());
+            assert!(tokens.by_number.len() <= TOKENS_MAX);
         }
-        assert_eq!(tokens.by_number.len(), TOKENS_MAX);
-        assert_eq!(tokens.user_of("abcdefghijklmnop.0", at(1)), None);
+        assert_eq!(tokens.user_of("abcdefghijklmnop.2000", at(1)), None);
     }
 }

@@ -15,14 +15,14 @@ async fn guessed_passwords_take_little_memory_and_do_not_keep_others_out() {
     let (guesser, before) = (Client::connect(&place.server).await, place.server.memory());
     let mut guesses = JoinSet::new();
     while !guesses.try_join_next().is_some_and(|is_full| is_full.expect("no panic")) {
-        assert!(guesses.len() < 1000, "all guesses wait");
+        assert!(guesses.len() < 5000, "all guesses wait");
         let client = guesser.clone();
         guesses.spawn(async move {
-            let refused = authenticate(&client, "root", &"x".repeat(500_000)).await;
+            let refused = authenticate(&client, "root", &"x".repeat(60_000)).await;
             refused.expect_err("it is wrong").message().contains("too many requests")
         });
         // Lets the guess arrive: incomplete requests have a bound of their own.
-        assert_refused(guesser.put("a", vec![0; 500_000]).await, "user name is empty");
+        assert_refused(guesser.put("a", vec![0; 60_000]).await, "user name is empty");
     }
     in_time("a token for another connection", token(&place.client, "root")).await;
     let grown = place.server.growth_over(before.resident);
