@@ -66,6 +66,16 @@ pub enum Fault {
         /// What an operator can do.
         remedy: &'static str,
     },
+    /// A reader has kept an old state of the database for too long.
+    #[error(
+        "the read of {} was ended before it fills the disk: no space is reused while it lasts; \
+         read faster, at a time with fewer writes, or free disk space",
+        path.display()
+    )]
+    Expired {
+        /// The database.
+        path: PathBuf,
+    },
     /// A file or directory as a whole is missing or not what it has to be.
     #[error("{} cannot be used: {what}; {remedy}", path.display())]
     Unusable {
@@ -82,12 +92,10 @@ pub enum Fault {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FullCause {
     /// The file system has no free space (`ENOSPC`).
-    #[error(
-        "no space left on the file system; free some, then restart (with --max-wals 1 to remove old log segments)"
-    )]
+    #[error("no space left on the file system; free some")]
     Space,
     /// The user's disk quota is used up (`EDQUOT`).
-    #[error("the disk quota of this user is used up; raise it, then restart")]
+    #[error("the disk quota of this user is used up; raise it")]
     Quota,
 }
 
@@ -194,8 +202,7 @@ mod tests {
         assert!(matches!(quota, Fault::Full { cause: FullCause::Quota, .. }));
         assert_eq!(
             space.to_string(),
-            "cannot write /data/member/wal/0.tmp: no space left on the file system; free some, then restart (with \
-             --max-wals 1 to remove old log segments)"
+            "cannot write /data/member/wal/0.tmp: no space left on the file system; free some"
         );
     }
 

@@ -8,6 +8,7 @@ use redb::{CursorError, ReadableTable, Table};
 use super::compression::Compressor;
 use super::record;
 use super::usage::Usage;
+use crate::fault::Fault;
 
 /// A run of at least this many ascending puts after a table's last key uses a cursor, which does
 /// not pay off for shorter ones.
@@ -69,11 +70,18 @@ impl WriteBatch {
     }
 }
 
-/// Removes the first changes from `ops`, up to the one with which they reach `bytes`.
-pub(super) fn take_part<'a>(ops: &mut &'a [(TableId, Op)], bytes: u64) -> &'a [(TableId, Op)] {
-    let (mut count, mut taken) = (0, 0);
-    while count < ops.len() && taken < bytes.max(1) {
-        taken += ops[count].1.bytes();
+/// Adds a batch to the commit in progress. Must not be called again after a fault.
+pub type WritePart<'a> = dyn FnMut(&WriteBatch) -> Result<(), Fault> + 'a;
+
+/// Removes the first changes from `ops`, up to the one with which `taken` reaches `bytes`.
+pub(super) fn take_part<'a>(
+    ops: &mut &'a [(TableId, Op)],
+    taken: &mut u64,
+    bytes: u64,
+) -> &'a [(TableId, Op)] {
+    let mut count = 0;
+    while count < ops.len() && *taken < bytes.max(1) {
+        *taken += ops[count].1.bytes();
         count += 1;
     }
     let (part, rest) = ops.split_at(count);

@@ -48,6 +48,8 @@ pub(super) struct CheckedFile {
     /// Its lock makes a thread the writing one.
     unsynced: Mutex<BTreeSet<(usize, usize)>>,
     len: AtomicU64,
+    /// The size of all pages that were written since the file was opened.
+    written_bytes: AtomicU64,
     /// One checksum per block. Only the writing thread locks it for writing, so no thread waits while that one saves it.
     sums: RwLock<Vec<AtomicU32>>,
     saved: Mutex<Option<SavedSums>>,
@@ -63,6 +65,7 @@ impl CheckedFile {
             buffer: WriteBuffer::default(),
             unsynced: Mutex::default(),
             len: AtomicU64::new(0),
+            written_bytes: AtomicU64::new(0),
             sums: RwLock::new(sums),
             saved: Mutex::default(),
             is_durable: AtomicBool::new(true),
@@ -130,6 +133,10 @@ impl CheckedFile {
         self.len.load(Ordering::Relaxed)
     }
 
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.written_bytes.load(Ordering::Relaxed)
+    }
+
     pub(super) fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let sort = |error| {
             if is_unreadable(&error) {
@@ -167,6 +174,9 @@ impl CheckedFile {
         let mut unsynced = self.unsynced.lock();
         // The engine writes each page again when it computes its checksum, if the commit has exceeded its cache.
         let is_new = unsynced.insert((first, data.len()));
+        if is_new {
+            self.written_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
+        }
         if !is_new && self.buffer.has(&*self.file, first, data)? {
             return Ok(());
         }

@@ -8,9 +8,10 @@ use bytes::{Buf as _, BufMut as _};
 
 use super::batch::unordered;
 use super::engine::fault;
+use super::expiry::ViewHandle;
 use super::reader::View;
 use super::walk::Walk;
-use super::{Backend, TableId, record};
+use super::{Backend, TableId, Usage, record};
 use crate::fault::Fault;
 use crate::length;
 
@@ -29,25 +30,31 @@ const REMEDY: &str = "the leader sends it again; if that fails too, check the ne
 /// The sending side; made by [`super::Reader::copy`].
 #[derive(Debug)]
 pub struct CopyReader {
-    view: Arc<View>,
+    view: Arc<ViewHandle>,
+    total_bytes: u64,
     /// `None` after the end.
     walk: Option<Walk>,
     heads_sum: u32,
 }
 
 impl CopyReader {
-    pub(super) fn new(view: Arc<View>) -> Self {
-        Self { view, walk: Some(Walk::default()), heads_sum: 0 }
+    pub(super) fn new(view: Arc<ViewHandle>, usage: &[Usage]) -> Self {
+        let total_bytes = usage.iter().map(|usage| usage.stored_with(HEAD_BYTES)).sum();
+        Self { view, total_bytes, walk: Some(Walk::default()), heads_sum: 0 }
     }
 
     /// Returns the length of the whole stream, without its dictionaries.
     pub fn total_bytes(&self) -> u64 {
-        self.view.usage().iter().map(|usage| usage.stored_with(HEAD_BYTES)).sum()
+        self.total_bytes
     }
 
     /// Returns about the next `bytes` of the stream; nothing after its end.
     pub fn read(&mut self, bytes: usize) -> Result<Vec<u8>, Fault> {
-        let Self { view, walk: Some(walk), heads_sum } = self else { return Ok(Vec::new()) };
+        Arc::clone(&self.view).with(|view| self.read_from(view, bytes))
+    }
+
+    fn read_from(&mut self, view: &View, bytes: usize) -> Result<Vec<u8>, Fault> {
+        let Self { walk: Some(walk), heads_sum, .. } = self else { return Ok(Vec::new()) };
         let mut piece = Vec::with_capacity(bytes + bytes / 8);
         // The dictionaries come first, so that the receiver can read each value at once.
         let mut tables = view.engine().tables.clone();
@@ -239,7 +246,8 @@ impl Commit {
         }
         write.commit()?;
         // An older view would keep the pages that each commit frees.
-        self.backend.replace(View::open(engine, home)?);
+        self.backend
+            .replace(View::open(engine, home)?, &mut self.backend.shared.writer.lock().old_views);
         Ok(())
     }
 }

@@ -11,7 +11,7 @@ use redb::{
     WriteTransaction,
 };
 
-use super::batch::{self, WriteBatch};
+use super::batch::{self, Op, TableId, WriteBatch, WritePart};
 use super::checked::{ChangedBlock, CheckedFile};
 use super::compression::{Compressor, Dictionaries};
 use super::cursor::Source;
@@ -232,42 +232,53 @@ impl Engine {
     }
 
     /// Applies `batch` with one commit. After a fault the file stays as it is.
-    ///
-    /// The engine computes checksums when a transaction ends. By then, it has pushed most pages of a
-    /// large transaction out of its cache, and would read and write each of them again. So a large
-    /// batch takes several transactions. All but the last exist in memory only: a crash loses them
-    /// together, and no reader sees them. After a fault, not even closing may save them.
     pub(super) fn carry_out(
         &self,
         batch: &WriteBatch,
         options: &Options,
         path: &Path,
     ) -> Result<(), Fault> {
-        self.carry_out_parts(batch, options.transaction_bytes(), path).inspect_err(|_| self.seal())
+        self.carry_out_parts(|write| write(batch), options, path)
     }
 
-    fn carry_out_parts(&self, batch: &WriteBatch, bytes: u64, path: &Path) -> Result<(), Fault> {
-        let trained = self.compressor.lock().train();
-        if let Some((number, content)) = trained {
-            let added = self.add_dictionary(number, &content);
-            added.ok_or_else(|| record::mismatch(path, DICTIONARIES, &[number]))?;
-        }
-        let (mut write, mut rest) = (self.begin(path)?, &batch.ops[..]);
-        loop {
-            let part = batch::take_part(&mut rest, bytes);
-            for (number, ops) in batch::by_table(part, self.tables.len()).iter().enumerate() {
-                if !ops.is_empty() {
-                    let (mut table, usage) = write.table(number)?;
-                    let compressor = &mut *self.compressor.lock();
-                    batch::apply(&mut table, ops, batch.is_thinning, (compressor, usage))
-                        .map_err(fault("write", path))?;
+    /// Like [`Self::carry_out`], for all batches that `parts` writes.
+    ///
+    /// The engine computes checksums when a transaction ends. By then, it has pushed most pages of a
+    /// large transaction out of its cache, and would read and write each of them again. So a large
+    /// commit takes several transactions. All but the last exist in memory only: a crash loses them
+    /// together, and no reader sees them. After a fault, not even closing may save them.
+    pub(super) fn carry_out_parts<E: From<Fault>>(
+        &self,
+        parts: impl FnOnce(&mut WritePart<'_>) -> Result<(), E>,
+        options: &Options,
+        path: &Path,
+    ) -> Result<(), E> {
+        let run = || {
+            self.train(path)?;
+            let (mut open, mut bytes) = (Some(self.begin(path)?), 0);
+            parts(&mut |batch| {
+                let mut write = open.take().expect("nothing is written after a fault");
+                let mut rest = &batch.ops[..];
+                while !rest.is_empty() {
+                    if bytes >= options.transaction_bytes().max(1) {
+                        (write, bytes) = (write.end_in_memory()?, 0);
+                    }
+                    let part = batch::take_part(&mut rest, &mut bytes, options.transaction_bytes());
+                    write.apply(part, batch.is_thinning)?;
                 }
-            }
-            if rest.is_empty() {
-                return self.commit_with_dictionaries(write);
-            }
-            write = write.end_in_memory()?;
-        }
+                open = Some(write);
+                Ok(())
+            })?;
+            Ok(self.commit_with_dictionaries(open.expect("a fault has ended the parts"))?)
+        };
+        run().inspect_err(|_| self.seal())
+    }
+
+    /// Takes a new dictionary into use, if the compressor has enough samples for one.
+    fn train(&self, path: &Path) -> Result<(), Fault> {
+        let Some((number, content)) = self.compressor.lock().train() else { return Ok(()) };
+        let added = self.add_dictionary(number, &content);
+        added.ok_or_else(|| record::mismatch(path, DICTIONARIES, &[number]))
     }
 
     /// Makes all commits durable, later ones too.
@@ -312,6 +323,19 @@ impl Engine {
 }
 
 impl Write<'_> {
+    fn apply(&mut self, ops: &[(TableId, Op)], is_thinning: bool) -> Result<(), Fault> {
+        let (engine, path) = (self.engine, self.path);
+        for (number, ops) in batch::by_table(ops, engine.tables.len()).iter().enumerate() {
+            if !ops.is_empty() {
+                let (mut table, usage) = self.table(number)?;
+                let compressor = &mut *engine.compressor.lock();
+                batch::apply(&mut table, ops, is_thinning, (compressor, usage))
+                    .map_err(fault("write", path))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Ends the transaction without saving it, and begins the next one, which will save both.
     fn end_in_memory(mut self) -> Result<Self, Fault> {
         let path = self.path;

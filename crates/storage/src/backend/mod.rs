@@ -15,6 +15,7 @@ mod cursor;
 mod deferred;
 mod defragment;
 mod engine;
+mod expiry;
 mod header;
 mod live_copy;
 mod pages;
@@ -34,7 +35,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
-pub use batch::{Op, TableId, WriteBatch};
+pub use batch::{Op, TableId, WriteBatch, WritePart};
 pub use copy::{COPY_VERSION, CheckedRecords, CopyReader, CopyVisitor, CopyWriter};
 pub use defragment::DefragmentFault;
 pub use live_copy::copy_live;
@@ -44,6 +45,7 @@ pub use usage::Usage;
 
 use defragment::{Progress, Rewrite, temporary_path};
 use engine::Engine;
+use expiry::{OldViews, ViewHandle};
 use reader::View;
 use walk::Walk;
 
@@ -161,9 +163,29 @@ struct Home {
 struct Shared {
     home: Home,
     /// The newest durable state. Replaced only while `writer` is locked.
-    view: RwLock<Arc<View>>,
+    view: RwLock<Newest>,
     /// Locked during a commit or a step of a defragmentation.
     writer: Mutex<Writer>,
+}
+
+/// The view of the last commit, which does not expire.
+#[derive(Debug)]
+struct Newest {
+    view: Arc<View>,
+    handle: Arc<ViewHandle>,
+    usage: Arc<[Usage]>,
+}
+
+impl Newest {
+    fn new(view: View, home: &Home) -> Self {
+        let usage = view.engine().usage.lock().as_slice().into();
+        let view = Arc::new(view);
+        Self { handle: ViewHandle::new(&view, &home.path), view, usage }
+    }
+
+    fn engine(&self) -> &Arc<Engine> {
+        self.view.engine()
+    }
 }
 
 /// State of the write side.
@@ -178,6 +200,7 @@ struct Writer {
     beside: Option<PathBuf>,
     /// How far the scrub has come.
     scrub: Walk,
+    old_views: OldViews,
 }
 
 impl Backend {
@@ -263,7 +286,7 @@ impl Backend {
 
     fn with_engine(home: Home, engine: Engine, writer: Writer) -> Result<Self, Fault> {
         let view = View::open(Arc::new(engine), &home)?;
-        let view = RwLock::new(Arc::new(view));
+        let view = RwLock::new(Newest::new(view, &home));
         let shared = Shared { home, view, writer: Mutex::new(writer) };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -325,23 +348,40 @@ impl Backend {
         if batch.ops.is_empty() {
             return Ok(());
         }
+        self.commit_in_parts(|write| write(batch))
+    }
+
+    /// Like [`Self::commit`], for all batches that `parts` writes, which need not be in memory at
+    /// once. Meanwhile `parts` may read the state before the commit.
+    pub fn commit_in_parts<E: From<Fault> + ToString>(
+        &self,
+        parts: impl FnOnce(&mut WritePart<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
         let home = &self.shared.home;
         let mut writer = self.shared.writer.lock();
         if let Some(fault) = &writer.failed {
-            return Err(fault.clone());
+            return Err(fault.clone().into());
         }
         // A failed commit ends the defragmentation, because it is not known what the commit
         // changed.
-        let rewrite = writer.rewrite.take();
+        let mut rewrite = writer.rewrite.take();
         let engine = self.engine();
-        let committed = engine.carry_out(batch, &home.options, &home.path);
-        let committed = committed.map_err(|fault| engine.damage(&home.path).unwrap_or(fault));
-        committed.inspect_err(|fault| writer.failed = Some(fault.clone()))?;
-        self.replace(View::open(engine, home)?);
-        writer.rewrite = rewrite;
-        if let Some(rewrite) = &mut writer.rewrite {
-            rewrite.note(home, batch);
+        let noted_parts = |write: &mut WritePart<'_>| {
+            parts(&mut |batch| {
+                write(batch)?;
+                rewrite.iter_mut().for_each(|rewrite| rewrite.note(home, batch));
+                Ok(())
+            })
+        };
+        if let Err(error) = engine.carry_out_parts(noted_parts, &home.options, &home.path) {
+            let damage = engine.damage(&home.path);
+            let failed =
+                || Fault::unusable(&home.path, error.to_string(), "start the member again");
+            writer.failed = Some(damage.clone().unwrap_or_else(failed));
+            return Err(damage.map_or(error, E::from));
         }
+        self.replace(View::open(engine, home)?, &mut writer.old_views);
+        writer.rewrite = rewrite;
         Ok(())
     }
 
@@ -378,7 +418,8 @@ impl Backend {
     /// Returns a view of the newest durable state. Never fails as long as views are opened by
     /// commits.
     pub fn reader(&self) -> Result<Reader, Fault> {
-        Ok(Reader::new(Arc::clone(&self.shared.view.read())))
+        let newest = self.shared.view.read();
+        Ok(Reader::new(Arc::clone(&newest.handle), Arc::clone(&newest.usage)))
     }
 
     /// Returns the file's size. Cheap.
@@ -429,7 +470,7 @@ impl Backend {
             // A file that is not installed yet cannot be replaced.
             return Ok(false);
         }
-        let before = Arc::clone(&self.shared.view.read());
+        let before = Arc::clone(&self.shared.view.read().view);
         let begun = match writer.rewrite.take() {
             Some(rewrite) => Ok(rewrite),
             None => Rewrite::begin(home).map(Box::new),
@@ -441,7 +482,7 @@ impl Backend {
                 Ok(false)
             }
             Ok(Progress::Done(view)) => {
-                self.replace(*view);
+                self.replace(*view, &mut writer.old_views);
                 Ok(true)
             }
             Err(error) => {
@@ -458,9 +499,12 @@ impl Backend {
     }
 
     /// Makes `view` the newest state.
-    fn replace(&self, view: View) {
-        let before = std::mem::replace(&mut *self.shared.view.write(), Arc::new(view));
+    fn replace(&self, view: View, old_views: &mut OldViews) {
+        let newest = Newest::new(view, &self.shared.home);
+        let before = std::mem::replace(&mut *self.shared.view.write(), newest);
+        old_views.push(&before.handle);
         // Closing the old engine writes to its file, so it must not happen under the readers' lock.
         drop(before);
+        old_views.expire(&self.engine(), &self.shared.home);
     }
 }

@@ -10,6 +10,7 @@ use redb::ReadTransaction;
 
 use super::cursor::{Cursor, Source, Stored};
 use super::engine::{Engine, fault};
+use super::expiry::ViewHandle;
 use super::pages::Link;
 use super::record::{self, Value};
 use super::{CopyReader, Home, TableId, Usage, resident};
@@ -22,13 +23,14 @@ use crate::fault::Fault;
 pub(super) struct View {
     /// Keeps the engine from reusing these pages. Invariant: dropped before the engine.
     _transaction: ReadTransaction,
-    usage: Vec<Usage>,
     /// The root of the list of tables.
     root: Link,
     /// The root of each table, once it was needed; `None` for an empty table.
     table_roots: Vec<OnceLock<Option<Link>>>,
     path: PathBuf,
     engine: Arc<Engine>,
+    /// What was written to the file before this commit's end.
+    written_bytes: u64,
     /// Held only to be counted.
     _counted: Arc<()>,
 }
@@ -43,13 +45,12 @@ impl View {
     /// Opens the last commit. No commit may run meanwhile.
     pub(super) fn open(engine: Arc<Engine>, home: &Home) -> Result<Self, Fault> {
         let Home { path, tables, views, .. } = home;
-        let usage = engine.usage.lock().clone();
         Ok(Self {
             _transaction: engine.read(path)?,
-            usage,
             root: engine.tables_root(path)?,
             table_roots: vec![OnceLock::new(); tables.len()],
             path: path.clone(),
+            written_bytes: engine.file().written_bytes(),
             engine,
             _counted: Arc::clone(views),
         })
@@ -59,9 +60,12 @@ impl View {
         &self.engine
     }
 
-    /// Returns how much each table holds.
-    pub(super) fn usage(&self) -> &[Usage] {
-        &self.usage
+    /// Returns at most how much disk space would be free for reuse without this view.
+    pub(super) fn kept_bytes(&self, current: &Arc<Engine>) -> u64 {
+        let file = self.engine.file();
+        // A defragmentation may have replaced the file.
+        let is_replaced = !Arc::ptr_eq(&self.engine, current);
+        if is_replaced { file.len() } else { file.written_bytes() - self.written_bytes }
     }
 
     /// Returns what a [`super::walk::Walk`] reads.
@@ -95,6 +99,20 @@ impl View {
         record::mismatch(&self.path, self.name(table), key)
     }
 
+    fn get_resident(&self, table: TableId, key: &[u8]) -> Option<Bytes> {
+        let Self { engine, root, table_roots, .. } = self;
+        let known = &table_roots[usize::from(table.0)];
+        let table_root = known.get().or_else(|| {
+            let name = self.name(table).as_bytes();
+            let found = engine.branches.find(engine.file(), *root, name, Link::of_table)?;
+            Some(known.get_or_init(|| Some(found)))
+        })?;
+        engine.branches.find(engine.file(), (*table_root)?, key, |stored| {
+            let value = record::decode(key, stored).filter(|it| it.len() <= resident::BYTES_MAX)?;
+            self.original(table, key, value).ok()
+        })
+    }
+
     /// Checks a stored value.
     fn check<'a>(&self, table: TableId, key: &[u8], stored: &'a [u8]) -> Result<Value<'a>, Fault> {
         record::decode(key, stored).ok_or_else(|| self.mismatch(table, key))
@@ -126,15 +144,22 @@ impl View {
 
 /// A consistent view of all tables at one commit. Any number of threads may use it.
 ///
-/// Space that later commits free stays in use while the reader exists, so drop it soon.
+/// Space that later commits free stays in use while the reader exists. If that threatens to fill
+/// the disk, its reads fail with [`Fault::Expired`].
 #[derive(Debug, Clone)]
 pub struct Reader {
-    view: Arc<View>,
+    view: Arc<ViewHandle>,
+    usage: Arc<[Usage]>,
 }
 
 impl Reader {
-    pub(super) fn new(view: Arc<View>) -> Self {
-        Self { view }
+    pub(super) fn new(view: Arc<ViewHandle>, usage: Arc<[Usage]>) -> Self {
+        Self { view, usage }
+    }
+
+    /// Returns whether all reads fail with [`Fault::Expired`].
+    pub fn has_expired(&self) -> bool {
+        self.view.has_expired()
     }
 
     /// Returns a copy of the value of `key`.
@@ -144,22 +169,13 @@ impl Reader {
 
     /// Returns a faster way to get many values of a table.
     pub fn finder(&self, table: TableId) -> Result<Finder, Fault> {
-        Ok(Finder { cursor: self.view.cursor(table)?, table, view: Arc::clone(&self.view) })
+        let cursor = self.view.with(|view| view.cursor(table))?;
+        Ok(Finder { cursor, table, view: Arc::clone(&self.view) })
     }
 
     /// Like [`Self::get`], without waiting for the disk. `None` says nothing about the key.
     pub fn get_resident(&self, table: TableId, key: &[u8]) -> Option<Bytes> {
-        let View { engine, root, table_roots, .. } = &*self.view;
-        let known = &table_roots[usize::from(table.0)];
-        let table_root = known.get().or_else(|| {
-            let name = self.view.name(table).as_bytes();
-            let found = engine.branches.find(engine.file(), *root, name, Link::of_table)?;
-            Some(known.get_or_init(|| Some(found)))
-        })?;
-        engine.branches.find(engine.file(), (*table_root)?, key, |stored| {
-            let value = record::decode(key, stored).filter(|it| it.len() <= resident::BYTES_MAX)?;
-            self.view.original(table, key, value).ok()
-        })
+        self.view.with(|view| Ok(view.get_resident(table, key))).ok()?
     }
 
     /// Returns the pair with the least key.
@@ -169,47 +185,49 @@ impl Reader {
 
     /// Returns the pair with the greatest key.
     pub fn last(&self, table: TableId) -> Result<Option<(Bytes, Bytes)>, Fault> {
-        let mut cursor = self.view.cursor(table)?;
-        let found = cursor.last(self.view.pages()).map_err(|error| self.view.fault(error))?;
-        found.map(|record| self.view.pair(table, record)).transpose()
+        self.view.with(|view| {
+            let mut cursor = view.cursor(table)?;
+            let found = cursor.last(view.pages()).map_err(|error| view.fault(error))?;
+            found.map(|record| view.pair(table, record)).transpose()
+        })
     }
 
     /// Iterates over copies of the pairs in `range`, in key order. Holds the view until it is
     /// dropped. Ends after a fault.
     pub fn range<'k>(&self, table: TableId, range: impl RangeBounds<&'k [u8]>) -> Range {
-        Range {
-            state: Some(Span::new(&self.view, table, range)),
-            table,
-            view: Arc::clone(&self.view),
-        }
+        let span = self.view.with(|view| Span::new(view, table, range));
+        Range { state: Some(span), table, view: Arc::clone(&self.view) }
     }
 
     /// Calls `visit` with each pair in `range`, in key order and without copying, until it breaks.
+    /// The view cannot expire meanwhile.
     pub fn scan<'k>(
         &self,
         table: TableId,
         range: impl RangeBounds<&'k [u8]>,
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
-        let (mut span, mut buffer) = (Span::new(&self.view, table, range)?, Vec::new());
-        while let Some(Stored { key, stored }) = span.next(&self.view)? {
-            let value = self.view.check(table, key, stored)?;
-            let value = value.original(&self.view.engine.dictionaries, &mut buffer);
-            if visit(key, value.ok_or_else(|| self.view.mismatch(table, key))?).is_break() {
-                break;
+        self.view.with(|view| {
+            let (mut span, mut buffer) = (Span::new(view, table, range)?, Vec::new());
+            while let Some(Stored { key, stored }) = span.next(view)? {
+                let value = view.check(table, key, stored)?;
+                let value = value.original(&view.engine.dictionaries, &mut buffer);
+                if visit(key, value.ok_or_else(|| view.mismatch(table, key))?).is_break() {
+                    break;
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Returns how much a table holds.
     pub fn usage(&self, table: TableId) -> Usage {
-        self.view.usage[usize::from(table.0)].clone()
+        self.usage[usize::from(table.0)].clone()
     }
 
     /// Begins a copy of everything for a [`super::CopyWriter`].
     pub fn copy(&self) -> CopyReader {
-        CopyReader::new(Arc::clone(&self.view))
+        CopyReader::new(Arc::clone(&self.view), &self.usage)
     }
 }
 
@@ -218,20 +236,23 @@ impl Reader {
 pub struct Finder {
     cursor: Cursor,
     table: TableId,
-    view: Arc<View>,
+    view: Arc<ViewHandle>,
 }
 
 impl Finder {
     /// Returns a copy of the value of `key`.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         let Self { cursor, table, view } = self;
-        let value = Self::find(cursor, view, *table, key)?;
-        value.map(|value| view.original(*table, key, value)).transpose()
+        view.with(|view| {
+            let value = Self::find(cursor, view, *table, key)?;
+            value.map(|value| view.original(*table, key, value)).transpose()
+        })
     }
 
     /// Returns the length of the value of `key`, without decompressing the value.
     pub fn len_of(&mut self, key: &[u8]) -> Result<Option<usize>, Fault> {
-        Ok(Self::find(&mut self.cursor, &self.view, self.table, key)?.map(|value| value.len()))
+        let Self { cursor, table, view } = self;
+        view.with(|view| Ok(Self::find(cursor, view, *table, key)?.map(|value| value.len())))
     }
 
     fn find<'a>(
@@ -280,7 +301,7 @@ pub struct Range {
     /// `None` after the end.
     state: Option<Result<Span, Fault>>,
     table: TableId,
-    view: Arc<View>,
+    view: Arc<ViewHandle>,
 }
 
 impl Iterator for Range {
@@ -289,8 +310,9 @@ impl Iterator for Range {
     fn next(&mut self) -> Option<Self::Item> {
         let pair = match self.state.as_mut()? {
             Ok(span) => {
-                let record = span.next(&self.view).transpose();
-                record.map(|record| self.view.pair(self.table, record?))
+                let next =
+                    |view: &View| span.next(view)?.map(|it| view.pair(self.table, it)).transpose();
+                self.view.with(next).transpose()
             }
             Err(fault) => Some(Err(fault.clone())),
         };

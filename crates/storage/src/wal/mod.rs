@@ -267,6 +267,11 @@ impl Wal {
         })
     }
 
+    /// Returns how many bytes can still be written to the log's file system.
+    pub fn available_bytes(&self) -> Result<u64, Fault> {
+        self.disk.available_bytes(&self.dir).or_fault("measure", &self.dir)
+    }
+
     /// Releases segments that are not needed to read from `index` on, and removes the oldest
     /// released ones while there are more than [`Options::segments_max`]. Everything appended is
     /// made durable first.

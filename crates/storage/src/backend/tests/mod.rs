@@ -363,3 +363,45 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_view_expires_when_it_keeps_more_space_than_the_disk_has_left() {
+    let disk = MemDisk::new().with_available_bytes(60 << 20);
+    let options = Options { training_bytes: 0, ..Options::default() };
+    let backend = Backend::open(Arc::new(disk), path(), TABLES, options).unwrap();
+    commit(&backend, vec![(KEY, put("a", "first")), (KEY, put("b", "first"))]);
+    let old = backend.reader().unwrap();
+    let (mut range, mut copy) = (old.range(KEY, ..), old.copy());
+    let overwrite = |mebibytes| {
+        for _ in 0..mebibytes {
+            commit(&backend, vec![(KEY, put("a", vec![7; (1 << 20) - 4096]))]);
+        }
+    };
+    overwrite(40);
+    assert_eq!(range.next().unwrap().unwrap().1, "first");
+    overwrite(20);
+    assert!(old.has_expired() && backend.open_views() == 1);
+    assert!(matches!(range.next(), Some(Err(Fault::Expired { .. }))));
+    assert!(matches!(old.get(KEY, b"b"), Err(Fault::Expired { .. })));
+    assert!(matches!(copy.read(100), Err(Fault::Expired { .. })));
+    let size = backend.size().physical;
+    overwrite(100);
+    assert!(backend.size().physical <= size, "the space is used again");
+}
+
+#[test]
+fn a_commit_in_parts_has_no_effect_if_a_later_part_fails() {
+    let disk = MemDisk::new();
+    let backend = open(disk.clone()).unwrap();
+    let failed = backend.commit_in_parts(|write| {
+        for number in 0..20_u8 {
+            write(&WriteBatch::new(vec![(KEY, put(vec![number], vec![number; 500_000]))]))?;
+        }
+        Err(Fault::unusable(path(), "its source has failed", "none"))
+    });
+    assert!(
+        failed.is_err() && backend.commit(&WriteBatch::new(vec![(KEY, put("a", "1"))])).is_err()
+    );
+    drop(backend);
+    assert_eq!(open(disk).unwrap().reader().unwrap().first(KEY).unwrap(), None);
+}
