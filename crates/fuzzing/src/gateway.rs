@@ -5,7 +5,6 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use port::system::connections::Connections;
 use rpc::Remote;
 use rpc::api::method::Method;
@@ -41,7 +40,7 @@ pub fn run(data: &[u8]) {
         2 => {
             let shape = Shape::of(method);
             // A message that does not decode is refused.
-            drop(shape.encode(Bytes::copy_from_slice(input.rest())));
+            drop(shape.encode(input.rest()));
         }
         _ => {
             let shape = Shape::of(method);
@@ -52,7 +51,7 @@ pub fn run(data: &[u8]) {
                     Some(message.clone()),
                     "decoding is a function"
                 );
-                drop(shape.encode(message));
+                drop(shape.encode(&message));
             }
         }
     }

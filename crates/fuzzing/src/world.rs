@@ -179,9 +179,7 @@ impl Member {
         if let Some((_, mark)) = &job.snapshot {
             self.wal.append_snapshot_record(mark)?;
         }
-        if let Some(index) = job.release_to {
-            self.wal.release_to(index)?;
-        }
+        job.release(&mut self.wal)?;
         self.wal.sync()
     }
 }

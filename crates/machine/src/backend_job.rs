@@ -4,19 +4,17 @@
 //! backend that it is for: after a leader's snapshot has replaced the state, some are still for the
 //! former one.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use storage::LogPosition;
-use storage::backend::{Backend, DefragmentFault, Op, WriteBatch};
+use storage::backend::{Backend, DefragmentFault};
 
 use crate::checkpoint::Checkpoint;
+use crate::commit::Commit;
 use crate::committed::Committed;
 use crate::fault::Fault;
 use crate::mvcc::compact::{Compaction, Step};
-use crate::mvcc::shared::{CHUNK_KEYS, SharedStore};
-use crate::mvcc::tail::Entry;
-use crate::{EventBatch, Revision, schema};
+use crate::mvcc::shared::SharedStore;
 
 /// A job of the backend thread.
 #[derive(Debug)]
@@ -70,22 +68,6 @@ pub enum Stepped {
     Scrub(Scrub),
 }
 
-/// All changes up to an applied index.
-#[derive(Debug)]
-pub struct Commit {
-    pub(crate) shared: Arc<SharedStore>,
-    pub(crate) checkpoint: Arc<Checkpoint>,
-    /// Changes of the small buckets, the applied index included.
-    pub(crate) content: Committed,
-    /// The main revisions whose changes of the key bucket are in the tail.
-    pub(crate) revisions: RangeInclusive<i64>,
-    /// Those changes. `None` if they are too many for the node thread: the job then copies them, and drops them from the tail.
-    pub(crate) entries: Option<Vec<Entry>>,
-    pub(crate) applied: LogPosition,
-    /// Only to be dropped.
-    pub(crate) large_batches: Vec<Arc<EventBatch>>,
-}
-
 /// A new base for the checkpoint of a store.
 #[derive(Debug)]
 pub struct NewBase {
@@ -111,8 +93,8 @@ pub(crate) enum Done {
     Commit {
         shared: Arc<SharedStore>,
         applied: LogPosition,
-        records: usize,
-        result: Result<(), Fault>,
+        /// With the number of records.
+        result: Result<usize, Fault>,
     },
     CompactStep {
         shared: Arc<SharedStore>,
@@ -195,7 +177,10 @@ impl BackendJob {
     /// Like [`Self::run`], and passes what a commit has made durable to `committed`.
     pub fn run_and_pass(self, committed: &mut dyn FnMut(Committed)) -> BackendDone {
         BackendDone(match self {
-            Self::Commit(commit) => commit.run(committed),
+            Self::Commit(commit) => {
+                let (shared, applied) = (Arc::clone(&commit.shared), commit.applied);
+                Done::Commit { shared, applied, result: commit.run(committed) }
+            }
             Self::CompactStep(step) => step.run(),
             Self::DefragmentStep(backend) => {
                 let stepped = backend.defragment_step();
@@ -229,79 +214,6 @@ impl BackendJob {
             }
             Self::RemoveFile(backend) => Done::RemoveFile(backend.remove_file()),
         })
-    }
-}
-
-impl Commit {
-    fn run(self, committed: &mut dyn FnMut(Committed)) -> Done {
-        let Self { shared, checkpoint, content, revisions, entries, applied, large_batches } = self;
-        let mut ops = content.ops;
-        drop(large_batches);
-        let is_large = entries.is_none();
-        let entries = entries.unwrap_or_else(|| copy_changes(&shared, &revisions));
-        let backend = &shared.backend;
-        #[cfg(feature = "planted-faults")]
-        if crate::fault_hooks::is_planted(crate::fault_hooks::Planted::AppliedIndexBeforeData)
-            && let Err(fault) = backend.commit(&WriteBatch::new(ops.clone()))
-        {
-            return Done::Commit {
-                shared: Arc::clone(&shared),
-                applied,
-                records: 0,
-                result: Err(fault.into()),
-            };
-        }
-        ops.extend(entries.iter().map(|entry| {
-            let key = schema::record_key(entry.revision, entry.is_tombstone);
-            (schema::KEY, Op::Put(key, entry.record.clone()))
-        }));
-        let batch = WriteBatch::new(ops);
-        let schedules_compaction = || {
-            batch
-                .ops
-                .iter()
-                .any(|(_, op)| matches!(op, Op::Put(key, _) if key == schema::SCHEDULED_COMPACT))
-        };
-        gofail::reach_if("compactBeforeCommitScheduledCompact", schedules_compaction);
-        let result = backend.commit(&batch).map_err(Fault::from);
-        let records = entries.len();
-        if result.is_err() {
-            return Done::Commit { shared, applied, records, result };
-        }
-        gofail::reach_if("compactAfterCommitScheduledCompact", schedules_compaction);
-        checkpoint.append(backend, &revisions, &entries);
-        committed(Committed { ops: batch.ops, ..content });
-        shared.cache.insert_committed(entries);
-        if is_large {
-            drop_changes(&shared, *revisions.end());
-        }
-        Done::Commit { shared, applied, records, result }
-    }
-}
-
-/// Drops the changes up to main revision `last` from the tail, a few at a time.
-pub(crate) fn drop_changes(shared: &SharedStore, last: i64) {
-    while shared.state.write().tail.drop_stored(last, CHUNK_KEYS) {}
-}
-
-/// Copies the changes of `revisions` from the tail, a few at a time, so that other threads continue in between.
-pub(crate) fn copy_changes(shared: &SharedStore, revisions: &RangeInclusive<i64>) -> Vec<Entry> {
-    let mut changes: Vec<Entry> = Vec::new();
-    loop {
-        let first = match changes.last() {
-            Some(Entry { revision, .. }) => Revision::new(revision.main, revision.sub + 1),
-            None => Revision::new(*revisions.start(), 0),
-        };
-        let before = changes.len();
-        // Growing copies all changes, which must not happen under the lock.
-        changes.reserve(CHUNK_KEYS);
-        let state = shared.state.read();
-        let left = state.tail.iter_from(first);
-        let left = left.take_while(|entry| entry.revision.main <= *revisions.end());
-        changes.extend(left.take(CHUNK_KEYS).cloned());
-        if changes.len() < before + CHUNK_KEYS {
-            return changes;
-        }
     }
 }
 

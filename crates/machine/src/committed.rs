@@ -1,8 +1,10 @@
 //! What a commit has written, for a backup.
 
-use storage::backend::{Op, TableId};
+use std::ops::RangeInclusive;
 
-use crate::schema;
+use storage::backend::{self, Op, TableId};
+
+use crate::{Revision, schema};
 
 /// The content of a durable commit.
 #[derive(Debug)]
@@ -17,6 +19,8 @@ pub struct Committed {
     pub(crate) ops: Vec<(TableId, Op)>,
     /// For the first of `ops`: the revision after the entry that made it.
     pub(crate) op_revisions: Vec<i64>,
+    /// With a long revision, the records are not in `ops`: they are these revisions of a view.
+    pub(crate) stored: Option<(backend::Reader, RangeInclusive<i64>)>,
 }
 
 impl Committed {
@@ -25,17 +29,33 @@ impl Committed {
         self.ops.iter().map(|(_, op)| op.bytes() + size_of::<(TableId, Op)>() as u64).sum()
     }
 
+    /// Returns whether its changes may not fit into memory.
+    pub fn is_long(&self) -> bool {
+        self.stored.is_some()
+    }
+
     /// Returns the changes, each with the main revision from which on it is part of the state.
-    pub fn into_ops(self) -> impl Iterator<Item = (TableId, Op, i64)> {
+    /// Reads the disk if the commit [is long](Self::is_long).
+    pub fn into_ops(
+        self,
+    ) -> impl Iterator<Item = Result<(TableId, Op, i64), storage::Fault>> + Send {
+        let stored = self.stored.into_iter().flat_map(|(engine, revisions)| {
+            let [start, end] = [*revisions.start(), revisions.end() + 1]
+                .map(|main| schema::revision_bytes(Revision::new(main, 0)));
+            engine.range(schema::KEY, &start[..]..&end[..])
+        });
+        let stored =
+            stored.map(|pair| pair.map(|(key, record)| (schema::KEY, Op::Put(key, record))));
         let mut noted = self.op_revisions.into_iter();
-        self.ops.into_iter().map(move |(table, op)| {
+        self.ops.into_iter().map(Ok).chain(stored).map(move |change| {
+            let (table, op) = change?;
             let revision = match &op {
                 Op::Put(key, _) if table == schema::KEY => {
                     schema::decode_record_key(key).map(|(revision, _)| revision.main)
                 }
                 _ => noted.next(),
             };
-            (table, op, revision.unwrap_or(self.revision))
+            Ok((table, op, revision.unwrap_or(self.revision)))
         })
     }
 }

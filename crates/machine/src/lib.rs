@@ -11,6 +11,7 @@ mod backend_job;
 mod changed_keys;
 mod checkpoint;
 mod command;
+mod commit;
 mod committed;
 mod database;
 mod fault;
@@ -58,10 +59,11 @@ pub use auth::{
     is_same_secret, token_index,
 };
 pub use backend_job::{
-    BackendDone, BackendJob, Commit, CompactStep, Defragmentation, JobKind, NewBase, Scrub, Stepped,
+    BackendDone, BackendJob, CompactStep, Defragmentation, JobKind, NewBase, Scrub, Stepped,
 };
 pub use changed_keys::changes_a_key_twice;
 pub use command::{Author, granted_lease, legacy_path, request_id, revokes_lease};
+pub use commit::Commit;
 pub use committed::Committed;
 pub use database::Database;
 pub use fault::{EntryFault, Fault, ReadError};
@@ -87,5 +89,5 @@ pub use rewrite::Rewrite;
 pub use slice::Slice;
 pub use snapshot::{Image, ImageError, Snapshot};
 pub use stats::Stats;
-pub use unread_reply::UnreadReply;
+pub use unread_reply::{ReadFor, UnreadReply};
 pub use watch::{Event, EventBatch};

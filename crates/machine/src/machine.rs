@@ -15,10 +15,10 @@ use storage::backend::{Backend, DefragmentFault, Op, TableId};
 
 use crate::apply::{AppliedEntry, Applier, Progress};
 use crate::backend_job::{
-    self, BackendDone, BackendJob, Commit, CompactStep, Defragmentation, Done, NewBase, Scrub,
-    Stepped,
+    BackendDone, BackendJob, CompactStep, Defragmentation, Done, NewBase, Scrub, Stepped,
 };
 use crate::command;
+use crate::commit::{self, Commit, Records};
 use crate::committed::Committed;
 use crate::fault::{EntryFault, Fault};
 use crate::label::{EntrySum, History, Label};
@@ -28,11 +28,11 @@ use crate::mvcc::compact::{Compaction, Step};
 use crate::mvcc::event::EventBatch;
 use crate::mvcc::heartbeat::is_heartbeat;
 use crate::mvcc::record::KeyValue;
-use crate::mvcc::shared::SharedStore;
+use crate::mvcc::shared::{CurrentStore, SharedStore};
 use crate::options::Options;
 use crate::outcome::Reply;
 use crate::proposed;
-use crate::reader::{CurrentStore, Reader};
+use crate::reader::Reader;
 use crate::recover;
 use crate::revision::Revision;
 use crate::schema::{self, ConfState};
@@ -64,8 +64,6 @@ pub struct Machine {
     committed: LogPosition,
     committed_revision: i64,
     is_committing: bool,
-    /// Batches with more events than a slice. The next commit drops them, so that this thread does not have to free them.
-    large_batches: Vec<Arc<EventBatch>>,
     /// The last finished compaction when the last checkpoint was taken, or at the start.
     checkpointed_compaction: i64,
     /// The number of records, and the size of an efficient commit, as of the last commit.
@@ -89,7 +87,6 @@ impl Machine {
             committed: applier.applied,
             committed_revision: applier.store.shared.current(),
             is_committing: false,
-            large_batches: Vec::new(),
             checkpointed_compaction: applier.compactions.finished(),
             records: applier.store.shared.backend.usage(schema::KEY).records,
             commit_bytes_min: 0,
@@ -327,8 +324,9 @@ impl Machine {
         }
         let state = self.shared().state.read();
         let mut has_heartbeat = false;
-        for change in state.tail.iter_from(Revision::new(self.committed_revision + 1, 0)) {
-            if !KeyValue::decode(&change.record).is_some_and(|it| is_heartbeat(&it)) {
+        for slot in state.tail.iter_from(Revision::new(self.committed_revision + 1, 0)) {
+            let record = slot.whole().and_then(|change| KeyValue::decode(&change.record));
+            if !record.is_some_and(|it| is_heartbeat(&it)) {
                 return false;
             }
             has_heartbeat = true;
@@ -365,20 +363,29 @@ impl Machine {
         let first = std::mem::replace(&mut self.committed_revision, last) + 1;
         let revisions = first..=last;
         let slices = shared.state.read().tail.len() / self.applier.options.slice_keys.max(1);
-        let entries =
-            (slices < COMMIT_SLICES_MAX).then(|| backend_job::copy_changes(&shared, &revisions));
-        let large_batches = std::mem::take(&mut self.large_batches);
+        let records = if self.applier.store.last_long >= first {
+            Records::Long
+        } else if slices < COMMIT_SLICES_MAX {
+            Records::Copied(commit::copy_changes(&shared, &revisions))
+        } else {
+            Records::Many
+        };
         let op_revisions = std::mem::take(&mut self.applier.pending_revisions);
-        let content =
-            Committed { previous_index, index: applied.index, revision: last, ops, op_revisions };
+        let content = Committed {
+            previous_index,
+            index: applied.index,
+            revision: last,
+            ops,
+            op_revisions,
+            stored: None,
+        };
         Some(BackendJob::Commit(Commit {
             shared,
             checkpoint: Arc::clone(&self.applier.checkpoint),
             content,
             revisions,
-            entries,
+            records,
             applied,
-            large_batches,
         }))
     }
 
@@ -387,7 +394,7 @@ impl Machine {
     pub fn release_history(&self, now: Duration) {
         let shared = self.shared();
         if shared.retention.oldest() < shared.compacted() {
-            shared.retention.release(now, shared.backend.size().physical);
+            shared.retention.release(now);
         }
     }
 
@@ -467,8 +474,8 @@ impl Machine {
     /// member has to stop: applied changes may not be durable, or a restart may not find them.
     pub fn backend_done(&mut self, done: BackendDone) -> Result<Option<Stepped>, Fault> {
         match done.0 {
-            Done::Commit { shared, applied, records, result } => {
-                result?;
+            Done::Commit { shared, applied, result } => {
+                let records = result?;
                 if self.is_current(&shared) {
                     self.commit_done(applied, records);
                 }
@@ -520,7 +527,7 @@ impl Machine {
         shared.count_beside_keys();
         shared.counters.commit(records as u64);
         shared.set_durable_index(applied.index);
-        backend_job::drop_changes(shared, self.committed_revision);
+        commit::drop_changes(shared, self.committed_revision);
     }
 
     fn compact_step_done(&mut self, compaction: Compaction, step: Step) {
@@ -575,11 +582,7 @@ impl Machine {
 
     /// Takes the events of everything applied since the last call; `None` if there are none.
     pub fn take_events(&mut self) -> Option<Arc<EventBatch>> {
-        let batch = Arc::new(self.applier.store.take_events()?);
-        if batch.events().len() > self.applier.options.slice_keys {
-            self.large_batches.push(Arc::clone(&batch));
-        }
-        Some(batch)
+        self.applier.store.take_events().map(Arc::new)
     }
 }
 

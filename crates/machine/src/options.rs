@@ -20,6 +20,8 @@ pub struct Options {
     pub tail_growth_max: usize,
     /// Keys that are visited or changed before other work gets its turn ([`crate::Slice`]).
     pub slice_keys: usize,
+    /// Memory for the deletions and kept values of one revision. Further ones take nearly none.
+    pub revision_bytes_max: usize,
     /// The configured space quota ([`crate::quota::Quota::new`]).
     pub quota_bytes: i64,
     /// Records that one step of a compaction visits. Each step is a commit, so few steps cost less, but other commits wait
@@ -50,6 +52,7 @@ impl Default for Options {
             tail_bytes_max: 64 << 20,
             tail_growth_max: 1,
             slice_keys: 4096,
+            revision_bytes_max: 4 << 20,
             quota_bytes: 0,
             compaction_batch: 8192,
             full_compaction_bytes_max: 8 << 20,

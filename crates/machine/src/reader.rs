@@ -6,17 +6,20 @@
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
-use arc_swap::{ArcSwap, Guard};
+use arc_swap::Guard;
 use bytes::Bytes;
-use proto::etcdserverpb::{AlarmMember, AlarmType, InternalRaftRequest, RangeRequest, TxnRequest};
+use proto::etcdserverpb::{
+    AlarmMember, AlarmType, DeleteRangeRequest, InternalRaftRequest, RangeRequest, TxnRequest,
+    request_op,
+};
 
 use crate::auth::Auth;
 use crate::fault::ReadError;
 use crate::membership::Membership;
 use crate::mvcc::hash::{BackendHashing, KeyValueHash, KeyValueHashing};
-use crate::mvcc::pager::RangePager;
+use crate::mvcc::pager::{Place, RangePager};
 use crate::mvcc::range::{self, Keys, Query, Room};
-use crate::mvcc::shared::{CHUNK_KEYS, SharedStore, position};
+use crate::mvcc::shared::{CHUNK_KEYS, CurrentStore, SharedStore, position};
 use crate::mvcc::txn::{self, Checks, RangeChecks};
 use crate::mvcc::usage::UsageWalk;
 use crate::mvcc::view::{Chunk, Hidden, View, index_record, item};
@@ -38,21 +41,6 @@ pub struct Reader {
     pub(crate) ttl_min: i64,
 }
 
-/// The current state. A read stays with the state with which it began.
-#[derive(Debug)]
-pub(crate) struct CurrentStore(ArcSwap<SharedStore>);
-
-impl CurrentStore {
-    pub(crate) fn new(shared: &Arc<SharedStore>) -> Self {
-        Self(ArcSwap::from(Arc::clone(shared)))
-    }
-
-    /// Makes new reads see `shared`.
-    pub(crate) fn replace(&self, shared: &Arc<SharedStore>) {
-        self.0.store(Arc::clone(shared));
-    }
-}
-
 /// Sizes of the store.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Sizes {
@@ -69,7 +57,7 @@ pub struct Sizes {
 impl Reader {
     /// Returns the current state.
     pub(crate) fn shared(&self) -> Guard<Arc<SharedStore>> {
-        self.current.0.load()
+        self.current.load()
     }
 
     /// Returns a reader whose ranges and transactions leave out `keys`, as if they did not exist.
@@ -228,51 +216,47 @@ impl Reader {
         }
     }
 
-    /// Opens a pager, which answers a range in key order, in pieces at one revision.
+    /// Opens a pager, which answers a range in pieces at one revision.
     pub fn pager(&self, request: &RangeRequest) -> Result<RangePager, Refusal> {
         let shared = self.shared();
         shared.counters.range();
         self.admit(&shared, request)?;
-        RangePager::new(Arc::clone(&shared), request, self.hidden)
+        let pin = shared.pin(request.revision);
+        let current = shared.current();
+        let at = View::of_request(&shared, current, request.revision)?.position();
+        let place = Place { store: Arc::clone(&self.current), at, hidden: self.hidden };
+        Ok(RangePager::new(place, pin, request.clone(), current))
     }
 
-    /// Opens a pager for a range in any order. For an order other than the key index's, the keys
-    /// are sorted here and held, without their records, until the pager is dropped; `room` is asked
-    /// for that memory. Sorting by value also needs all records at once.
-    pub fn pager_within(
-        &self,
-        request: &RangeRequest,
-        room: &mut Room<'_>,
-    ) -> Result<RangePager, ReadError> {
-        if RangePager::can_page(request) {
-            return Ok(self.pager(request)?);
-        }
-        let shared = self.shared();
-        shared.counters.range();
-        self.admit(&shared, request)?;
-        RangePager::sorted(Arc::clone(&shared), request, self.hidden, room)
-    }
-
-    /// Answers a transaction that consists of ranges only ([`crate::mvcc::txn::is_read_only`]); the
-    /// first part of the result is `header.revision`. Holds the whole answer in memory, and asks
-    /// `room` for it.
-    pub fn txn(
-        &self,
-        request: &TxnRequest,
-        room: &mut Room<'_>,
-    ) -> Result<(i64, TxnReply), ReadError> {
+    /// Evaluates the compares of a transaction that consists of ranges only
+    /// ([`crate::mvcc::txn::is_read_only`]); the first part of the result is `header.revision`.
+    pub fn begin_txn(&self, request: &TxnRequest) -> Result<(i64, UnreadReply), ReadError> {
         assert!(txn::is_read_only(request), "transactions that write go through the log");
         let shared = self.shared();
-        let _pin = shared.pin(txn::oldest_read(request, shared.current()).unwrap_or(0));
+        let pin = shared.pin(txn::oldest_read(request, shared.current()).unwrap_or(0));
         let current = shared.current();
         let mut view = View::new(&shared, Revision::end_of(current)).hiding(self.hidden);
         let path = txn::decide(&mut view, request)?;
         let compacted = shared.compacted();
         let checks = Checks { current, compacted, lessor: None, ranges: RangeChecks::All };
         checks.check(&view, request, &path)?;
-        let reply = txn::read(&shared, current, request, &path, self.hidden, room)?;
+        let reply = txn::unread_reply(current, request, path.holds())?;
         let ranges = path.compares() + reply.responses.len() as u64;
         shared.counters.transaction(Operations { ranges, ..Operations::default() });
+        let store = Arc::clone(&self.current);
+        Ok((current, UnreadReply::of_txn(store, request.clone(), reply, self.hidden, pin)))
+    }
+
+    /// Like [`Reader::begin_txn`], and reads the whole reply; asks `room` for its memory.
+    pub fn txn(
+        &self,
+        request: &TxnRequest,
+        room: &mut Room<'_>,
+    ) -> Result<(i64, TxnReply), ReadError> {
+        let (current, unread) = self.begin_txn(request)?;
+        let Reply::Txn(reply) = unread.read(room)? else {
+            unreachable!("a transaction is answered by one")
+        };
         Ok((current, reply))
     }
 
@@ -288,7 +272,13 @@ impl Reader {
 
     /// Prepares to read the records that the reply to an applied entry lacks.
     pub fn unread_reply(&self, entry: &Bytes, reply: Reply) -> UnreadReply {
-        UnreadReply::new(Arc::clone(&self.shared()), entry, reply, self.hidden)
+        UnreadReply::of_entry(Arc::clone(&self.current), entry, reply, self.hidden)
+    }
+
+    /// Like [`Self::unread_reply`], for a deletion that was applied as a transaction of its parts.
+    pub fn unread_deletion(&self, whole: DeleteRangeRequest, reply: Reply) -> UnreadReply {
+        let request = request_op::Request::RequestDeleteRange(whole);
+        UnreadReply::of_write(Arc::clone(&self.current), request, reply, self.hidden)
     }
 
     /// Returns the hash of the records up to `revision` (0: the current one), and the current

@@ -81,8 +81,8 @@ pub(crate) fn recover(
     *shared.alarms.write() = alarms;
     Ok(Applier {
         quota: Quota::new(options.quota_bytes),
+        store: Store::new(Arc::new(shared), options.revision_bytes_max),
         options,
-        store: Store::new(Arc::new(shared)),
         lessor,
         auth: Arc::new(Auth::new(auth)),
         membership,

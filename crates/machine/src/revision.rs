@@ -20,4 +20,9 @@ impl Revision {
     pub const fn end_of(main: i64) -> Self {
         Self { main, sub: i64::MAX }
     }
+
+    /// Returns the next possible change within the same main revision.
+    pub const fn next(self) -> Self {
+        Self::new(self.main, self.sub + 1)
+    }
 }

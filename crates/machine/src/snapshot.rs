@@ -17,7 +17,7 @@ use crate::schema::{self, ConfState};
 pub(crate) const PLANNED_BYTES_MAX: u64 = 16 << 20;
 
 /// A consistent view of all buckets. Space that is freed later stays in use while it exists, so
-/// drop it soon.
+/// it expires before that fills the disk.
 #[derive(Debug)]
 pub struct Snapshot {
     engine: backend::Reader,

@@ -3,6 +3,9 @@
 //! Every member applies an entry, but only the one with the waiting caller needs the reply's records. They may be many, and
 //! on the disk. So applying only notes where in the store's history they are, and a thread that serves the caller reads them.
 //! The caller holds a [`crate::Pin`] from before the proposal until then.
+//!
+//! A read-only transaction gets the same kind of reply, so both are read in the same two ways: whole
+//! if the records are few, and otherwise by pagers.
 
 use std::sync::Arc;
 
@@ -12,24 +15,39 @@ use proto::etcdserverpb::request_op::Request as Op;
 
 use crate::command::{self, Command};
 use crate::fault::ReadError;
+use crate::mvcc::pager::{Place, RangePager};
 use crate::mvcc::range::{self, Room};
-use crate::mvcc::shared::SharedStore;
+use crate::mvcc::shared::{CurrentStore, SharedStore};
 use crate::mvcc::txn::branch;
 use crate::mvcc::view::{Hidden, View};
 use crate::outcome::{Reply, TxnReply};
+use crate::{Pin, Revision};
 
 /// A reply that lacks records, with its request.
 #[derive(Debug)]
 pub struct UnreadReply {
-    shared: Arc<SharedStore>,
+    store: Arc<CurrentStore>,
     request: Op,
     reply: Reply,
     hidden: Hidden,
+    /// That of a read-only transaction.
+    _pin: Option<Pin>,
+}
+
+/// The operation that asks for records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadFor {
+    /// A range.
+    Range,
+    /// A put with `prev_kv`.
+    Put,
+    /// A deletion with `prev_kv`.
+    DeleteRange,
 }
 
 impl UnreadReply {
-    pub(crate) fn new(
-        shared: Arc<SharedStore>,
+    pub(crate) fn of_entry(
+        store: Arc<CurrentStore>,
         entry: &Bytes,
         reply: Reply,
         hidden: Hidden,
@@ -41,21 +59,87 @@ impl UnreadReply {
             Ok(Command::Txn(request)) => Op::RequestTxn(request),
             other => unreachable!("{other:?} asks for no records"),
         };
-        Self { shared, request, reply, hidden }
+        Self::of_write(store, request, reply, hidden)
+    }
+
+    pub(crate) fn of_write(
+        store: Arc<CurrentStore>,
+        request: Op,
+        reply: Reply,
+        hidden: Hidden,
+    ) -> Self {
+        Self { store, request, reply, hidden, _pin: None }
+    }
+
+    pub(crate) fn of_txn(
+        store: Arc<CurrentStore>,
+        request: pb::TxnRequest,
+        reply: TxnReply,
+        hidden: Hidden,
+        pin: Pin,
+    ) -> Self {
+        let (request, reply) = (Op::RequestTxn(request), Reply::Txn(reply));
+        Self { store, request, reply, hidden, _pin: Some(pin) }
+    }
+
+    /// Returns the reply, in which [`Reply::Unread`] stands for each operation with records.
+    pub fn reply(&self) -> &Reply {
+        &self.reply
     }
 
     /// Returns whether [`Self::read`] will read a few records from memory.
     pub fn is_resident(&self) -> bool {
-        is_resident(&self.shared, &self.request, &self.reply)
+        is_resident(&self.store.load(), &self.request, &self.reply)
     }
 
     /// Returns the complete reply; asks `room` before it uses memory for it. May read the disk.
-    pub fn read(self, room: &mut Room<'_>) -> Result<Reply, ReadError> {
-        complete(&self.shared, &self.request, self.reply, self.hidden, room)
+    pub fn read(&self, room: &mut Room<'_>) -> Result<Reply, ReadError> {
+        complete(&self.store.load(), &self.request, self.reply.clone(), self.hidden, room)
+    }
+
+    /// Returns a pager for each [`Reply::Unread`], in their order.
+    pub fn pagers(&self) -> Vec<(ReadFor, RangePager)> {
+        let mut pagers = Vec::new();
+        self.add_pagers(&self.request, &self.reply, &mut pagers);
+        pagers
+    }
+
+    fn add_pagers(&self, request: &Op, reply: &Reply, pagers: &mut Vec<(ReadFor, RangePager)>) {
+        match (request, reply) {
+            (Op::RequestTxn(request), Reply::Txn(reply)) => {
+                for (request, (_, reply)) in operations(request, reply).zip(&reply.responses) {
+                    self.add_pagers(request, reply, pagers);
+                }
+            }
+            (_, &Reply::Unread { at, .. }) => {
+                // Within a revision, the state before it is needed, too.
+                let oldest = at.main - i64::from(at < Revision::end_of(at.main));
+                let pin = self.store.load().retention.pin(oldest);
+                let place = Place { store: Arc::clone(&self.store), at, hidden: self.hidden };
+                let (read_for, range) = range_of(request);
+                pagers.push((read_for, RangePager::new(place, pin, range, at.main)));
+            }
+            _ => {}
+        }
     }
 }
 
-fn is_resident(shared: &Arc<SharedStore>, request: &Op, reply: &Reply) -> bool {
+/// Returns the range that has the records of an operation.
+fn range_of(request: &Op) -> (ReadFor, pb::RangeRequest) {
+    let range = |key: &Bytes, range_end: &Bytes| pb::RangeRequest {
+        key: key.clone(),
+        range_end: range_end.clone(),
+        ..pb::RangeRequest::default()
+    };
+    match request {
+        Op::RequestRange(request) => (ReadFor::Range, request.clone()),
+        Op::RequestPut(put) => (ReadFor::Put, range(&put.key, &Bytes::new())),
+        Op::RequestDeleteRange(it) => (ReadFor::DeleteRange, range(&it.key, &it.range_end)),
+        Op::RequestTxn(_) => unreachable!("a transaction itself reads no records"),
+    }
+}
+
+fn is_resident(shared: &SharedStore, request: &Op, reply: &Reply) -> bool {
     let (at, key, range_end) = match (request, reply) {
         (Op::RequestTxn(request), Reply::Txn(reply)) => {
             return operations(request, reply)
@@ -100,13 +184,9 @@ fn complete(
     Ok(match request {
         Op::RequestRange(request) => Reply::Range(range::range(&mut view, request, room)?),
         Op::RequestPut(request) => Reply::Put { prev: range::get(&mut view, &request.key, room)? },
-        Op::RequestDeleteRange(request) => {
-            let range = pb::RangeRequest {
-                key: request.key.clone(),
-                range_end: request.range_end.clone(),
-                ..pb::RangeRequest::default()
-            };
-            Reply::DeleteRange { deleted, prev: range::range(&mut view, &range, room)?.kvs }
+        Op::RequestDeleteRange(_) => {
+            let prev = range::range(&mut view, &range_of(request).1, room)?.kvs;
+            Reply::DeleteRange { deleted, prev }
         }
         Op::RequestTxn(_) => unreachable!("a transaction itself reads no records"),
     })

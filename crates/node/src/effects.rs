@@ -92,6 +92,17 @@ pub struct WalJob {
     pub must_sync: bool,
     /// Segments that hold only entries at or below this index may be removed.
     pub release_to: Option<u64>,
+    /// Entries that stay nevertheless, unless they fill the disk.
+    pub held: Option<HeldEntries>,
+}
+
+/// The entries that a follower needs after its snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HeldEntries {
+    /// They begin after this index.
+    pub after: u64,
+    /// Their size.
+    pub bytes: u64,
 }
 
 impl WalJob {
@@ -116,7 +127,25 @@ impl WalJob {
             }
         }
         wal.append(&self.entries[written..], self.hard_state.as_ref())?;
-        self.release_to.map_or(Ok(()), |index| wal.release_to(index))
+        self.release(wal)
+    }
+
+    /// Removes the segments that are not needed. Like a view of the database, a follower may keep as
+    /// much space as the disk has left.
+    pub fn release(&self, wal: &mut Wal) -> Result<(), Fault> {
+        let Some(index) = self.release_to else { return Ok(()) };
+        let Some(HeldEntries { after, bytes }) = self.held else { return wal.release_to(index) };
+        let available_bytes = wal.available_bytes()?;
+        if bytes <= available_bytes {
+            return wal.release_to(index.min(after));
+        }
+        tracing::warn!(
+            kept_bytes = bytes,
+            available_bytes,
+            "removing log entries that a slow follower needs, before they fill the disk; it will \
+             get another snapshot"
+        );
+        wal.release_to(index)
     }
 
     /// Returns the hard state that has to precede a membership change. A log that kept two changes without the commit of the
@@ -324,6 +353,24 @@ mod tests {
         }
         assert_eq!(ends.last(), Some(&to));
         ends
+    }
+
+    #[test]
+    fn a_follower_keeps_segments_until_they_are_larger_than_the_free_space() {
+        let disk = Arc::new(MemDisk::new().with_available_bytes(1 << 20));
+        let identity = proto::etcdserverpb::Metadata { node_id: 1, cluster_id: 2 };
+        let mut log = Wal::create(disk, Path::new(DIR), identity, OPTIONS).expect("new");
+        for index in 1..=10 {
+            let data = vec![7; 1 << 16].into();
+            let entry = raftpb::Entry { index, term: 1, data, ..Default::default() };
+            log.append(&[entry], None).expect("room");
+        }
+        for (bytes, is_kept) in [(1 << 20, true), (2 << 20, false)] {
+            let held = Some(HeldEntries { after: 1, bytes });
+            let job = WalJob { release_to: Some(10), held, ..WalJob::default() };
+            job.release(&mut log).expect("a disk");
+            assert_eq!(log.stats().removed == 0, is_kept, "{bytes} bytes");
+        }
     }
 
     #[test]

@@ -43,8 +43,8 @@ pub use config::{
     SnapshotConfig,
 };
 pub use effects::{
-    Answer, COMMIT_DELAY_MAX, Completion, Difference, Effects, Failure, LogRead, LostEntries, Stop,
-    WalJob,
+    Answer, COMMIT_DELAY_MAX, Completion, Difference, Effects, Failure, HeldEntries, LogRead,
+    LostEntries, Stop, WalJob,
 };
 pub use event::{
     DiskThread, Event, LeaseRequest, LeaseRequestKind, Now, PreparedState, Proposal, Token,

@@ -174,6 +174,18 @@ impl Budget {
         self.share.pool.state.lock().free
     }
 
+    /// Returns the most that one share can hold.
+    pub fn share_max(&self) -> usize {
+        let pool = &self.share.pool;
+        pool.units.load(Ordering::Relaxed) >> u8::from(pool.is_fair)
+    }
+
+    /// Returns whether this share holds units while a request of any share waits for some.
+    pub fn keeps_others_waiting(&self) -> bool {
+        let state = self.share.pool.state.lock();
+        self.share.held.load(Ordering::Relaxed) > 0 && !state.queue.is_empty()
+    }
+
     /// Creates a reservation of nothing, which can grow.
     pub fn empty(&self) -> Reservation {
         Reservation { share: Arc::clone(&self.share), units: 0 }
@@ -193,8 +205,7 @@ impl Budget {
         }
         let pool = &self.share.pool;
         // More than that would wait in vain, and hold up the share's other requests.
-        let all = pool.units.load(Ordering::Relaxed);
-        if units > if pool.is_fair { all / 2 } else { all } {
+        if units > self.share_max() {
             return None;
         }
         let (caller, granted) = oneshot::channel();
@@ -216,7 +227,7 @@ impl Budget {
 
     /// Opens the account of one read.
     pub fn account(&self) -> Account {
-        Account { reservation: Some(self.empty()), free_left: FREE_BYTES }
+        self.empty().into_account()
     }
 }
 
@@ -286,6 +297,11 @@ impl Reservation {
         self.units += std::mem::take(&mut other.units);
     }
 
+    /// Opens the account of one read, which may use these units first.
+    pub fn into_account(self) -> Account {
+        Account { reservation: Some(self), taken: 0 }
+    }
+
     /// Ties it to `bytes`: it ends when the last part of them is dropped, sent or not.
     pub fn tie(self, bytes: Bytes) -> Bytes {
         Bytes::from_owner(Tied { bytes, _reservation: self })
@@ -320,28 +336,37 @@ impl AsRef<[u8]> for Tied {
 #[derive(Debug)]
 pub struct Account {
     reservation: Option<Reservation>,
-    /// Bytes that are not counted.
-    free_left: usize,
+    /// Bytes in use. They are not counted up to [`FREE_BYTES`].
+    taken: usize,
 }
 
 impl Account {
     /// Opens the account of a read whose caller counts the result.
     pub fn unbounded() -> Self {
-        Self { reservation: None, free_left: usize::MAX }
+        Self { reservation: None, taken: 0 }
     }
 
     /// Takes `bytes` more; returns false if they are not available.
     pub fn take(&mut self, bytes: usize) -> bool {
-        if let Some(left) = self.free_left.checked_sub(bytes) {
-            self.free_left = left;
-            return true;
+        let taken = self.taken + bytes;
+        let has_room = taken <= FREE_BYTES
+            || self.reservation.as_mut().is_none_or(|it| it.grow(taken.saturating_sub(it.units)));
+        if has_room {
+            self.taken = taken;
         }
-        self.reservation.as_mut().is_none_or(|reservation| reservation.grow(bytes))
+        has_room
+    }
+
+    /// Returns how many bytes were taken.
+    pub fn taken(&self) -> usize {
+        self.taken
     }
 
     /// Gives back what is above `bytes`.
     pub fn shrink_to(&mut self, bytes: usize) {
-        self.reservation.iter_mut().for_each(|reservation| reservation.shrink_to(bytes));
+        self.taken = self.taken.min(bytes);
+        let counted = if self.taken <= FREE_BYTES { 0 } else { self.taken };
+        self.reservation.iter_mut().for_each(|reservation| reservation.shrink_to(counted));
     }
 
     /// Returns what was taken and counted.
@@ -387,15 +412,16 @@ mod tests {
     }
 
     #[test]
-    fn accounts_count_what_is_above_the_free_bytes() {
-        let budget = Budget::new(100);
+    fn accounts_count_their_bytes_once_they_are_more_than_the_free_ones() {
+        let budget = Budget::new(FREE_BYTES + 100);
         let mut account = budget.account();
-        assert!(account.take(FREE_BYTES) && account.take(90) && account.take(10));
+        assert!(account.take(FREE_BYTES) && budget.free() == FREE_BYTES + 100);
+        assert!(account.take(90) && account.take(10) && budget.free() == 0);
         assert!(!account.take(1));
-        account.shrink_to(50);
+        account.shrink_to(FREE_BYTES + 50);
         assert!(account.take(20));
-        assert_eq!(account.close().map(|reservation| reservation.units()), Some(70));
-        assert_eq!(budget.free(), 100);
+        assert_eq!(account.close().map(|reservation| reservation.units()), Some(FREE_BYTES + 70));
+        assert_eq!(budget.free(), FREE_BYTES + 100);
     }
 
     fn poll<F: Future>(future: &mut std::pin::Pin<Box<F>>) -> Poll<F::Output> {

@@ -541,6 +541,10 @@ impl Member {
             Some(Stop::Paused) => {
                 Err(Exit::member_stopped("another cluster lists this member".to_owned()))
             }
+            Some(Stop::Fault(machine::Fault::Storage(full @ storage::Fault::Full { .. }))) => {
+                let remedy = "then restart (with --max-wals 1 to remove old log segments)";
+                Err(Exit::member_stopped(format!("{full}, {remedy}")))
+            }
             Some(Stop::Fault(fault)) => Err(Exit::member_stopped(fault.to_string())),
             Some(Stop::LostEntries(lost)) => Err(Exit::member_stopped(lost.to_string())),
             Some(Stop::Differs(difference)) => Err(Exit::member_stopped(difference.to_string())),

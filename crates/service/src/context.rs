@@ -13,7 +13,7 @@ use proto::etcdserverpb::ResponseHeader;
 use rpc::api::call::Client;
 use rpc::api::errors;
 use rpc::api::status::{Code, Status};
-use rpc::budget::{Budget, Reservation};
+use rpc::budget::Budget;
 use rpc::future::unless;
 use rpc::pressure::{Level, Pressure};
 
@@ -31,9 +31,6 @@ use crate::signal::Signal;
 use crate::stats::{Stats, ThreadStats};
 use crate::watch::Watches;
 use crate::worker_pool::{LongWork, Workers};
-
-/// Time that a response waits for memory.
-const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Bounds on what clients may ask for; nearly all are flags.
 #[derive(Debug, Clone)]
@@ -228,19 +225,6 @@ impl Context {
         work: impl Future<Output = T>,
     ) -> Option<T> {
         unless(work, self.sleep(timeout)).await.ok()
-    }
-
-    /// Reserves memory for a response; waits some seconds for it.
-    pub(crate) async fn reserve_response(
-        &self,
-        budget: &Budget,
-        bytes: usize,
-    ) -> Result<Reservation, Status> {
-        if let Some(reservation) = budget.try_reserve(bytes) {
-            return Ok(reservation);
-        }
-        let reserved = self.within(RESPONSE_WAIT_MAX, budget.reserve(bytes)).await;
-        reserved.flatten().ok_or(errors::NO_ANSWER_ROOM)
     }
 
     /// Waits until a local read is linearizable.

@@ -21,7 +21,6 @@ use rpc::api::payload::Payload;
 use rpc::api::status::Status;
 use rpc::api::streams::{RequestStream, ResponseStream};
 use rpc::api::{decode, errors, malformed};
-use rpc::budget::{Budget, Reservation};
 
 use crate::admission::require_leader::{require_leader, watch_leader};
 use crate::admission::{Permit, Route, admit, role};
@@ -295,15 +294,6 @@ impl Services {
         maintenance::end_downgrade(&self.context).await
     }
 
-    /// Reserves memory for a response; waits some seconds for it.
-    pub async fn reserve_response(
-        &self,
-        budget: &Budget,
-        bytes: usize,
-    ) -> Result<Reservation, Status> {
-        self.context.reserve_response(budget, bytes).await
-    }
-
     /// Returns the threads for blocking work.
     pub fn workers(&self) -> &Workers {
         &self.context.workers
@@ -505,7 +495,7 @@ fn is_long_txn(context: &Context, message: &Bytes) -> bool {
 
 /// Serves such a transaction; a thread for long work decodes it.
 async fn long_txn(
-    context: &Context,
+    context: &Rc<Context>,
     permit: &Permit<'_>,
     message: Bytes,
 ) -> Result<Payload, Status> {

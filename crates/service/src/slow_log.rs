@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use machine::{Reply, TxnReply};
+use machine::Reply;
 use prost::Message as _;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{InternalRaftRequest, RangeRequest, ResponseHeader, TxnRequest};
@@ -89,7 +89,9 @@ impl Content {
         }
         if let Some(delete) = &request.delete_range {
             let response_count = match reply {
-                Some(Reply::DeleteRange { deleted, .. }) => *deleted,
+                Some(Reply::DeleteRange { deleted, .. } | Reply::Unread { deleted, .. }) => {
+                    *deleted
+                }
                 _ => 0,
             };
             return Self {
@@ -224,17 +226,20 @@ pub(crate) fn response_size(len: usize, full: &ResponseHeader) -> usize {
 }
 
 /// Describes the response of a read-only transaction.
-pub(crate) fn txn_response(revision: i64, reply: &TxnReply) -> String {
-    let counts: Vec<String> = reply
-        .responses
-        .iter()
-        .filter_map(|(_, reply)| match reply {
-            Reply::Range(range) => Some(format!("range_response_count:{}", range.kvs.len())),
-            _ => None,
-        })
-        .collect();
-    let size = size_with_revision(revision, reply);
+pub(crate) fn txn_response(range_counts: &[usize], size: usize) -> String {
+    let counts: Vec<String> =
+        range_counts.iter().map(|count| format!("range_response_count:{count}")).collect();
     format!("responses:<{}> size:{size}", counts.join(" "))
+}
+
+/// Returns how many keys each range of a transaction has returned.
+pub(crate) fn range_counts(reply: &Reply) -> Vec<usize> {
+    let Reply::Txn(txn) = reply else { return Vec::new() };
+    let count = |(_, reply): &(i64, Reply)| match reply {
+        Reply::Range(range) => Some(range.kvs.len()),
+        _ => None,
+    };
+    txn.responses.iter().filter_map(count).collect()
 }
 
 fn size(bytes: usize) -> i64 {
@@ -243,7 +248,7 @@ fn size(bytes: usize) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use machine::RangeReply;
+    use machine::{RangeReply, TxnReply};
 
     use super::*;
 
@@ -262,10 +267,10 @@ mod tests {
         let range = RangeReply { kvs: vec![record; 1000], ..RangeReply::default() };
         let reply = TxnReply { succeeded: true, responses: vec![(7, Reply::Range(range))] };
         let before = highest_memory();
-        let text = txn_response(7, &reply);
+        let reply = Reply::Txn(reply);
+        let text = txn_response(&range_counts(&reply), reply_size(7, &reply));
         assert!(text.starts_with("responses:<range_response_count:1000> size:10485"), "{text}");
         assert_eq!(text.len(), 53, "{text}");
-        let reply = Reply::Txn(reply);
         assert!(reply_size(7, &reply) > 1000 * MIB);
         assert!(highest_memory() < before + 500 * MIB);
     }

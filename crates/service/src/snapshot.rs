@@ -11,7 +11,7 @@ use rpc::api::errors;
 use rpc::api::payload::{Payload, framed};
 use rpc::api::status::{Code, Status};
 use rpc::api::streams::{Disconnected, ResponseStream};
-use rpc::future::unless;
+use storage::bolt::writer;
 
 use crate::admission::{self, Permit};
 use crate::context::Context;
@@ -22,9 +22,6 @@ use crate::maintenance::storage_version;
 const BLOB_BYTES: usize = 28 << 10;
 /// How often a snapshot checks whether what was applied when it was requested is durable.
 const DURABLE_POLL: Duration = Duration::from_millis(2);
-/// Time a client has to take one message; etcd waits without end. An open snapshot holds a read transaction, and pages of the
-/// engine that are freed while it is open cannot be reused.
-const UNREAD_MAX: Duration = Duration::from_mins(1);
 /// Bytes of the image that are read at a time.
 const AHEAD_BYTES: usize = 512 << 10;
 
@@ -45,7 +42,7 @@ pub(crate) async fn stream(
             .or_else(|error| if has_leader() { Err(error) } else { Ok(()) })?;
     }
     wait_until_durable(context).await?;
-    let _held = context.reserve_response(permit.responses(), 3 * AHEAD_BYTES).await?;
+    let _held = permit.responses().reserve_response(3 * AHEAD_BYTES).await?;
     let reader = context.reader().clone();
     let making =
         run_step(context, move || Ok(Box::new(Making::new(reader.snapshot()?.image()?, version))))
@@ -57,7 +54,9 @@ pub(crate) async fn stream(
     while !messages.is_empty() {
         let sent = async {
             for message in messages {
-                send(out, Payload::framed(message), context.sleep(UNREAD_MAX)).await?;
+                out.send(Payload::framed(message))
+                    .await
+                    .map_err(|Disconnected| errors::CANCELED)?;
                 // The thread has other calls to serve.
                 context.runtime.yield_now().await;
             }
@@ -75,6 +74,11 @@ async fn run_step<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ImageError> + Send + 'static,
 ) -> Result<T, Status> {
     context.workers.snapshots.run(work).await?.map_err(|error| {
+        if let ImageError::Image(writer::Error::Source(fault @ storage::Fault::Expired { .. })) =
+            &error
+        {
+            return Status::new(Code::Aborted, fault.to_string());
+        }
         tracing::error!(%error, "failed to make a snapshot");
         context.stats.read_failed();
         Status::new(Code::Unknown, error.to_string())
@@ -99,19 +103,6 @@ pub(crate) async fn poll_until_durable(
         context.sleep(DURABLE_POLL).await;
     }
     Ok(())
-}
-
-/// Sends one message, which the client has to take before `timeout` ends.
-async fn send(
-    out: &mut impl ResponseStream,
-    message: Payload,
-    timeout: impl Future<Output = ()>,
-) -> Result<(), Status> {
-    let sent = unless(out.send(message), timeout).await.map_err(|()| {
-        tracing::warn!(timeout = ?UNREAD_MAX, "ended a snapshot that its client does not read");
-        errors::SNAPSHOT_UNREAD
-    });
-    sent?.map_err(|Disconnected| errors::CANCELED)
 }
 
 /// Makes a snapshot's messages, off the serving thread: the image, its checksum and their encoding.
@@ -171,38 +162,5 @@ enum ImageError {
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error(transparent)]
-    Image(#[from] storage::bolt::writer::Error),
-}
-
-#[cfg(test)]
-mod tests {
-    use std::pin::pin;
-    use std::task::{Context, Poll, Waker};
-
-    use super::*;
-
-    /// A client that takes nothing.
-    struct Unread;
-
-    impl ResponseStream for Unread {
-        async fn send(&mut self, _payload: Payload) -> Result<(), Disconnected> {
-            std::future::pending().await
-        }
-
-        async fn gone(&mut self) {
-            std::future::pending().await
-        }
-    }
-
-    #[test]
-    fn a_snapshot_that_its_client_does_not_read_ends() {
-        let message = || Payload::framed(framed(&SnapshotResponse::default()));
-        let mut task = Context::from_waker(Waker::noop());
-        let mut client = Unread;
-        let sent = pin!(send(&mut client, message(), std::future::pending()));
-        assert_eq!(sent.poll(&mut task), Poll::Pending);
-        let mut client = Unread;
-        let sent = pin!(send(&mut client, message(), std::future::ready(())));
-        assert_eq!(sent.poll(&mut task), Poll::Ready(Err(errors::SNAPSHOT_UNREAD)));
-    }
+    Image(#[from] writer::Error),
 }

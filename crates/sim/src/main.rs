@@ -174,7 +174,7 @@ struct Total {
     runs_with_recovery: u64,
     failed: Vec<u64>,
     calls: Calls,
-    faults: u64,
+    faults: Faults,
     installed: u64,
     read_back: u64,
     damage: Damage,
@@ -197,6 +197,14 @@ struct Calls {
     repeated: u64,
 }
 
+/// Processes that a fault has ended.
+#[derive(Debug, Default)]
+struct Faults {
+    all: u64,
+    /// Between two slices of an entry.
+    within_entries: u64,
+}
+
 /// Runs in which a file was damaged, and those in which the member noticed it.
 #[derive(Debug, Default)]
 struct Damage {
@@ -217,7 +225,8 @@ impl Total {
                 self.calls.answered += summary.counts.answered;
                 self.calls.unknown += summary.counts.unknown;
                 self.calls.repeated += summary.counts.repeated;
-                self.faults += u64::from(summary.faults);
+                self.faults.all += u64::from(summary.faults);
+                self.faults.within_entries += u64::from(summary.crashes_within_entries);
                 self.installed += summary.installed;
                 self.read_back += summary.read_back;
                 self.damage.planted += u64::from(summary.damage_found.is_some());

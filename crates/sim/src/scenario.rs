@@ -366,6 +366,12 @@ fn config(seed: u64, rng: &mut Rng) -> Config {
             tail_bytes_max: rng.pick(&[2 << 10, 64 << 10, 64 << 20]),
             // A part of the seeds applies entries a few keys at a time.
             slice_keys: if seed.is_multiple_of(4) { 1 + (seed / 4 % 8) as usize } else { 4096 },
+            // Likewise, revisions are long from their second to their fifth deletion on.
+            revision_bytes_max: if seed.is_multiple_of(2) {
+                (seed / 2 % 4) as usize * 300
+            } else {
+                4 << 20
+            },
             quota_bytes: rng.pick(&[0, 0, 0, 0, 30 << 10]),
             journal_changes_min: rng.pick(&[10, 100, 100_000]),
             compaction_batch: rng.pick(&[2, 20, 1000]),
@@ -458,5 +464,6 @@ fn hub(rng: &mut Rng) -> watch::Options {
         recent_bytes_max: rng.pick(&[0, 2 << 10, 1 << 20]),
         catch_up_watchers_max: rng.pick(&[1, 512]),
         catch_up_bytes_max: rng.pick(&[200, 2 << 20]),
+        revision_bytes_max: rng.pick(&[20, 4 << 20]),
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use machine::Committed;
@@ -12,6 +13,7 @@ use tokio::time::Instant;
 use super::clock::Era;
 use super::feed::{Buffered, Confirmation, Operation};
 use super::lineage::Lineage;
+use super::parts::{self, Operations};
 use super::snapshot::{self, View};
 use super::upload::{Stored, Upload};
 use super::{Context, IDLE_INTERVAL, audit};
@@ -24,6 +26,7 @@ use crate::{ChainName, Error, Time};
 /// Changes that call for a snapshot, unless the last snapshot was larger. It bounds the work of a restore.
 const CHANGES_BYTES_MIN: u64 = 1 << 30;
 const CONFIRMATIONS_MAX: usize = 256;
+const ROOM_POLL: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(super) struct OpenChain {
@@ -128,20 +131,22 @@ impl OpenChain {
     }
 
     /// Adds the next commit. After an error the open batch is lost, and the chain has to end.
-    pub(super) fn add(&mut self, committed: Committed, at: Instant) -> Result<(), Error> {
+    pub(super) async fn add(&mut self, committed: Committed, at: Instant) -> Result<(), Error> {
+        if committed.is_long() {
+            return self.add_long(committed, at).await;
+        }
         let (mut parts, mut content) =
             (std::mem::take(&mut self.parts), std::mem::take(&mut self.content));
         let (index, revision, part_bytes) =
             (committed.index, committed.revision, self.context.part_bytes());
-        self.clock = self.clock.max(self.era.time_of(at));
-        let after = if self.batch.is_confirmed { self.batch.time } else { Time(0) };
+        let stamp = self.stamp(at);
         self.snapshots.changes_bytes += committed.bytes();
         for op in committed.into_ops() {
             if content.len() >= part_bytes {
                 parts.push(format::compress(&content));
                 content.clear();
             }
-            operation::encode(op, Stamp { after, time: self.clock }, &mut content)?;
+            operation::encode(op?, stamp, &mut content)?;
         }
         (self.parts, self.content, self.batch.index, self.batch.revision) =
             (parts, content, index, revision);
@@ -152,6 +157,51 @@ impl OpenChain {
         }
         self.start_snapshot();
         Ok(())
+    }
+
+    /// Adds a commit that may not fit into memory, as a batch of its own. Its parts leave one by one.
+    async fn add_long(&mut self, committed: Committed, at: Instant) -> Result<(), Error> {
+        if !self.content.is_empty() {
+            self.end_batch();
+        }
+        let stamp = self.stamp(at);
+        (self.batch.index, self.batch.revision) = (committed.index, committed.revision);
+        self.take_confirmations();
+        let (mut rest, mut number): (Option<Operations>, _) =
+            (Some(Box::new(committed.into_ops())), 0);
+        while let Some(operations) = rest {
+            self.wait_for_room().await?;
+            let reading = parts::read(operations, stamp, self.context.part_bytes());
+            let part = reading.await.expect("it is not aborted")?;
+            self.snapshots.changes_bytes += part.content_bytes as u64;
+            self.upload(number, part.compressed, part.rest.is_none());
+            (rest, number) = (part.rest, number + 1);
+        }
+        self.start_snapshot();
+        Ok(())
+    }
+
+    /// Waits while files take half of the buffer. The other half is for the commits that follow.
+    async fn wait_for_room(&self) -> Result<(), Error> {
+        let Context { stats, settings, waiting, .. } = &*self.context;
+        while waiting.get() > 0
+            && stats.buffered_bytes.load(Relaxed) > settings.buffer_bytes as u64 / 2
+        {
+            if self.context.is_failing() {
+                let text =
+                    "a large change does not fit into the buffer while the backup storage fails";
+                return Err(Error::Settings(text.to_owned()));
+            }
+            tokio::time::sleep(ROOM_POLL).await;
+        }
+        Ok(())
+    }
+
+    /// Returns the times of a commit that began `at`.
+    fn stamp(&mut self, at: Instant) -> Stamp {
+        self.clock = self.clock.max(self.era.time_of(at));
+        let after = if self.batch.is_confirmed { self.batch.time } else { Time(0) };
+        Stamp { after, time: self.clock }
     }
 
     /// Takes a confirmation, which counts when the chain has reached its index.
@@ -227,29 +277,30 @@ impl OpenChain {
     }
 
     pub(super) fn end_batch(&mut self) {
-        self.parts.push(format::compress(&std::mem::take(&mut self.content)));
-        let mut parts = (0..).zip(self.parts.drain(..)).peekable();
-        while let Some((part, compressed)) = parts.next() {
-            let name = FileName { batch: self.batch, part, is_last: parts.peek().is_none() };
-            let bytes = format::seal(
-                &self.stored.chain.path(&name),
-                &self.context.settings.keys,
-                compressed,
-            );
-            let buffered = Buffered::new(&self.context.stats, bytes.len() as u64);
-            self.context.waiting.update(|files| files + 1);
-            let upload = Upload {
-                stored: Rc::clone(&self.stored),
-                name,
-                era: self.era,
-                bytes,
-                _buffered: buffered,
-            };
-            self.uploads.send(upload).expect("uploads end after the chains");
+        let last = format::compress(&std::mem::take(&mut self.content));
+        let mut number = 0;
+        for compressed in std::mem::take(&mut self.parts) {
+            self.upload(number, compressed, false);
+            number += 1;
         }
-        self.batch.sequence += 1;
-        self.last_file = Instant::now();
-        self.is_unconfirmed = !self.batch.is_confirmed || self.clock > self.batch.time;
+        self.upload(number, last, true);
+    }
+
+    /// Queues a part of the open batch. The last one ends the batch.
+    fn upload(&mut self, part: u32, compressed: Vec<u8>, is_last: bool) {
+        let name = FileName { batch: self.batch, part, is_last };
+        let bytes =
+            format::seal(&self.stored.chain.path(&name), &self.context.settings.keys, compressed);
+        let buffered = Buffered::new(&self.context.stats, bytes.len() as u64);
+        self.context.waiting.update(|files| files + 1);
+        let stored = Rc::clone(&self.stored);
+        let upload = Upload { stored, name, era: self.era, bytes, _buffered: buffered };
+        self.uploads.send(upload).expect("uploads end after the chains");
+        if is_last {
+            self.batch.sequence += 1;
+            self.last_file = Instant::now();
+            self.is_unconfirmed = !self.batch.is_confirmed || self.clock > self.batch.time;
+        }
     }
 
     fn is_snapshot_due(&mut self) -> bool {

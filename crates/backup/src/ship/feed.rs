@@ -37,7 +37,7 @@ pub struct Confirmation {
 impl Feed {
     /// Passes a commit that began `at`. Must be called before its index counts as durable.
     pub fn commit(&self, committed: Committed, at: Instant) {
-        // One commit may exceed the bound: a large deletion is what a backup is needed for.
+        // One commit may exceed the bound, or a small buffer would take none.
         if self.stats.buffered_bytes.load(Relaxed) >= self.bytes_max {
             return self.stats.has_dropped.store(true, Relaxed);
         }

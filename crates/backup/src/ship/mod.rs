@@ -10,6 +10,7 @@ mod clock;
 mod feed;
 mod lineage;
 mod notes;
+mod parts;
 mod snapshot;
 mod upload;
 
@@ -185,9 +186,11 @@ impl Chains {
         while let Some(message) = messages.recv().await {
             self.check_clock();
             match message {
-                Message::Commit(committed, at, buffered) => self.commit(committed, at, buffered),
+                Message::Commit(committed, at, buffered) => {
+                    self.commit(committed, at, buffered).await
+                }
                 Message::Confirm(it) => self.confirm(it),
-                Message::Tick(confirmation) => self.tick(confirmation),
+                Message::Tick(confirmation) => self.tick(confirmation).await,
                 Message::Stop => break,
             }
             // Uploads go on while commits are waiting.
@@ -200,7 +203,7 @@ impl Chains {
         // The first chain begins at a tick, and the member may have acknowledged writes before that.
         if matches!(self.current, Err(Reason::Start)) {
             let confirmation = *self.context.confirmation.borrow();
-            self.tick(confirmation);
+            self.tick(confirmation).await;
         }
         if let Ok(chain) = self.current {
             chain.finish().await;
@@ -223,7 +226,7 @@ impl Chains {
         }
     }
 
-    fn commit(&mut self, committed: Committed, at: Instant, buffered: Buffered) {
+    async fn commit(&mut self, committed: Committed, at: Instant, buffered: Buffered) {
         self.startup.take_if(|startup| startup.index() != committed.previous_index);
         if let Some(startup) = &mut self.startup {
             return startup.commits.push((committed, buffered));
@@ -236,13 +239,13 @@ impl Chains {
         if committed.previous_index != chain.index() {
             return self.end(self.cause_of_gap());
         }
-        if let Err(error) = chain.add(committed, at) {
+        if let Err(error) = chain.add(committed, at).await {
             self.context.failed(Operation::Upload, &error);
             self.end(Reason::BufferFull);
         }
     }
 
-    fn tick(&mut self, confirmation: Option<Confirmation>) {
+    async fn tick(&mut self, confirmation: Option<Confirmation>) {
         let has_dropped = self.context.stats.has_dropped.load(Relaxed);
         self.startup.take_if(|startup| {
             has_dropped || confirmation.is_some_and(|it| it.index > startup.index())
@@ -252,7 +255,7 @@ impl Chains {
             (Ok(chain), Some(it)) if it.index > chain.index() => self.end(self.cause_of_gap()),
             (Ok(chain), _) => chain.tick(confirmation),
             // Only a confirmed member has a state that is worth a snapshot.
-            (&mut Err(reason), Some(it)) => self.begin(reason, it),
+            (&mut Err(reason), Some(it)) => self.begin(reason, it).await,
             (Err(_), None) => {}
         }
     }
@@ -265,14 +268,14 @@ impl Chains {
         }
     }
 
-    fn begin(&mut self, reason: Reason, confirmation: Confirmation) {
+    async fn begin(&mut self, reason: Reason, confirmation: Confirmation) {
         let context = Rc::clone(&self.context);
         if context.waiting.get() > 0 || Instant::now() < self.next_allowed {
             return;
         }
         self.next_allowed = Instant::now() + CHAIN_INTERVAL_MIN;
         context.stats.has_dropped.store(false, Relaxed);
-        match self.open_chain(confirmation) {
+        match self.open_chain(confirmation).await {
             Ok(chain) => {
                 context.stats.chains[reason as usize].fetch_add(1, Relaxed);
                 let (location, reason) =
@@ -284,7 +287,7 @@ impl Chains {
         }
     }
 
-    fn open_chain(&mut self, confirmation: Confirmation) -> Result<OpenChain, Error> {
+    async fn open_chain(&mut self, confirmation: Confirmation) -> Result<OpenChain, Error> {
         let (source, startup) = (&self.context.source, self.startup.take());
         let view = View::open(&source.reader)?;
         let start = startup.as_ref().map_or(view.position, |startup| startup.view.position);
@@ -292,7 +295,7 @@ impl Chains {
         let Startup { view, commits } = startup.unwrap_or(Startup { view, commits: Vec::new() });
         let mut chain = OpenChain::begin(&self.context, self.uploads.clone(), view, lineage);
         for (committed, _buffered) in commits {
-            chain.add(committed, confirmation.asked)?;
+            chain.add(committed, confirmation.asked).await?;
         }
         chain.confirm(confirmation);
         chain.end_batch();

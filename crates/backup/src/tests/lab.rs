@@ -74,7 +74,9 @@ impl Lab {
             schema::TABLES,
             backend::Options::default(),
         );
-        let options = machine::Options { compaction_batch: 3, ..Default::default() };
+        // A revision with two deletions is long.
+        let options =
+            machine::Options { compaction_batch: 3, revision_bytes_max: 300, ..Default::default() };
         let mut machine = Machine::recover(backend.unwrap(), options).unwrap();
         machine.commit().unwrap();
         let (keys, stats) = (keys(key), Arc::<Stats>::default());

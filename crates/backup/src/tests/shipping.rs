@@ -36,6 +36,29 @@ fn an_outage_that_fits_into_the_buffer_loses_nothing() {
 }
 
 #[test]
+fn a_long_revision_leaves_in_parts_and_is_restored_whole() {
+    use proto::etcdserverpb::{DeleteRangeRequest, InternalRaftRequest};
+    paused(async {
+        let mut lab = Lab::new("", DAY).await;
+        for number in 0..300 {
+            lab.put(&format!("key{number}"), 1);
+            if number % 20 == 0 {
+                lab.intervals(1).await;
+            }
+        }
+        let all = DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
+        lab.apply(&InternalRaftRequest { delete_range: Some(all), ..Default::default() });
+        lab.commit();
+        lab.put("after", 1);
+        lab.intervals(2).await;
+        for revision in 301..=303 {
+            lab.check(Target::Revision(revision), revision).await;
+        }
+        assert_eq!((chains(&lab), lab.problems().await), ([1, 0, 0, 0], String::new()));
+    });
+}
+
+#[test]
 fn nothing_is_stored_in_a_bare_mount_point() {
     paused(async {
         let mut lab = Lab::new("", DAY).await;

@@ -1,7 +1,5 @@
 //! Compactions, leases, alarms and authentication.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -10,9 +8,10 @@ use storage::backend::Op;
 
 use super::{Applier, Step, Work};
 use crate::command::AuthRequest;
+use crate::fault::Fault;
 use crate::membership::Version;
 use crate::mvcc::compact::encode_revision;
-use crate::mvcc::store::Changes;
+use crate::mvcc::store::{Changes, DeletionCursor, checked};
 use crate::outcome::{Refusal, Reply};
 use crate::schema;
 use crate::slice::Slice;
@@ -55,51 +54,32 @@ fn store_lease(applier: &mut Applier, id: i64) {
 #[derive(Debug)]
 pub(crate) struct Revocation {
     id: i64,
-    /// Keys that were detached from the lease and are still to be deleted.
-    keys: BTreeSet<Box<[u8]>>,
-    /// `None` until all keys are detached.
+    cursor: DeletionCursor,
+    /// `None` before the first slice.
     changes: Option<Changes>,
 }
 
 impl Revocation {
     pub(super) fn new(id: i64) -> Self {
-        Self { id, keys: BTreeSet::new(), changes: None }
+        Self { id, cursor: DeletionCursor { from: Vec::new(), deleted: 0 }, changes: None }
     }
 
-    pub(super) fn run(mut self, applier: &mut Applier, slice: &mut Slice) -> Step {
+    pub(super) fn run(mut self, applier: &mut Applier, slice: &mut Slice) -> Result<Step, Fault> {
         if !applier.lessor.contains(self.id) {
-            return Step::Done(applier.unchanged(Err(Refusal::LeaseNotFound)));
-        }
-        while self.changes.is_none() {
-            let detached = applier.lessor.detach_keys(self.id, slice.keys());
-            if detached.is_empty() {
-                break;
-            }
-            slice.take(detached.len());
-            self.keys.extend(detached);
-            if slice.is_over() {
-                return Step::Unfinished(Work::LeaseRevoke(Box::new(self)));
-            }
+            return Ok(Step::Done(applier.unchanged(Err(Refusal::LeaseNotFound))));
         }
         let mut writer = applier.store.write(&mut applier.lessor, self.changes);
-        if self.changes.is_some() {
-            writer.reserve(self.keys.len());
+        if !writer.delete_leased(self.id, &mut self.cursor, slice).map_err(checked)? {
+            self.changes = Some(writer.changes);
+            return Ok(Step::Unfinished(Work::LeaseRevoke(Box::new(self))));
         }
-        while let Some(key) = self.keys.pop_first() {
-            writer.changes.done.deletes += 1;
-            writer.changes.done.leased_deletes += 1;
-            writer.delete(&key);
-            slice.take(1);
-            if slice.is_over() && !self.keys.is_empty() {
-                self.changes = Some(writer.changes);
-                return Step::Unfinished(Work::LeaseRevoke(Box::new(self)));
-            }
-        }
-        let deleted = writer.changes.done.leased_deletes.cast_signed();
+        let deleted = self.cursor.deleted;
+        writer.changes.done.deletes = deleted.cast_unsigned();
+        writer.changes.done.leased_deletes = deleted.cast_unsigned();
         let revision = writer.end();
         applier.lessor.revoke(self.id);
         applier.pending.push((schema::LEASE, Op::Delete(schema::lease_key(self.id))));
-        Step::Done((revision, Ok(Reply::LeaseRevoke { deleted })))
+        Ok(Step::Done((revision, Ok(Reply::LeaseRevoke { deleted }))))
     }
 }
 

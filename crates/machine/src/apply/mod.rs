@@ -5,7 +5,7 @@
 //! member's quota takes effect, because it does on the other members, but is answered with "no space".
 //!
 //! A command whose work depends on how much the store holds is carried out in slices: a deletion or comparison of a range, the
-//! revocation of a lease. All others are bounded by the size of their entry.
+//! revocation of a lease, puts that keep their values. All others are bounded by the size of their entry.
 
 mod commands;
 mod membership;
@@ -165,7 +165,7 @@ impl Applier {
         let step = match work {
             Work::DeleteRange(deletion) => deletion.run(self, slice)?,
             Work::Txn(execution) => execution.run(self, slice)?,
-            Work::LeaseRevoke(revocation) => revocation.run(self, slice),
+            Work::LeaseRevoke(revocation) => revocation.run(self, slice)?,
         };
         Ok(self.end_slice(header, step))
     }
@@ -265,11 +265,11 @@ impl Applier {
 
     fn execute(&mut self, index: u64, command: Command, slice: &mut Slice) -> Result<Step, Fault> {
         let result = match command {
-            Command::Put(request) => return txn::put(self, &request).map(Step::Done),
+            Command::Put(request) => return txn::put(self, &request, slice).map(Step::Done),
             Command::Txn(request) => return TxnExecution::new(request).run(self, slice),
             Command::DeepTxn(request) => return txn::deep_txn(self, request, slice),
             Command::DeleteRange(request) => return RangeDeletion::new(request).run(self, slice),
-            Command::LeaseRevoke { id } => return Ok(Revocation::new(id).run(self, slice)),
+            Command::LeaseRevoke { id } => return Revocation::new(id).run(self, slice),
             Command::Range(request) => txn::range(self, &request),
             Command::Compaction { revision } => commands::compact(self, index, revision),
             Command::LeaseGrant { id, ttl } => commands::grant_lease(self, id, ttl),

@@ -10,24 +10,31 @@ use crate::Revision;
 use crate::fault::Fault;
 use crate::membership::Version;
 use crate::mvcc::range::{Keys, decode};
-use crate::mvcc::store::{Changes, DeletionCursor, WriteTxn, checked};
+use crate::mvcc::store::{Changes, DeletionCursor, Value, WriteTxn, checked};
 use crate::mvcc::txn::{self, Checks, Path, RangeChecks};
 use crate::mvcc::view::View;
 use crate::nesting::DeepTxn;
 use crate::outcome::{Refusal, Reply, TxnReply};
-use crate::slice::Slice;
+use crate::slice::{DISK_READ_KEYS, Slice};
 use crate::stats::Operations;
 
 /// From this cluster version on, all members check the ranges of all transactions.
 const CHECKS_RANGES: Version = Version::new(3, 7, 0);
 
-pub(super) fn put(applier: &mut Applier, request: &pb::PutRequest) -> Result<Executed, Fault> {
+/// Reading so many bytes of a value takes about as long as changing a key.
+const KEPT_BYTES_PER_KEY: usize = 1024;
+
+pub(super) fn put(
+    applier: &mut Applier,
+    request: &pb::PutRequest,
+    slice: &mut Slice,
+) -> Result<Executed, Fault> {
     let view = current_view(applier);
     if let Err(refusal) = txn::check_put(&view, Some(&applier.lessor), request) {
         return Ok(applier.unchanged(Err(refusal)));
     }
     let mut writer = applier.store.write(&mut applier.lessor, None);
-    let reply = execute_put(&mut writer, request)?;
+    let reply = execute_put(&mut writer, request, slice)?;
     Ok((writer.end(), Ok(reply)))
 }
 
@@ -130,7 +137,7 @@ impl TxnExecution {
         slice: &mut Slice,
     ) -> Result<(), Interruption> {
         let Self { request, path, replies, deletion, refused, .. } = self;
-        let mut position = 0;
+        let (mut position, executed_before) = (0, replies.len());
         txn::visit(request, &mut path.branches(), true, &mut |op, _is_outermost| {
             if matches!(op, Op::RequestTxn(_)) {
                 return Ok(());
@@ -142,7 +149,10 @@ impl TxnExecution {
             let reply = match op {
                 Op::RequestRange(request) => execute_range(writer, request, refused),
                 Op::RequestPut(request) => {
-                    execute_put(writer, request).map_err(Interruption::Fault)?
+                    if request.ignore_value && slice.is_over() && replies.len() > executed_before {
+                        return Err(Interruption::SliceIsOver);
+                    }
+                    execute_put(writer, request, slice).map_err(Interruption::Fault)?
                 }
                 Op::RequestDeleteRange(request) => execute_delete(writer, request, deletion, slice)
                     .map_err(Interruption::Fault)?
@@ -225,7 +235,11 @@ fn execute_range(
     }
 }
 
-fn execute_put(writer: &mut WriteTxn<'_>, request: &pb::PutRequest) -> Result<Reply, Fault> {
+fn execute_put(
+    writer: &mut WriteTxn<'_>,
+    request: &pb::PutRequest,
+    slice: &mut Slice,
+) -> Result<Reply, Fault> {
     let keeps = request.ignore_value || request.ignore_lease;
     writer.changes.done.ranges += u64::from(request.prev_kv || keeps);
     let reply = if request.prev_kv {
@@ -234,15 +248,20 @@ fn execute_put(writer: &mut WriteTxn<'_>, request: &pb::PutRequest) -> Result<Re
         Reply::Put { prev: None }
     };
     if !keeps {
-        writer.put(&request.key, &request.value, request.lease);
+        writer.put(&request.key, Value::Given(&request.value), request.lease);
         return Ok(reply);
     }
-    let former = writer.view().get(&request.key).map_err(checked)?;
+    let mut view = writer.view();
+    let former = view.lookup(&request.key).map_err(checked)?;
     let former = former.expect("a put that keeps a missing record is refused before");
-    let fields = decode(&former)?;
-    let value = if request.ignore_value { fields.value } else { &request.value };
-    let lease = if request.ignore_lease { fields.lease } else { request.lease };
-    writer.put(&request.key, value, lease);
+    let lease = if request.ignore_lease { former.found.lease } else { request.lease };
+    if request.ignore_value {
+        let record = view.record_of(former).map_err(checked)?;
+        slice.take(DISK_READ_KEYS + record.len() / KEPT_BYTES_PER_KEY);
+        writer.put(&request.key, Value::Kept(decode(&record)?.value), lease);
+    } else {
+        writer.put(&request.key, Value::Given(&request.value), lease);
+    }
     Ok(reply)
 }
 

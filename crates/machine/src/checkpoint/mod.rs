@@ -35,8 +35,11 @@ use crate::schema;
 
 /// Size from which on a block of leaves is full.
 const BLOCK_BYTES: usize = 256 << 10;
-/// A commit with more changes ends the journal, to bound the memory for them.
-const JOURNAL_BLOCK_BYTES_MAX: usize = 64 << 20;
+/// A commit with a long revision and more changes ends the journal, because a block is in memory
+/// whole, also at a start. The tail bounds the other commits.
+const LONG_BLOCK_BYTES_MAX: usize = 2 << 20;
+/// The backlog with which a new base is due at once.
+const BACKLOG_DUE: u64 = u64::MAX / 2;
 /// Reading so many bytes takes a start about as long as adding one change to the index.
 const BYTES_PER_CHANGE: u64 = 128;
 /// The journal is synced after records of this size, which a start after a power failure may have to read.
@@ -66,6 +69,50 @@ pub(crate) struct Journal {
     awaited: Option<i64>,
 }
 
+/// Collects the changes of one commit for the journal.
+#[derive(Debug)]
+pub(crate) struct JournalBlock {
+    revisions: RangeInclusive<i64>,
+    /// `None` once they have exceeded `bytes_max`.
+    encoded: Option<Vec<u8>>,
+    bytes_max: usize,
+    changes: usize,
+    record_bytes: u64,
+    last: Option<Entry>,
+}
+
+impl JournalBlock {
+    /// Begins a block that will get all changes of `revisions`.
+    pub(crate) fn new(revisions: &RangeInclusive<i64>, has_long_revision: bool) -> Self {
+        Self {
+            revisions: revisions.clone(),
+            encoded: Some(Vec::new()),
+            bytes_max: if has_long_revision { LONG_BLOCK_BYTES_MAX } else { usize::MAX },
+            changes: 0,
+            record_bytes: 0,
+            last: None,
+        }
+    }
+
+    /// Adds the next changes.
+    pub(crate) fn add(&mut self, entries: &[Entry]) -> Result<(), Fault> {
+        for Entry { revision, is_tombstone, record, .. } in entries {
+            self.record_bytes += record.len() as u64;
+            if let Some(encoded) = &mut self.encoded {
+                Changes::encode(*revision, *is_tombstone, record, encoded)?;
+            }
+        }
+        self.encoded.take_if(|encoded| encoded.len() > self.bytes_max);
+        self.changes += entries.len();
+        self.last = entries.last().cloned().or_else(|| self.last.take());
+        Ok(())
+    }
+
+    pub(crate) fn changes(&self) -> usize {
+        self.changes
+    }
+}
+
 /// Returns the path of the checkpoint for the database at `path`.
 fn path_for(path: &Path) -> PathBuf {
     path.with_added_extension("index")
@@ -80,7 +127,7 @@ impl Checkpoint {
     /// Continues after a start that has added `changes` to the base. Without a `journal`, a new file is due at once.
     pub(crate) fn resume(journal: Option<Journal>, changes: u64) -> Self {
         let is_due = journal.is_none() && changes > 0;
-        let backlog = if is_due { u64::MAX / 2 } else { changes };
+        let backlog = if is_due { BACKLOG_DUE } else { changes };
         Self { journal: Mutex::new(journal), backlog: backlog.into() }
     }
 
@@ -101,15 +148,14 @@ impl Checkpoint {
         self.update(&shared.backend, |_former| Journal::create(shared));
     }
 
-    /// Appends the `entries` of a commit, which are all changes of `revisions`.
-    pub(crate) fn append(
-        &self,
-        backend: &Backend,
-        revisions: &RangeInclusive<i64>,
-        entries: &[Entry],
-    ) {
-        let Some(last) = entries.last() else { return };
-        let record_bytes: u64 = entries.iter().map(|entry| entry.record.len() as u64).sum();
+    /// Appends the changes of a commit that is durable.
+    pub(crate) fn append(&self, backend: &Backend, block: JournalBlock) {
+        let JournalBlock { revisions, encoded, changes, record_bytes, last, .. } = block;
+        let Some(last) = last else { return };
+        let Some(encoded) = encoded else {
+            self.update(backend, |_ended| Ok(None));
+            return self.backlog.store(BACKLOG_DUE, Relaxed);
+        };
         let mut bytes_to_read = record_bytes;
         self.update(backend, |journal| {
             let journal = journal.filter(|journal| journal.revision + 1 == *revisions.start());
@@ -117,12 +163,7 @@ impl Checkpoint {
             let mut block = begin_block();
             Coverage::new(*revisions.end(), last.revision, &last.record).encode(&mut block);
             block.extend(revisions.start().to_le_bytes());
-            for Entry { revision, is_tombstone, record, .. } in entries {
-                Changes::encode(*revision, *is_tombstone, record, &mut block)?;
-                if block.len() > JOURNAL_BLOCK_BYTES_MAX {
-                    return Ok(None);
-                }
-            }
+            block.extend(encoded);
             bytes_to_read = block.len() as u64;
             journal.append(backend, &mut block)?;
             journal.revision = *revisions.end();
@@ -132,7 +173,7 @@ impl Checkpoint {
             }
             journal.publish(backend).map(Some)
         });
-        self.backlog.fetch_add(entries.len() as u64 + bytes_to_read / BYTES_PER_CHANGE, Relaxed);
+        self.backlog.fetch_add(changes as u64 + bytes_to_read / BYTES_PER_CHANGE, Relaxed);
     }
 
     /// Makes the changes up to `revision` durable, before a compaction removes their records.

@@ -194,12 +194,7 @@ impl Lessor {
         Ok(ttl)
     }
 
-    /// Detaches up to `max` keys from lease `id` and returns them, in no particular order.
-    pub fn detach_keys(&mut self, id: i64, max: usize) -> Vec<Box<[u8]>> {
-        self.table.find(id).map_or_else(Vec::new, |slot| self.table.detach_keys(slot, max))
-    }
-
-    /// Removes lease `id`, whose keys the caller has detached and deleted before. Returns whether it existed.
+    /// Removes lease `id`, whose keys the caller has deleted before. Returns whether it existed.
     pub fn revoke(&mut self, id: i64) -> bool {
         let Some(slot) = self.table.find(id) else { return false };
         if let Some(primary) = &mut self.primary {
@@ -245,7 +240,6 @@ impl Lessor {
     }
 
     /// Returns the lease that `key` is attached to.
-    #[cfg(test)]
     pub fn lease_of(&self, key: &[u8]) -> Option<i64> {
         self.table.lease_of(key).map(|slot| self.table.lease(slot).id)
     }

@@ -131,18 +131,11 @@ impl Table {
         self.attachments.len()
     }
 
-    /// Detaches up to `max` keys from a lease and returns them.
-    pub(super) fn detach_keys(&mut self, slot: u32, max: usize) -> Vec<Box<[u8]>> {
-        let mut keys = Vec::new();
-        while keys.len() < max && self.lease(slot).keys != NIL {
-            keys.push(self.cut(self.lease(slot).keys));
-        }
-        keys
-    }
-
     /// Removes a lease, and detaches its keys.
     pub(super) fn remove(&mut self, slot: u32) {
-        drop(self.detach_keys(slot, usize::MAX));
+        while self.lease(slot).keys != NIL {
+            self.cut(self.lease(slot).keys);
+        }
         let lease = self.leases.remove(slot as usize);
         self.by_id.remove(lease.id, slot);
     }
@@ -174,7 +167,6 @@ impl Table {
     }
 
     /// Returns the slot of the lease that `key` is attached to.
-    #[cfg(test)]
     pub(super) fn lease_of(&self, key: &[u8]) -> Option<u32> {
         self.find_key(key).map(|node| self.attachments[node as usize].lease)
     }
@@ -194,12 +186,11 @@ impl Table {
         self.by_key.find(key, |node| *self.attachments[node].key == *key)
     }
 
-    /// Removes an attachment and returns its key.
-    fn cut(&mut self, node: u32) -> Box<[u8]> {
+    /// Removes an attachment.
+    fn cut(&mut self, node: u32) {
         self.unlink(node);
         let key = self.attachments.remove(node as usize).key;
         self.by_key.remove(&*key, node);
-        key
     }
 
     fn link(&mut self, node: u32, slot: u32) {

@@ -63,7 +63,7 @@ impl Runner {
                 String::new()
             }
             "revoke" => {
-                let mut keys = lessor.detach_keys(number(0)?, usize::MAX);
+                let mut keys = lessor.keys(number(0)?).map(<[u8]>::to_vec).collect::<Vec<_>>();
                 keys.sort();
                 let keys = keys.into_iter().map(bytes::Bytes::from).collect::<Vec<_>>();
                 if lessor.revoke(number(0)?) {
@@ -329,14 +329,7 @@ fn check_revoke(lessor: &mut Lessor, model: &mut Model, id: i64) -> Result<(), T
         }
         keys
     });
-    let mut keys = Vec::new();
-    loop {
-        let detached = lessor.detach_keys(id, 2);
-        if detached.is_empty() {
-            break;
-        }
-        keys.extend(detached.into_iter().map(Vec::from));
-    }
+    let mut keys: Vec<_> = lessor.keys(id).map(<[u8]>::to_vec).collect();
     keys.sort();
     prop_assert_eq!(lessor.revoke(id).then_some(keys), expected);
     Ok(())

@@ -53,6 +53,17 @@ fn size_of_event(event: &Event) -> usize {
     event.record.len() + size_of::<Event>()
 }
 
+/// Says that a batch lacks events of a long revision. Their watchers have to read history.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Omitted {
+    /// The first change without an event. All later ones of its main revision have none either.
+    pub from: Revision,
+    /// The least of their keys.
+    pub first_key: Vec<u8>,
+    /// The greatest one.
+    pub last_key: Vec<u8>,
+}
+
 /// The events of consecutive revisions. Shared by all serving threads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventBatch {
@@ -61,12 +72,14 @@ pub struct EventBatch {
     bytes: usize,
     /// Invariant: ascending revisions within `first..=last`.
     events: Vec<Event>,
+    /// Invariant: ascending, and each for a main revision that has events, too.
+    omitted: Vec<Omitted>,
 }
 
 impl EventBatch {
     /// Makes an empty batch that begins with main revision `first`.
     pub fn new(first: i64) -> Self {
-        Self { first, last: first - 1, bytes: 0, events: Vec::new() }
+        Self { first, last: first - 1, bytes: 0, events: Vec::new(), omitted: Vec::new() }
     }
 
     /// Adds the next event; the batch then covers all revisions up to it.
@@ -79,11 +92,18 @@ impl EventBatch {
         self.events.push(event);
     }
 
-    /// Makes room for `count` more events, and for those of the following entries. Growing later would copy all events at once, and
-    /// unused room costs only address space.
-    pub(crate) fn reserve(&mut self, count: usize) {
-        if self.events.capacity() - self.events.len() < count + count / 2 {
-            self.events.reserve(2 * count);
+    /// Notes that the next changes, from `from` on, have keys from `first_key` to `last_key`.
+    pub(crate) fn omit(&mut self, from: Revision, first_key: &[u8], last_key: &[u8]) {
+        assert_eq!(from.main, self.last, "a long revision begins with events");
+        let Some(known) = self.omitted.last_mut().filter(|it| it.from.main == from.main) else {
+            let (first_key, last_key) = (first_key.to_vec(), last_key.to_vec());
+            return self.omitted.push(Omitted { from, first_key, last_key });
+        };
+        if first_key < &known.first_key[..] {
+            known.first_key = first_key.to_vec();
+        }
+        if last_key > &known.last_key[..] {
+            known.last_key = last_key.to_vec();
         }
     }
 
@@ -95,6 +115,7 @@ impl EventBatch {
             self.bytes -= size_of_event(&event);
             next.push(event);
         }
+        next.omitted = self.omitted.extract_if(.., |omitted| omitted.from.main > last).collect();
         self.last = self.last.min(last);
         next
     }
@@ -125,7 +146,12 @@ impl EventBatch {
         &self.events
     }
 
-    /// Iterates over the main revisions that have events, each with all of its events.
+    /// Returns the revisions whose events are incomplete.
+    pub fn omitted(&self) -> &[Omitted] {
+        &self.omitted
+    }
+
+    /// Iterates over the main revisions that have events, each with its events.
     pub fn revisions(&self) -> impl Iterator<Item = (i64, &[Event])> {
         self.events
             .chunk_by(|one, other| one.revision.main == other.revision.main)

@@ -8,10 +8,14 @@ use std::ops::Bound;
 
 use storage::backend;
 
-use super::shared::SharedStore;
-use super::tail::Entry;
+use super::outline::Outline;
+use super::shared::{SharedStore, State, Values};
+use super::tail::{Entry, Slot};
 use crate::fault::{Fault, ReadError};
 use crate::{Revision, schema};
+
+/// Outlines of deletions that are read while the lock is held once.
+const OUTLINES_MAX: usize = 4;
 
 /// The bounds of a piece.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,13 +51,9 @@ impl Collector {
 
     /// Returns the piece; if it is not full, the next one begins at `rest`.
     fn finish(self, is_full: bool, rest: Option<Revision>) -> Piece {
-        let after = self.entries.last().map(|last| after(last.revision));
+        let after = self.entries.last().map(|last| last.revision.next());
         Piece { entries: self.entries, next: if is_full { after } else { rest } }
     }
-}
-
-fn after(revision: Revision) -> Revision {
-    Revision::new(revision.main, revision.sub + 1)
 }
 
 /// Reads changes from `from` up to and including main revision `until`. Records below the oldest
@@ -68,29 +68,68 @@ pub(crate) fn piece(
     let mut boundary = {
         let state = shared.state.read();
         match state.tail.first() {
-            Some(first) if first <= from => {
-                let mut is_full = false;
-                for entry in state.tail.iter_from(from) {
-                    if entry.revision.main > until || is_full {
-                        break;
-                    }
-                    is_full = collector.push(entry.clone());
+            Some(first) if first <= from => match read_tail(&state, from, until, &mut collector) {
+                Stop::End => return Ok(collector.finish(false, None)),
+                Stop::Full => return Ok(collector.finish(true, None)),
+                Stop::KeptValue { revision, previous } => {
+                    drop(state);
+                    let record = Values::new(shared)
+                        .fetch_once(revision, Revision::end_of(revision.main))?;
+                    let previous = Some(previous);
+                    collector.push(Entry { revision, is_tombstone: false, previous, record });
+                    return Ok(collector.finish(true, None));
                 }
-                return Ok(collector.finish(is_full, None));
-            }
+            },
             first => first.filter(|first| first.main <= until),
         }
     };
-    let mut engine = shared.backend.reader()?;
-    if let Some(retained) = shared.retention.view_after(from) {
-        engine = retained.engine;
+    let engine = shared.backend.reader()?;
+    let is_full = if let Some(retained) = shared.retention.view_after(from) {
         // The view may lack the changes after its compaction.
         if retained.revision < until {
             boundary = Some(Revision::new(retained.revision + 1, 0));
         }
-    }
-    let is_full = read_engine(&engine, from, until, boundary, &mut collector)?;
+        let read = read_engine(&retained.engine, from, until, boundary, &mut collector);
+        shared.retention.checked(&retained, read)?
+    } else {
+        read_engine(&engine, from, until, boundary, &mut collector)?
+    };
     Ok(collector.finish(is_full, boundary))
+}
+
+/// Why [`read_tail`] has stopped.
+enum Stop {
+    End,
+    Full,
+    /// The next record needs a value from the disk, which must not be read under the lock.
+    KeptValue {
+        revision: Revision,
+        previous: Revision,
+    },
+}
+
+fn read_tail(state: &State, from: Revision, until: i64, collector: &mut Collector) -> Stop {
+    let mut outlines = 0;
+    for slot in state.tail.iter_from(from).take_while(|slot| slot.last().main <= until) {
+        let is_full = match slot {
+            Slot::Whole(entry) => collector.push(entry.clone()),
+            Slot::Outlined(outline) => match &**outline {
+                Outline::KeptValue(kept) => {
+                    return Stop::KeptValue { revision: kept.revision, previous: kept.previous };
+                }
+                Outline::Deletions(deletions) => {
+                    let mut entries = deletions.entries(&state.index).into_iter();
+                    outlines += 1;
+                    entries.any(|entry| entry.revision >= from && collector.push(entry))
+                        || outlines == OUTLINES_MAX
+                }
+            },
+        };
+        if is_full {
+            return Stop::Full;
+        }
+    }
+    Stop::End
 }
 
 fn read_engine(

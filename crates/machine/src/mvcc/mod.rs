@@ -11,6 +11,7 @@ pub mod hash;
 pub(crate) mod heartbeat;
 pub(crate) mod history;
 pub(crate) mod key_index;
+pub(crate) mod outline;
 pub mod pager;
 pub mod range;
 pub mod record;

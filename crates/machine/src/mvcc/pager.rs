@@ -7,7 +7,7 @@ use proto::etcdserverpb::RangeRequest;
 
 use super::range::{Item, Query, Room, Sorted, sorted};
 use super::retention::Pin;
-use super::shared::{CHUNK_KEYS, SharedStore};
+use super::shared::{CHUNK_KEYS, CurrentStore, SharedStore};
 use super::view::{Chunk, Hidden, View, item};
 use crate::fault::ReadError;
 use crate::{Record, Refusal, Revision};
@@ -30,11 +30,9 @@ const CACHED_BYTES_MAX: usize = 12 << 20;
 /// too, so call it on a thread that is not descheduled for long.
 #[derive(Debug)]
 pub struct RangePager {
-    shared: Arc<SharedStore>,
+    place: Place,
     request: RangeRequest,
-    at: Revision,
     _pin: Pin,
-    hidden: Hidden,
     header_revision: i64,
     source: Source,
     /// Size of the records answered so far.
@@ -43,12 +41,28 @@ pub struct RangePager {
     chunks: usize,
 }
 
+/// The state that a pager reads.
+#[derive(Debug)]
+pub(crate) struct Place {
+    pub(crate) store: Arc<CurrentStore>,
+    pub(crate) at: Revision,
+    pub(crate) hidden: Hidden,
+}
+
+impl Place {
+    fn view<'a>(&self, shared: &'a SharedStore) -> View<'a> {
+        View::new(shared, self.at).hiding(self.hidden)
+    }
+}
+
 /// The source of the keys.
 #[derive(Debug)]
 enum Source {
     /// The key index, in its order.
     Index(Walk),
-    /// A list in another order.
+    /// A list in another order, before [`RangePager::sort`].
+    Unsorted,
+    /// That list afterwards.
     Sorted(Listing),
 }
 
@@ -104,83 +118,59 @@ impl Walk {
     }
 }
 
+impl Source {
+    fn new(request: &RangeRequest) -> Self {
+        let query = Query::new(request);
+        let is_walked = query.is_natural() || query.is_count_only();
+        if is_walked { Self::Index(Walk::new(request)) } else { Self::Unsorted }
+    }
+}
+
 impl RangePager {
-    /// Opens a pager in the order of the index.
-    pub(crate) fn new(
-        shared: Arc<SharedStore>,
-        request: &RangeRequest,
-        hidden: Hidden,
-    ) -> Result<Self, Refusal> {
-        let pin = shared.pin(request.revision);
-        let header_revision = shared.current();
-        let at = View::of_request(&shared, header_revision, request.revision)?.position();
-        let source = Source::Index(Walk::new(request));
-        Ok(Self {
-            shared,
-            request: request.clone(),
-            at,
-            _pin: pin,
-            hidden,
-            header_revision,
-            source,
-            bytes: 0,
-            chunks: 1,
-        })
+    pub(crate) fn new(place: Place, pin: Pin, request: RangeRequest, header_revision: i64) -> Self {
+        let source = Source::new(&request);
+        Self { place, request, _pin: pin, header_revision, source, bytes: 0, chunks: 1 }
     }
 
-    /// Opens a pager in the request's order, and sorts the keys.
-    pub(crate) fn sorted(
-        shared: Arc<SharedStore>,
-        request: &RangeRequest,
-        hidden: Hidden,
-        room: &mut Room<'_>,
-    ) -> Result<Self, ReadError> {
-        let pin = shared.pin(request.revision);
-        let header_revision = shared.current();
-        let mut view = View::of_request(&shared, header_revision, request.revision)?.hiding(hidden);
-        let at = view.position();
-        let query = Query::new(request);
-        let mut sorted = if query.is_count_only() {
-            Sorted { items: vec![], more: false, count: view.count(query.keys)? }
-        } else {
-            sorted(&mut view, &query, room)?
-        };
+    /// Returns whether [`Self::sort`] has to precede the first piece.
+    pub fn is_unsorted(&self) -> bool {
+        matches!(self.source, Source::Unsorted)
+    }
+
+    /// Sorts the keys if the request has another order than the index. They are then held, without
+    /// their records; `room` is asked for that memory. May read the disk.
+    pub fn sort(&mut self, room: &mut Room<'_>) -> Result<(), ReadError> {
+        if !self.is_unsorted() {
+            return Ok(());
+        }
+        let (shared, query) = (self.place.store.load(), Query::new(&self.request));
+        let mut sorted = sorted(&mut self.place.view(&shared), &query, room)?;
         if !query.is_index_only() {
             // Records are read again when they are answered.
             sorted.items.iter_mut().for_each(|item| item.record = None);
         }
-        drop(view);
-        let source = Source::Sorted(Listing { sorted, next: 0 });
-        Ok(Self {
-            shared,
-            request: request.clone(),
-            at,
-            _pin: pin,
-            hidden,
-            header_revision,
-            source,
-            bytes: 0,
-            chunks: 1,
-        })
+        self.source = Source::Sorted(Listing { sorted, next: 0 });
+        Ok(())
     }
 
     /// Returns to the first piece.
     pub fn rewind(&mut self) {
         self.bytes = 0;
         match &mut self.source {
-            Source::Index(walk) => *walk = Walk::new(&self.request),
             Source::Sorted(listing) => listing.next = 0,
+            Source::Index(_) | Source::Unsorted => self.reset(),
         }
+    }
+
+    /// Returns to the first piece, and frees the sorted keys.
+    pub fn reset(&mut self) {
+        (self.source, self.bytes) = (Source::new(&self.request), 0);
     }
 
     /// Returns the size of the sorted keys, which the pager holds.
     pub fn bytes_held(&self) -> usize {
-        match &self.source {
-            Source::Index(_) => 0,
-            Source::Sorted(listing) => {
-                listing.sorted.items.iter().map(|item| item.bytes_held(true)).sum()
-            }
-        }
+        let Source::Sorted(listing) = &self.source else { return 0 };
+        listing.sorted.items.iter().map(|item| item.bytes_held(true)).sum()
     }
 
     /// Returns the current revision at the time the pager was opened, for `header.revision`.
@@ -188,15 +178,10 @@ impl RangePager {
         self.header_revision
     }
 
-    /// Returns whether a request is answered in the order of the index, so that its pager holds no
-    /// keys.
-    pub fn can_page(request: &RangeRequest) -> bool {
-        Query::new(request).is_natural()
-    }
-
     /// Finds up to `keys_max` next keys, and looks at a few hundred at most. A long list gets several such chunks at once.
     pub fn collect(&mut self, keys_max: usize) -> Result<Collected, Refusal> {
-        let view = View::new(&self.shared, self.at).hiding(self.hidden);
+        let shared = self.place.store.load();
+        let view = self.place.view(&shared);
         let keys_max = keys_max.clamp(1, CHUNK_KEYS);
         let mut collected = match &mut self.source {
             Source::Index(walk) => {
@@ -212,20 +197,21 @@ impl RangePager {
                 Collected { items, is_cut, is_resident: false }
             }
             Source::Sorted(listing) => listing.collect(&view, keys_max),
+            Source::Unsorted => unreachable!("a list is sorted before its first piece"),
         };
-        collected.is_resident = self.fill_from_cache(&mut collected.items);
+        collected.is_resident = Self::fill_from_cache(&shared, &mut collected.items);
         Ok(collected)
     }
 
     /// Adds the records of one piece if all are in memory, and otherwise none: thousands of lists may wait for the disk, and
     /// would keep what the cache has dropped meanwhile.
-    fn fill_from_cache(&self, items: &mut [Item]) -> bool {
+    fn fill_from_cache(shared: &SharedStore, items: &mut [Item]) -> bool {
         let (mut records, mut bytes) = (Vec::with_capacity(items.len()), 0);
         for item in &*items {
             if bytes >= PAGE_BYTES {
                 break;
             }
-            let record = item.record.clone().or_else(|| self.shared.cache.get(item.found.modified));
+            let record = item.record.clone().or_else(|| shared.cache.get(item.found.modified));
             let Some(record) = record else { return false };
             bytes += record.len();
             records.push(record);
@@ -237,7 +223,8 @@ impl RangePager {
     /// Reads the records of the collected keys, up to about a mebibyte. Keys beyond that
     /// begin the next piece.
     pub fn read(&mut self, collected: Collected) -> Result<Page, ReadError> {
-        let keeps = self.bytes < CACHED_BYTES_MAX || self.shared.cache.has_room(PAGE_BYTES);
+        let keeps =
+            self.bytes < CACHED_BYTES_MAX || self.place.store.load().cache.has_room(PAGE_BYTES);
         self.page(collected, |view, query, item| {
             let record = if keeps { view.record_of(item)? } else { view.record_once(item)? };
             Ok((record.len(), query.answered(record)?))
@@ -263,8 +250,8 @@ impl RangePager {
         collected: Collected,
         answer: impl Fn(&mut View<'_>, &Query<'_>, Item) -> Result<(usize, T), ReadError>,
     ) -> Result<Page<T>, ReadError> {
-        let shared = Arc::clone(&self.shared);
-        let mut view = View::new(&shared, self.at).hiding(self.hidden);
+        let shared = self.place.store.load();
+        let mut view = self.place.view(&shared);
         let query = Query::new(&self.request);
         let Collected { items, is_cut, is_resident } = collected;
         let mut items = items.into_iter();
@@ -290,6 +277,7 @@ impl RangePager {
                 walk.advance(kvs.len(), is_cut, (&view, &query))?
             }
             Source::Sorted(listing) => listing.advance(kvs.len()),
+            Source::Unsorted => unreachable!("its keys were collected"),
         };
         Ok(Page { kvs, end })
     }

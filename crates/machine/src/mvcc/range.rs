@@ -179,6 +179,10 @@ impl<'a> Query<'a> {
         self.order == Order::Natural
     }
 
+    fn is_by_value(&self) -> bool {
+        self.target == SortTarget::Value
+    }
+
     /// Returns the form of a record that is answered.
     pub(crate) fn answered(&self, record: Record) -> Result<Record, Fault> {
         if self.request.keys_only { without_value(record) } else { Ok(record) }
@@ -237,6 +241,11 @@ pub(crate) fn range(
     let Sorted { items, more, count } = sorted(view, &query, room)?;
     let mut kvs = Vec::with_capacity(items.len());
     for item in items {
+        let item = if item.record.is_none() && query.is_by_value() {
+            view.item_of(item.found)
+        } else {
+            item
+        };
         let record = view.record_of(item)?;
         hold(room, record.len())?;
         kvs.push(query.answered(record)?);
@@ -264,8 +273,8 @@ pub(crate) fn sorted(
         None => view.count(query.keys)?,
     };
     let more = items.len() > query.limit();
-    if query.order != Order::Natural && query.target == SortTarget::Value {
-        sort_by_value(view, query, &mut items, room)?;
+    if query.is_by_value() {
+        items = sort_by_value(view, query, items)?;
     } else {
         sort(query, &mut items);
     }
@@ -276,6 +285,11 @@ pub(crate) fn sorted(
 /// Limit up to which a scan keeps only the keys that may be answered. Sorting more keys would take
 /// too long under the lock.
 const KEPT_LIMIT_MAX: usize = 1000;
+
+/// Size of the records that are sorted by value at once.
+const RUN_BYTES: usize = if cfg!(test) { 256 } else { 8 << 20 };
+/// Runs that are merged at once, with one record of each in memory.
+const MERGED_RUNS: usize = if cfg!(test) { 2 } else { 16 };
 
 /// Collects the keys that pass the filters; also returns the number of keys if all were visited.
 fn scan(
@@ -337,26 +351,76 @@ fn sort(query: &Query<'_>, items: &mut [Item]) {
     }
 }
 
+/// Sorts without having all values in memory: runs of a few megabytes are sorted, and then merged.
 fn sort_by_value(
     view: &mut View<'_>,
     query: &Query<'_>,
-    items: &mut Vec<Item>,
-    room: &mut Room<'_>,
-) -> Result<(), ReadError> {
-    let mut keyed = Vec::with_capacity(items.len());
-    for item in items.drain(..) {
+    items: Vec<Item>,
+) -> Result<Vec<Item>, ReadError> {
+    let (mut items, mut runs) = (items.into_iter().peekable(), Vec::new());
+    while items.peek().is_some() {
+        let (mut run, mut bytes) = (Vec::new(), 0);
+        while bytes < RUN_BYTES
+            && let Some(item) = items.next()
+        {
+            let valued = Valued::read(view, item)?;
+            bytes += size_of::<Valued>() + valued.record_len;
+            run.push(valued);
+        }
+        run.sort_by(|a, b| a.compare(b, query));
+        runs.push(run.iter().take(query.limit()).map(|it| it.found).collect::<Vec<_>>());
+    }
+    drop(items);
+    while runs.len() > 1 {
+        let merged = runs.chunks(MERGED_RUNS).map(|runs| merge(view, query, runs));
+        runs = merged.collect::<Result<_, _>>()?;
+    }
+    Ok(runs.into_iter().flatten().map(|found| Item { found, record: None }).collect())
+}
+
+/// Merges sorted runs up to the limit. Of equal values, that of the earlier run comes first.
+fn merge(
+    view: &mut View<'_>,
+    query: &Query<'_>,
+    runs: &[Vec<Found>],
+) -> Result<Vec<Found>, ReadError> {
+    let mut next_of = |run: &mut std::slice::Iter<'_, Found>| {
+        run.next().map(|&found| Valued::read(view, view.item_of(found))).transpose()
+    };
+    let mut runs: Vec<_> = runs.iter().map(|run| run.iter()).collect();
+    let mut heads = runs.iter_mut().map(&mut next_of).collect::<Result<Vec<_>, _>>()?;
+    let mut merged = Vec::new();
+    while merged.len() < query.limit() {
+        let left = heads.iter().enumerate().filter_map(|(run, head)| Some((run, head.as_ref()?)));
+        let Some((run, least)) = left.min_by(|a, b| a.1.compare(b.1, query)) else { break };
+        merged.push(least.found);
+        heads[run] = next_of(&mut runs[run])?;
+    }
+    Ok(merged)
+}
+
+/// A key with its value.
+struct Valued {
+    found: Found,
+    value: Record,
+    record_len: usize,
+}
+
+impl Valued {
+    fn read(view: &mut View<'_>, item: Item) -> Result<Self, ReadError> {
         let found = item.found;
         let record = view.record_of(item)?;
-        hold(room, record.len() + size_of::<(Record, Item)>())?;
-        let value = record.slice_ref(decode(&record)?.value);
-        keyed.push((value, Item { found, record: Some(record) }));
+        Ok(Self {
+            found,
+            value: record.slice_ref(decode(&record)?.value),
+            record_len: record.len(),
+        })
     }
-    match query.order {
-        Order::Natural | Order::Ascending => keyed.sort_by(|a, b| a.0.cmp(&b.0)),
-        Order::Descending => keyed.sort_by(|a, b| b.0.cmp(&a.0)),
+
+    fn compare(&self, other: &Self, query: &Query<'_>) -> Ordering {
+        let ascending = self.value.cmp(&other.value);
+        if query.order == Order::Descending { ascending.reverse() } else { ascending }
     }
-    items.extend(keyed.into_iter().map(|(_, item)| item));
-    Ok(())
 }
 
 fn without_value(record: Record) -> Result<Record, Fault> {

@@ -37,6 +37,11 @@ pub struct KeyValue<'a> {
 }
 
 impl<'a> KeyValue<'a> {
+    /// Returns what is stored for the deletion of `key`.
+    pub(crate) fn tombstone(key: &'a [u8]) -> Self {
+        Self { key, ..Self::default() }
+    }
+
     /// Encodes into a record of exactly the needed size.
     pub fn encode(&self) -> Record {
         let mut out = BytesMut::with_capacity(self.encoded_len());

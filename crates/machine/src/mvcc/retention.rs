@@ -18,14 +18,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use storage::backend::{self, Backend};
 
-use crate::Revision;
+use crate::{ReadError, Refusal, Revision};
 
 /// How long the history of a compaction is retained.
 pub(crate) const RETAINED_MAX: Duration = Duration::from_mins(1);
-/// By how much the file may grow meanwhile: an open view keeps free pages from being reused.
-const GROWTH_BYTES_MAX: u64 = 256 << 20;
-/// How long growth is ignored. A large file grows in large steps, which must not end short reads.
-const RETAINED_MIN: Duration = Duration::from_secs(2);
 
 /// Keeps the state at a main revision, and all later changes, readable within the bounds.
 #[derive(Debug)]
@@ -60,8 +56,6 @@ pub(crate) struct RetainedView {
     pub(crate) engine: backend::Reader,
     /// When [`Retention::release`] first saw the view.
     since: Option<Duration>,
-    /// The smallest size of the file since the view was opened.
-    file_bytes: u64,
 }
 
 impl Pin {
@@ -81,6 +75,14 @@ impl Pin {
         self.revision
     }
 }
+
+impl PartialEq for Pin {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.pins, &other.pins) && self.revision == other.revision
+    }
+}
+
+impl Eq for Pin {}
 
 impl Drop for Pin {
     fn drop(&mut self) {
@@ -116,8 +118,7 @@ impl Retention {
             return Ok(false);
         }
         let engine = backend.reader()?;
-        let file_bytes = backend.size().physical;
-        self.views.lock().push(RetainedView { revision, engine, since: None, file_bytes });
+        self.views.lock().push(RetainedView { revision, engine, since: None });
         Ok(true)
     }
 
@@ -127,14 +128,25 @@ impl Retention {
         self.views.lock().iter().find(|view| at < Revision::end_of(view.revision)).cloned()
     }
 
+    /// Converts the result of a read of `view`, which the backend ends if the disk fills up.
+    pub(crate) fn checked<T>(
+        &self,
+        view: &RetainedView,
+        read: Result<T, impl Into<ReadError>>,
+    ) -> Result<T, ReadError> {
+        if read.is_err() && view.engine.has_expired() {
+            self.expire(view.revision);
+            return Err(Refusal::Compacted.into());
+        }
+        read.map_err(Into::into)
+    }
+
     /// Gives up the history that no pin needs, or that exceeds a bound.
-    pub(crate) fn release(&self, now: Duration, file_bytes: u64) {
+    pub(crate) fn release(&self, now: Duration) {
         let mut is_oldest = true;
         for view in &mut *self.views.lock() {
             let age = now.saturating_sub(*view.since.get_or_insert(now));
-            view.file_bytes = view.file_bytes.min(file_bytes);
-            let has_grown = file_bytes - view.file_bytes > GROWTH_BYTES_MAX;
-            if age >= RETAINED_MAX || age >= RETAINED_MIN && has_grown {
+            if age >= RETAINED_MAX || view.engine.has_expired() {
                 self.expire(view.revision);
             } else if is_oldest {
                 is_oldest = self.release_unpinned(view.revision);

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
+use arc_swap::{ArcSwap, Guard};
 use parking_lot::{Mutex, RwLock};
 use storage::backend::{Backend, Finder};
 
@@ -31,6 +32,28 @@ pub(crate) const CHUNK_KEYS: usize = 256;
 pub(crate) struct State {
     pub(crate) index: KeyIndex,
     pub(crate) tail: Tail,
+}
+
+/// The current state, which a leader's snapshot replaces.
+///
+/// A short read stays with the state with which it began. One that waits for its client must not
+/// keep a replaced state, with its file and key index, so it takes the current one for each page.
+#[derive(Debug)]
+pub(crate) struct CurrentStore(ArcSwap<SharedStore>);
+
+impl CurrentStore {
+    pub(crate) fn new(shared: &Arc<SharedStore>) -> Self {
+        Self(ArcSwap::from(Arc::clone(shared)))
+    }
+
+    pub(crate) fn load(&self) -> Guard<Arc<SharedStore>> {
+        self.0.load()
+    }
+
+    /// Makes new reads see `shared`.
+    pub(crate) fn replace(&self, shared: &Arc<SharedStore>) {
+        self.0.store(Arc::clone(shared));
+    }
 }
 
 /// The store without its write side.
@@ -229,12 +252,12 @@ impl<'a> Values<'a> {
         revision: Revision,
         at: Revision,
     ) -> Result<Record, ReadError> {
-        self.find(revision, at, Finder::get)
+        self.find(revision, at, Finder::get, |record| record)
     }
 
     /// Returns the length of the record that [`Self::fetch_once`] would return.
     pub(crate) fn len_of(&mut self, revision: Revision, at: Revision) -> Result<usize, ReadError> {
-        self.find(revision, at, Finder::len_of)
+        self.find(revision, at, Finder::len_of, |record| record.len())
     }
 
     fn find<T>(
@@ -242,20 +265,27 @@ impl<'a> Values<'a> {
         revision: Revision,
         at: Revision,
         read: impl Fn(&mut Finder, &[u8]) -> Result<Option<T>, storage::Fault>,
+        of_record: impl Fn(Record) -> T,
     ) -> Result<T, ReadError> {
         let key = schema::revision_bytes(revision);
-        let mut found = match &mut self.engine {
-            Some(engine) => read(engine, &key)?,
-            None => None,
-        };
+        let newest = |shared: &SharedStore| shared.backend.reader()?.finder(schema::KEY);
+        let engine = self.engine.take().map_or_else(|| newest(self.shared), Ok)?;
+        let mut found = read(self.engine.insert(engine), &key)?;
         if found.is_none() {
-            let engine = self.shared.backend.reader()?.finder(schema::KEY)?;
-            found = read(self.engine.insert(engine), &key)?;
+            match self.outlined(revision) {
+                Ok(Some(record)) => return Ok(of_record(record)),
+                // The outline may have been committed, and its source compacted, meanwhile.
+                Ok(None) | Err(ReadError::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
+            found = read(self.engine.insert(newest(self.shared)?), &key)?;
         }
         if found.is_none()
             && let Some(retained) = self.shared.retention.view_after(at)
         {
-            found = read(&mut retained.engine.finder(schema::KEY)?, &key)?;
+            let finder = retained.engine.finder(schema::KEY);
+            let record = finder.and_then(|mut finder| read(&mut finder, &key));
+            found = self.shared.retention.checked(&retained, record)?;
         }
         let Some(record) = found else {
             // Either a compaction has removed the record during this read, or it is lost.
@@ -264,5 +294,16 @@ impl<'a> Values<'a> {
             return Err(Fault::backend(schema::KEY, what).into());
         };
         Ok(record)
+    }
+
+    /// Makes the record of a put of which the tail has an outline.
+    fn outlined(&mut self, revision: Revision) -> Result<Option<Record>, ReadError> {
+        let state = self.shared.state.read();
+        let Some(kept) = state.tail.kept_value(revision).cloned() else { return Ok(None) };
+        let in_tail = state.tail.get(kept.previous).cloned();
+        drop(state);
+        let before = Revision::end_of(revision.main - 1);
+        let previous = in_tail.map_or_else(|| self.fetch_once(kept.previous, before), Ok)?;
+        Ok(Some(kept.record(&previous)?))
     }
 }

@@ -2,24 +2,36 @@
 //!
 //! A [`WriteTxn`] makes changes under one main revision. They are in index and tail at once, but
 //! readers do not use that revision before [`WriteTxn::end`] makes it the current one.
+//!
+//! A revision is *long* once its deletions and kept values take a few megabytes. Its further changes
+//! get no events, and the tail has only their [`Outline`]s.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::event::{Event, EventBatch, EventKind};
 use super::key_index::Put;
+use super::outline::{Deletions, KeptValue, Outline};
 use super::range::Keys;
 use super::record::{self, KeyValue};
 use super::shared::SharedStore;
-use super::tail::Entry;
-use super::view::View;
+use super::tail::{Entry, Slot};
+use super::view::{Chunk, View};
 use crate::fault::{Fault, ReadError};
 use crate::lease::Lessor;
 use crate::outcome::KeyChanges;
 use crate::slice::Slice;
 use crate::stats::Operations;
 use crate::{Refusal, Revision, schema};
+
+/// The memory of a change beside its key and value: event, tail entry, and their allocations.
+const CHANGE_BYTES: usize = 256;
+/// Bytes of keys that a deletion copies from the index at a time.
+const KEY_BYTES_MAX: usize = 256 << 10;
+/// So many keys are passed over in the time that one deletion takes.
+const PASSED_KEYS: usize = 16;
 
 /// The write side.
 #[derive(Debug)]
@@ -29,12 +41,16 @@ pub(crate) struct Store {
     events: EventBatch,
     /// The changes of the last transaction, until they are taken for the outcome of its entry.
     pub(crate) finished: KeyChanges,
+    /// The size beyond which a revision is long.
+    revision_bytes_max: usize,
+    /// The newest long revision, or 0.
+    pub(crate) last_long: i64,
 }
 
 impl Store {
-    pub(crate) fn new(shared: Arc<SharedStore>) -> Self {
+    pub(crate) fn new(shared: Arc<SharedStore>, revision_bytes_max: usize) -> Self {
         let events = EventBatch::new(shared.current() + 1);
-        Self { shared, events, finished: KeyChanges::default() }
+        Self { shared, events, finished: KeyChanges::default(), revision_bytes_max, last_long: 0 }
     }
 
     /// Begins a write transaction, or continues the one that has made `changes`.
@@ -46,6 +62,7 @@ impl Store {
         let changes = changes.unwrap_or_else(|| Changes {
             begin: self.shared.current(),
             count: 0,
+            bytes: 0,
             done: Operations::default(),
         });
         WriteTxn { store: self, lessor, changes }
@@ -64,9 +81,9 @@ impl Store {
 }
 
 /// Returns the size of a record in the store.
-pub(crate) fn stored_bytes(record: &[u8], is_tombstone: bool) -> u64 {
+pub(crate) fn stored_bytes(record_len: usize, is_tombstone: bool) -> u64 {
     let key = if is_tombstone { schema::TOMBSTONE_BYTES } else { schema::REVISION_BYTES };
-    (key + record.len()) as u64
+    (key + record_len) as u64
 }
 
 /// What a write transaction has done so far.
@@ -75,6 +92,8 @@ pub(crate) struct Changes {
     /// The current revision before it.
     begin: i64,
     count: i64,
+    /// The memory of the changes whose size the request does not bound.
+    bytes: usize,
     pub(crate) done: Operations,
 }
 
@@ -84,6 +103,15 @@ pub(crate) struct WriteTxn<'a> {
     store: &'a mut Store,
     pub(crate) lessor: &'a mut Lessor,
     pub(crate) changes: Changes,
+}
+
+/// What a put writes as the value.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Value<'a> {
+    /// The one in the request.
+    Given(&'a [u8]),
+    /// The one that the key has.
+    Kept(&'a [u8]),
 }
 
 /// How far the deletion of a range has come.
@@ -122,36 +150,46 @@ impl WriteTxn<'_> {
         Revision::new(self.changes.begin + 1, self.changes.count)
     }
 
-    /// Prepares for `count` more changes, when a deletion continues in another slice.
-    pub(crate) fn reserve(&mut self, count: usize) {
-        self.store.events.reserve(count);
+    fn is_long(&self) -> bool {
+        self.changes.bytes > self.store.revision_bytes_max
     }
 
     /// Puts `value` under `key` and attaches it to `lease` if that is not 0.
-    pub(crate) fn put(&mut self, key: &Bytes, value: &[u8], lease: i64) {
-        let revision = self.next_revision();
-        let (record, previous) = {
-            let mut state = self.store.shared.state.write();
-            let Put { created, version, previous } = state.index.put(key, revision, lease);
-            let mod_revision = revision.main;
-            let fields =
-                KeyValue { key, create_revision: created, mod_revision, version, value, lease };
+    pub(crate) fn put(&mut self, key: &Bytes, value: Value<'_>, lease: i64) {
+        let (revision, is_long) = (self.next_revision(), self.is_long());
+        let (Value::Given(bytes) | Value::Kept(bytes)) = value;
+        let mut state = self.store.shared.state.write();
+        let Put { created, version, previous } = state.index.put(key, revision, lease);
+        let mod_revision = revision.main;
+        let fields =
+            KeyValue { key, create_revision: created, mod_revision, version, value: bytes, lease };
+        let record_len = fields.encoded_len();
+        let record = if is_long && matches!(value, Value::Kept(_)) {
+            let previous = previous.expect("a put that keeps a missing value is refused before");
+            let kept = KeptValue { revision, previous, created, version, lease, record_len };
+            state.tail.push(Slot::Outlined(Box::new(Outline::KeptValue(kept))));
+            None
+        } else {
             let record = fields.encode();
-            state.tail.push(Entry {
-                revision,
-                is_tombstone: false,
-                previous,
-                record: record.clone(),
-            });
-            (record, previous)
+            let entry = Entry { revision, is_tombstone: false, previous, record: record.clone() };
+            state.tail.push(Slot::Whole(entry));
+            Some(record)
         };
+        drop(state);
+        if let Some(record) = record.filter(|_| !is_long) {
+            let kind = if previous.is_some() { EventKind::Put } else { EventKind::Create };
+            let previous = self.before(key, previous);
+            let key = record.slice(record::key_span(key));
+            self.store.events.push(Event { kind, revision, key, record, previous });
+        } else {
+            self.store.events.omit(revision, key, key);
+        }
+        if matches!(value, Value::Kept(_)) {
+            self.changes.bytes += CHANGE_BYTES + record_len;
+        }
         self.changes.done.puts += 1;
-        self.changes.done.put_bytes += (key.len() + value.len()) as u64;
-        let kind = if previous.is_some() { EventKind::Put } else { EventKind::Create };
-        let previous = self.before(key, previous);
-        let bytes = stored_bytes(&record, false);
-        let key_copy = record.slice(record::key_span(key));
-        self.changed(Event { kind, revision, key: key_copy, record, previous }, bytes);
+        self.changes.done.put_bytes += (key.len() + bytes.len()) as u64;
+        self.changed(stored_bytes(record_len, false));
         if lease != 0 {
             self.lessor.attach(lease, key).expect("a put whose lease is missing is refused before");
         } else if self.lessor.attached() > 0 {
@@ -159,71 +197,140 @@ impl WriteTxn<'_> {
         }
     }
 
-    /// Deletes the selected keys from the cursor on; returns false if the slice is over before all are deleted.
+    /// Deletes the selected keys from the cursor on; returns false if the slice is over before all
+    /// are deleted.
     pub(crate) fn delete_range(
         &mut self,
         keys: Keys<'_>,
         cursor: &mut DeletionCursor,
         slice: &mut Slice,
     ) -> Result<bool, Refusal> {
-        if let Keys::One(key) = keys {
-            cursor.deleted += i64::from(self.delete(key));
-            return Ok(true);
-        }
-        if cursor.deleted > 0 {
-            // At the end of the revision, the index counts without visiting the keys.
-            let at = Revision::end_of(self.revision());
-            let state = &self.store.shared.state;
-            let (left, _) = state.read().index.count(&cursor.from, keys.end(), at, usize::MAX);
-            self.reserve(left);
-        }
-        loop {
-            let mut names = Vec::new();
-            let next =
-                self.view().scan_some(keys, &cursor.from, slice.keys(), &mut |key, _, _| {
-                    names.push(key.to_vec());
-                })?;
-            slice.take(names.len().max(1));
-            cursor.deleted += names.iter().map(|key| i64::from(self.delete(key))).sum::<i64>();
-            let Some(next) = next else { return Ok(true) };
-            cursor.from = next;
+        while self.delete_chunk(keys, None, cursor, slice)? {
             if slice.is_over() {
                 return Ok(false);
             }
         }
+        Ok(true)
     }
 
-    /// Deletes a key; returns whether it existed.
-    pub(crate) fn delete(&mut self, key: &[u8]) -> bool {
-        let revision = self.next_revision();
-        let record = KeyValue { key, ..KeyValue::default() }.encode();
-        let bytes = stored_bytes(&record, true);
-        let previous = {
-            let mut state = self.store.shared.state.write();
-            let Some(previous) = state.index.tombstone(key, revision) else {
-                return false;
-            };
-            state.tail.push(Entry {
-                revision,
-                is_tombstone: true,
-                previous: Some(previous),
-                record,
-            });
-            previous
+    /// Like [`Self::delete_range`], for the keys of `lease`, in ascending order.
+    pub(crate) fn delete_leased(
+        &mut self,
+        lease: i64,
+        cursor: &mut DeletionCursor,
+        slice: &mut Slice,
+    ) -> Result<bool, Refusal> {
+        let mut bytes = 0;
+        let is_long = |key: &[u8]| {
+            bytes += deletion_bytes(key);
+            bytes > self.store.revision_bytes_max
         };
-        let previous = self.before(key, Some(previous));
-        self.changed(Event::deletion(key, revision, previous), bytes);
+        if cursor.from.is_empty() && !self.lessor.keys(lease).any(is_long) {
+            let (view, mut keys) = (self.view(), Vec::new());
+            for key in self.lessor.keys(lease) {
+                keys.extend(view.find(key)?.map(|_exists| key.to_vec()));
+            }
+            keys.sort_unstable();
+            slice.take(keys.len());
+            self.delete_all(&keys, cursor);
+            return Ok(true);
+        }
+        // Sorting so many keys would take memory for each, and the key index has them in order.
+        while self.lessor.keys(lease).next().is_some()
+            && self.delete_chunk(Keys::From(b""), Some(lease), cursor, slice)?
+        {
+            if slice.is_over() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Deletes the next few selected keys, or those of them that are attached to `lease`. Returns
+    /// whether keys are left to look at.
+    fn delete_chunk(
+        &mut self,
+        keys: Keys<'_>,
+        lease: Option<i64>,
+        cursor: &mut DeletionCursor,
+        slice: &mut Slice,
+    ) -> Result<bool, Refusal> {
+        let (mut names, mut bytes, mut passed, mut next) = (Vec::new(), 0, 0, Vec::new());
+        let chunk = self.view().scan_chunk(keys, &cursor.from, &mut |key, found, _| {
+            if names.len() == slice.keys() || bytes >= KEY_BYTES_MAX {
+                next = key.to_vec();
+                return ControlFlow::Break(());
+            }
+            // A salvaged record can name a lease that was lost, and whose ID is in use again.
+            if lease.is_none() || Some(found.lease) == lease && self.lessor.lease_of(key) == lease {
+                bytes += key.len();
+                names.push(key.to_vec());
+            } else {
+                passed += 1;
+            }
+            ControlFlow::Continue(())
+        })?;
+        slice.take((names.len() + passed / PASSED_KEYS).max(1));
+        self.delete_all(&names, cursor);
+        cursor.from = match chunk {
+            Chunk::Done => return Ok(false),
+            Chunk::Stopped => next,
+            Chunk::Next(next) => next,
+        };
+        Ok(true)
+    }
+
+    /// Deletes ascending keys that exist. Those of a long revision must be close to each other in
+    /// the index, which is read under the lock to find them again.
+    fn delete_all(&mut self, keys: &[Vec<u8>], cursor: &mut DeletionCursor) {
+        let mut outlined = keys;
+        while !self.is_long()
+            && let Some(key) = outlined.split_off_first()
+        {
+            self.delete(key);
+        }
+        if let (Some(first_key), Some(last_key)) = (outlined.first(), outlined.last()) {
+            let first = self.next_revision();
+            let mut state = self.store.shared.state.write();
+            let mut last = first;
+            for (key, sub) in outlined.iter().zip(first.sub..) {
+                last.sub = sub;
+                state.index.tombstone(key, last).expect("the key exists");
+            }
+            let deletions = Deletions { first, last, first_key: first_key[..].into() };
+            state.tail.push(Slot::Outlined(Box::new(Outline::Deletions(deletions))));
+            drop(state);
+            self.store.events.omit(first, first_key, last_key);
+            outlined.iter().for_each(|key| self.deleted(key));
+        }
+        cursor.deleted += i64::try_from(keys.len()).expect("they are in memory");
+    }
+
+    /// Deletes a key that exists, with an event.
+    fn delete(&mut self, key: &[u8]) {
+        let revision = self.next_revision();
+        let record = KeyValue::tombstone(key).encode();
+        let mut state = self.store.shared.state.write();
+        let previous = Some(state.index.tombstone(key, revision).expect("the key exists"));
+        state.tail.push(Slot::Whole(Entry { revision, is_tombstone: true, previous, record }));
+        drop(state);
+        let previous = self.before(key, previous);
+        self.store.events.push(Event::deletion(key, revision, previous));
+        self.deleted(key);
+    }
+
+    fn deleted(&mut self, key: &[u8]) {
+        self.changes.bytes += deletion_bytes(key);
+        self.changed(stored_bytes(KeyValue::tombstone(key).encoded_len(), true));
         if self.lessor.attached() > 0 {
             self.lessor.detach(key);
         }
-        true
     }
 
-    fn changed(&mut self, event: Event, record_bytes: u64) {
+    fn changed(&mut self, record_bytes: u64) {
         self.changes.count += 1;
         self.changes.done.events += 1;
         self.store.shared.add_live_bytes(record_bytes);
-        self.store.events.push(event);
     }
 
     /// Returns the revision of the key's record before this transaction; `previous` is that of its
@@ -246,6 +353,9 @@ impl WriteTxn<'_> {
     pub(crate) fn end(self) -> i64 {
         let revision = self.revision();
         self.store.shared.counters.transaction(self.changes.done);
+        if self.is_long() {
+            self.store.last_long = revision;
+        }
         if self.changes.count > 0 {
             self.store.shared.set_current(revision);
             let Operations { puts, events, .. } = self.changes.done;
@@ -253,6 +363,11 @@ impl WriteTxn<'_> {
         }
         revision
     }
+}
+
+/// Returns the memory of a deletion with an event, which has the key twice.
+fn deletion_bytes(key: &[u8]) -> usize {
+    CHANGE_BYTES + 3 * key.len()
 }
 
 /// Converts the error of a read whose refusal an earlier check has excluded.

@@ -2,16 +2,18 @@
 //!
 //! A record stays in the tail until the commit that contains it is reported as done; afterwards
 //! readers find it in the engine. The size of the tail is bounded: while it is full, the node
-//! applies nothing.
+//! applies nothing. Of a long revision, it has mostly [`Outline`]s.
 
 use std::collections::VecDeque;
 
+use super::outline::{KeptValue, Outline};
+use super::record::KeyValue;
 use crate::{Record, Revision};
 
 /// The cost of an entry beside its record: its slot and the record's shared header.
-const ENTRY_BYTES: usize = size_of::<Entry>() + 32;
+const ENTRY_BYTES: usize = size_of::<Slot>() + 32;
 
-/// Entries in one allocation. A single one for millions of deleted keys would be copied under the lock whenever it grows, and
+/// Slots in one allocation. A single one would be copied under the lock whenever it grows, and
 /// would never be freed.
 const BLOCK_ENTRIES: usize = 4096;
 
@@ -25,65 +27,138 @@ pub(crate) struct Entry {
     pub(crate) record: Record,
 }
 
+/// What the tail has of one or more changes.
+#[derive(Debug)]
+pub(crate) enum Slot {
+    Whole(Entry),
+    Outlined(Box<Outline>),
+}
+
+impl Slot {
+    /// Returns the change, unless it is outlined.
+    pub(crate) fn whole(&self) -> Option<&Entry> {
+        if let Self::Whole(entry) = self { Some(entry) } else { None }
+    }
+
+    fn first(&self) -> Revision {
+        match self {
+            Self::Outlined(outline) if let Outline::Deletions(it) = &**outline => it.first,
+            _ => self.last(),
+        }
+    }
+
+    /// Returns the revision of its last change.
+    pub(crate) fn last(&self) -> Revision {
+        match self {
+            Self::Whole(entry) => entry.revision,
+            Self::Outlined(outline) => match &**outline {
+                Outline::Deletions(deletions) => deletions.last,
+                Outline::KeptValue(kept) => kept.revision,
+            },
+        }
+    }
+
+    fn changes(&self) -> usize {
+        usize::try_from(self.last().sub - self.first().sub + 1).expect("sub revisions ascend")
+    }
+
+    fn bytes(&self) -> usize {
+        let content = match self {
+            Self::Whole(entry) => entry.record.len(),
+            Self::Outlined(outline) => match &**outline {
+                Outline::Deletions(deletions) => deletions.first_key.len(),
+                // As if it were in memory, which limits how many outlines can build on each other.
+                Outline::KeptValue(kept) => kept.record_len,
+            },
+        };
+        ENTRY_BYTES + content
+    }
+}
+
 /// Applied changes in revision order.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     /// Invariant: no block is empty.
-    blocks: VecDeque<VecDeque<Entry>>,
+    blocks: VecDeque<VecDeque<Slot>>,
     bytes: usize,
+    changes: usize,
 }
 
 impl Tail {
-    /// Appends a change, whose revision must be the highest.
-    pub(crate) fn push(&mut self, entry: Entry) {
+    /// Appends changes, whose revisions must be the highest.
+    pub(crate) fn push(&mut self, slot: Slot) {
         debug_assert!(
-            self.blocks.back().is_none_or(|block| ends_before(block, entry.revision)),
+            self.blocks.back().is_none_or(|block| ends_before(block, slot.first())),
             "changes are pushed in revision order"
         );
-        self.bytes += ENTRY_BYTES + entry.record.len();
+        self.bytes += slot.bytes();
+        self.changes += slot.changes();
         match self.blocks.back_mut() {
-            Some(block) if block.len() < BLOCK_ENTRIES => block.push_back(entry),
-            _ => self.blocks.push_back(VecDeque::from([entry])),
+            Some(block) if block.len() < BLOCK_ENTRIES => block.push_back(slot),
+            _ => self.blocks.push_back(VecDeque::from([slot])),
         }
     }
 
-    /// Returns the record of a revision.
+    /// Returns the record of a revision, unless that is outlined.
     pub(crate) fn get(&self, revision: Revision) -> Option<&Record> {
-        self.entry(revision).map(|entry| &entry.record)
+        self.slot(revision)?.whole().map(|entry| &entry.record)
     }
 
-    /// Returns the change of a revision.
-    pub(crate) fn entry(&self, revision: Revision) -> Option<&Entry> {
+    /// Returns the outline of the put at `revision`.
+    pub(crate) fn kept_value(&self, revision: Revision) -> Option<&KeptValue> {
+        match self.slot(revision)? {
+            Slot::Outlined(outline) if let Outline::KeptValue(kept) = &**outline => Some(kept),
+            Slot::Outlined(_) | Slot::Whole(_) => None,
+        }
+    }
+
+    /// Returns the length of the record of a change of `key`, also if that is outlined.
+    pub(crate) fn record_len(&self, key: &[u8], revision: Revision) -> Option<usize> {
+        if revision < self.first()? {
+            return None;
+        }
+        Some(match self.iter_from(revision).next()? {
+            Slot::Whole(entry) => entry.record.len(),
+            Slot::Outlined(outline) => match &**outline {
+                Outline::Deletions(_) => KeyValue::tombstone(key).encoded_len(),
+                Outline::KeptValue(kept) => kept.record_len,
+            },
+        })
+    }
+
+    /// Returns the slot that ends with `revision`.
+    fn slot(&self, revision: Revision) -> Option<&Slot> {
         if revision < self.first()? {
             return None;
         }
         let block =
             self.blocks.get(self.blocks.partition_point(|block| ends_before(block, revision)))?;
-        block.get(position(block, revision, |entry| entry.revision)?)
+        block.get(position(block, revision, Slot::last)?)
     }
 
     /// Returns the lowest revision. All changes below it are in the engine.
     pub(crate) fn first(&self) -> Option<Revision> {
-        Some(self.blocks.front()?.front()?.revision)
+        Some(self.blocks.front()?.front()?.first())
     }
 
-    /// Returns the changes at and after `from`.
-    pub(crate) fn iter_from(&self, from: Revision) -> impl Iterator<Item = &Entry> {
+    /// Returns the slots that have changes at or after `from`.
+    pub(crate) fn iter_from(&self, from: Revision) -> impl Iterator<Item = &Slot> {
         let first = self.blocks.partition_point(|block| ends_before(block, from));
-        self.blocks.range(first..).flat_map(move |block| {
-            block.range(block.partition_point(|entry| entry.revision < from)..)
-        })
+        self.blocks
+            .range(first..)
+            .flat_map(move |block| block.range(block.partition_point(|slot| slot.last() < from)..))
     }
 
-    /// Drops up to `max` changes that are not above main revision `last`, because a commit has stored them; returns whether some
-    /// may be left.
+    /// Drops up to `max` slots that are not above main revision `last`, because a commit has stored
+    /// them; returns whether some may be left.
     pub(crate) fn drop_stored(&mut self, last: i64, max: usize) -> bool {
         for _ in 0..max {
             let Some(block) = self.blocks.front_mut() else { return false };
-            let Some(entry) = block.pop_front_if(|entry| entry.revision.main <= last) else {
+            let Some(slot) = block.pop_front_if(|slot| slot.last().main <= last) else {
                 return false;
             };
-            self.bytes -= ENTRY_BYTES + entry.record.len();
+            self.bytes -= slot.bytes();
+            self.changes -= slot.changes();
             self.blocks.pop_front_if(|block| block.is_empty());
         }
         true
@@ -96,7 +171,7 @@ impl Tail {
 
     /// Returns the number of changes.
     pub(crate) fn len(&self) -> usize {
-        self.blocks.iter().map(VecDeque::len).sum()
+        self.changes
     }
 }
 
@@ -117,8 +192,8 @@ pub(super) fn position<T>(
     items.binary_search_by_key(&wanted, revision).ok()
 }
 
-fn ends_before(block: &VecDeque<Entry>, revision: Revision) -> bool {
-    block.back().is_some_and(|last| last.revision < revision)
+fn ends_before(block: &VecDeque<Slot>, revision: Revision) -> bool {
+    block.back().is_some_and(|slot| slot.last() < revision)
 }
 
 #[cfg(test)]
@@ -139,13 +214,18 @@ mod tests {
         let mut tail = Tail::default();
         let all: Vec<i64> = (2..).step_by(2).take(2 * BLOCK_ENTRIES + 10).collect();
         for &main in &all {
-            tail.push(entry(main));
+            tail.push(Slot::Whole(entry(main)));
         }
         tail.drop_stored(all[6], usize::MAX);
         for left in all[7..].windows(3) {
             let missing = Revision::new(left[0] - 1, 0);
             assert!(tail.get(Revision::new(left[0], 0)).is_some() && tail.get(missing).is_none());
-            assert!(tail.iter_from(missing).take(3).map(|entry| &entry.revision.main).eq(left));
+            assert!(
+                tail.iter_from(missing)
+                    .take(3)
+                    .map(|slot| slot.last().main)
+                    .eq(left.iter().copied())
+            );
         }
         assert_eq!((tail.len(), tail.blocks.len()), (all.len() - 7, 3));
         tail.drop_stored(i64::MAX, usize::MAX);
@@ -156,13 +236,13 @@ mod tests {
     fn changes_leave_only_after_their_commit() {
         let mut tail = Tail::default();
         for main in 2..5 {
-            tail.push(entry(main));
+            tail.push(Slot::Whole(entry(main)));
         }
         assert!(tail.get(Revision::new(2, 0)).is_some());
         assert!(tail.drop_stored(4, 2));
         assert!(!tail.drop_stored(3, 2), "the next one is not stored");
         assert_eq!(tail.first(), Some(Revision::new(4, 0)));
-        tail.push(entry(5));
+        tail.push(Slot::Whole(entry(5)));
         assert_eq!((tail.len(), tail.get(Revision::new(3, 0))), (2, None));
         assert!(!tail.drop_stored(5, 9));
         assert_eq!(tail.bytes(), 0);

@@ -11,16 +11,16 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request as Op;
 
-use super::range::{self, Item, Keys, Room, decode};
+use super::range::{Item, Keys, decode};
 use super::record::KeyValue;
-use super::shared::SharedStore;
-use super::view::{Hidden, View};
-use crate::Refusal;
+use super::shared::position;
+use super::view::View;
 use crate::changed_keys::KeyRanges;
 use crate::fault::ReadError;
 use crate::lease::Lessor;
 use crate::outcome::{Reply, TxnReply};
 use crate::slice::{DISK_READ_KEYS, Slice};
+use crate::{Refusal, Revision};
 
 /// The branch of each transaction to execute, and how far the compares that decide it were evaluated.
 #[derive(Debug, Default)]
@@ -373,23 +373,19 @@ pub(crate) fn next_branch(branches: &mut std::slice::Iter<'_, bool>) -> bool {
     *branches.next().expect("a path has an entry for each transaction on the way")
 }
 
-/// Executes a checked, read-only transaction at revision `current`.
-pub(crate) fn read(
-    shared: &SharedStore,
+/// Returns the reply to a checked, read-only transaction at revision `current`, without records.
+pub(crate) fn unread_reply(
     current: i64,
     txn: &pb::TxnRequest,
-    path: &Path,
-    hidden: Hidden,
-    room: &mut Room<'_>,
-) -> Result<TxnReply, ReadError> {
-    let succeeded = next_branch(&mut path.branches());
+    succeeded: bool,
+) -> Result<TxnReply, Refusal> {
     let mut responses = Vec::new();
     for op in branch(txn, succeeded) {
         let Some(Op::RequestRange(request)) = &op.request else {
             unreachable!("the caller has seen that the transaction is read-only");
         };
-        let mut view = View::of_request(shared, current, request.revision)?.hiding(hidden);
-        responses.push((current, Reply::Range(range::range(&mut view, request, room)?)));
+        let at = position(Revision::end_of(current), request.revision)?;
+        responses.push((current, Reply::Unread { at, deleted: 0 }));
     }
     Ok(TxnReply { succeeded, responses })
 }

@@ -87,7 +87,7 @@ impl UsageWalk {
             if bytes.is_none() {
                 let record =
                     engine.get(schema::KEY, &schema::record_key(revision, is_tombstone))?;
-                bytes = record.map(|record| stored_bytes(&record, is_tombstone));
+                bytes = record.map(|record| stored_bytes(record.len(), is_tombstone));
             }
             self.usage.add(bytes.unwrap_or(0), is_tombstone);
         }
@@ -102,7 +102,8 @@ impl UsageWalk {
             {
                 return ControlFlow::Break(());
             }
-            let bytes = state.tail.get(revision).map(|record| stored_bytes(record, is_tombstone));
+            let bytes =
+                state.tail.record_len(key, revision).map(|it| stored_bytes(it, is_tombstone));
             changes.push(Change { key: key.to_vec(), revision, is_tombstone, bytes });
             copied += key.len();
             ControlFlow::Continue(())

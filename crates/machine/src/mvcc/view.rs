@@ -118,6 +118,11 @@ impl<'a> View<'a> {
         }
     }
 
+    /// Returns a key found before, with its record if that is in the tail.
+    pub(crate) fn item_of(&self, found: Found) -> Item {
+        Item { found, record: self.shared.state.read().tail.get(found.modified).cloned() }
+    }
+
     /// Adds the records that are in the tail to items found before.
     pub(crate) fn fill_from_tail(&self, items: &mut [Item]) {
         let state = self.shared.state.read();

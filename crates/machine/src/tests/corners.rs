@@ -205,8 +205,8 @@ fn reads_stop_where_their_room_ends() {
             held += bytes;
             held <= bytes_max
         };
-        let pager = reader.pager_within(&range(target), &mut room);
-        pager.map(|mut pager| {
+        let mut pager = reader.pager(&range(target)).unwrap();
+        pager.sort(&mut room).map(|()| {
             let collected = pager.collect(100).unwrap();
             (pager.bytes_held(), pager.read(collected).unwrap().kvs.len())
         })
@@ -217,7 +217,7 @@ fn reads_stop_where_their_room_ends() {
         assert!(matches!(held(target, 500), Err(ReadError::NoRoom)), "{target:?}");
     }
     assert!(matches!(held(SortTarget::Value, 50_000), Ok((1..5000, 20))));
-    assert!(matches!(held(SortTarget::Value, 15_000), Err(ReadError::NoRoom)));
+    assert!(matches!(held(SortTarget::Value, 500), Err(ReadError::NoRoom)));
     let op = Op::RequestRange(range(SortTarget::Mod));
     let txn =
         pb::TxnRequest { success: vec![pb::RequestOp { request: Some(op) }], ..Default::default() };
@@ -474,21 +474,6 @@ fn a_refused_range_refuses_its_transaction() {
         let txn = lab::txn(pb::TxnRequest { success: success.clone(), ..Default::default() });
         assert_eq!(lab.apply(txn).result.err(), refusal, "{success:?}");
     }
-}
-
-#[test]
-fn the_events_of_a_large_deletion_are_freed_by_its_commit() {
-    let mut lab = Lab::new(Options { slice_keys: 2, ..uncached() });
-    for key in ["a", "b", "c", "d"] {
-        lab.apply(put(key, "1"));
-    }
-    let delete = pb::DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: false };
-    apply_whole(&mut lab.machine, at(5), &encoded(lab::delete(delete))).unwrap();
-    let batch = Arc::downgrade(&lab.machine.take_events().unwrap());
-    let commit = lab.machine.take_commit().unwrap();
-    assert_eq!(batch.strong_count(), 1);
-    let _done = commit.run();
-    assert_eq!(batch.strong_count(), 0);
 }
 
 /// A member that ends in the middle of an entry begins it again.

@@ -5,6 +5,7 @@ mod auth;
 mod compaction;
 mod corners;
 pub(crate) mod lab;
+mod long_revisions;
 mod model;
 mod property;
 mod races;

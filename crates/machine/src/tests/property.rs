@@ -238,6 +238,8 @@ impl Pair {
         let options = Options {
             cache_bytes,
             slice_keys,
+            // The third deletion or kept value of a revision is outlined.
+            revision_bytes_max: 500,
             compaction_batch,
             full_compaction_bytes_max,
             ..Options::default()
@@ -322,17 +324,16 @@ impl Pair {
         let from = self.model.compacted + 1;
         let expected = self.model.events(from);
         let mut events = vec![];
-        let mut next = from.max(1);
-        while next <= self.model.current {
-            let bounds = HistoryBounds { revisions_max: 2, bytes_max: 50 };
-            let batch = reader.read(next, self.model.current, bounds).unwrap();
-            assert_eq!(batch.first(), next);
-            assert!(batch.last() >= next, "a read makes progress");
-            for event in batch.events() {
+        let mut next = crate::Revision::new(from.max(1), 0);
+        while next.main <= self.model.current {
+            let bounds = HistoryBounds { events_max: 2, bytes_max: 50 };
+            let piece = reader.read(next, self.model.current, bounds).unwrap();
+            assert!(piece.next > next, "a read makes progress");
+            for event in &piece.events {
                 let is_delete = event.kind == crate::watch::EventKind::Delete;
                 events.push((event.revision.main, event.key.to_vec(), is_delete));
             }
-            next = batch.last() + 1;
+            next = piece.next;
         }
         assert_eq!(events, expected);
     }
@@ -347,7 +348,8 @@ fn refused<T>(result: Result<T, crate::ReadError>) -> Result<T, Refusal> {
 
 /// Reads all pages, twice: a pager may begin again.
 fn paged(reader: &crate::Reader, request: &pb::RangeRequest) -> Result<RangeReply, Refusal> {
-    let mut pager = refused(reader.pager_within(request, &mut |_| true))?;
+    let mut pager = reader.pager(request)?;
+    refused(pager.sort(&mut |_| true))?;
     let first = all_pages(&mut pager)?;
     pager.rewind();
     assert_eq!(all_pages(&mut pager), Ok(first.clone()));

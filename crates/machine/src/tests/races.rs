@@ -58,13 +58,15 @@ fn read(reader: &Reader, behind: i64) {
         Err(error) => panic!("{error}"),
     }
     let from = reader.compact_revision() + 1;
-    let bounds = HistoryBounds { revisions_max: 2, bytes_max: 1 << 20 };
-    let batch = match reader.read(from.max(2), i64::MAX, bounds) {
-        Ok(batch) => batch,
+    let bounds =
+        HistoryBounds { events_max: 4 * usize::try_from(KEYS).unwrap(), bytes_max: 1 << 20 };
+    let piece = match reader.read(crate::Revision::new(from.max(2), 0), i64::MAX, bounds) {
+        Ok(piece) => piece,
         Err(error) => panic!("{error}"),
     };
     if reader.compact_revision() < from {
-        for (revision, events) in batch.revisions() {
+        for events in piece.events.chunk_by(|one, other| one.revision.main == other.revision.main) {
+            let revision = events[0].revision.main;
             let records: Vec<_> = events.iter().map(|event| event.record.clone()).collect();
             check(&records, KEYS, revision);
         }

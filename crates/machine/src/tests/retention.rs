@@ -48,30 +48,26 @@ fn release(lab: &mut Lab, now: Duration) {
 }
 
 #[test]
-fn a_pin_expires_by_time_or_by_growth_and_then_retains_nothing() {
-    for (age, growth) in [(RETAINED_MAX, 0), (RETAINED_MAX / 2, 1 << 30)] {
-        let mut lab = new_lab(0);
-        put(&mut lab, 0..9);
-        let reader = lab.machine.reader();
-        let mut pager = reader.pager(&all(0)).unwrap();
-        put(&mut lab, 0..9);
-        compact(&mut lab);
-        assert!(matches!(reader.range(&all(10)), Err(ReadError::Refused(Refusal::Compacted))));
-        let file_bytes = reader.sizes().physical + growth;
-        reader.shared().retention.release(Duration::ZERO, file_bytes);
-        release(&mut lab, RETAINED_MAX / 2);
-        let collected = pager.collect(3).unwrap();
-        assert_eq!(pager.read(collected).unwrap().kvs.len(), 3);
-        assert_eq!(reader.stats().open_views, 2);
+fn a_pin_expires_and_then_retains_nothing() {
+    let mut lab = new_lab(0);
+    put(&mut lab, 0..9);
+    let reader = lab.machine.reader();
+    let mut pager = reader.pager(&all(0)).unwrap();
+    put(&mut lab, 0..9);
+    compact(&mut lab);
+    assert!(matches!(reader.range(&all(10)), Err(ReadError::Refused(Refusal::Compacted))));
+    release(&mut lab, Duration::ZERO);
+    release(&mut lab, RETAINED_MAX / 2);
+    let collected = pager.collect(3).unwrap();
+    assert_eq!(pager.read(collected).unwrap().kvs.len(), 3);
+    assert_eq!(reader.stats().open_views, 2);
 
-        reader.shared().retention.release(age, file_bytes);
-        lab.settle();
-        assert_eq!(reader.stats().open_views, 1);
-        assert_eq!(pager.collect(3).unwrap_err(), Refusal::Compacted);
-        put(&mut lab, 0..9);
-        compact(&mut lab);
-        assert_eq!(reader.stats().open_views, 1);
-    }
+    release(&mut lab, RETAINED_MAX);
+    assert_eq!(reader.stats().open_views, 1);
+    assert_eq!(pager.collect(3).unwrap_err(), Refusal::Compacted);
+    put(&mut lab, 0..9);
+    compact(&mut lab);
+    assert_eq!(reader.stats().open_views, 1);
 }
 
 #[test]

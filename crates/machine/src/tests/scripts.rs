@@ -84,15 +84,20 @@ pub(super) fn bytes(text: &str) -> bytes::Bytes {
 
 impl Script {
     fn new(slice_keys: usize) -> Self {
-        let options = Options { slice_keys, ..Options::default() };
+        let options = Self::options_with(slice_keys);
         Self { lab: Lab::new(options), txns: BTreeMap::new() }
+    }
+
+    /// With slices of one key, every revision with two deletions is long.
+    fn options_with(slice_keys: usize) -> Options {
+        Options { slice_keys, revision_bytes_max: slice_keys, ..Options::default() }
     }
 
     /// `options [quota=<bytes>] [batch=<records>] [learners=<n>]`: starts again
     fn options(&mut self, args: &mut ArgumentConsumer<'_>) -> Answer {
         let slice_keys = self.lab.options.slice_keys;
         let quota_bytes = number(args, "quota")?;
-        let mut options = Options { slice_keys, quota_bytes, ..Options::default() };
+        let mut options = Options { quota_bytes, ..Self::options_with(slice_keys) };
         if let Some(batch) = args.take_key("batch") {
             options.compaction_batch = batch.parse()?;
         }
@@ -179,10 +184,11 @@ impl Script {
 
     /// `history <from>`: what a watcher from there sees
     fn history(&mut self, args: &mut ArgumentConsumer<'_>) -> Answer {
-        let bounds = HistoryBounds { revisions_max: 100, bytes_max: 10_000 };
-        let batch = self.lab.machine.reader().read(position(args)?.parse()?, i64::MAX, bounds)?;
+        let bounds = HistoryBounds { events_max: 100, bytes_max: 10_000 };
+        let from = crate::Revision::new(position(args)?.parse()?, 0);
+        let piece = self.lab.machine.reader().read(from, i64::MAX, bounds)?;
         let mut output = String::new();
-        for event in batch.events() {
+        for event in &piece.events {
             let (main, sub) = (event.revision.main, event.revision.sub);
             writeln!(output, "{main}.{sub} {:?} {}", event.kind, record(&event.record))?;
         }

@@ -3,10 +3,12 @@
 //! Records are shared by all watchers and copied at most once, into the output buffer.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use bytes::BufMut;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
+use super::LongEvents;
 use crate::Record;
 use crate::mvcc::record::KeyValue;
 
@@ -61,6 +63,8 @@ pub enum Body {
     Progress,
     /// Events. Not empty.
     Events(Events),
+    /// The events of one revision, which have to be read while they are sent.
+    Long(Arc<LongEvents>),
 }
 
 /// The events of an answer: in most cases one.
@@ -160,10 +164,23 @@ impl Delivered {
 
     /// Returns the length of the encoded `mvccpb.Event`.
     fn event_len(&self) -> usize {
+        self.event_len_with(self.previous.as_ref().map(Record::len))
+    }
+
+    fn event_len_with(&self, previous_len: Option<usize>) -> usize {
         let kind = if self.is_delete { 1 + key_len(EVENT_TYPE) } else { 0 };
-        let previous =
-            self.previous.as_ref().map_or(0, |record| field_len(EVENT_PREV_KV, record.len()));
+        let previous = previous_len.map_or(0, |len| field_len(EVENT_PREV_KV, len));
         kind + field_len(EVENT_KV, self.record.len()) + previous
+    }
+
+    /// Returns what [`Self::encode`] writes.
+    pub fn encoded_len(&self) -> usize {
+        field_len(EVENTS, self.event_len())
+    }
+
+    /// Returns what [`Self::encode`] would write with a previous record of that length.
+    pub(super) fn encoded_len_with(&self, previous_len: Option<usize>) -> usize {
+        field_len(EVENTS, self.event_len_with(previous_len))
     }
 
     /// Encodes the event as a field of a `WatchResponse`; `put_record` adds its records.
@@ -196,12 +213,26 @@ impl Answer {
 
     /// Returns the size in the queue.
     pub(super) fn bytes(&self) -> usize {
-        size_of::<Self>() + self.events().iter().map(Delivered::bytes).sum::<usize>()
+        let content = match &self.body {
+            Body::Long(_) => size_of::<LongEvents>(),
+            _ => self.events().iter().map(Delivered::bytes).sum(),
+        };
+        size_of::<Self>() + content
     }
 
     /// Returns the whole answer as one message.
     pub fn whole<'a>(&'a self, header: &'a Header) -> Part<'a> {
         Part { answer: self, header, events: self.events(), fragment: false }
+    }
+
+    /// Returns a message with some `events` of a [`Body::Long`]; `fragment` says that more follow.
+    pub fn part<'a>(
+        &'a self,
+        header: &'a Header,
+        events: &'a [Delivered],
+        fragment: bool,
+    ) -> Part<'a> {
+        Part { answer: self, header, events, fragment }
     }
 
     /// Splits an answer that is not below `bytes_max`, if the watcher accepts that, into messages
@@ -232,7 +263,7 @@ impl Part<'_> {
     fn split(self, bytes_max: usize) -> (Self, Option<Self>) {
         let mut len = Self { events: &[], fragment: true, ..self }.encoded_len();
         let fitting = self.events.iter().take_while(|event| {
-            len += field_len(EVENTS, event.event_len());
+            len += event.encoded_len();
             len < bytes_max
         });
         let (events, others) = self.events.split_at(fitting.count().max(1));
@@ -251,7 +282,7 @@ impl Part<'_> {
             + number_len(COMPACT_REVISION, compacted)
             + self.reason().map_or(0, |reason| field_len(CANCEL_REASON, reason.len()))
             + number_len(FRAGMENT, self.fragment.into())
-            + self.events.iter().map(|event| field_len(EVENTS, event.event_len())).sum::<usize>()
+            + self.events.iter().map(Delivered::encoded_len).sum::<usize>()
     }
 
     /// Encodes the `WatchResponse`.
@@ -295,7 +326,7 @@ impl Part<'_> {
             Body::Refused(_) => (true, true, 0),
             Body::Canceled => (false, true, 0),
             Body::Compacted { revision } => (false, true, revision.cast_unsigned()),
-            Body::Progress | Body::Events(_) => (false, false, 0),
+            Body::Progress | Body::Events(_) | Body::Long(_) => (false, false, 0),
         }
     }
 

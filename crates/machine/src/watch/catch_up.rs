@@ -7,21 +7,23 @@
 //!
 //! A piece ends when a watcher has as many revisions as one answer may contain, before a revision
 //! that would exceed its bytes, or when enough history was read; always at the end of a revision.
+//! A revision that exceeds the bytes by itself is read to its end, but only to find each watcher's
+//! first and last event ([`LongEvents`]).
+
+use std::sync::Arc;
 
 use super::answer::{Answer, Body, Delivered, Events};
-use super::hub::{Hub, StreamId, slot};
+use super::hub::{Hub, Options, StreamId, slot};
 use super::index::{Index, Spans};
 use super::span::Span;
 use super::watcher::{Flags, State, Truncation};
-use super::{Event, EventKind, History, HistoryBounds};
-use crate::{Fault, Pin, ReadError, Record, Refusal};
+use super::{Event, EventKind, History, HistoryBounds, LongEvents};
+use crate::{Fault, Pin, ReadError, Record, Refusal, Revision};
 
 /// Maximum number of revisions in one answer.
 const ANSWER_REVISIONS_MAX: i64 = 1000;
-/// Maximum number of revisions in one read of the store.
-const READ_REVISIONS_MAX: usize = 1000;
-/// Maximum size of one read of the store.
-const READ_BYTES_MAX: usize = 1 << 20;
+/// One read of the store.
+const READ: HistoryBounds = HistoryBounds { events_max: 1000, bytes_max: 1 << 20 };
 /// Maximum number of reads in one piece. Revisions that concern none of its watchers take up only
 /// reads.
 const READS_MAX: usize = 16;
@@ -45,7 +47,7 @@ pub(super) enum Turn {
 #[derive(Debug)]
 pub struct CatchUp {
     wants: Vec<Want>,
-    bytes_max: usize,
+    options: Options,
 }
 
 /// The result of reading.
@@ -91,10 +93,39 @@ struct Want {
     found: Option<Events>,
     /// The number of main revisions in `found`.
     revisions: i64,
-    /// The last one of them.
-    last: i64,
-    /// The number of events in `found` before that one.
+    /// The events of the last one of them.
+    last: Stretch,
+    /// The number of events in `found` before these.
     before_last: usize,
+    /// Whether these are too many, and not in `found`.
+    is_long: bool,
+}
+
+/// Where a watcher's events of one main revision are.
+#[derive(Debug, Default, Clone, Copy)]
+struct Stretch {
+    first: Revision,
+    last: Revision,
+    count: u64,
+}
+
+impl Want {
+    /// Returns whether the events of `main` come with previous records. A new watcher does not see
+    /// what is retained for others.
+    fn gets_previous(&self, main: i64) -> bool {
+        self.flags.has(Flags::PREVIOUS) && self.pinned.is_none_or(|pinned| pinned < main)
+    }
+
+    fn long_events(&self, history: &impl History) -> LongEvents {
+        let Stretch { first, last, count } = self.last;
+        let pin = history.pin(first.main - i64::from(self.gets_previous(first.main)));
+        let mut flags = self.flags;
+        flags.set(
+            Flags::PREVIOUS,
+            self.gets_previous(first.main) && history.retained() < first.main,
+        );
+        LongEvents { span: self.span.clone(), flags, first, last, count, pin }
+    }
 }
 
 impl Hub {
@@ -134,7 +165,7 @@ impl Hub {
         let wants: Vec<Want> =
             chosen.into_iter().map(|(ticket, slot)| self.start_reading(ticket, slot)).collect();
         self.is_reading = !wants.is_empty() || !self.unsynced.is_empty();
-        self.is_reading.then_some(CatchUp { wants, bytes_max: self.options.catch_up_bytes_max })
+        self.is_reading.then(|| CatchUp { wants, options: self.options.clone() })
     }
 
     /// Delivers the events that were read. After a fault the watchers continue to wait; the caller
@@ -174,8 +205,9 @@ impl Hub {
             pinned: self.pins.lagging.get(&slot).map(Pin::revision),
             found: None,
             revisions: 0,
-            last: 0,
+            last: Stretch::default(),
             before_last: 0,
+            is_long: false,
         }
     }
 
@@ -184,7 +216,7 @@ impl Hub {
         let watcher = &self.watchers[slot as usize];
         let is_compacted = watcher.next < oldest.of(&want);
         let stream = StreamId(watcher.stream);
-        if (is_compacted || want.found.is_some()) && !self.has_room(stream) {
+        if (is_compacted || want.found.is_some() || want.is_long) && !self.has_room(stream) {
             return self.stall(slot);
         }
         if is_compacted {
@@ -196,8 +228,10 @@ impl Hub {
             self.unsynced.insert(want.serial, slot);
             return;
         }
-        if let Some(found) = want.found {
-            self.push_events(slot, current, found);
+        if want.is_long {
+            self.push_events(slot, current, Body::Long(Arc::new(want.long_events(history))));
+        } else if let Some(found) = want.found {
+            self.push_events(slot, current, Body::Events(found));
         }
         self.watchers[slot as usize].next = want.next;
         if let Some(pin) = want.pinned.and_then(|pinned| history.pin(pinned.max(want.next - 1))) {
@@ -237,10 +271,10 @@ impl CatchUp {
 
     /// Reads the history. Blocks, and may read the disk.
     pub fn run(self, history: &impl History) -> CatchUpDone {
-        let Self { mut wants, bytes_max } = self;
+        let Self { mut wants, options } = self;
         let current = history.current();
         let oldest = Oldest::read(history);
-        let mut reading = Reading { index: Index::default(), bytes: 0, bytes_max, is_full: false };
+        let mut reading = Reading { options, ..Reading::default() };
         let mut from = i64::MAX;
         for place in 0..wants.len() {
             let want = &mut wants[place];
@@ -253,10 +287,9 @@ impl CatchUp {
             from = from.min(want.next);
             reading.index.insert(&wants[..], slot(place));
         }
-        let mut fault = None;
-        let mut reads = 0;
-        while from <= current && reads < READS_MAX && !reading.is_full {
-            reads += 1;
+        let (mut from, mut fault) = (Revision::new(from.min(current + 1), 0), None);
+        // Only an error ends the piece within a revision, and then its events are not delivered.
+        while from.main <= current && (from.sub > 0 || !reading.is_over()) {
             match reading.read(&mut wants, from, current, history) {
                 Ok(next) => from = next,
                 // The oldest revisions below have the same effect.
@@ -271,6 +304,9 @@ impl CatchUp {
                 }
             }
         }
+        for want in &mut wants {
+            want.next = want.next.max(from.main);
+        }
         // The events are complete only from the oldest revision on, as of after the last read.
         CatchUpDone { wants, current, oldest: Oldest::read(history), fault }
     }
@@ -283,99 +319,140 @@ impl Spans for [Want] {
 }
 
 /// The state during reading.
+#[derive(Default)]
 struct Reading {
+    options: Options,
     index: Index,
-    /// The size of the events found.
+    reads: usize,
+    /// The size of the events found, counted for each of their watchers.
     bytes: usize,
-    bytes_max: usize,
     is_full: bool,
+    open: OpenRevision,
+}
+
+/// The main revision whose events are being assigned.
+#[derive(Default)]
+struct OpenRevision {
+    main: i64,
+    /// Whether no earlier one had events for a watcher.
+    is_first: bool,
+    events: u32,
+    truncation: Truncation,
+    /// The size of the records that watchers get, each counted once.
+    record_bytes: usize,
+    deliveries: usize,
+    is_long: bool,
 }
 
 impl Reading {
-    /// Reads once, assigns the events to watchers, and returns the first revision not processed.
+    /// Returns whether no further revision is begun.
+    fn is_over(&self) -> bool {
+        self.is_full || self.reads >= READS_MAX || self.bytes >= self.options.catch_up_bytes_max
+    }
+
+    /// Reads once, assigns the events to watchers, and returns the first change not processed.
     fn read(
         &mut self,
         wants: &mut [Want],
-        from: i64,
+        from: Revision,
         to: i64,
         history: &impl History,
-    ) -> Result<i64, ReadError> {
-        let bounds = HistoryBounds { revisions_max: READ_REVISIONS_MAX, bytes_max: READ_BYTES_MAX };
-        let batch = history.read(from, to, bounds)?;
-        let mut next = batch.last() + 1;
-        for (revision, events) in batch.revisions() {
-            if !self.share_out(wants, events, history)? {
-                for want in wants.iter_mut().filter(|want| want.last == revision) {
+    ) -> Result<Revision, ReadError> {
+        let piece = history.read(from, to, READ)?;
+        for event in &piece.events {
+            let main = event.revision.main;
+            if main != self.open.main {
+                if self.is_over() {
+                    return Ok(Revision::new(main, 0));
+                }
+                self.open = OpenRevision { main, is_first: self.bytes == 0, ..Default::default() };
+            }
+            self.share_out(wants, event, history)?;
+            // Clients accept 4 MiB by default, which two revisions may exceed although neither does.
+            if !self.open.is_first && self.bytes > self.options.catch_up_bytes_max {
+                for want in wants.iter_mut().filter(|want| want.last.first.main == main) {
                     want.found = want.found.take().and_then(|found| found.first(want.before_last));
                 }
-                (next, self.is_full) = (revision, true);
-                break;
-            }
-            if self.is_full {
-                next = revision + 1;
-                break;
+                return Ok(Revision::new(main, 0));
             }
         }
-        for want in wants {
-            want.next = want.next.max(next);
-        }
-        Ok(next)
+        self.reads += 1;
+        Ok(piece.next)
     }
 
-    /// Assigns the events of a revision to the watchers of their keys. Returns false, with a
-    /// part of them assigned, if the revision has to wait for the next piece: clients accept 4 MiB
-    /// by default, which two revisions may exceed although neither does.
+    /// Assigns an event to the watchers of its key.
     fn share_out(
         &mut self,
         wants: &mut [Want],
-        events: &[Event],
+        event: &Event,
         history: &impl History,
-    ) -> Result<bool, ReadError> {
-        let is_first = self.bytes == 0;
-        let mut truncation = Truncation::default();
-        for (number, event) in (0..).zip(events) {
-            let main = event.revision.main;
-            #[cfg(feature = "planted-faults")]
-            if main % 16 == 7
-                && crate::fault_hooks::is_planted(crate::fault_hooks::Planted::SkippedEvent)
-            {
-                continue;
+    ) -> Result<(), ReadError> {
+        let main = event.revision.main;
+        #[cfg(feature = "planted-faults")]
+        if main % 16 == 7
+            && crate::fault_hooks::is_planted(crate::fault_hooks::Planted::SkippedEvent)
+        {
+            return Ok(());
+        }
+        let takers = self.takers(wants, event);
+        if takers.is_empty() {
+            return Ok(());
+        }
+        self.check_length(wants);
+        let is_long = self.open.is_long;
+        let asked = !is_long && takers.iter().any(|&place| wants[place].gets_previous(main));
+        let previous = if asked { previous(event, history)? } else { None };
+        self.open.record_bytes += event.record.len() + previous.as_ref().map_or(0, Record::len);
+        self.open.deliveries += takers.len();
+        for place in takers {
+            let want = &mut wants[place];
+            if want.last.first.main != main {
+                want.revisions += 1;
+                want.last = Stretch { first: event.revision, ..Stretch::default() };
+                want.before_last = want.found.as_ref().map_or(0, |it| it.as_slice().len());
             }
-            let is_delete = event.kind == EventKind::Delete;
-            let mut takers = Vec::new();
-            self.index.find(&*wants, &event.key, |place| {
-                let want = &wants[place as usize];
-                if want.next <= main
-                    && want.flags.pass(is_delete)
-                    && truncation.keeps(place, want.flags, number, event)
-                {
-                    takers.push(place as usize);
-                }
-            });
-            let asked = takers.iter().any(|&place| wants[place].flags.has(Flags::PREVIOUS));
-            let previous = if asked { previous(event, history)? } else { None };
-            for place in takers {
-                let want = &mut wants[place];
-                if want.last != main {
-                    want.revisions += 1;
-                    want.last = main;
-                    want.before_last = want.found.as_ref().map_or(0, |it| it.as_slice().len());
-                }
-                self.is_full |= want.revisions >= ANSWER_REVISIONS_MAX;
-                // A new watcher does not see what is retained for others.
-                let gets_previous = want.flags.has(Flags::PREVIOUS)
-                    && want.pinned.is_none_or(|pinned| pinned < main);
-                let previous = previous.as_ref().filter(|_| gets_previous).cloned();
+            want.last.last = event.revision;
+            want.last.count += 1;
+            self.is_full |= want.revisions >= ANSWER_REVISIONS_MAX;
+            want.is_long = is_long && !want.flags.has(Flags::TRUNCATED);
+            if !want.is_long {
+                let previous = previous.as_ref().filter(|_| want.gets_previous(main)).cloned();
+                let is_delete = event.kind == EventKind::Delete;
                 let delivered = Delivered { is_delete, record: event.record.clone(), previous };
                 self.bytes += delivered.bytes();
                 want.found = Some(Events::with(want.found.take(), delivered));
             }
-            if !is_first && self.bytes > self.bytes_max {
-                return Ok(false);
+        }
+        Ok(())
+    }
+
+    /// Returns the places of the watchers that get an event.
+    fn takers(&mut self, wants: &[Want], event: &Event) -> Vec<usize> {
+        let (open, mut takers) = (&mut self.open, Vec::new());
+        self.index.find(wants, &event.key, |place| {
+            let want = &wants[place as usize];
+            if want.next <= open.main
+                && want.flags.pass(event.kind == EventKind::Delete)
+                && open.truncation.keeps(place, want.flags, open.events, event)
+            {
+                takers.push(place as usize);
+            }
+        });
+        open.events = open.events.saturating_add(1);
+        takers
+    }
+
+    /// Drops the events of the open revision if it has turned out to be long.
+    fn check_length(&mut self, wants: &mut [Want]) {
+        let (open, options) = (&mut self.open, &self.options);
+        let is_long = open.record_bytes > options.revision_bytes_max
+            || open.deliveries > options.deliveries_max();
+        if is_long && open.is_first && !open.is_long {
+            (open.is_long, self.is_full) = (true, true);
+            for want in wants.iter_mut().filter(|want| !want.flags.has(Flags::TRUNCATED)) {
+                want.is_long = want.found.take().is_some();
             }
         }
-        self.is_full |= self.bytes >= self.bytes_max;
-        Ok(true)
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::answer::{Answer, Body, Delivered, Events};
 use super::hub::{Hub, StreamId, slot};
-use super::watcher::{Flags, State, Truncation};
+use super::watcher::{Flags, State, Truncation, Watcher};
 use super::{Event, EventBatch, EventKind, History};
 use crate::Record;
 
@@ -52,6 +52,9 @@ impl Hub {
         }
         for (revision, events) in batch.revisions() {
             if revision > self.current {
+                if let Some(it) = batch.omitted().iter().find(|it| it.from.main == revision) {
+                    self.send_to_history(revision, &it.first_key, &it.last_key);
+                }
                 self.deliver(&Occasion { revision, events, history });
                 self.current = revision;
             }
@@ -89,6 +92,20 @@ impl Hub {
         self.answer_waiting_progress();
     }
 
+    /// Makes the synced watchers of the keys from `first` to `last` read `revision` from history.
+    fn send_to_history(&mut self, revision: i64, first: &[u8], last: &[u8]) {
+        let is_concerned = |watcher: &Watcher| {
+            watcher.state == State::Synced
+                && watcher.next <= revision
+                && watcher.span.overlaps(first, last)
+        };
+        let concerned = self.watchers.iter().filter(|(_, watcher)| is_concerned(watcher));
+        for slot in concerned.map(|(key, _)| slot(key)).collect::<Vec<_>>() {
+            self.unsync(slot, revision);
+            self.queue_unsynced(slot);
+        }
+    }
+
     fn deliver(&mut self, occasion: &Occasion<'_, impl History>) {
         let mut scratch = std::mem::take(&mut self.scratch);
         let Scratch { hits, previous } = &mut scratch;
@@ -99,6 +116,11 @@ impl Hub {
                     hits.push((watcher, place));
                 }
             });
+            if place > 0 && hits.len() > self.options.deliveries_max() {
+                let keys = || occasion.events.iter().map(|event| &event.key[..]);
+                let (first, last) = keys().min().zip(keys().max()).expect("there are events");
+                return self.send_to_history(occasion.revision, first, last);
+            }
         }
         if occasion.events.len() > 1 {
             hits.sort_unstable();
@@ -149,19 +171,19 @@ impl Hub {
         }
         if let Some(events) = events {
             self.watchers[slot as usize].start = occasion.revision;
-            self.push_events(slot, occasion.revision, events);
+            self.push_events(slot, occasion.revision, Body::Events(events));
         }
     }
 
     /// Queues events for a watcher whose stream has room.
-    pub(super) fn push_events(&mut self, slot: u32, revision: i64, events: Events) {
+    pub(super) fn push_events(&mut self, slot: u32, revision: i64, body: Body) {
         let watcher = &mut self.watchers[slot as usize];
         watcher.flags.set(Flags::QUIET, false);
         let answer = Answer {
             watch_id: watcher.id,
             revision,
             may_fragment: watcher.flags.has(Flags::FRAGMENT),
-            body: Body::Events(events),
+            body,
         };
         let stream = StreamId(watcher.stream);
         self.push_answer(stream, answer);
@@ -175,7 +197,10 @@ impl Hub {
         let is_covered = self.recent.front().is_some_and(|oldest| oldest.first() <= next);
         let batches = self.recent.range(self.recent.partition_point(|batch| batch.last() < next)..);
         let mut events = batches.clone().flat_map(|batch| batch.events());
-        if !is_covered || events.nth(REPLAYED_EVENTS_MAX).is_some() {
+        if !is_covered
+            || events.nth(REPLAYED_EVENTS_MAX).is_some()
+            || batches.clone().any(|batch| !batch.omitted().is_empty())
+        {
             return self.queue_unsynced(slot);
         }
         let span = &self.watchers[slot as usize].span;

@@ -1,15 +1,24 @@
 //! The interface for reading history.
 
-use super::EventBatch;
+use super::Event;
 use crate::{Pin, ReadError, Record, Revision};
 
-/// Bounds of one read. At least one whole revision is read.
+/// Bounds of one read. At least one event is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HistoryBounds {
-    /// Number of main revisions with events.
-    pub revisions_max: usize,
+    /// Number of events.
+    pub events_max: usize,
     /// Approximate size of the records.
     pub bytes_max: usize,
+}
+
+/// The result of one read, which may end within a main revision.
+#[derive(Debug)]
+pub struct HistoryPiece {
+    /// All events from the requested position up to `next`.
+    pub events: Vec<Event>,
+    /// Where the next read begins.
+    pub next: Revision,
 }
 
 /// The store as the watch hub uses it. Implemented by [`crate::Reader`], by the proxy, and in tests
@@ -31,10 +40,15 @@ pub trait History {
         self.compacted()
     }
 
-    /// Reads the events of main revisions `from..=to` within `bounds`. The batch begins with `from`
-    /// and covers all revisions that were read. May read the disk. Refused as compacted if `from`
-    /// is below [`Self::retained`], which the caller has to check again after the read.
-    fn read(&self, from: i64, to: i64, bounds: HistoryBounds) -> Result<EventBatch, ReadError>;
+    /// Reads events from `from` up to main revision `to`, within `bounds`. May read the disk.
+    /// Refused as compacted if `from` is below [`Self::retained`], which the caller has to check
+    /// again after the read.
+    fn read(
+        &self,
+        from: Revision,
+        to: i64,
+        bounds: HistoryBounds,
+    ) -> Result<HistoryPiece, ReadError>;
 
     /// Returns a main revision, at least `from`, before which `key` has no change from `from` on.
     /// It may be beyond the current one, and then holds up to that.

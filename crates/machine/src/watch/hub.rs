@@ -34,6 +34,9 @@ pub struct Options {
     pub catch_up_watchers_max: usize,
     /// Size of the events that one piece of history delivers.
     pub catch_up_bytes_max: usize,
+    /// Memory for the events of one revision, with their previous records. Beyond it, watchers get
+    /// [`Body::Long`], which only the member's own store can expand.
+    pub revision_bytes_max: usize,
 }
 
 impl Default for Options {
@@ -44,7 +47,16 @@ impl Default for Options {
             recent_bytes_max: 1 << 20,
             catch_up_watchers_max: 4096,
             catch_up_bytes_max: 2 << 20,
+            revision_bytes_max: 4 << 20,
         }
+    }
+}
+
+impl Options {
+    /// Returns how many events of one revision may be queued, counted once for each watcher. Their
+    /// records are shared, so they take some 70 bytes each.
+    pub(super) fn deliveries_max(&self) -> usize {
+        self.revision_bytes_max / 16
     }
 }
 
@@ -546,7 +558,10 @@ impl Hub {
         let Some(to) = self.streams.get_mut(stream.0 as usize) else { return };
         to.queued_bytes += answer.bytes();
         self.stats.pending_events += answer.events().len();
-        self.stats.events_total += answer.events().len() as u64;
+        self.stats.events_total += match &answer.body {
+            Body::Long(long) => long.count,
+            _ => answer.events().len() as u64,
+        };
         if to.queue.is_empty() && !to.announced {
             to.announced = true;
             self.ready.push(stream);

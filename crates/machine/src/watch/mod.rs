@@ -6,6 +6,9 @@
 //! reads history instead, in bounded pieces ([`CatchUp`], which runs on any thread), until it has
 //! caught up. So the queue of a stream is bounded, and no event is lost.
 //!
+//! Nor does a queue grow with one revision: of very many events it has only the position
+//! ([`LongEvents`]), and they are read page by page while they are sent.
+//!
 //! A watcher that reads history pins it, unless it asked for a revision that was compacted already.
 //! So a compaction cancels a watcher that is behind only when its pin expires.
 //!
@@ -19,6 +22,7 @@ mod history;
 mod hub;
 mod index;
 mod interval;
+mod long;
 mod pieces;
 mod reader;
 mod span;
@@ -27,8 +31,9 @@ mod watcher;
 #[cfg(test)]
 mod tests;
 
-pub use crate::mvcc::event::{Event, EventBatch, EventKind};
+pub use crate::mvcc::event::{Event, EventBatch, EventKind, Omitted};
 pub use answer::{Answer, Body, Delivered, Events, Header, NO_WATCH, Part, Refused};
 pub use catch_up::{CatchUp, CatchUpDone};
-pub use history::{History, HistoryBounds};
+pub use history::{History, HistoryBounds, HistoryPiece};
 pub use hub::{Hub, Options, Stats, StreamId, StreamStats};
+pub use long::{EventPager, LongEvents};

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use super::{Event, EventBatch, EventKind, History, HistoryBounds};
+use super::{Event, EventKind, History, HistoryBounds, HistoryPiece};
 use crate::fault::ReadError;
 use crate::mvcc::history::{self, Bounds};
 use crate::mvcc::range::decode;
@@ -10,9 +10,6 @@ use crate::mvcc::tail::Entry;
 use crate::mvcc::view::View;
 use crate::reader::Reader;
 use crate::{Pin, Record, Refusal, Revision};
-
-/// Records in one read of the engine.
-const PIECE_RECORDS: usize = 1000;
 
 impl History for Reader {
     fn current(&self) -> i64 {
@@ -31,36 +28,21 @@ impl History for Reader {
         self.shared().retention.oldest()
     }
 
-    fn read(&self, from: i64, to: i64, bounds: HistoryBounds) -> Result<EventBatch, ReadError> {
+    fn read(
+        &self,
+        from: Revision,
+        to: i64,
+        bounds: HistoryBounds,
+    ) -> Result<HistoryPiece, ReadError> {
         let shared = self.shared();
-        if from < shared.retention.oldest() {
+        if from.main < shared.retention.oldest() {
             return Err(Refusal::Compacted.into());
         }
         let to = to.min(shared.current());
-        let mut batch = EventBatch::new(from);
-        let mut revisions = 0;
-        let mut start = Some(Revision::new(from, 0));
-        while let Some(next) = start {
-            let records_max = PIECE_RECORDS;
-            // One revision beyond the bound shows that the last one is complete.
-            let bytes_max = bounds.bytes_max.saturating_sub(batch.bytes()).max(1);
-            let piece = history::piece(&shared, next, to, Bounds { records_max, bytes_max })?;
-            for entry in &piece.entries {
-                let main = entry.revision.main;
-                let is_new = batch.events().last().is_none_or(|last| last.revision.main < main);
-                let is_full =
-                    revisions >= bounds.revisions_max || batch.bytes() >= bounds.bytes_max;
-                if is_new && revisions > 0 && is_full {
-                    batch.cover(main - 1);
-                    return Ok(batch);
-                }
-                revisions += usize::from(is_new);
-                batch.push(event(entry)?);
-            }
-            start = piece.next;
-        }
-        batch.cover(to);
-        Ok(batch)
+        let bounds = Bounds { records_max: bounds.events_max, bytes_max: bounds.bytes_max };
+        let piece = history::piece(&shared, from, to, bounds)?;
+        let events = piece.entries.iter().map(event).collect::<Result<_, _>>()?;
+        Ok(HistoryPiece { events, next: piece.next.unwrap_or(from.max(Revision::new(to + 1, 0))) })
     }
 
     fn next_change(&self, key: &[u8], from: i64) -> i64 {

@@ -44,6 +44,14 @@ impl Span {
         }
     }
 
+    /// Returns whether the set has a key from `first` up to and including `last`.
+    pub(super) fn overlaps(&self, first: &[u8], last: &[u8]) -> bool {
+        match self {
+            Self::Key(one) => *first <= **one && **one <= *last,
+            Self::Range(range) => *range.start <= *last && range.reaches_beyond(first),
+        }
+    }
+
     /// Returns the least key.
     #[cfg(test)]
     pub(super) fn start(&self) -> &[u8] {

@@ -79,12 +79,12 @@ impl Snapshots {
         let index = record.position.index;
         // A record is valid only if the hard state in the WAL has committed its index.
         let hard_state = consensus.take_lazy_commit().or_else(|| consensus.hard_state());
-        let held_from = self.outgoing.wal_held_from(now);
         let job = WalJob {
             hard_state,
             snapshot: Some(record.into_files()),
             must_sync: true,
-            release_to: Some(held_from.map_or(index, |held| held.min(index))),
+            release_to: Some(index),
+            held: self.outgoing.held_in_wal(now),
             ..WalJob::default()
         };
         Some((index, job))

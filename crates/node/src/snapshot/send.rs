@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::Now;
+use crate::effects::HeldEntries;
 
 /// How long entries are kept after a snapshot has reached its receiver, as in etcd: the receiver requests them after
 /// installing it. The time begins again while it is catching up.
@@ -75,11 +76,12 @@ impl OutgoingSnapshots {
         self.to.values_mut().for_each(|sent| sent.bytes += bytes);
     }
 
-    /// Returns the index after which the WAL has to keep entries, if it has to.
-    pub(crate) fn wal_held_from(&mut self, now: Now) -> Option<u64> {
+    /// Returns the entries that the WAL should keep.
+    pub(crate) fn held_in_wal(&mut self, now: Now) -> Option<HeldEntries> {
         self.log_held_from(now);
         let held = self.to.values().filter(|sent| sent.bytes <= HELD_BYTES_MAX);
-        held.map(|sent| sent.index).min()
+        let oldest = held.min_by_key(|sent| sent.index)?;
+        Some(HeldEntries { after: oldest.index, bytes: oldest.bytes as u64 })
     }
 }
 
@@ -104,13 +106,13 @@ mod tests {
     #[test]
     fn the_wal_is_kept_up_to_a_size() {
         let mut outgoing = OutgoingSnapshots::default();
-        assert_eq!(outgoing.wal_held_from(Now::default()), None);
+        assert_eq!(outgoing.held_in_wal(Now::default()).map(|it| it.after), None);
         outgoing.begin(2, 50);
         for _ in 0..=1024 {
-            assert_eq!(outgoing.wal_held_from(Now::default()), Some(50));
+            assert_eq!(outgoing.held_in_wal(Now::default()).map(|it| it.after), Some(50));
             outgoing.add(HELD_BYTES_MAX / 1024);
         }
-        assert_eq!(outgoing.wal_held_from(Now::default()), None);
+        assert_eq!(outgoing.held_in_wal(Now::default()).map(|it| it.after), None);
         assert_eq!(outgoing.log_held_from(Now::default()), Some(50), "the log in memory");
     }
 
@@ -124,7 +126,10 @@ mod tests {
             outgoing.end(2, true, at(0));
             for step in 1..=5 {
                 outgoing.follow(|_| Some(100 * step), 1000, at(20 * step));
-                assert_eq!(outgoing.wal_held_from(at(20 * step + 19)), Some(100 * step));
+                assert_eq!(
+                    outgoing.held_in_wal(at(20 * step + 19)).map(|it| it.after),
+                    Some(100 * step)
+                );
             }
             outgoing.add(bytes);
             outgoing.follow(|_| Some(last), 1000, at(120));

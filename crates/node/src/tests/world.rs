@@ -344,7 +344,7 @@ pub(crate) fn write(
     } else {
         wal.flush()?;
     }
-    job.release_to.map_or(Ok(()), |index| wal.release_to(index))
+    job.release(wal)
 }
 
 fn describe(answer: &Answer) -> String {

@@ -347,8 +347,8 @@ impl<'a> LazyWriter<'a> {
                 let stream =
                     send_headers(self.respond, self.side).map_err(|_status| Disconnected)?;
                 let mut writer = MessageWriter::new(stream, self.output.clone());
-                // Watches may be idle, and snapshots have their own timeout.
-                if self.method == Method::RangeStream {
+                // Other streams hold none of the memory for responses.
+                if matches!(self.method, Method::RangeStream | Method::Snapshot) {
                     writer.end_when_unread();
                 }
                 Ok(empty.insert(writer))

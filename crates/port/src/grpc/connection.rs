@@ -95,7 +95,7 @@ pub async fn serve<T>(
     let mut is_draining = false;
     let mut must_close = false;
     let client = limits.connection(options.remote.clone());
-    let output = Output::new(answered);
+    let output = Output::new(answered, client.client().responses().clone());
     let mut acceptor = RequestAcceptor::new(output.clone());
     let turns = poll_fn(|context| {
         if pings.as_mut().poll(context).is_ready() {

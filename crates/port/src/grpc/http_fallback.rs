@@ -12,10 +12,10 @@ use rpc::api::call::Remote;
 
 use super::body::Body;
 use super::output::{Output, Piece, Respond};
+use crate::http::HttpOptions;
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::http::handler::Handler;
-use crate::http::{HttpOptions, UNREAD_TIMEOUT};
-use crate::system::stall_timer::StallTimer;
+use crate::http::unread::UnreadTimer;
 
 /// Answers one request on its stream. It is canceled when the client resets the stream or closes the connection.
 pub async fn serve(
@@ -43,8 +43,8 @@ pub async fn serve(
         return;
     };
     let is_stream = matches!(answer, ResponseBody::Stream(_));
-    // As over gRPC, the reader of a watch may take its time.
-    let unread = (!may_wait).then(|| StallTimer::new(UNREAD_TIMEOUT));
+    // As over gRPC, a watch holds none of the memory for responses.
+    let unread = (!may_wait).then(|| output.unread_timer());
     if !is_empty {
         tokio::select! {
             biased;
@@ -58,7 +58,7 @@ async fn send(
     answer: &mut ResponseBody,
     mut stream: SendStream<Piece>,
     output: &Output,
-    mut unread: Option<StallTimer>,
+    mut unread: Option<UnreadTimer>,
 ) {
     loop {
         let frame = tokio::select! {
@@ -69,22 +69,10 @@ async fn send(
         let Some(frame) = frame else { break };
         let Ok(frame) = frame else { return stream.send_reset(Reason::INTERNAL_ERROR) };
         let Ok(mut data) = frame.into_data() else { continue };
-        while !data.is_empty() {
-            stream.reserve_capacity(data.len());
-            let capacity = poll_fn(|context| stream.poll_capacity(context));
-            let capacity = match &mut unread {
-                Some(unread) => unread.wait(capacity).await,
-                None => Some(capacity.await),
-            };
-            let capacity = match capacity {
-                Some(Some(Ok(capacity))) => capacity,
-                Some(_gone) => return,
-                None => return stream.send_reset(Reason::CANCEL),
-            };
-            let piece = data.split_to(capacity.min(data.len()));
-            if stream.send_data(output.piece(piece), false).is_err() {
-                return;
-            }
+        let sent =
+            poll_fn(|context| output.poll_send(context, &mut stream, &mut data, unread.as_mut()));
+        if sent.await.is_err() {
+            return;
         }
     }
     drop(stream.send_data(output.piece(Bytes::new()), true));

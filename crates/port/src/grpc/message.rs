@@ -15,11 +15,10 @@ use rpc::budget::Reservation;
 use super::body::{Body, FIRST_WINDOW_BYTES};
 use super::encoding::{Decompression, Encoding};
 use super::output::{Output, Piece};
-use crate::http::UNREAD_TIMEOUT;
 use crate::http::connection::Connection;
 use crate::http::large_writes::LargeWrite;
 use crate::http::partial_request::PartialRequest;
-use crate::system::stall_timer::StallTimer;
+use crate::http::unread::UnreadTimer;
 
 /// Reads messages from a request body.
 #[derive(Debug)]
@@ -257,8 +256,8 @@ pub enum Ended {
 pub struct MessageWriter {
     stream: SendStream<Piece>,
     output: Output,
-    /// Ends the stream when the client stops reading; `None` if it may pause.
-    unread: Option<Box<StallTimer>>,
+    /// `None` if the stream holds none of the memory for responses.
+    unread: Option<Box<UnreadTimer>>,
     is_cut: bool,
 }
 
@@ -272,9 +271,9 @@ impl MessageWriter {
         Self { stream, output, unread: None, is_cut: false }
     }
 
-    /// From now on, ends the stream when the client stops reading.
+    /// From now on, ends the stream if the client stops reading while its memory is needed.
     pub fn end_when_unread(&mut self) {
-        self.unread.get_or_insert_with(|| Box::new(StallTimer::new(UNREAD_TIMEOUT)));
+        self.unread.get_or_insert_with(|| Box::new(self.output.unread_timer()));
     }
 
     fn send_data(&mut self, data: Bytes) -> Result<(), Disconnected> {
@@ -295,30 +294,11 @@ impl MessageWriter {
     }
 
     /// Sends `piece` as the client opens its window.
-    async fn send_paced(&mut self, mut piece: Bytes) -> Result<(), Disconnected> {
-        while !piece.is_empty() {
-            self.stream.reserve_capacity(piece.len());
-            let capacity = poll_fn(|context| self.stream.poll_capacity(context));
-            let capacity = match &mut self.unread {
-                None => capacity.await,
-                Some(unread) => {
-                    let Some(capacity) = unread.wait(capacity).await else {
-                        tracing::debug!("reset a stream of which the client reads nothing");
-                        self.stream.send_reset(Reason::CANCEL);
-                        return Err(Disconnected);
-                    };
-                    capacity
-                }
-            };
-            let capacity = match capacity {
-                Some(Ok(capacity)) => capacity.min(piece.len()),
-                Some(Err(_)) | None => return Err(Disconnected),
-            };
-            if capacity > 0 {
-                self.send_data(piece.split_to(capacity))?;
-            }
-        }
-        Ok(())
+    fn send_paced(&mut self, mut piece: Bytes) -> impl Future<Output = Result<(), Disconnected>> {
+        poll_fn(move |context| {
+            let Self { output, stream, unread, .. } = &mut *self;
+            output.poll_send(context, stream, &mut piece, unread.as_deref_mut())
+        })
     }
 
     /// Returns whether the rest of a message of a stream could not be produced.

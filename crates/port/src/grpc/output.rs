@@ -9,13 +9,16 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
-use h2::RecvStream;
 use h2::server::{Connection, SendResponse};
+use h2::{Reason, RecvStream, SendStream};
 use http::Request;
 use rpc::api::status::Status;
+use rpc::api::streams::Disconnected;
+use rpc::budget::Budget;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::http::UNREAD_TIMEOUT;
+use crate::http::unread::UnreadTimer;
 use crate::system::stall_timer::StallTimer;
 
 /// Unsent bytes above which no further requests are accepted.
@@ -38,13 +41,19 @@ struct Counts {
     /// Bytes written so far; wraps around.
     written: Cell<usize>,
     wants_goaway: Cell<bool>,
+    responses: Budget,
 }
 
 impl Output {
     /// Creates the output of a connection. Sets `answered` when something is sent.
-    pub fn new(answered: Rc<Cell<bool>>) -> Self {
+    pub fn new(answered: Rc<Cell<bool>>, responses: Budget) -> Self {
         let (unsent, written, wants_goaway) = Default::default();
-        Self(Rc::new(Counts { answered, unsent, written, wants_goaway }))
+        Self(Rc::new(Counts { answered, unsent, written, wants_goaway, responses }))
+    }
+
+    /// Returns a timer for a response of this connection.
+    pub fn unread_timer(&self) -> UnreadTimer {
+        UnreadTimer::new(self.0.responses.clone())
     }
 
     /// Notes what the `status` of a call asks of the connection.
@@ -67,6 +76,34 @@ impl Output {
         let len = bytes.len();
         self.0.unsent.set(self.0.unsent.get() + len);
         Piece { bytes, len, output: self.clone() }
+    }
+
+    /// Sends `data` as the client opens its window, unless `unread` ends the stream before.
+    pub fn poll_send(
+        &self,
+        context: &mut Context<'_>,
+        stream: &mut SendStream<Piece>,
+        data: &mut Bytes,
+        mut unread: Option<&mut UnreadTimer>,
+    ) -> Poll<Result<(), Disconnected>> {
+        while !data.is_empty() {
+            stream.reserve_capacity(data.len());
+            let capacity = stream.poll_capacity(context);
+            let capacity = ready!(match &mut unread {
+                Some(unread) => unread.poll(context, capacity),
+                None => capacity.map(Some),
+            });
+            let Some(capacity) = capacity else {
+                stream.send_reset(Reason::CANCEL);
+                return Poll::Ready(Err(Disconnected));
+            };
+            let capacity = capacity.and_then(Result::ok).ok_or(Disconnected)?.min(data.len());
+            if capacity > 0 {
+                let piece = self.piece(data.split_to(capacity));
+                stream.send_data(piece, false).map_err(|_closed| Disconnected)?;
+            }
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn is_full(&self) -> bool {

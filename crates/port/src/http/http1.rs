@@ -21,6 +21,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::body::RequestBody;
 use super::handler::Handler;
 use super::transport::{Owed, Transport};
+use super::unread::UnreadTimer;
 use super::{HttpOptions, text};
 use crate::system::connections::Activity;
 use crate::system::drain::Draining;
@@ -44,6 +45,7 @@ where
     T: AsyncRead + AsyncWrite + Unpin + 'static,
 {
     let client = handler.limits().connection(remote);
+    let unread = UnreadTimer::new(client.client().responses().clone());
     let owed = Owed::default();
     let own_activity = Arc::clone(&activity);
     let owing = Rc::downgrade(&owed);
@@ -92,7 +94,7 @@ where
             Ok(response.map(|body| body.map_err(hold)))
         }
     });
-    let transport = Transport::new(io, owed, Rc::clone(&last_is_endless));
+    let transport = Transport::new(io, owed, unread);
     let mut connection = builder().serve_connection(TokioIo::new(transport), service);
     let served = tokio::select! {
         served = &mut connection => Some(served),

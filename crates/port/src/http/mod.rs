@@ -19,13 +19,14 @@ pub mod metrics;
 pub mod partial_request;
 pub mod timeout;
 mod transport;
+pub mod unread;
 
 pub use http1::{asks_for_websocket, serve};
 
 /// The content type of JSON documents.
 pub const JSON: &str = "application/json";
 
-/// Time in which a client has to read some of a response. After it the response is reset, or the connection closed.
+/// Time in which a client has to read some of a response whose memory is needed ([`unread`]).
 pub const UNREAD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// What a listener serves by HTTP, and for which hosts and origins.

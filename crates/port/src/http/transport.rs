@@ -1,7 +1,6 @@
-//! The transport of an HTTP/1.1 connection. It closes the connection if the client stops reading, because unlike in HTTP/2
+//! The transport of an HTTP/1.1 connection. It closes the connection if a response has to end unread, because unlike in HTTP/2
 //! there are no streams that could be reset. And it lets a client that has only stopped sending (`nc -N`) get its response.
 
-use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -9,17 +8,13 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::UNREAD_TIMEOUT;
-use crate::system::stall_timer::StallTimer;
+use super::unread::UnreadTimer;
 
 /// A transport whose writes fail when the client accepts no data in time.
 #[derive(Debug)]
 pub(super) struct Transport<T> {
     io: T,
-    timer: StallTimer,
-    /// Whether the last request is a watch or the like. Its reader may take its time, as over gRPC:
-    /// the watch has a bounded queue, and holds no memory that other responses wait for.
-    is_endless: Rc<Cell<bool>>,
+    timer: UnreadTimer,
     /// Has a clone for each response that is owed.
     owed: Owed,
     has_unflushed: bool,
@@ -33,15 +28,8 @@ pub(super) type Owed = Rc<()>;
 
 impl<T> Transport<T> {
     /// Wraps `io`.
-    pub(super) fn new(io: T, owed: Owed, is_endless: Rc<Cell<bool>>) -> Self {
-        Self {
-            io,
-            timer: StallTimer::new(UNREAD_TIMEOUT),
-            is_endless,
-            owed,
-            has_unflushed: false,
-            hides_end: false,
-        }
+    pub(super) fn new(io: T, owed: Owed, timer: UnreadTimer) -> Self {
+        Self { io, timer, owed, has_unflushed: false, hides_end: false }
     }
 
     fn owes(&self) -> bool {
@@ -54,11 +42,8 @@ impl<T> Transport<T> {
         context: &mut Context<'_>,
         written: Poll<io::Result<R>>,
     ) -> Poll<io::Result<R>> {
-        if written.is_ready() || self.is_endless.get() {
-            self.timer.progressed();
-            return written;
-        }
-        self.timer.poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
+        let written = ready!(self.timer.poll(context, written));
+        Poll::Ready(written.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into())))
     }
 }
 
@@ -113,29 +98,5 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Transport<T> {
 
     fn is_write_vectored(&self) -> bool {
         self.io.is_write_vectored()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use tokio::io::AsyncWriteExt as _;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn only_the_reader_of_an_endless_response_may_take_its_time() {
-        for is_endless in [false, true] {
-            let (io, _client) = tokio::io::duplex(1);
-            let mut transport = Transport::new(io, Owed::default(), Rc::new(Cell::new(is_endless)));
-            transport.timer = StallTimer::new(Duration::ZERO);
-            let written = transport.write_all(b"more than fits");
-            let timeout = if is_endless { Duration::from_millis(50) } else { Duration::MAX };
-            match tokio::time::timeout(timeout, written).await {
-                Ok(written) => assert!(!is_endless && written.is_err()),
-                Err(_elapsed) => assert!(is_endless),
-            }
-        }
     }
 }

@@ -27,6 +27,11 @@ impl StallTimer {
         self.is_running = false;
     }
 
+    /// Lets a timer that has run out run for `time` more.
+    pub fn extend(&mut self, time: Duration) {
+        self.sleep.iter_mut().for_each(|sleep| sleep.as_mut().reset(Instant::now() + time));
+    }
+
     /// Ready when the other side has made no progress for too long. To be polled while the other side is waited for.
     pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let sleep = self.sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep(self.timeout)));

@@ -6,17 +6,15 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use rpc::Caller;
 use rpc::api::errors;
 use rpc::api::method::Method;
 use rpc::api::payload::{FRAME_LEN, NextPiece, PIECE_BYTES, Payload, Pieces};
-use rpc::api::status::{Code, Status};
+use rpc::api::status::Status;
 use rpc::api::streams::ResponseStream;
 use rpc::budget::{Budget, FREE_BYTES, Reservation};
-use tokio::time::timeout;
 
 use crate::handler::Proxy;
 use crate::namespace::{Namespace, Shape};
@@ -24,8 +22,6 @@ use crate::upstream::{MEMBER_LOST, Responses, STREAM_WINDOW_BYTES};
 
 /// The longest unary response that is read before the client gets any of it. Every get fits.
 const WHOLE_BYTES_MAX: usize = 2 << 20;
-/// Time that a response waits for memory, as at a member.
-const ROOM_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The member holds an unread list in the share of the proxy's connection. So the list counts as one call for so many bytes,
 /// up to [`WEIGHT_MAX`], and the lists of other clients get another connection.
 const WEIGHT_BYTES: usize = 32 << 10;
@@ -144,17 +140,10 @@ impl<'a> Relay<'a> {
     }
 
     async fn reserve(&self, bytes: usize) -> Result<Reservation, Status> {
-        match (timeout(ROOM_WAIT_MAX, self.budget.reserve(bytes)).await, self.method) {
-            (Ok(Some(held)), _) => Ok(held),
-            (_, Method::Put | Method::DeleteRange | Method::Txn) => {
-                Err(errors::APPLIED_WITHOUT_ANSWER)
-            }
-            // With this code, clients resume their watches.
-            (Err(_elapsed), Method::Watch) => {
-                Err(Status::new(Code::Unavailable, errors::NO_ANSWER_ROOM.message))
-            }
-            _ => Err(errors::NO_ANSWER_ROOM),
-        }
+        self.budget.reserve(bytes).await.ok_or(match self.method {
+            Method::Put | Method::DeleteRange | Method::Txn => errors::APPLIED_WITHOUT_ANSWER,
+            _ => errors::NO_ANSWER_ROOM,
+        })
     }
 
     fn check(&self, len: usize) -> Result<(), Status> {

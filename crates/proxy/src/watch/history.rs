@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use machine::watch::{self, Event, EventBatch, EventKind, HistoryBounds, Hub};
+use machine::watch::{self, Event, EventBatch, EventKind, HistoryBounds, HistoryPiece, Hub};
 use machine::{ReadError, Record, Revision};
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
@@ -177,22 +177,29 @@ impl watch::History for View {
         self.compacted
     }
 
-    fn read(&self, from: i64, to: i64, bounds: HistoryBounds) -> Result<EventBatch, ReadError> {
-        let mut batch = EventBatch::new(from);
-        for chunk in self.chunks_from(from) {
-            let events = chunk.batch.events().iter();
-            events
-                .filter(|event| (from..=to).contains(&event.revision.main))
-                .for_each(|event| batch.push(event.clone()));
-            batch.cover(to.min(chunk.batch.last()));
-            if batch.last() == to
-                || batch.bytes() >= bounds.bytes_max
-                || batch.events().len() >= bounds.revisions_max
+    fn read(
+        &self,
+        from: Revision,
+        to: i64,
+        bounds: HistoryBounds,
+    ) -> Result<HistoryPiece, ReadError> {
+        assert_eq!(from.sub, 0, "pieces of a view end with whole revisions");
+        let (mut piece, mut bytes) = (HistoryPiece { events: Vec::new(), next: from }, 0);
+        for chunk in self.chunks_from(from.main) {
+            let is_wanted = |event: &&Event| (from.main..=to).contains(&event.revision.main);
+            for event in chunk.batch.events().iter().filter(is_wanted) {
+                bytes += event.record.len();
+                piece.events.push(event.clone());
+            }
+            piece.next.main = to.min(chunk.batch.last()) + 1;
+            if piece.next.main > to
+                || bytes >= bounds.bytes_max
+                || piece.events.len() >= bounds.events_max
             {
                 break;
             }
         }
-        Ok(batch)
+        Ok(piece)
     }
 
     fn before(&self, _key: &[u8], _main: i64) -> Result<Option<Record>, ReadError> {

@@ -142,6 +142,8 @@ fn hub_options() -> Options {
         queue_bytes_max: memory::fitted(QUEUE_BYTES_MAX),
         // History is read on the hub's own thread, so a watcher does not fall behind again while it catches up.
         recent_bytes_max: 0,
+        // The feed bounds a revision, which is then in memory anyway.
+        revision_bytes_max: usize::MAX,
         ..Options::default()
     }
 }

@@ -94,8 +94,8 @@ async fn a_client_that_reads_no_responses_does_not_block_others() {
     let client = Client::connect(&server).await;
     client.put("unread", vec![b'v'; VALUE_BYTES]).await.expect("acknowledged");
     let attacker = unread_gets(&server, "unread", 400).await;
-    // Some have begun to be answered, and for the others there is no memory.
-    attacker.heard(HEADERS, 400).await;
+    // Some have begun to be answered, and the others wait for memory.
+    attacker.heard(HEADERS, 100).await;
     for _ in 0..3 {
         ordinary_calls_succeed(&client).await;
     }

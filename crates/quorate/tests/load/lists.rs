@@ -1,5 +1,7 @@
 //! Lists of all sizes and orders: their content, and their memory while clients do not read them.
 
+use std::time::Duration;
+
 use lab::frames::message;
 use lab::testing::client::{Client, fill, in_time, silent};
 use lab::testing::healthy_clients::with_healthy_clients;
@@ -9,7 +11,7 @@ use lab::testing::server::{MIB, Setup, TIMEOUT};
 use prost::Message as _;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest, request_op};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::slow::list_without_window;
 
@@ -177,56 +179,45 @@ async fn the_memory_of_responses_is_limited() {
     let server = Setup::new().flag("--answer-memory-bytes=16777216").start();
     let client = Client::connect(&server).await;
     fill(&client, "list/", 40_000, 500).await;
-    let is_refused = |status: &Status| {
-        status.code() == Code::ResourceExhausted && status.message().contains("answer-memory-bytes")
-    };
     let large = || list(SortOrder::None, SortTarget::Key);
-    // 20 MB: what can be read in pages is, what has to be held is not.
-    for order in [large(), list(SortOrder::Descend, SortTarget::Mod)] {
+    // 20 MB, which are read in pages.
+    let sorted = [SortTarget::Mod, SortTarget::Value].map(|by| list(SortOrder::Descend, by));
+    for order in sorted.into_iter().chain([large()]) {
         assert_eq!(read(&client, order).await.expect("read").kvs.len(), 40_000);
     }
-    let by_value = list(SortOrder::Descend, SortTarget::Value);
-    let refused = read(&client, by_value.clone()).await.expect_err("too large");
-    assert!(is_refused(&refused), "{refused:?}");
-    let txn = |range: RangeRequest| {
-        let op = RequestOp { request: Some(request_op::Request::RequestRange(range)) };
-        let txn = TxnRequest { success: vec![op], ..Default::default() };
-        let mut kv = client.kv();
-        async move { in_time("a transaction", kv.txn(txn)).await }
-    };
-    let refused = txn(large()).await.expect_err("too large");
-    assert!(is_refused(&refused), "{refused:?}");
-    let few = RangeRequest { limit: 1000, ..large() };
-    assert_eq!(txn(few).await.expect("read").into_inner().responses.len(), 1);
+    let op = RequestOp { request: Some(request_op::Request::RequestRange(large())) };
+    let txn = TxnRequest { success: vec![op.clone(), op], ..Default::default() };
+    let answer = in_time("a transaction", client.kv().txn(txn)).await.expect("read");
+    assert_eq!(answer.into_inner().responses.len(), 2);
 
     // Few large records: a list is measured before it holds a page, and one that is not read is
     // dropped after 30 s.
     fill(&client, "wide/", 130, 100_000).await;
     let wide = RangeRequest { key: "wide/".into(), range_end: "wide0".into(), ..large() };
-    let held = with_healthy_clients(&server, 150 * MIB, async {
+    let (held, waiting) = with_healthy_clients(&server, 150 * MIB, async {
         // Each of these 250 lists holds a page, or waits for one.
         let held = unread(&server, &vec![wide; 25]).await;
-        // The budget is used up: large lists are refused after a while, small ones never.
+        // The budget is used up: large lists wait, small ones never.
         let deadline = tokio::time::Instant::now() + TIMEOUT;
-        let refused = loop {
-            match read(&client, large()).await {
-                Ok(_) => assert!(tokio::time::Instant::now() < deadline, "no list is refused"),
-                Err(status) => break status,
+        let waiting = loop {
+            let mut kv = client.kv();
+            let mut list = tokio::spawn(async move { kv.range(large()).await });
+            match tokio::time::timeout(Duration::from_secs(6), &mut list).await {
+                Ok(listed) => drop(listed.expect("no panic").expect("read")),
+                Err(_elapsed) => break list,
             }
+            assert!(tokio::time::Instant::now() < deadline, "no list waits");
         };
-        assert!(is_refused(&refused), "{refused:?}");
         let few = RangeRequest { limit: 10, ..large() };
         assert_eq!(read(&client, few.clone()).await.expect("read").kvs.len(), 10);
         let few = RangeRequest { sort_order: SortOrder::Descend.into(), ..few };
         assert_eq!(read(&client, few).await.expect("read").kvs[9].key, "list/00039990");
-        held
+        (held, waiting)
     })
     .await;
     for connection in held {
         connection.close().await;
     }
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    while let Err(status) = read(&client, large()).await {
-        assert!(is_refused(&status) && tokio::time::Instant::now() < deadline, "{status:?}");
-    }
+    let listed = in_time("the list that has waited", waiting).await.expect("no panic");
+    assert_eq!(listed.expect("read").into_inner().kvs.len(), 40_000);
 }

@@ -19,6 +19,7 @@ mod fairness;
 mod floods;
 mod lawful_clients;
 mod lists;
+mod long_revisions;
 mod peer_port;
 mod proxy;
 mod slow;

@@ -20,8 +20,8 @@ fn ranges(count: usize) -> impl Iterator<Item = RequestOp> {
     std::iter::repeat_n(op(Request::RequestRange(range)), count)
 }
 
-/// A few hundred bytes ask for gigabytes. Only the member pays for it whose client waits, within
-/// its memory for answers.
+/// A few hundred bytes ask for gigabytes. Only the member pays for it whose client waits, a page at
+/// a time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_that_reads_everything_costs_other_members_only_its_writes() {
     const GROWTH_MAX: u64 = 10 * MIB;
@@ -39,6 +39,8 @@ async fn a_transaction_that_reads_everything_costs_other_members_only_its_writes
         let servers = cluster.places[1..].iter().map(|place| place.server.as_ref());
         servers.map(|server| server.expect("it runs").memory()).collect()
     };
+    client.put("large", vec![7; 1 << 20]).await.expect("it serves");
+    cluster.check_equal().await;
     let before = memory();
 
     let small = txn([put("small")].into_iter().chain(ranges(2)));
@@ -49,9 +51,14 @@ async fn a_transaction_that_reads_everything_costs_other_members_only_its_writes
     let flat = txn([put("flat")].into_iter().chain(ranges(100)));
     let square = txn([put("square")].into_iter().chain(std::iter::repeat_n(nested(60), 60)));
     for (key, request) in [("flat", flat), ("square", square)] {
-        let refused = client.txn(request).await.expect_err("gigabytes");
-        assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
-        assert!(refused.message().starts_with("the request was applied"), "{refused}");
+        match client.txn(request).await {
+            Ok(answer) => assert_eq!((key, answer.responses.len()), ("flat", 101)),
+            // No message of gRPC has more than 2 GiB.
+            Err(refused) => {
+                assert_eq!((key, refused.code()), ("square", Code::ResourceExhausted), "{refused}");
+                assert!(refused.message().starts_with("the request was applied"), "{refused}");
+            }
+        }
         assert!(client.get(key).await.expect("it serves").is_some(), "it was applied");
         cluster.check_equal().await;
         for (before, after) in std::iter::zip(&before, memory()) {

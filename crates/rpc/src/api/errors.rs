@@ -90,7 +90,7 @@ table! {
     /// A request that began to arrive and did not continue. etcd waits without end.
     REQUEST_STALLED = Aborted, "the rest of the request did not arrive in time (64 KiB in 10 s)";
     /// Answers hold all the memory they may. etcd has no such bound.
-    NO_ANSWER_ROOM = ResourceExhausted, "no memory for the answer (--answer-memory-bytes): try again, or ask for less with a limit or a smaller range";
+    NO_ANSWER_ROOM = ResourceExhausted, "no memory for the answer (--answer-memory-bytes): ask for less with a limit or a smaller range, or do not sort";
     /// A write that was applied, but whose answer would take more memory than answers may. etcd has no such bound.
     APPLIED_WITHOUT_ANSWER = ResourceExhausted, "the request was applied, but its response was too large for the memory for answers (--answer-memory-bytes)";
     /// A write whose answer holds records that a compaction has removed before they were read. etcd reads them while it applies the write.
@@ -103,8 +103,6 @@ table! {
     NEEDS_ROOT_OF_V2 = PermissionDenied, "authentication of the v2 API is enabled: log in as one of its users with the role root";
     /// A request of a page, for which the browser has shown its certificate. etcd's gateway takes no certificate for a user.
     CERTIFICATE_OF_BROWSER = PermissionDenied, "a client certificate does not count as the user of a request with an Origin header: send a token";
-    /// A snapshot stream of which the client takes nothing. etcd waits without end.
-    SNAPSHOT_UNREAD = Aborted, "the snapshot was not read for a minute: it is ended, because an open one keeps freed space from being used";
     /// Authentication cannot be switched on without its first user.
     ROOT_USER_NOT_EXIST = FailedPrecondition, "etcdserver: root user does not exist";
     /// Nor if that user is no administrator.

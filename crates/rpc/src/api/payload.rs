@@ -19,7 +19,7 @@ use crate::budget::{Budget, FREE_BYTES, Reservation};
 pub const FRAME_LEN: usize = 5;
 
 /// Longest message that is sent, as in grpc-go. A longer response becomes an error.
-const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
+pub const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Approximate size of the pieces of a large response.
 pub const PIECE_BYTES: usize = 64 << 10;
@@ -161,6 +161,15 @@ impl Payload {
             all.extend_from_slice(&piece);
         }
         Ok(all.freeze().slice(FRAME_LEN..))
+    }
+}
+
+impl Budget {
+    /// Reserves memory for a response, however long that takes. Meanwhile the transports end the
+    /// responses whose clients have stopped reading. They cannot end one that waits here, so the
+    /// caller must hold nothing of the budget.
+    pub async fn reserve_response(&self, bytes: usize) -> Result<Reservation, Status> {
+        self.reserve(bytes).await.ok_or(errors::NO_ANSWER_ROOM)
     }
 }
 

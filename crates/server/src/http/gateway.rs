@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 use bytes::{Buf, Bytes, BytesMut};
+use futures_util::{StreamExt as _, stream};
 use http::header::{
     AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, WWW_AUTHENTICATE,
 };
@@ -19,30 +20,21 @@ use rpc::Caller;
 use rpc::api::call::FORWARDED_FOR;
 use rpc::api::errors;
 use rpc::api::method::{Kind, Method};
-use rpc::api::payload::{PIECE_BYTES, Payload};
+use rpc::api::payload::{FRAME_LEN, PIECE_BYTES, Payload};
 use rpc::api::status::{Code, Status};
 use rpc::api::streams::{Disconnected, RequestStream, ResponseStream};
-use rpc::budget::{Budget, FREE_BYTES};
 use tokio::sync::{mpsc, oneshot};
 
 use super::boundary::Boundary;
 use super::json::Shape;
-use super::list::List;
 use super::serving::Serving;
+use super::transcode::{MALFORMED, Transcoder};
 
 const GRPC_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
-/// Lines of a streamed response that may wait for the client.
+/// Lines of a streamed response, or pieces of a long one, that may wait for the client.
 const LINES_AHEAD_MAX: usize = 4;
-/// Lists with longer messages are converted to JSON piece by piece, as fast as the client reads them.
-const WHOLE_LIST_BYTES_MAX: usize = PIECE_BYTES;
-/// Memory for the text of a list's pieces: one being produced, the waiting ones, one being sent.
-const LIST_ROOM_BYTES: usize = 8 * PIECE_BYTES;
-/// Memory that one byte of a message takes while it is converted: as a dynamic message and as text.
-const JSON_BYTES: usize = 4;
 /// Longer documents are decoded on another thread, because that takes some milliseconds.
 const SHORT_JSON_BYTES_MAX: usize = 64 << 10;
-/// Pieces of a list that may wait for the client.
-const PIECES_AHEAD_MAX: usize = 1;
 
 /// Returns the method for a path without its `/v3` prefix.
 fn route(path: &str) -> Option<Method> {
@@ -170,21 +162,24 @@ async fn unary(
         metrics.received(method, message.len());
         let payload =
             metrics.count(method, || serving.services.unary(method, &caller, message)).await?;
-        let budget = caller.responses();
-        let len = payload.message_len();
-        metrics.sent(method, len);
-        if method == Method::Range && len > WHOLE_LIST_BYTES_MAX {
-            return list(serving, payload, budget).await;
+        metrics.sent(method, payload.message_len());
+        let mut text = Text::new(&shape, payload);
+        // An immediate error is a normal response. A later one aborts the body.
+        let first = text.next_piece().await?;
+        if text.has_ended() {
+            return Ok(Bytes::from(first).into());
         }
-        if len <= FREE_BYTES {
-            return Ok(Bytes::from(shape.encode(payload.into_message().await?)?).into());
-        }
-        // The call has been executed, so its result is reported even without a reservation.
-        let held = serving.services.reserve_response(budget, JSON_BYTES * len).await.ok();
-        let json = Bytes::from(shape.encode(payload.into_message().await?)?);
-        let Some(mut held) = held else { return Ok(json.into()) };
-        held.shrink_to(json.len());
-        Ok(held.tie(json).into())
+        let rest = stream::unfold(text, async |mut text| {
+            if text.has_ended() {
+                return None;
+            }
+            let piece = text.next_piece().await.map(Bytes::from).map_err(|status| {
+                tracing::warn!(%status, "a response of the gateway broke off");
+                Aborted
+            });
+            Some((piece, text))
+        });
+        Ok(ResponseBody::Stream(Box::pin(stream::iter([Ok(first.into())]).chain(rest))))
     };
     let answer = match head.headers.get("grpc-timeout") {
         None => call.await?,
@@ -195,45 +190,40 @@ async fn unary(
     Ok(success(answer))
 }
 
-/// Starts the response with a list that is too large to be held in memory. A later error aborts it.
-async fn list(
-    serving: &Serving,
-    mut payload: Payload,
-    budget: &Budget,
-) -> Result<ResponseBody, Status> {
-    let held = serving.services.reserve_response(budget, LIST_ROOM_BYTES).await?;
-    // An immediate error is a normal response.
-    let first = payload.next_piece().await?;
-    let (sender, receiver) = mpsc::channel(PIECES_AHEAD_MAX);
-    tokio::task::spawn_local(async move {
-        if let Err(broken) = feed(payload, first, &sender).await {
-            let _gone = sender.send(Err(broken)).await;
-        }
-        drop(held);
-    });
-    Ok(receiver.into())
+/// The JSON of a response, made as fast as the client reads it.
+struct Text {
+    payload: Payload,
+    /// The rest of the payload's last piece.
+    encoded: Bytes,
+    frame_len: usize,
+    transcoder: Transcoder,
 }
 
-async fn feed(
-    mut payload: Payload,
-    mut next: Option<Bytes>,
-    sender: &mpsc::Sender<Result<Bytes, Aborted>>,
-) -> Result<(), Aborted> {
-    let mut list = List::new();
-    while let Some(piece) = next {
-        let text = list.push(piece)?;
-        if sender.send(Ok(text.into())).await.is_err() {
-            // Fails if the client is gone.
-            return Ok(());
-        }
-        next = payload.next_piece().await.map_err(|status| {
-            tracing::warn!(%status, "a list of the gateway broke off");
-            Aborted
-        })?;
+impl Text {
+    fn new(shape: &Shape, payload: Payload) -> Self {
+        let transcoder = shape.transcoder(payload.message_len());
+        Self { payload, encoded: Bytes::new(), frame_len: FRAME_LEN, transcoder }
     }
-    let text = list.end()?;
-    let _gone = sender.send(Ok(text.into())).await;
-    Ok(())
+
+    fn has_ended(&self) -> bool {
+        self.transcoder.has_ended()
+    }
+
+    /// Returns more text, at least one byte.
+    async fn next_piece(&mut self) -> Result<String, Status> {
+        loop {
+            if self.encoded.is_empty() {
+                self.encoded = self.payload.next_piece().await?.ok_or(MALFORMED)?;
+                // The first piece has the whole frame.
+                self.encoded.advance(std::mem::take(&mut self.frame_len));
+            }
+            let piece = self.encoded.split_to(self.encoded.len().min(PIECE_BYTES));
+            let text = self.transcoder.push(&piece)?;
+            if !text.is_empty() {
+                return Ok(text);
+            }
+        }
+    }
 }
 
 /// Reads the only message of a request, which has the same limit as in gRPC.
@@ -317,7 +307,7 @@ async fn streaming(
     match has_begun.await {
         // A broken response is what sends a client of HTTP to another member.
         Ok(Err(status)) if status.asks_goaway => {
-            let broken = ResponseBody::Stream(Box::pin(futures_util::stream::iter([Err(Aborted)])));
+            let broken = ResponseBody::Stream(Box::pin(stream::iter([Err(Aborted)])));
             Ok(stream_failure(&status).map(|_document| broken))
         }
         Ok(Err(status)) => Ok(stream_failure(&status)),
@@ -332,11 +322,11 @@ enum Requests {
 }
 
 fn stream_failure(status: &Status) -> Response<ResponseBody> {
-    answer(http_status(status.code), JSON, line("error", &error_document(status)))
+    answer(http_status(status.code), JSON, error_line(status))
 }
 
-fn line(name: &str, document: &[u8]) -> Vec<u8> {
-    [b"{\"", name.as_bytes(), b"\":", document, b"}\n"].concat()
+fn error_line(status: &Status) -> Vec<u8> {
+    [&b"{\"error\":"[..], &error_document(status), b"}\n"].concat()
 }
 
 /// The response stream of a call: one JSON document per line.
@@ -357,17 +347,13 @@ impl Lines {
         }
     }
 
-    async fn line(&mut self, name: &str, document: &[u8]) -> Result<(), Disconnected> {
-        self.sender.send(Ok(line(name, document).into())).await.map_err(|_closed| Disconnected)
-    }
-
     async fn end(mut self, result: Result<(), Status>) {
         let Err(status) = result else { return self.begin(Ok(())) };
         if self.begun.is_some() {
             return self.begin(Err(status));
         }
         // Fails if the client is gone.
-        let _gone = self.line("error", &error_document(&status)).await;
+        let _gone = self.sender.send(Ok(error_line(&status).into())).await;
     }
 }
 
@@ -375,11 +361,21 @@ impl ResponseStream for Lines {
     async fn send(&mut self, payload: Payload) -> Result<(), Disconnected> {
         self.begin(Ok(()));
         self.serving.grpc_metrics().sent(self.method, payload.message_len());
-        let document = self
-            .shape
-            .encode(payload.into_message().await.map_err(|_status| Disconnected)?)
-            .map_err(|_status| Disconnected)?;
-        self.line("result", &document).await
+        let (mut text, mut piece) = (Text::new(&self.shape, payload), "{\"result\":".to_owned());
+        while !text.has_ended() {
+            let Ok(next) = text.next_piece().await else {
+                // An error document could not be told from the rest of the line.
+                let _gone = self.sender.send(Err(Aborted)).await;
+                return Err(Disconnected);
+            };
+            piece = if piece.is_empty() { next } else { piece + &next };
+            if text.has_ended() {
+                piece.push_str("}\n");
+            }
+            let piece = std::mem::take(&mut piece).into();
+            self.sender.send(Ok(piece)).await.map_err(|_closed| Disconnected)?;
+        }
+        Ok(())
     }
 
     async fn gone(&mut self) {

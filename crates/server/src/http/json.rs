@@ -4,12 +4,11 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use prost::Message;
-use prost_reflect::{
-    DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions,
-};
+use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor};
 use rpc::api::method::Method;
 use rpc::api::status::{Code, Status};
 
+use super::transcode::{MALFORMED, Transcoder};
 use super::txn_ops;
 
 /// The request and response types of a method.
@@ -17,7 +16,7 @@ use super::txn_ops;
 pub struct Shape {
     is_txn: bool,
     input: MessageDescriptor,
-    output: MessageDescriptor,
+    pub(super) output: MessageDescriptor,
 }
 
 impl Shape {
@@ -49,19 +48,16 @@ impl Shape {
         Ok(message.encode_to_vec().into())
     }
 
-    /// Converts an encoded response to JSON.
-    pub fn encode(&self, message: Bytes) -> Result<Vec<u8>, Status> {
-        let message = DynamicMessage::decode(self.output.clone(), message)
-            .map_err(|error| Status::new(Code::Internal, error.to_string()))?;
-        let mut json = Vec::new();
-        let options = SerializeOptions::new()
-            .use_proto_field_name(true)
-            .skip_default_fields(true)
-            .stringify_64_bit_integers(true);
-        message
-            .serialize_with_options(&mut serde_json::Serializer::new(&mut json), &options)
-            .map_err(|error| Status::new(Code::Internal, error.to_string()))?;
-        Ok(json)
+    /// Begins to convert an encoded response of `len` bytes to JSON.
+    pub fn transcoder(&self, len: usize) -> Transcoder {
+        Transcoder::new(self.output.clone(), len)
+    }
+
+    /// Converts a whole response to JSON.
+    pub fn encode(&self, message: &[u8]) -> Result<String, Status> {
+        let mut transcoder = self.transcoder(message.len());
+        let json = transcoder.push(message)?;
+        transcoder.has_ended().then_some(json).ok_or(MALFORMED)
     }
 }
 
@@ -100,8 +96,8 @@ mod tests {
             granted_ttl: 0,
             keys: vec!["a".into()],
         };
-        let json = Shape::of(Method::LeaseTimeToLive).encode(response.encode_to_vec().into());
-        let json = String::from_utf8(json.expect("valid")).expect("text");
+        let json =
+            Shape::of(Method::LeaseTimeToLive).encode(&response.encode_to_vec()).expect("valid");
         assert_eq!(json, r#"{"header":{"revision":"7"},"ID":"1","TTL":"-1","keys":["YQ=="]}"#);
     }
 

@@ -28,7 +28,7 @@ use crate::fault_injection::{Planted, is_planted};
 pub(crate) const RESERVED: &[u8] = rpc::api::V2_PREFIX;
 /// The first key after them.
 const AFTER: &[u8] = b"\0v3";
-static KEYS: Range<&[u8]> = RESERVED..AFTER;
+pub(crate) static KEYS: Range<&[u8]> = RESERVED..AFTER;
 
 /// The bits in which the leases of the v2 API differ. One in 16 million random IDs of clients has the others.
 const LEASE_BITS: u32 = 40;

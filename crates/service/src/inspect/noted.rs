@@ -87,10 +87,12 @@ pub(crate) fn applied(
     }
 }
 
-/// Counts the deleted keys of a reply whose records were read.
+/// Counts the deleted keys of a reply.
 fn deleted(reply: &Reply) -> i64 {
     match reply {
-        Reply::DeleteRange { deleted, .. } | Reply::LeaseRevoke { deleted } => *deleted,
+        Reply::DeleteRange { deleted, .. }
+        | Reply::Unread { deleted, .. }
+        | Reply::LeaseRevoke { deleted } => *deleted,
         Reply::Txn(txn) => txn.responses.iter().map(|(_, reply)| deleted(reply)).sum(),
         _ => 0,
     }

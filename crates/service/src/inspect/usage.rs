@@ -77,6 +77,6 @@ async fn measure(
         ..tree.finish()
     };
     admission::confirm(context, permit).await?;
-    let held = context.reserve_response(permit.responses(), response.encoded_len()).await?;
+    let held = permit.responses().reserve_response(response.encoded_len()).await?;
     Ok(Payload::of(&response).holding(Some(held)))
 }

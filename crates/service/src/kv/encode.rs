@@ -2,18 +2,22 @@
 //!
 //! Field numbers are those of `crates/proto/definitions/rpc.proto`; a test decodes each with the generated messages.
 
-use bytes::{BufMut, Bytes, BytesMut};
-use machine::{RangeReply, Record, Reply, TxnReply};
+use bytes::{BufMut, BytesMut};
+use machine::{RangeReply, ReadFor, Record, Reply, TxnReply};
 use proto::etcdserverpb::ResponseHeader;
 use rpc::api::payload::{
-    PIECE_BYTES, Payload, field_len, put_field, put_frame, put_varint_field, varint_field_len,
+    PIECE_BYTES, Payload, field_len, put_field, put_varint_field, varint_field_len,
 };
 use rpc::budget::Reservation;
 
 use crate::context::Context;
-use crate::kv::large_range::Pages;
+use crate::kv::message::{List, Message, Records};
 
 const HEADER: u32 = 1;
+/// The field of records in the responses to a range and a put.
+pub(super) const RECORD: u32 = 2;
+/// That in the response to a deletion. Its key has the same length.
+pub(super) const DELETED_RECORD: u32 = 3;
 
 /// Responses up to this size are built in one buffer.
 const WHOLE_BYTES_MAX: usize = PIECE_BYTES;
@@ -45,19 +49,11 @@ pub(crate) struct RangeEnd {
 }
 
 /// Length of a `RangeResponse` whose records, as fields, take `records_len` bytes.
-pub(crate) fn range_len(header: &ResponseHeader, records_len: usize, end: RangeEnd) -> usize {
+fn range_len(header: &ResponseHeader, records_len: usize, end: RangeEnd) -> usize {
     header_len(header)
         + records_len
         + varint_field_len(3, u64::from(end.more))
         + varint_field_len(4, end.count.cast_unsigned())
-}
-
-/// Begins a framed `RangeResponse` of `len` bytes.
-pub(crate) fn range_head(header: &ResponseHeader, len: usize) -> BytesMut {
-    let mut head = BytesMut::with_capacity(PIECE_BYTES + 4096);
-    put_frame(&mut head, len);
-    put_header(header, &mut head);
-    head
 }
 
 /// Encodes a `RangeResponse`; a large one is sent in pieces. `held` is the memory that is reserved for its records.
@@ -74,26 +70,14 @@ pub(crate) fn range(
         }
         return payload;
     }
-    let (head, end) = (range_head(header, len), RangeEnd::from(&reply));
-    Payload::pieces(len, Box::new(Pages::read(head, reply.kvs, end, held)))
+    Message::of_list(Some(header), 0, held_list(reply)).into_pieces(held)
 }
 
-/// Returns encoded records as a piece of a message, which takes over their part of the reservation.
-pub(crate) fn piece(bytes: BytesMut, held: Option<&mut Reservation>) -> Bytes {
-    match held.and_then(|held| held.split(bytes.len())) {
-        Some(part) => part.tie(bytes.freeze()),
-        None => bytes.freeze(),
-    }
-}
-
-/// Encodes a part of a `RangeResponse` that has records only.
-pub(crate) fn range_part(reply: &RangeReply) -> Payload {
-    let len = reply.kvs.iter().map(|record| record_len(2, record)).sum();
-    Payload::build(len, |buffer| {
-        for record in &reply.kvs {
-            put_record(2, record, buffer);
-        }
-    })
+/// Returns the records of a range that are in memory.
+pub(super) fn held_list(reply: RangeReply) -> List {
+    let len = reply.kvs.iter().map(|record| record_len(RECORD, record)).sum();
+    let end = RangeEnd::from(&reply);
+    List { read_for: ReadFor::Range, len, end, records: Records::held(reply.kvs) }
 }
 
 /// Returns the length of an encoded header as field 1. Empty headers are written, too, as in etcd.
@@ -101,7 +85,7 @@ fn header_len(header: &ResponseHeader) -> usize {
     field_len(HEADER, prost::Message::encoded_len(header))
 }
 
-fn put_header(header: &ResponseHeader, buffer: &mut BytesMut) {
+pub(super) fn put_header(header: &ResponseHeader, buffer: &mut BytesMut) {
     put_field(HEADER, prost::Message::encoded_len(header), buffer);
     prost::Message::encode(header, buffer).expect("a growable buffer takes all");
 }
@@ -162,12 +146,12 @@ impl Encode for TxnReply {
 }
 
 /// Field numbers of `ResponseOp`'s oneof.
-fn op_tag(reply: &Reply) -> u32 {
+pub(super) fn op_tag(reply: &Reply) -> u32 {
     match reply {
         // One that still lacks its records is only measured, for log lines: any field of a response takes as much.
-        Reply::Range(_) | Reply::Unread { .. } => 1,
-        Reply::Put { .. } => 2,
-        Reply::DeleteRange { .. } => 3,
+        Reply::Range(_) | Reply::Unread { .. } => tag_of(ReadFor::Range),
+        Reply::Put { .. } => tag_of(ReadFor::Put),
+        Reply::DeleteRange { .. } => tag_of(ReadFor::DeleteRange),
         Reply::Txn(_) => 4,
         Reply::Compaction
         | Reply::LeaseGrant { .. }
@@ -179,12 +163,20 @@ fn op_tag(reply: &Reply) -> u32 {
     }
 }
 
+pub(super) fn tag_of(operation: ReadFor) -> u32 {
+    match operation {
+        ReadFor::Range => 1,
+        ReadFor::Put => 2,
+        ReadFor::DeleteRange => 3,
+    }
+}
+
 fn op_len(revision: i64, reply: &Reply) -> usize {
     field_len(op_tag(reply), reply.len(&sub_header(revision)))
 }
 
 /// Inside a transaction a header carries the revision only.
-fn sub_header(revision: i64) -> ResponseHeader {
+pub(super) fn sub_header(revision: i64) -> ResponseHeader {
     ResponseHeader { revision, ..ResponseHeader::default() }
 }
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use machine::{RangeReply, Reply, TxnReply, is_read_only, quota};
+use machine::{RangeReply, Reply, UnreadReply, is_read_only, quota};
 use node::Now;
 use prost::Message as _;
 use proto::etcdserverpb::{
@@ -28,13 +28,15 @@ use crate::kv::encode::Encode as _;
 use crate::slow_log::{self, Content, SlowApply};
 use crate::write::txn::{op, request_of};
 use crate::write::{
-    Entry, check_space, has_members_before_3_7, is_before_3_7, log_request, propose,
+    Entry, as_applied, check_space, has_members_before_3_7, is_before_3_7, log_request, propose,
 };
 use crate::{maintenance, redact};
 
 pub(crate) mod disk_gets;
 pub(crate) mod encode;
-pub(crate) mod large_range;
+mod large_response;
+mod message;
+pub(crate) mod pages;
 pub(crate) mod range_stream;
 
 /// Serves a client's range.
@@ -164,7 +166,7 @@ async fn read_range(
             return Ok(ranged);
         }
     }
-    Box::pin(large_range::read(context, context.reader(), request, permit)).await
+    Box::pin(large_response::range(context, context.reader(), request, permit)).await
 }
 
 /// Reads a range that includes keys of the v2 API, as far as the client may see them.
@@ -175,7 +177,7 @@ async fn read_with_v2(
     request: &RangeRequest,
 ) -> Result<Ranged, Status> {
     let reader = right.reader_of_v2(context, permit).await?;
-    let answer = large_range::read(context, &reader, request, Some(permit)).await;
+    let answer = large_response::range(context, &reader, request, Some(permit)).await;
     right.confirm(context).and(answer)
 }
 
@@ -205,7 +207,7 @@ pub(crate) fn ranged(
 }
 
 pub(crate) async fn put(
-    context: &Context,
+    context: &Rc<Context>,
     permit: &Permit<'_>,
     request: PutRequest,
 ) -> Result<Payload, Status> {
@@ -216,7 +218,7 @@ pub(crate) async fn put(
 
 /// Proposes a client's request and encodes the response. Logs the call if it was slow.
 fn propose_call(
-    context: &Context,
+    context: &Rc<Context>,
     permit: &Permit<'_>,
     request: InternalRaftRequest,
 ) -> impl Future<Output = Result<Payload, Status>> {
@@ -224,23 +226,57 @@ fn propose_call(
     let entry = Entry::new(context, Some(permit), request);
     async move {
         let entry = entry?;
-        let mut applied = entry.apply(context, Some(permit)).await;
-        let held = applied.as_mut().ok().and_then(|(.., held)| held.take());
-        let answer = applied.as_ref().map(|(revision, reply, _)| {
-            let request = || InternalRaftRequest::decode(entry.data.clone()).unwrap_or_default();
-            noted::applied(context, permit, (*revision, reply), request);
-            encode::reply(&context.header(*revision), reply).holding(held)
-        });
+        let applied = entry.apply(context, Some(permit)).await;
+        let answer = match &applied {
+            Ok((revision, reply)) => {
+                let request =
+                    || InternalRaftRequest::decode(entry.data.clone()).unwrap_or_default();
+                noted::applied(context, permit, (*revision, reply), request);
+                if reply.is_complete() {
+                    Ok(encode::reply(&context.header(*revision), reply))
+                } else {
+                    Box::pin(async {
+                        let unread =
+                            entry.unread_reply(context, Some(permit), reply.clone()).await?;
+                        with_records(context, permit, *revision, unread).await
+                    })
+                    .await
+                }
+            }
+            Err(status) => Err(status.clone()),
+        };
         slow_log::log_call(context, permit, || {
             let len = answer.as_ref().map_or(0, |payload| payload.message_len());
-            Content::of_entry(&entry.data, applied.as_ref().ok().map(|(_, reply, _)| reply), len)
+            Content::of_entry(&entry.data, applied.as_ref().ok().map(|(_, reply)| reply), len)
         });
-        answer.map_err(Clone::clone)
+        answer
     }
 }
 
+/// Encodes the response to a write that was applied, and whose reply lacks records.
+async fn with_records(
+    context: &Rc<Context>,
+    permit: &Permit<'_>,
+    revision: i64,
+    unread: UnreadReply,
+) -> Result<Payload, Status> {
+    let (is_resident, account) = (unread.is_resident(), permit.responses().account());
+    let read = move || (large_response::read_short(&unread, account), unread);
+    let (short, unread) =
+        if is_resident { read() } else { context.workers.short.run(read).await? };
+    let payload = match context.check_read(short).map_err(as_applied)? {
+        Some((reply, held)) => encode::reply(&context.header(revision), &reply).holding(held),
+        None => {
+            let (reply, pagers) = (unread.reply(), unread.pagers());
+            let paged = large_response::respond(context, Some(permit), revision, reply, pagers);
+            paged.await.map_err(as_applied)?.0
+        }
+    };
+    Ok(payload)
+}
+
 pub(crate) async fn delete_range(
-    context: &Context,
+    context: &Rc<Context>,
     permit: &Permit<'_>,
     request: DeleteRangeRequest,
 ) -> Result<Payload, Status> {
@@ -248,37 +284,49 @@ pub(crate) async fn delete_range(
     if let Some(parts) = reserved::split_delete(&request)
         && reserved::is_guarded(context)
     {
-        return delete_parts(context, permit, request, parts).await;
+        return Box::pin(delete_parts(context, permit, request, parts)).await;
     }
     propose_call(context, permit, log_request!(delete_range, request)).await
 }
 
 /// Deletes several ranges at once; the response is that of a single deletion.
 async fn delete_parts(
-    context: &Context,
+    context: &Rc<Context>,
     permit: &Permit<'_>,
     whole: DeleteRangeRequest,
     parts: [DeleteRangeRequest; 2],
 ) -> Result<Payload, Status> {
     let success = parts.map(|part| op(request_op::Request::RequestDeleteRange(part))).into();
     let txn = TxnRequest { success, ..TxnRequest::default() };
-    let (revision, reply) = propose(context, Some(permit), request_of(txn)).await?;
-    noted::applied(context, permit, (revision, &reply), || log_request!(delete_range, whole));
+    let entry = Entry::new(context, Some(permit), request_of(txn))?;
+    let (revision, reply) = entry.apply(context, Some(permit)).await?;
+    let logged = || log_request!(delete_range, whole.clone());
+    noted::applied(context, permit, (revision, &reply), logged);
     let Reply::Txn(txn) = reply else {
         unreachable!("a transaction is answered by one, not {reply:?}")
     };
-    let (mut deleted, mut prev) = (0, Vec::new());
+    let (mut deleted, mut before) = (0, None);
     for (_, reply) in txn.responses {
-        if let Reply::DeleteRange { deleted: count, prev: records } = reply {
-            deleted += count;
-            prev.extend(records);
+        match reply {
+            Reply::DeleteRange { deleted: count, .. } => deleted += count,
+            Reply::Unread { at, deleted: count } => {
+                before.get_or_insert(at);
+                deleted += count;
+            }
+            _ => unreachable!("the transaction has only deletions"),
         }
     }
-    Ok(encode::reply(&context.header(revision), &Reply::DeleteRange { deleted, prev }))
+    let Some(at) = before else {
+        let reply = Reply::DeleteRange { deleted, prev: Vec::new() };
+        return Ok(encode::reply(&context.header(revision), &reply));
+    };
+    let reader = context.reader().hiding(&reserved::KEYS);
+    let unread = reader.unread_deletion(whole, Reply::Unread { at, deleted });
+    with_records(context, permit, revision, unread).await
 }
 
 pub(crate) async fn txn(
-    context: &Context,
+    context: &Rc<Context>,
     permit: &Permit<'_>,
     request: TxnRequest,
 ) -> Result<Payload, Status> {
@@ -308,15 +356,17 @@ pub(crate) async fn txn(
     if took > context.options.slow_apply {
         let response = answer.as_ref().map_or_else(
             |_refused| String::new(),
-            |(revision, reply, _held)| slow_log::txn_response(*revision, reply),
+            |answer| {
+                let header = context.header(answer.revision);
+                let size = slow_log::response_size(answer.payload.message_len(), &header);
+                slow_log::txn_response(&answer.records, size)
+            },
         );
         let status = answer.as_ref().err();
         log_slow_read(context, took, "read-only txn ", &redact::txn(&request), (&response, status));
     }
-    let succeeded = answer.as_ref().ok().map(|(_, reply, _)| reply.succeeded);
-    let answer = answer.map(|(revision, reply, held)| {
-        encode::reply(&context.header(revision), &Reply::Txn(reply)).holding(held)
-    });
+    let succeeded = answer.as_ref().ok().map(|answer| answer.succeeded);
+    let answer = answer.map(|answer| answer.payload);
     slow_log::log_call(context, permit, || {
         let len = answer.as_ref().map_or(0, Payload::message_len);
         Content::of_txn(&request, succeeded, len)
@@ -355,10 +405,10 @@ async fn check_compares_of_v2(context: &Context, permit: &Permit<'_>) -> Result<
 }
 
 async fn read_only_txn(
-    context: &Context,
+    context: &Rc<Context>,
     permit: &Permit<'_>,
     request: &Arc<TxnRequest>,
-) -> Result<(i64, TxnReply, Option<Reservation>), Status> {
+) -> Result<ReadTxn, Status> {
     if !is_serializable(request) {
         context.read_index().await?;
     }
@@ -370,15 +420,26 @@ async fn read_only_txn(
     } else {
         context.reader().clone()
     };
-    let mut account = permit.responses().account();
-    let request = Arc::clone(request);
-    let answer = context
-        .read_blocking_for(permit.client(), move || {
-            // Twice: as records, and as the message.
-            let (revision, reply) = reader.txn(&request, &mut |bytes| account.take(2 * bytes))?;
-            Ok((revision, reply, account.close()))
-        })
-        .await;
+    let (request, account) = (Arc::clone(request), permit.responses().account());
+    let read = move || {
+        let (revision, unread) = reader.begin_txn(&request)?;
+        Ok((revision, large_response::read_short(&unread, account)?, unread))
+    };
+    let answer = async {
+        let (revision, short, unread) = context.read_blocking_for(permit.client(), read).await?;
+        let succeeded = matches!(unread.reply(), Reply::Txn(txn) if txn.succeeded);
+        let (payload, records) = if let Some((reply, held)) = short {
+            let payload = encode::reply(&context.header(revision), &reply).holding(held);
+            (payload, slow_log::range_counts(&reply))
+        } else {
+            let (reply, pagers) = (unread.reply(), unread.pagers());
+            let paged = large_response::respond(context, Some(permit), revision, reply, pagers);
+            let (payload, measures) = Box::pin(paged).await?;
+            (payload, measures.iter().map(|measure| measure.records).collect())
+        };
+        Ok(ReadTxn { payload, revision, succeeded, records })
+    };
+    let answer = answer.await;
     right.confirm(context).and(answer)
 }
 
@@ -394,6 +455,16 @@ pub(crate) async fn compact(
         maintenance::wait_for_compaction(context, revision).await?;
     }
     Ok(payload)
+}
+
+/// The response to a read-only transaction, and what a log line about it needs.
+#[derive(Debug)]
+struct ReadTxn {
+    payload: Payload,
+    revision: i64,
+    succeeded: bool,
+    /// For each range, the keys in its response.
+    records: Vec<usize>,
 }
 
 /// The response to a range, and what a log line about it needs.

@@ -9,19 +9,18 @@ use std::rc::Rc;
 use machine::{Page, RangeReply};
 use proto::etcdserverpb::RangeRequest;
 use rpc::api::errors;
-use rpc::api::payload::{Payload, field_len, put_field};
 use rpc::api::status::Status;
 use rpc::api::streams::{Disconnected, ResponseStream};
-use rpc::budget::{FREE_BYTES, Reservation};
+use rpc::budget::FREE_BYTES;
 
+use super::encode::held_list;
+use super::message::Message;
+use super::pages::{self, PAGE_ROOM_BYTES, PageReader};
 use crate::admission::access::ReadRight;
 use crate::admission::{Permit, reserved, validate};
 use crate::context::Context;
-use crate::kv::encode;
-use crate::kv::large_range::{PageReader, open_pager};
+use crate::into_status::IntoStatus;
 
-/// How often a chunk is in memory until it is sent: as records, as `RangeResponse`, and wrapped.
-const COPIES: usize = 3;
 /// Pages of small records are joined up to this size.
 const CHUNK_BYTES_MIN: usize = 128 << 10;
 
@@ -42,32 +41,38 @@ pub(crate) async fn stream(
         } else {
             Cow::Borrowed(context.reader())
         };
-    let (pager, mut account) = open_pager(context, &reader, &request, Some(permit)).await?;
-    account.shrink_to(pager.bytes_held());
-    let _pager_held = account.close();
+    let pager = reader.pager(&request).map_err(IntoStatus::into_status)?;
     let header_revision = pager.header_revision();
-    let mut pages = PageReader::new(pager, context, Some(permit));
+    let (mut lists, budget) = ([PageReader::new(pager, context, Some(permit))], permit.responses());
+    let mut account = pages::prepare(&mut lists, budget, 0).await?;
+    let (mut chunk, bytes) = read_chunk(&mut lists[0]).await?;
+    let room = if chunk.end.is_some() { bytes } else { PAGE_ROOM_BYTES };
+    if room > FREE_BYTES && !account.take(room) {
+        drop(chunk);
+        account = pages::rewind(&mut lists, budget, account, room).await?;
+        (chunk, _) = read_chunk(&mut lists[0]).await?;
+    }
     loop {
-        let (Page { kvs, end }, held) = read_chunk(context, permit, &mut pages).await?;
         right.confirm(context)?;
+        let Page { kvs, end } = chunk;
         let (more, count) = end.unwrap_or_default();
-        let reply = RangeReply { kvs, more, count };
+        let header = end.map(|_| context.header(header_revision));
+        let range =
+            Message::of_list(header.as_ref(), 0, held_list(RangeReply { kvs, more, count }));
+        let mut message = Message::default();
+        message.put_message(1, range);
+        out.send(message.into_pieces(None)).await.map_err(|Disconnected| errors::CANCELED)?;
         if end.is_some() {
-            let header = context.header(header_revision);
-            return send(out, encode::range(&header, reply, None), held).await;
+            // The room was needed until here.
+            drop(account);
+            return Ok(());
         }
-        let part = encode::range_part(&reply);
-        drop(reply);
-        send(out, part, held).await?;
+        (chunk, _) = read_chunk(&mut lists[0]).await?;
     }
 }
 
-/// Reads the next chunk; also returns the memory reserved for it.
-async fn read_chunk(
-    context: &Context,
-    permit: &Permit<'_>,
-    pages: &mut PageReader,
-) -> Result<(Page, Option<Reservation>), Status> {
+/// Reads the next chunk; also returns its size.
+async fn read_chunk(pages: &mut PageReader) -> Result<(Page, usize), Status> {
     let mut chunk = Page { kvs: Vec::new(), end: None };
     let mut bytes = 0;
     while bytes < CHUNK_BYTES_MIN && chunk.end.is_none() {
@@ -76,24 +81,5 @@ async fn read_chunk(
         chunk.kvs.extend(page.kvs);
         chunk.end = page.end;
     }
-    if COPIES * bytes <= FREE_BYTES {
-        return Ok((chunk, None));
-    }
-    let held = context.reserve_response(permit.responses(), COPIES * bytes).await?;
-    Ok((chunk, Some(held)))
-}
-
-/// Wraps an encoded `RangeResponse` into a `RangeStreamResponse` and sends it.
-async fn send(
-    out: &mut impl ResponseStream,
-    range: Payload,
-    held: Option<Reservation>,
-) -> Result<(), Status> {
-    let range = range.into_message().await?;
-    let payload = Payload::build(field_len(1, range.len()), |buffer| {
-        put_field(1, range.len(), buffer);
-        buffer.extend_from_slice(&range);
-    });
-    drop(range);
-    out.send(payload.holding(held)).await.map_err(|Disconnected| errors::CANCELED)
+    Ok((chunk, bytes))
 }

@@ -205,7 +205,7 @@ async fn enter(
             let read = entry
                 .read_records(&context, Some(&permit), reply, permit.responses().account())
                 .await;
-            match read.map_err(as_recipe_error)?.0 {
+            match read.map_err(as_recipe_error)? {
                 Reply::Txn(txn) => first_record(txn.responses.into_iter().next())?,
                 other => unreachable!("a transaction is answered by one, not {other:?}"),
             }

@@ -174,7 +174,7 @@ impl Auth {
 
     /// Returns a role.
     pub async fn role(&self, name: &str) -> Result<Counted<String>, Refusal> {
-        counted(&self.context, &self.permit, async || {
+        counted(&self.permit, async || {
             let role = self.open().await?.role(name).await?;
             let text = go_json(&role.ok_or_else(|| Refusal::no_role(name))?);
             let bytes = text.len();
@@ -254,7 +254,7 @@ impl Auth {
         make: impl AsyncFnOnce(&Store<'_>) -> Result<String, Refusal>,
     ) -> Result<Counted<String>, Refusal> {
         let store = self.open().await?;
-        let held = self.context.reserve_response(self.permit.responses(), ROOM_BYTES).await?;
+        let held = self.permit.responses().reserve_response(ROOM_BYTES).await?;
         Ok(Counted { value: make(&store).await?, held: Some(held) })
     }
 
@@ -268,7 +268,7 @@ impl Auth {
         let deadline = context.now().0 + context.options.request_timeout;
         while context.now().0 <= deadline {
             context.read_index().await?;
-            let composed = counted(context, &self.permit, async || {
+            let composed = counted(&self.permit, async || {
                 let store = self.open().await?;
                 let Composed { ops: mut success, enables, is_new, text } = compose(&store).await?;
                 let is_removal = success.iter().any(|op| {

@@ -143,7 +143,7 @@ impl Writer {
     /// Composes the transaction, if the client may make the change. It has no effect if the user or its role is changed before.
     async fn compose(&self, conflicts: u32) -> Result<Counted<Plan>, Error> {
         let own: usize = self.change.operation.value_lengths().iter().sum();
-        counted(&self.context, &self.access.permit, async || {
+        counted(&self.access.permit, async || {
             let tree = Tree::current(&self.context);
             let unchanged = self.access.check(&tree, &self.change.path, true).await?;
             let mut plan = compose(&tree, &self.change, conflicts).await?;
@@ -181,7 +181,7 @@ impl Writer {
             applied.as_ref().map_or_else(|status| !is_refused(status), Option::is_some);
         drop((held, room));
         let Some(applied) = applied? else { return Ok(None) };
-        let event = counted(context, permit, async || {
+        let event = counted(permit, async || {
             let former = former_records(context, &applied).await?;
             let event = event(plan.action, plan.written.as_ref(), &former, applied.revision)?;
             let bytes = event.as_ref().filter(|_| self.has_nodes).map_or(0, Event::room);
@@ -236,7 +236,7 @@ fn transaction(context: &Context, plan: &mut Plan, expiration: Expiration) -> Tx
 async fn former_records(context: &Context, applied: &Applied) -> Result<Vec<KeyValue>, Status> {
     let mut reply = applied.reply.clone();
     if !reply.is_complete() {
-        reply = applied.entry.read_records(context, None, reply, Account::unbounded()).await?.0;
+        reply = applied.entry.read_records(context, None, reply, Account::unbounded()).await?;
     }
     let Reply::Txn(txn) = reply else { unreachable!("a transaction is answered by one") };
     let former = txn.responses.into_iter().flat_map(|(_, reply)| match reply {

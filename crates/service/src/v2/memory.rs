@@ -5,7 +5,6 @@ use rpc::api::status::Status;
 use rpc::budget::{FREE_BYTES, Reservation};
 
 use crate::admission::Permit;
-use crate::context::Context;
 
 /// Something for a response, with memory for it and for its text.
 #[derive(Debug)]
@@ -19,7 +18,6 @@ pub struct Counted<T> {
 /// Reads something, and reserves the bytes that `read` returns with it. If they are not available, drops it, waits for them, and
 /// reads again: a request that waits holds nothing.
 pub(super) async fn counted<T, E: From<Status>>(
-    context: &Context,
     permit: &Permit<'_>,
     mut read: impl AsyncFnMut() -> Result<(T, usize), E>,
 ) -> Result<Counted<T>, E> {
@@ -34,7 +32,7 @@ pub(super) async fn counted<T, E: From<Status>>(
             return Ok(Counted { value, held: Some(held) });
         }
         drop((value, held));
-        reserved = Some(context.reserve_response(permit.responses(), bytes).await?);
+        reserved = Some(permit.responses().reserve_response(bytes).await?);
     }
 }
 

@@ -120,7 +120,7 @@ impl Nodes {
             Ok((Found { node, list, index: tree.revision }, bytes))
         };
         loop {
-            match counted(&self.context, permit, &read).await {
+            match counted(permit, &read).await {
                 // A leader's snapshot has replaced the store, so there is a newer revision.
                 Err(error) if error == errors::COMPACTED.into() => {}
                 found => return found,

@@ -15,7 +15,7 @@ use super::path::{Area, Path};
 use crate::admission::Permit;
 use crate::context::Context;
 use crate::into_status::IntoStatus;
-use crate::kv::large_range::PageReader;
+use crate::kv::pages::PageReader;
 use crate::records::{self, record_of};
 
 /// The nodes as of one revision.
@@ -174,9 +174,9 @@ impl List {
 
     /// Reads the next nodes, about a mebibyte at most. There are none only at the end.
     pub async fn next(&mut self) -> Result<Counted<Vec<Node>>, Error> {
-        let (context, permit) = (Rc::clone(&self.tree.context), Rc::clone(&self.permit));
+        let permit = Rc::clone(&self.permit);
         let (start, mut is_again) = (self.position.clone(), false);
-        counted(&context, &permit, async || {
+        counted(&permit, async || {
             if std::mem::replace(&mut is_again, true) {
                 (self.position, self.pages) = (start.clone(), None);
             }

@@ -127,7 +127,7 @@ impl Watcher {
         loop {
             while let Some(pending) = self.ready.pop_front() {
                 self.access.check_watch(&self.context, &self.path).await?;
-                let read = counted(&self.context, &self.access.permit, async || {
+                let read = counted(&self.access.permit, async || {
                     let event = pending.event(&self.context).await?;
                     let bytes = event.as_ref().map_or(0, Event::room);
                     Ok::<_, Status>((event, bytes))

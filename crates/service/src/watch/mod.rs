@@ -13,7 +13,9 @@ use std::task::{self, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use machine::watch::{self, Answer, Body, CatchUp, Header, Hub, StreamId, StreamStats};
+use machine::watch::{
+    self, Answer, Body, CatchUp, Header, Hub, LongEvents, Part, StreamId, StreamStats,
+};
 use machine::{EventBatch, Reader};
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request};
 use proto::mvccpb::KeyValue;
@@ -27,13 +29,14 @@ use rpc::fair_queue::{self, Cost};
 use rpc::future::LocalFuture;
 use rpc::pressure::Level;
 
-use crate::admission::Permit;
 use crate::admission::require_leader::leader_lost;
+use crate::admission::{Permit, reserved};
 use crate::context::{Context, Options};
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
 use crate::inspect::count::{Measured, count};
 
+mod long;
 mod progress;
 mod rights;
 
@@ -142,11 +145,15 @@ pub(crate) fn pump(context: &Rc<Context>) {
     }
 }
 
-async fn read_history(context: Rc<Context>, catch_up: CatchUp) {
-    // What is read stays in memory until the slowest client has taken it.
+/// Precedes a read of history, which stays in memory until the slowest client has taken it.
+async fn wait_for_memory(context: &Context) {
     while context.check_memory(Level::Critical).is_err() {
         context.sleep(MEMORY_PAUSE).await;
     }
+}
+
+async fn read_history(context: Rc<Context>, catch_up: CatchUp) {
+    wait_for_memory(&context).await;
     let reader = context.reader().clone();
     let read = {
         let reader = reader.clone();
@@ -421,23 +428,26 @@ impl OpenStream {
             let started = self.context.now();
             let (mut bytes, mut events) = (0, 0);
             while bytes < TURN_BYTES
-                && let Some(answer) = self.next_answer()
+                && let Some(mut answer) = self.next_answer()
             {
-                let answer = if answer.events().iter().any(is_of_v2)
-                    && crate::admission::reserved::is_guarded(&self.context)
+                if let Body::Long(long) = &answer.body {
+                    Box::pin(async {
+                        let sent = out.send_all(&mut turn).await;
+                        sent.map_err(|Disconnected| errors::WATCH_CANCELED)?;
+                        self.pages(permit, v2_sight, long).await?.send(&answer, &header, out).await
+                    })
+                    .await?;
+                    continue;
+                }
+                if answer.events().iter().any(is_of_v2)
+                    && Box::pin(v2_sight.is_hidden(&self.context, permit)).await?
                 {
-                    Box::pin(v2_sight.filter(&self.context, permit, answer)).await?
-                } else {
-                    Some(answer)
-                };
-                let Some(answer) = answer else { continue };
+                    let Some(visible) = answer.without(is_of_v2) else { continue };
+                    answer = visible;
+                }
                 events += answer.events().len();
                 for part in answer.parts(&header, bytes_max) {
-                    let payload = Payload::whole_or_pieces(
-                        part.encoded_len(),
-                        |buffer| part.encode(buffer),
-                        |frame| part.pieces(frame),
-                    );
+                    let payload = payload_of(part);
                     bytes += payload.message_len();
                     turn.push(payload);
                 }
@@ -452,6 +462,21 @@ impl OpenStream {
             // etcd observes each response, we those that are sent together.
             self.context.thread_stats().watch.sent(events, self.context.since(started));
         }
+    }
+
+    async fn pages(
+        &self,
+        permit: &Permit<'_>,
+        v2_sight: &mut V2Sight,
+        long: &Arc<LongEvents>,
+    ) -> Result<long::Pages, Status> {
+        let context = &self.context;
+        let mut reader = context.reader().clone();
+        if v2_sight.is_hidden(context, permit).await? {
+            reader = reader.hiding(&reserved::KEYS);
+        }
+        let workers = context.workers.lists.shared_by(permit.client().lists());
+        Ok(long::Pages::new(context, workers, Arc::clone(long), reader))
     }
 
     fn next_answer(&self) -> Option<Answer> {
@@ -471,6 +496,14 @@ impl Drop for OpenStream {
         }
         note_stats(&self.context, &watches);
     }
+}
+
+fn payload_of(part: Part<'_>) -> Payload {
+    Payload::whole_or_pieces(
+        part.encoded_len(),
+        |buffer| part.encode(buffer),
+        |frame| part.pieces(frame),
+    )
 }
 
 fn header(context: &Context) -> Header {
@@ -507,6 +540,7 @@ impl Subscription {
                 Body::Refused(_) | Body::Canceled | Body::Compacted { .. } => {
                     return None;
                 }
+                Body::Long(_) => unreachable!("a subscription gets a long revision in part"),
                 Body::Events(events) => {
                     return events.as_slice().iter().map(event).collect();
                 }

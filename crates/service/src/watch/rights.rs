@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use machine::AuthStatus;
-use machine::watch::{Answer, Delivered, Refused, StreamId};
+use machine::watch::{Delivered, Refused, StreamId};
 use proto::etcdserverpb::WatchCreateRequest;
 use rpc::api::status::Status;
 
@@ -147,19 +147,20 @@ fn check_all(context: &Rc<Context>) {
 pub(super) struct V2Sight(Option<Box<((AuthStatus, Version), bool)>>);
 
 impl V2Sight {
-    /// Leaves out the events of the v2 API if the client may not see them now.
-    pub(super) async fn filter(
+    /// Returns whether the client may not see the events of the v2 API now.
+    pub(super) async fn is_hidden(
         &mut self,
         context: &Context,
         permit: &Permit<'_>,
-        answer: Answer,
-    ) -> Result<Option<Answer>, Status> {
+    ) -> Result<bool, Status> {
+        if !reserved::is_guarded(context) {
+            return Ok(false);
+        }
         let users = (context.reader().auth().status(), Version::current(context));
-        let is_hidden = match self.0.as_deref() {
+        Ok(match self.0.as_deref() {
             Some((checked, is_hidden)) if *checked == users => *is_hidden,
             _ => self.0.insert(Box::new((users, reserved::is_hidden(context, permit).await?))).1,
-        };
-        Ok(if is_hidden { answer.without(is_of_v2) } else { Some(answer) })
+        })
     }
 }
 

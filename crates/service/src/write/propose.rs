@@ -1,13 +1,13 @@
 //! Proposes requests and waits until they are applied.
 
 use bytes::Bytes;
-use machine::{Author, Outcome, Pin, ReadError, Reply, RequestKind};
+use machine::{Author, Outcome, Pin, Refusal, Reply, RequestKind, UnreadReply};
 use node::{Failure, Now};
 use prost::Message;
 use proto::etcdserverpb::{InternalRaftRequest, RequestHeader, TxnRequest, request_op};
 use rpc::api::errors;
 use rpc::api::status::Status;
-use rpc::budget::{Account, Reservation};
+use rpc::budget::Account;
 use rpc::fair_queue::{self, Cost};
 
 use crate::admission::access::ReadRight;
@@ -43,8 +43,27 @@ pub(crate) fn propose(
 ) -> impl Future<Output = Result<(i64, Reply), Status>> {
     let entry = Entry::new(context, permit, request);
     async move {
-        let (revision, reply, _held) = entry?.apply(context, permit).await?;
+        let entry = entry?;
+        let (revision, mut reply) = entry.apply(context, permit).await?;
+        if !reply.is_complete() {
+            let account = permit.map_or(&context.options.responses, Permit::responses).account();
+            reply = Box::pin(entry.read_records(context, permit, reply, account)).await?;
+        }
         Ok((revision, reply))
+    }
+}
+
+/// Turns the error of reading a reply's records into one that says that the write was applied.
+pub(crate) fn as_applied(status: Status) -> Status {
+    if status == errors::NO_ANSWER_ROOM {
+        errors::APPLIED_WITHOUT_ANSWER
+    } else if status == Refusal::Compacted.into_status() {
+        errors::APPLIED_THEN_COMPACTED
+    } else {
+        Status::new(
+            status.code,
+            format!("the request was applied, but its response failed: {}", status.message),
+        )
     }
 }
 
@@ -129,22 +148,15 @@ impl Entry {
         Ok(Self { kind: kind(&request), id, data: data.into(), reads_v2, ops, _pin: pin })
     }
 
-    /// Waits until the entry is applied here. Returns the revision, the reply, and the memory that is reserved for it.
+    /// Waits until the entry is applied here. Returns the revision and the reply, which may lack records.
     pub(crate) async fn apply(
         &self,
         context: &Context,
         permit: Option<&Permit<'_>>,
-    ) -> Result<(i64, Reply, Option<Reservation>), Status> {
+    ) -> Result<(i64, Reply), Status> {
         let Outcome { revision, result, .. } =
             self.outcome(context, permit).await.map_err(IntoStatus::into_status)?;
-        let reply = result.map_err(IntoStatus::into_status)?;
-        if reply.is_complete() {
-            return Ok((revision, reply, None));
-        }
-        let budget = permit.map_or(&context.options.responses, Permit::responses);
-        let (reply, held) =
-            Box::pin(self.read_records(context, permit, reply, budget.account())).await?;
-        Ok((revision, reply, held))
+        Ok((revision, result.map_err(IntoStatus::into_status)?))
     }
 
     /// Waits for the outcome, whose reply may lack records. After most failures the request may still be applied.
@@ -191,31 +203,34 @@ impl Entry {
         Cost { units: 1 + bytes / BYTES_PER_UNIT + self.ops as usize / OPS_PER_UNIT, bytes }
     }
 
-    /// Reads the records that the reply of the outcome lacks.
+    /// Prepares to read the records that the reply of the outcome lacks.
+    pub(crate) async fn unread_reply(
+        &self,
+        context: &Context,
+        permit: Option<&Permit<'_>>,
+        reply: Reply,
+    ) -> Result<UnreadReply, Status> {
+        Ok(match permit.filter(|_| self.reads_v2) {
+            Some(permit) => {
+                Box::pin(reserved::reader(context, permit)).await?.unread_reply(&self.data, reply)
+            }
+            None => context.reader().unread_reply(&self.data, reply),
+        })
+    }
+
+    /// Reads these records, for a request that the member has composed, and that asks for few.
     pub(crate) async fn read_records(
         &self,
         context: &Context,
         permit: Option<&Permit<'_>>,
         reply: Reply,
         mut account: Account,
-    ) -> Result<(Reply, Option<Reservation>), Status> {
-        let unread = match permit.filter(|_| self.reads_v2) {
-            Some(permit) => {
-                Box::pin(reserved::reader(context, permit)).await?.unread_reply(&self.data, reply)
-            }
-            None => context.reader().unread_reply(&self.data, reply),
-        };
+    ) -> Result<Reply, Status> {
+        let unread = self.unread_reply(context, permit, reply).await?;
         let is_resident = unread.is_resident();
-        let read = move || {
-            // Twice: as records, and as the message.
-            let reply = unread.read(&mut |bytes| account.take(2 * bytes))?;
-            Ok((reply, account.close()))
-        };
-        match if is_resident { read() } else { context.workers.short.run(read).await? } {
-            Err(ReadError::NoRoom) => Err(errors::APPLIED_WITHOUT_ANSWER),
-            Err(ReadError::Refused(_)) => Err(errors::APPLIED_THEN_COMPACTED),
-            read => context.check_read(read),
-        }
+        let mut read = move || unread.read(&mut |bytes| account.take(bytes));
+        let read = if is_resident { read() } else { context.workers.short.run(read).await? };
+        context.check_read(read).map_err(as_applied)
     }
 }
 

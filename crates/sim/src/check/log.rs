@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use machine::watch::Omitted;
 use machine::{EventBatch, Outcome, Reader, Record, Refusal};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
@@ -380,6 +381,13 @@ impl Checker {
         let covered = changes.iter().take_while(|change| change.main <= batch.last());
         let mut events = batch.events().iter();
         for change in covered {
+            let revision = machine::Revision::new(change.main, change.sub);
+            let is_of = |it: &&Omitted| it.from.main == change.main && it.from <= revision;
+            if let Some(Omitted { first_key, last_key, .. }) = batch.omitted().iter().find(is_of) {
+                let is_announced = (&first_key[..]..=&last_key[..]).contains(&&change.kv.key[..]);
+                check(is_announced, || format!("{change:?} is omitted without notice"))?;
+                continue;
+            }
             let Some(event) = events.next() else {
                 return Err(Violation(format!("the event of {change:?} is missing")));
             };

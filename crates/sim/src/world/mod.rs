@@ -181,6 +181,8 @@ pub struct Summary {
     pub counts: Counts,
     /// Number of processes ended by a fault.
     pub faults: u32,
+    /// Those of them between two slices of an entry.
+    pub crashes_within_entries: u32,
     /// Number of starts that failed because of a fault.
     pub failed_starts: u32,
     /// The last revision.

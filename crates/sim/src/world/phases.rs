@@ -181,6 +181,25 @@ impl World {
         self.apply_fault(member, fault);
     }
 
+    /// May bring a crash of the scenario forward to now, if the member is between two slices of an
+    /// entry. That lasts microseconds, which a crash at a random time would never hit.
+    pub(super) fn maybe_crash_within_entry(&mut self, member: usize) {
+        let process = self.members[member].process.as_ref();
+        if !process.is_some_and(|it| it.node.machine().has_unfinished()) || !self.is_working() {
+            return;
+        }
+        let is_crash = |fault: &Fault| matches!(fault, Fault::Kill | Fault::Crash);
+        let Some(place) = self.scenario.faults.iter().position(is_crash) else { return };
+        if self.rng.chance(10) {
+            let fault = self.scenario.faults.remove(place);
+            self.trace.line(self.queue.now(), || {
+                format!("fault within an entry: m{} {fault:?}", member + 1)
+            });
+            self.summary.crashes_within_entries += 1;
+            self.apply_fault(member, fault);
+        }
+    }
+
     fn apply_fault(&mut self, member: usize, fault: Fault) {
         let now = self.queue.now();
         let disk = &self.members[member].disk;

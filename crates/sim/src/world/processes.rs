@@ -158,7 +158,9 @@ impl World {
         if goes_down {
             self.close_connections(member);
         }
-        self.carry_out(member, effects)
+        self.carry_out(member, effects)?;
+        self.maybe_crash_within_entry(member);
+        Ok(())
     }
 
     pub(super) fn carry_out(&mut self, member: usize, effects: Effects) -> Result<(), Violation> {

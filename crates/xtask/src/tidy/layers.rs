@@ -33,6 +33,7 @@ const LAYERS: [Crate; 7] = [
             &["recovery_pipeline"],
             &["options"],
             &["apply", "checkpoint"],
+            &["commit"],
             &["backend_job", "proposed", "recover", "replay", "unread_reply"],
             &["snapshot"],
             &["reader"],

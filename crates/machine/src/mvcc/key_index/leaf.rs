@@ -239,9 +239,12 @@ impl Leaf {
             visit.walk.look_at(1);
             key.truncate(entry.shared);
             key.extend_from_slice(self.suffix(&entry));
+            let found_at = |at| visit.histories.found(self.stored(&entry), at);
             if end.is_some_and(|end| *key >= *end) {
                 flow = ControlFlow::Break(());
-            } else if let Some(found) = visit.histories.found(self.stored(&entry), visit.at) {
+            } else if let Some(found) = found_at(visit.at)
+                && visit.deleted_by.and_then(found_at).is_none()
+            {
                 flow = (visit.visitor)(&key, found);
             }
         }

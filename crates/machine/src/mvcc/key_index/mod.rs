@@ -25,7 +25,7 @@ mod scripts;
 #[cfg(test)]
 mod tests;
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 
 pub(crate) use revisions::{RevisionCursor, RevisionSet};
 pub(crate) use saved::{LeasedKeys, Loader};
@@ -141,6 +141,8 @@ pub(crate) type ChangeVisitor<'a> = dyn FnMut(&[u8], Revision, bool) -> ControlF
 /// A walk that reads a range.
 struct Visit<'a> {
     at: Revision,
+    /// If set, only the keys that no longer exist at this revision are visited.
+    deleted_by: Option<Revision>,
     histories: &'a Histories,
     walk: Walk,
     visitor: &'a mut dyn FnMut(&[u8], Found) -> ControlFlow<()>,
@@ -221,10 +223,35 @@ impl KeyIndex {
     ) -> Option<Vec<u8>> {
         let bounds = bounds(start, end)?;
         let (walk, visitor) = (Walk::of(keys_max), &mut visitor);
-        let mut visit = Visit { at, histories: &self.histories, walk, visitor, key: Vec::new() };
+        let histories = &self.histories;
+        let mut visit = Visit { at, deleted_by: None, histories, walk, visitor, key: Vec::new() };
         // The caller knows whether `visit` has ended the walk.
         let _stopped = self.root.visit(bounds, &mut visit);
         visit.walk.next
+    }
+
+    /// Visits the changes at `revisions`, which must be deletions of ascending keys from `start`
+    /// on, within one main revision. `visitor` gets the key, its tombstone and its last put.
+    pub(crate) fn deleted(
+        &self,
+        start: &[u8],
+        revisions: RangeInclusive<Revision>,
+        mut visitor: impl FnMut(&[u8], Revision, Revision),
+    ) {
+        let (mut next, last) = revisions.into_inner();
+        let mut visit = Visit {
+            at: Revision::new(next.main, next.sub - 1),
+            deleted_by: Some(last),
+            histories: &self.histories,
+            walk: Walk::of(usize::MAX),
+            visitor: &mut |key, found| {
+                visitor(key, next, found.modified);
+                next = next.next();
+                if next > last { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            },
+            key: Vec::new(),
+        };
+        let _stopped = self.root.visit((Some(start), None), &mut visit);
     }
 
     /// Visits all changes after the given one, by key and then by revision, until `visitor` breaks.

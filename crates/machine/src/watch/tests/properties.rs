@@ -62,6 +62,7 @@ fn bounds() -> impl Strategy<Value = Options> {
             recent_bytes_max: recent,
             catch_up_watchers_max: watchers,
             catch_up_bytes_max: catch_up + 1,
+            ..Options::default()
         },
     )
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::mvccpb;
 
-use crate::watch::{Event, EventBatch, EventKind, History, HistoryBounds};
+use crate::watch::{Event, EventKind, History, HistoryBounds, HistoryPiece};
 use crate::{Fault, ReadError, Record, Refusal, Revision};
 
 /// One version of a key: `None` for a deletion.
@@ -107,25 +107,28 @@ impl History for Store {
         self.compacted.get()
     }
 
-    fn read(&self, from: i64, to: i64, bounds: HistoryBounds) -> Result<EventBatch, ReadError> {
-        if from < self.compacted.get() {
+    fn read(
+        &self,
+        from: Revision,
+        to: i64,
+        bounds: HistoryBounds,
+    ) -> Result<HistoryPiece, ReadError> {
+        if from.main < self.compacted.get() {
             return Err(Refusal::Compacted.into());
         }
         if let Some(revision) = self.compact_when_read.take() {
             self.compacted.set(revision.max(self.compacted.get()));
         }
-        let mut batch = EventBatch::new(from);
-        for (place, (&main, events)) in self.events.range(from..=to).enumerate() {
-            if place > 0 && (place >= bounds.revisions_max || batch.bytes() >= bounds.bytes_max) {
-                return Ok(batch);
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        let all = self.events.range(from.main..=to).flat_map(|(_, events)| events);
+        for event in all.filter(|event| event.revision >= from) {
+            if events.len() >= bounds.events_max || bytes >= bounds.bytes_max {
+                return Ok(HistoryPiece { events, next: event.revision });
             }
-            for event in events {
-                batch.push(Event { previous: None, ..event.clone() });
-            }
-            batch.cover(main);
+            bytes += event.record.len();
+            events.push(Event { previous: None, ..event.clone() });
         }
-        batch.cover(to);
-        Ok(batch)
+        Ok(HistoryPiece { events, next: Revision::new(to + 1, 0) })
     }
 
     fn before(&self, key: &[u8], main: i64) -> Result<Option<Record>, ReadError> {
