@@ -541,11 +541,7 @@ impl Member {
             Some(Stop::Paused) => {
                 Err(Exit::member_stopped("another cluster lists this member".to_owned()))
             }
-            Some(Stop::Fault(machine::Fault::Storage(full @ storage::Fault::Full { .. }))) => {
-                let remedy = "then restart (with --max-wals 1 to remove old log segments)";
-                Err(Exit::member_stopped(format!("{full}, {remedy}")))
-            }
-            Some(Stop::Fault(fault)) => Err(Exit::member_stopped(fault.to_string())),
+            Some(Stop::Fault(fault)) => Err(failed(&fault)),
             Some(Stop::LostEntries(lost)) => Err(Exit::member_stopped(lost.to_string())),
             Some(Stop::Differs(difference)) => Err(Exit::member_stopped(difference.to_string())),
             Some(Stop::Stalled(waited)) => Err(stalled(waited)),
@@ -674,6 +670,16 @@ fn stalled(waited: Duration) -> Exit {
          the device and its file system, then start the member again",
         waited.as_secs()
     ))
+}
+
+fn failed(fault: &machine::Fault) -> Exit {
+    let remedy = match fault {
+        machine::Fault::Storage(storage::Fault::Full { .. }) => {
+            ", then restart (with --max-wals 1 to remove old log segments)"
+        }
+        _ => "",
+    };
+    Exit::member_stopped(format!("{fault}{remedy}"))
 }
 
 fn no_thread(error: impl std::fmt::Display) -> Exit {

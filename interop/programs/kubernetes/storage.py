@@ -79,7 +79,9 @@ def build() -> None:
 
     overlay = CACHE / "overlay.json"
     replaced = SOURCE / "pkg/storage/etcd3/testserver/test_server.go"
-    overlay.write_text(json.dumps({"Replace": {str(replaced): str(HERE / "testserver/process.go")}}))
+    added = SOURCE / "pkg/storage/etcd3/mixed_sizes_test.go"
+    files = {replaced: HERE / "testserver/process.go", added: HERE / "testdata" / added.name}
+    overlay.write_text(json.dumps({"Replace": {str(theirs): str(ours) for theirs, ours in files.items()}}))
     go("vet", modfile, "./...")
     for name, package in PACKAGES.items():
         go("test", "-c", "-vet=off", modfile, f"-overlay={overlay}", "-o", f"{CACHE / name}.test", f"{MODULE}/{package.path}")

@@ -301,7 +301,9 @@ impl WriteTxn<'_> {
             state.tail.push(Slot::Outlined(Box::new(Outline::Deletions(deletions))));
             drop(state);
             self.store.events.omit(first, first_key, last_key);
-            outlined.iter().for_each(|key| self.deleted(key));
+            for key in outlined {
+                self.deleted(key);
+            }
         }
         cursor.deleted += i64::try_from(keys.len()).expect("they are in memory");
     }

@@ -100,7 +100,8 @@ impl Hub {
                 && watcher.span.overlaps(first, last)
         };
         let concerned = self.watchers.iter().filter(|(_, watcher)| is_concerned(watcher));
-        for slot in concerned.map(|(key, _)| slot(key)).collect::<Vec<_>>() {
+        let slots: Vec<_> = concerned.map(|(key, _)| slot(key)).collect();
+        for slot in slots {
             self.unsync(slot, revision);
             self.queue_unsynced(slot);
         }

@@ -42,7 +42,10 @@ impl History for Reader {
         let bounds = Bounds { records_max: bounds.events_max, bytes_max: bounds.bytes_max };
         let piece = history::piece(&shared, from, to, bounds)?;
         let events = piece.entries.iter().map(event).collect::<Result<_, _>>()?;
-        Ok(HistoryPiece { events, next: piece.next.unwrap_or(from.max(Revision::new(to + 1, 0))) })
+        Ok(HistoryPiece {
+            events,
+            next: piece.next.unwrap_or_else(|| from.max(Revision::new(to + 1, 0))),
+        })
     }
 
     fn next_change(&self, key: &[u8], from: i64) -> i64 {

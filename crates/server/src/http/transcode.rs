@@ -193,6 +193,16 @@ mod tests {
     }
 
     /// The oracle is the library's converter, which needs the whole message.
+    fn transcode(mut transcoder: Transcoder, encoded: &[u8], piece_len: usize) -> String {
+        let mut text = transcoder.push(&[]).unwrap();
+        for piece in encoded.chunks(piece_len) {
+            assert!(!transcoder.has_ended());
+            text += &transcoder.push(piece).unwrap();
+        }
+        assert!(transcoder.has_ended());
+        text
+    }
+
     #[test]
     fn pieces_of_every_response_make_the_text_of_the_whole() {
         let is_etcds = |method: &&Method| {
@@ -209,13 +219,7 @@ mod tests {
                 message.serialize_with_options(serializer, &options).unwrap();
                 let encoded = message.encode_to_vec();
                 for piece_len in [1, 7, usize::MAX >> 1] {
-                    let mut transcoder = shape.transcoder(encoded.len());
-                    let mut text = transcoder.push(&[]).unwrap();
-                    for piece in encoded.chunks(piece_len) {
-                        assert!(!transcoder.has_ended());
-                        text += &transcoder.push(piece).unwrap();
-                    }
-                    assert!(transcoder.has_ended());
+                    let text = transcode(shape.transcoder(encoded.len()), &encoded, piece_len);
                     assert_eq!(text, String::from_utf8_lossy(&whole), "{method:?}, seed {seed}");
                 }
             }

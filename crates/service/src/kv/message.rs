@@ -194,9 +194,8 @@ impl Sending {
                     if let Some(reader) = &mut records.rest {
                         let page = reader.next().await?;
                         records.read.extend(page.kvs);
-                        if page.end.is_some() {
-                            (records.rest, self.paged) = (None, self.paged - 1);
-                        }
+                        let ended = records.rest.take_if(|_| page.end.is_some());
+                        self.paged -= usize::from(ended.is_some());
                         continue;
                     }
                 }

@@ -264,15 +264,12 @@ async fn with_records(
     let read = move || (large_response::read_short(&unread, account), unread);
     let (short, unread) =
         if is_resident { read() } else { context.workers.short.run(read).await? };
-    let payload = match context.check_read(short).map_err(as_applied)? {
-        Some((reply, held)) => encode::reply(&context.header(revision), &reply).holding(held),
-        None => {
-            let (reply, pagers) = (unread.reply(), unread.pagers());
-            let paged = large_response::respond(context, Some(permit), revision, reply, pagers);
-            paged.await.map_err(as_applied)?.0
-        }
-    };
-    Ok(payload)
+    if let Some((reply, held)) = context.check_read(short).map_err(as_applied)? {
+        return Ok(encode::reply(&context.header(revision), &reply).holding(held));
+    }
+    let (reply, pagers) = (unread.reply(), unread.pagers());
+    let paged = large_response::respond(context, Some(permit), revision, reply, pagers);
+    Ok(paged.await.map_err(as_applied)?.0)
 }
 
 pub(crate) async fn delete_range(

@@ -34,7 +34,9 @@ pub(super) async fn prepare(
 ) -> Result<Account, Status> {
     let mut wanted = room;
     loop {
-        lists.iter_mut().for_each(|list| list.pager().reset());
+        for list in &mut *lists {
+            list.pager().reset();
+        }
         let mut account = budget.reserve_response(wanted).await?.into_account();
         let mut has_room = account.take(room);
         for list in &mut *lists {
@@ -60,7 +62,9 @@ pub(super) async fn rewind(
     mut account: Account,
     room: usize,
 ) -> Result<Account, Status> {
-    lists.iter_mut().for_each(|list| list.pager().rewind());
+    for list in &mut *lists {
+        list.pager().rewind();
+    }
     account.shrink_to(bytes_held(lists));
     if account.take(room) {
         return Ok(account);

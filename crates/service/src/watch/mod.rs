@@ -13,9 +13,7 @@ use std::task::{self, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use machine::watch::{
-    self, Answer, Body, CatchUp, Header, Hub, LongEvents, Part, StreamId, StreamStats,
-};
+use machine::watch::{self, Answer, Body, CatchUp, Header, Hub, Part, StreamId, StreamStats};
 use machine::{EventBatch, Reader};
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request};
 use proto::mvccpb::KeyValue;
@@ -428,23 +426,16 @@ impl OpenStream {
             let started = self.context.now();
             let (mut bytes, mut events) = (0, 0);
             while bytes < TURN_BYTES
-                && let Some(mut answer) = self.next_answer()
+                && let Some(answer) = self.next_answer()
             {
-                if let Body::Long(long) = &answer.body {
-                    Box::pin(async {
-                        let sent = out.send_all(&mut turn).await;
-                        sent.map_err(|Disconnected| errors::WATCH_CANCELED)?;
-                        self.pages(permit, v2_sight, long).await?.send(&answer, &header, out).await
-                    })
-                    .await?;
+                if matches!(answer.body, Body::Long(_)) {
+                    Box::pin(self.send_long(permit, v2_sight, &answer, &mut turn, out)).await?;
                     continue;
                 }
-                if answer.events().iter().any(is_of_v2)
-                    && Box::pin(v2_sight.is_hidden(&self.context, permit)).await?
-                {
-                    let Some(visible) = answer.without(is_of_v2) else { continue };
-                    answer = visible;
-                }
+                let is_hidden = answer.events().iter().any(is_of_v2)
+                    && Box::pin(v2_sight.is_hidden(&self.context, permit)).await?;
+                let answer = if is_hidden { answer.without(is_of_v2) } else { Some(answer) };
+                let Some(answer) = answer else { continue };
                 events += answer.events().len();
                 for part in answer.parts(&header, bytes_max) {
                     let payload = payload_of(part);
@@ -464,19 +455,25 @@ impl OpenStream {
         }
     }
 
-    async fn pages(
+    /// Sends the `earlier` responses, and then the events of a long revision.
+    async fn send_long(
         &self,
         permit: &Permit<'_>,
         v2_sight: &mut V2Sight,
-        long: &Arc<LongEvents>,
-    ) -> Result<long::Pages, Status> {
+        answer: &Answer,
+        earlier: &mut Vec<Payload>,
+        out: &mut impl ResponseStream,
+    ) -> Result<(), Status> {
+        let Body::Long(long) = &answer.body else { unreachable!("the caller has seen the kind") };
+        out.send_all(earlier).await.map_err(|Disconnected| errors::WATCH_CANCELED)?;
         let context = &self.context;
         let mut reader = context.reader().clone();
         if v2_sight.is_hidden(context, permit).await? {
             reader = reader.hiding(&reserved::KEYS);
         }
         let workers = context.workers.lists.shared_by(permit.client().lists());
-        Ok(long::Pages::new(context, workers, Arc::clone(long), reader))
+        let pages = long::Pages::new(context, workers, Arc::clone(long), reader);
+        pages.send(answer, &header(context), out).await
     }
 
     fn next_answer(&self) -> Option<Answer> {

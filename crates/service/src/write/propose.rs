@@ -54,16 +54,15 @@ pub(crate) fn propose(
 }
 
 /// Turns the error of reading a reply's records into one that says that the write was applied.
-pub(crate) fn as_applied(status: Status) -> Status {
+pub(crate) fn as_applied(mut status: Status) -> Status {
     if status == errors::NO_ANSWER_ROOM {
         errors::APPLIED_WITHOUT_ANSWER
     } else if status == Refusal::Compacted.into_status() {
         errors::APPLIED_THEN_COMPACTED
     } else {
-        Status::new(
-            status.code,
-            format!("the request was applied, but its response failed: {}", status.message),
-        )
+        status.message =
+            format!("the request was applied, but its response failed: {}", status.message).into();
+        status
     }
 }
 

@@ -257,16 +257,9 @@ impl Engine {
             self.train(path)?;
             let (mut open, mut bytes) = (Some(self.begin(path)?), 0);
             parts(&mut |batch| {
-                let mut write = open.take().expect("nothing is written after a fault");
-                let mut rest = &batch.ops[..];
-                while !rest.is_empty() {
-                    if bytes >= options.transaction_bytes().max(1) {
-                        (write, bytes) = (write.end_in_memory()?, 0);
-                    }
-                    let part = batch::take_part(&mut rest, &mut bytes, options.transaction_bytes());
-                    write.apply(part, batch.is_thinning)?;
-                }
-                open = Some(write);
+                let write = open.take().expect("nothing is written after a fault");
+                open =
+                    Some(write.apply_in_parts(batch, &mut bytes, options.transaction_bytes())?);
                 Ok(())
             })?;
             Ok(self.commit_with_dictionaries(open.expect("a fault has ended the parts"))?)
@@ -410,6 +403,23 @@ impl Write<'_> {
         gofail::reach("afterCommit");
         *self.engine.usage.lock() = self.usage;
         Ok(())
+    }
+
+    /// Applies a batch, and begins another transaction whenever `bytes` have reached `bytes_max`.
+    fn apply_in_parts(
+        mut self,
+        batch: &WriteBatch,
+        bytes: &mut u64,
+        bytes_max: u64,
+    ) -> Result<Self, Fault> {
+        let mut rest = &batch.ops[..];
+        while !rest.is_empty() {
+            if *bytes >= bytes_max.max(1) {
+                (self, *bytes) = (self.end_in_memory()?, 0);
+            }
+            self.apply(batch::take_part(&mut rest, bytes, bytes_max), batch.is_thinning)?;
+        }
+        Ok(self)
     }
 }
 

@@ -369,7 +369,9 @@ impl Backend {
         let noted_parts = |write: &mut WritePart<'_>| {
             parts(&mut |batch| {
                 write(batch)?;
-                rewrite.iter_mut().for_each(|rewrite| rewrite.note(home, batch));
+                if let Some(rewrite) = rewrite.as_mut() {
+                    rewrite.note(home, batch);
+                }
                 Ok(())
             })
         };

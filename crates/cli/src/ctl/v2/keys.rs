@@ -173,7 +173,7 @@ fn value(call: &Call) -> Result<String, Failure> {
     match crate::session::input::stdin().read_to_end(&mut value) {
         Ok(1..) => Ok(String::from_utf8_lossy(&value).into_owned()),
         Ok(0) => Err(error(REFUSED, "Value required")),
-        Err(cause) => Err(error(REFUSED, &cause.to_string())),
+        Err(cause) => Err(error(REFUSED, cause.to_string())),
     }
 }
 
