@@ -457,8 +457,9 @@ impl Node {
                 let waiter = Waiter::Caller(token);
                 self.requests.proposals.admit(id, waiter, content(data), log_bytes, now)
             };
-            if let Err(failure) = admitted {
-                effects.fail([token], failure);
+            match admitted {
+                Ok(()) => self.requests.lost.admitted(id),
+                Err(failure) => effects.fail([token], failure),
             }
         }
     }

@@ -61,6 +61,14 @@ impl LostProposals {
         }
     }
 
+    /// Handles a new proposal. The removal of a lock's key uses the ID of a request that has timed
+    /// out, and the loss of that request proves nothing about the new one.
+    pub(crate) fn admitted(&mut self, id: u64) {
+        for ids in [&mut self.earlier, &mut self.appended, &mut self.stranded] {
+            ids.remove(&id);
+        }
+    }
+
     /// Handles the end of a member's process. A leader that had a successor by then may have passed
     /// proposals on just before, as it does in a rolling restart.
     pub(crate) fn peer_disconnected(&mut self, peer: u64) {
@@ -100,5 +108,35 @@ impl LostProposals {
         self.stranded.clear();
         self.earlier = proposals.proposed_requests();
         self.earlier.iter().copied().filter(|id| proposals.is_internal(*id)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::consensus::Payload;
+    use crate::requests::proposals::Waiter;
+    use crate::{Now, Token};
+
+    #[test]
+    fn a_later_proposal_under_the_id_of_a_lost_one_is_not_repeated() {
+        let (mut lost, mut proposals) = (LostProposals::default(), Proposals::default());
+        let propose = |lost: &mut LostProposals, proposals: &mut Proposals, id| {
+            let (waiter, content) = (Waiter::Caller(Token(id)), Payload::Request(Bytes::new()));
+            assert_eq!(proposals.admit(id, waiter, content, 0, Now::default()), Ok(()));
+            lost.admitted(id);
+            proposals.take_queue(true);
+        };
+        lost.observe(1, 1, 1, &proposals);
+        propose(&mut lost, &mut proposals, 7);
+        propose(&mut lost, &mut proposals, 8);
+        lost.observe(2, 2, 1, &proposals);
+        proposals.finish(7);
+        propose(&mut lost, &mut proposals, 7);
+        assert_eq!(lost.first_entry_applied(2, &mut proposals), [0; 0]);
+        let repeated: Vec<u64> = proposals.take_queue(false).iter().map(|(id, _)| *id).collect();
+        assert_eq!(repeated, [8]);
     }
 }

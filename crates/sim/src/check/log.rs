@@ -304,8 +304,11 @@ impl Checker {
         if let Some(proposed) = self.proposed.get_mut(&id) {
             let place = proposed.missing.iter().position(|asked| asked == content);
             let Some(place) = place else {
+                let earlier: Vec<_> = proposed.expected.iter().map(|(index, _)| index).collect();
                 return Err(Violation(format!(
-                    "entry {index} of request {id:x} is not what was asked for, or comes twice"
+                    "entry {index} of request {id:x} is not what was asked for, or comes twice \
+                     (before at {earlier:?}): {:?}",
+                    pb::InternalRaftRequest::decode(content.clone())
                 )));
             };
             proposed.missing.swap_remove(place);
