@@ -244,7 +244,13 @@ impl Checker {
                 || self.model.has_change(call.local_index, self.skipped[&call.member].until);
             check(had_reason, || format!("{call:?} is ended in spite of the right"))?;
         }
-        let is_allowed = self.model.since(applied).next().is_some_and(has_right);
+        // A member that is behind may meet a token before it applies that token's password.
+        let is_known = |users: &Users| {
+            users.knows(credentials, *op)
+                || self.model.since(applied).any(|later| later.has_password_of(credentials))
+        };
+        let local = self.model.since(applied).next();
+        let is_allowed = local.is_some_and(|it| is_known(it) && it.allows(credentials, *op));
         if let Some(allowed_at) = &mut watch.allowed_at {
             *allowed_at = if is_allowed { clock } else { *allowed_at };
             check(clock < *allowed_at + CANCEL_TIME_MAX, || {

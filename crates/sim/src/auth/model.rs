@@ -33,11 +33,15 @@ impl Users {
             (Op::V2Get | Op::V2Put { .. } | Op::V2Change(_), _) => true,
             _ if !self.is_enabled => true,
             (_, Credentials::Certificate(user)) => self.passwords.contains_key(user),
-            (_, Credentials::Token { user, password, .. }) => {
-                self.passwords.get(user) == Some(password)
-            }
+            (_, Credentials::Token { .. }) => self.has_password_of(credentials),
             (_, Credentials::None | Credentials::V2(_)) => false,
         }
+    }
+
+    /// Returns whether the credentials are a token of its user's password. None is used twice.
+    pub(super) fn has_password_of(&self, credentials: &Credentials) -> bool {
+        let Credentials::Token { user, password, .. } = credentials else { return false };
+        self.passwords.get(user) == Some(password)
     }
 
     /// Returns whether the user that the credentials name has the right.
