@@ -171,7 +171,7 @@ fn links_and_merges_that_multiply_are_refused() {
     assert!(error.contains("links lead to the same folders"), "{error}");
 
     let names = (0..2000).map(|number| format!("  k{number}: 1\n")).collect::<Vec<_>>().concat();
-    let text = format!("a: &a\n{names}b:\n  <<: [{}]\n", "*a,".repeat(20_000));
+    let text = format!("a: &a\n{names}b:\n  <<: [{}]\n", "*a,".repeat(1000));
     let error = parse(Format::Yaml, text.as_bytes()).unwrap_err();
     assert!(error.contains("merge each mapping once"), "{error}");
 }

@@ -1,5 +1,7 @@
 //! A member that has the memory for its store survives a revision of any size.
 
+#![expect(clippy::unwrap_used, reason = "a helper that fails is a test that fails")]
+
 use std::time::Duration;
 
 use bytes::Bytes;
