@@ -54,6 +54,9 @@ Refer to https://github.com/etcd-io/etcd/blob/main/etcdctl/README.md#txn-options
     ..Command::NONE
 };
 
+/// Far above what a member accepts: `--max-txn-ops` is 128.
+const BLOCK_LINES_MAX: usize = 1_000_000;
+
 /// The supported operations.
 static OPERATIONS: Command = Command { children: &[del::DEL, get::GET, put::PUT], ..Command::NONE };
 
@@ -74,7 +77,7 @@ async fn read(input: &mut impl BufRead, is_interactive: bool) -> Result<TxnReque
     let prompt = |text: &str| if is_interactive { print(text) } else { Ok(()) };
     prompt("compares:\n")?;
     let mut compare = Vec::new();
-    while let Some(line) = block_line(input)? {
+    while let Some(line) = block_line(input, compare.len())? {
         compare.push(comparison(&line)?);
     }
     prompt("success requests (get, put, del):\n")?;
@@ -86,14 +89,18 @@ async fn read(input: &mut impl BufRead, is_interactive: bool) -> Result<TxnReque
 
 async fn operations(input: &mut impl BufRead) -> Result<Vec<RequestOp>, Failure> {
     let mut operations = Vec::new();
-    while let Some(line) = block_line(input)? {
+    while let Some(line) = block_line(input, operations.len())? {
         operations.push(RequestOp { request: Some(operation(&line).await?) });
     }
     Ok(operations)
 }
 
-/// Returns the next line of a block, or `None` at its end.
-fn block_line(input: &mut impl BufRead) -> Result<Option<Vec<u8>>, Failure> {
+/// Returns the line of a block that follows `earlier` ones, or `None` at its end.
+fn block_line(input: &mut impl BufRead, earlier: usize) -> Result<Option<Vec<u8>>, Failure> {
+    if earlier > BLOCK_LINES_MAX {
+        let cause = format!("a block has more than {BLOCK_LINES_MAX} lines; split the transaction");
+        return Err(Failure::new(INVALID_INPUT, cause));
+    }
     let mut line = Vec::new();
     input.read_until(b'\n', &mut line).map_err(|error| Failure::new(INVALID_INPUT, error))?;
     if line.last() != Some(&b'\n') {

@@ -14,6 +14,8 @@ use crate::progress::Line;
 use crate::text::counted;
 
 const VALUE_MEMORY_BYTES: usize = 8 << 20;
+/// Their names are kept in memory.
+const ENTRIES_MAX: usize = 20_000_000;
 const PROGRESS_STEP: usize = 10_000;
 /// The longest escape of one byte.
 const ESCAPE_BYTES: usize = 6;
@@ -173,6 +175,10 @@ impl Collector {
     fn push(&mut self, entry: Entry) -> io::Result<()> {
         if entry.name.len() + entry.value_bytes > self.bytes_max {
             return Err(at_line(entry.line, self.too_large()));
+        }
+        if self.all.len() == ENTRIES_MAX {
+            let cause = format!("there are more than {ENTRIES_MAX} keys; split the input");
+            return Err(at_line(entry.line, cause));
         }
         self.all.push(entry);
         if self.all.len().is_multiple_of(PROGRESS_STEP) {
