@@ -2,22 +2,25 @@
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use machine::{Access, quota};
 use node::{Answer, LeaseRequestKind};
+use prost::Message as _;
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesResponse,
     LeaseRevokeRequest, LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
-use rpc::api::payload::Payload;
+use rpc::api::payload::{PIECE_BYTES, Payload};
 use rpc::api::status::Status;
 use rpc::api::streams::{Disconnected, RequestStream, ResponseStream};
 use rpc::api::{decode, errors};
+use rpc::budget::Reservation;
 use rpc::fair_queue::Cost;
 use rpc::future::unless;
 
 use crate::admission::Permit;
 use crate::admission::access::ReadRight;
+use crate::admission::counted::{Counted, counted};
 use crate::admission::identity::author;
 use crate::admission::reserved::{self, RESERVED};
 use crate::context::Context;
@@ -28,6 +31,11 @@ use crate::kv::encode;
 use crate::leader_request::ask_leader;
 use crate::runtime::{MemberRequest, MemberResponse};
 use crate::write::{check_space, log_request, propose};
+
+/// The keys in the response to `LeaseTimeToLive`.
+const KEYS_FIELD: u32 = 5;
+/// A follower lists more keys itself, because both members would need a copy of the leader's list.
+const FORWARDED_KEYS_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) async fn grant(
     context: &Context,
@@ -79,18 +87,82 @@ pub(crate) async fn time_to_live(
     if reserved::is_lease(context, request.id) {
         return Err(errors::RESERVED_LEASE);
     }
-    let request = MemberRequest::TimeToLive { lease: request.id, keys: request.keys };
-    let response = ask_leader(context, Some(permit), request).await?;
-    let MemberResponse::TimeToLive(times) = response else {
-        unreachable!("a time-to-live is answered by one, not {response:?}")
+    let read = async || {
+        let times = times_for_client(context, permit, request).await?;
+        // No list is refused: the longest ones take turns.
+        let bytes = size_of_val(&times.keys[..]) + keys_len(&times.keys).min(PIECE_BYTES);
+        Ok::<_, Status>((times, bytes.min(permit.responses().share_max())))
     };
+    let Counted { value: mut times, held } = counted(permit, read).await?;
     if times.keys.iter().any(|key| key.starts_with(RESERVED)) && reserved::is_guarded(context) {
         return Err(errors::RESERVED_LEASE);
     }
     permit.trail.listed(&times.keys);
     ReadRight::to_access(context, permit, Access::Read, &times.keys)?.confirm(context)?;
-    let header = Some(context.header(context.reader().revision()));
-    Ok(Payload::of(&LeaseTimeToLiveResponse { header, ..times }))
+    times.header = Some(context.header(context.reader().revision()));
+    let len = times.encoded_len();
+    if len <= PIECE_BYTES {
+        return Ok(Payload::of(&times).holding(held));
+    }
+    let keys = std::mem::take(&mut times.keys).into_iter();
+    let pieces = |mut head: BytesMut| {
+        times.encode_raw(&mut head);
+        KeyPieces { head, keys, _held: held }
+    };
+    Ok(Payload::whole_or_pieces(len, |_| unreachable!("the message is long"), pieces))
+}
+
+/// Asks the leader for a lease's times, and for its keys unless these are many.
+async fn times_for_client(
+    context: &Context,
+    permit: &Permit<'_>,
+    LeaseTimeToLiveRequest { id, keys: wants_keys }: LeaseTimeToLiveRequest,
+) -> Result<LeaseTimeToLiveResponse, Status> {
+    let mut own_keys = None;
+    if wants_keys
+        && !context.status().is_leader()
+        && keys_len(&keys(context, id).await?) > FORWARDED_KEYS_BYTES_MAX
+    {
+        // Before the times, which then tell whether the lease has ended meanwhile.
+        context.read_index().await?;
+        own_keys = Some(keys(context, id).await?);
+    }
+    let request = MemberRequest::TimeToLive { lease: id, keys: wants_keys && own_keys.is_none() };
+    let response = ask_leader(context, Some(permit), request).await?;
+    let MemberResponse::TimeToLive(mut times) = response else {
+        unreachable!("a time-to-live is answered by one, not {response:?}")
+    };
+    if let Some(keys) = own_keys.filter(|_| times.granted_ttl > 0) {
+        times.keys = keys;
+    }
+    Ok(times)
+}
+
+fn keys_len(keys: &[Bytes]) -> usize {
+    keys.iter().map(Bytes::len).sum()
+}
+
+/// The response to `LeaseTimeToLive`, whose last field is encoded as the client reads it.
+#[derive(Debug)]
+struct KeyPieces {
+    /// The frame and the other fields, until they are sent.
+    head: BytesMut,
+    keys: std::vec::IntoIter<Bytes>,
+    _held: Option<Reservation>,
+}
+
+impl Iterator for KeyPieces {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        let mut piece = std::mem::take(&mut self.head);
+        while piece.len() < PIECE_BYTES
+            && let Some(key) = self.keys.next()
+        {
+            prost::encoding::bytes::encode(KEYS_FIELD, &key, &mut piece);
+        }
+        (!piece.is_empty()).then(|| piece.freeze())
+    }
 }
 
 /// Returns a lease's times without a header. Only the leader knows them.

@@ -252,6 +252,11 @@ impl Lessor {
     /// Iterates over the keys attached to a lease, in no particular order; none for an unknown
     /// lease.
     pub fn keys(&self, id: i64) -> impl Iterator<Item = &[u8]> {
+        self.shared_keys(id).map(|key| &key[..])
+    }
+
+    /// Like [`Self::keys`], for a caller that keeps the keys without copying them.
+    pub fn shared_keys(&self, id: i64) -> impl Iterator<Item = &bytes::Bytes> {
         self.table.find(id).into_iter().flat_map(|slot| self.table.keys(slot))
     }
 

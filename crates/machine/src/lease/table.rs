@@ -1,11 +1,12 @@
 //! The replicated part of the lessor: leases and the keys attached to them. Equal on all members
 //! that have applied the same entries.
 //!
-//! A lease takes about 55 bytes. An attached key takes its own bytes and about 45 more: a node
+//! A lease takes about 55 bytes. An attached key takes its own bytes and about 60 more: a node
 //! holds the key, its lease and its links in the lease's circular list, and an index finds it.
 
 use std::hash::{BuildHasher, Hash};
 
+use bytes::Bytes;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use slab::Slab;
 
@@ -32,7 +33,8 @@ impl Lease {
 
 #[derive(Debug)]
 struct Attachment {
-    key: Box<[u8]>,
+    /// Shared with the responses that list it.
+    key: Bytes,
     lease: u32,
     previous: u32,
     next: u32,
@@ -149,8 +151,12 @@ impl Table {
                 self.link(node, slot);
             }
             None => {
-                let attachment =
-                    Attachment { key: key.into(), lease: slot, previous: NIL, next: NIL };
+                let attachment = Attachment {
+                    key: Bytes::copy_from_slice(key),
+                    lease: slot,
+                    previous: NIL,
+                    next: NIL,
+                };
                 let node = slot_of(self.attachments.insert(attachment));
                 self.by_key.insert(key, node);
                 self.link(node, slot);
@@ -172,13 +178,13 @@ impl Table {
     }
 
     /// Iterates over the keys of a lease, in no particular order.
-    pub(super) fn keys(&self, slot: u32) -> impl Iterator<Item = &[u8]> {
+    pub(super) fn keys(&self, slot: u32) -> impl Iterator<Item = &Bytes> {
         let first = self.lease(slot).keys;
         let mut at = first;
         std::iter::from_fn(move || {
             let node = self.attachments.get(at as usize)?;
             at = if node.next == first { NIL } else { node.next };
-            Some(&*node.key)
+            Some(&node.key)
         })
     }
 

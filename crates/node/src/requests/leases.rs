@@ -3,8 +3,8 @@
 //! A request may wait for an index to be applied, for an expired lease to be revoked, or for a checkpoint to be reset. It is not examined before
 //! that, so the cost of each turn depends on the requests that became ready, not on those that wait.
 //!
-//! Lists, of all leases or of the keys of one, are created at the end of [`crate::Node::advance`], once for all
-//! callers that request the same one. [`LISTS_BYTES_MAX`] limits them; further callers wait for the next turn.
+//! Lists, of all leases or of the keys of one, are created at the end of [`crate::Node::advance`]; that of
+//! all leases once for all its callers. [`LISTS_BYTES_MAX`] limits them; further callers wait for the next turn.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -66,8 +66,6 @@ enum WaitsFor {
 #[derive(Debug, Default)]
 struct Lists {
     leases: Option<Arc<[i64]>>,
-    /// The keys of the most recently requested lease.
-    keys: Option<(i64, Vec<Bytes>)>,
     /// The size of all answers.
     bytes: usize,
 }
@@ -80,11 +78,7 @@ impl Lists {
     }
 
     fn keys(&mut self, lessor: &Lessor, id: i64) -> Vec<Bytes> {
-        let is_known = self.keys.as_ref().is_some_and(|(known, _)| *known == id);
-        if !is_known {
-            self.keys = Some((id, lessor.keys(id).map(Bytes::copy_from_slice).collect()));
-        }
-        let keys = self.keys.as_ref().map_or_else(Vec::new, |(_, keys)| keys.clone());
+        let keys: Vec<Bytes> = lessor.shared_keys(id).cloned().collect();
         self.bytes += keys.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>();
         keys
     }

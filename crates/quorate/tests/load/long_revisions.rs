@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lab::testing::client::{Client, fill, in_time, op, txn};
+use lab::testing::cluster::Cluster;
 use lab::testing::server::{MIB, Server, Setup};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
-    DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, WatchCreateRequest,
-    WatchRequest,
+    DeleteRangeRequest, LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest,
+    WatchCreateRequest, WatchRequest,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -137,6 +138,38 @@ async fn large_values_move_to_a_lease_and_are_deleted_with_their_previous_record
         assert_eq!(deleted.prev_kvs.iter().filter(|it| it.value.len() == BYTES).count(), KEYS);
     };
     check(&server, KEYS, BYTES, delete).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_member_lists_the_keys_of_a_large_lease_without_copying_them() {
+    const KEYS: usize = 16_000;
+    let mut cluster = Cluster::planned(2);
+    cluster.run_all();
+    let members = cluster.places.iter().filter_map(|place| place.server.as_ref());
+    let client = Client::connect(members.clone().next().unwrap()).await;
+    client.lease().lease_grant(LeaseGrantRequest { ttl: 600, id: 7 }).await.unwrap();
+    let put = |number: usize| {
+        let key = format!("{number:4000}").into();
+        op(Request::RequestPut(PutRequest { key, lease: 7, ..Default::default() }))
+    };
+    for first in (0..KEYS).step_by(100) {
+        client.txn(txn((first..first + 100).map(put))).await.unwrap();
+    }
+    for member in members {
+        let client = Client::connect(member).await;
+        client.kv().range(RangeRequest { key: "a".into(), ..Default::default() }).await.unwrap();
+        let (before, mut lists) = (member.memory().highest, JoinSet::new());
+        for _ in 0..4 {
+            let mut lease = client.lease().max_decoding_message_size(usize::MAX);
+            let request = LeaseTimeToLiveRequest { id: 7, keys: true };
+            lists.spawn(async move { lease.lease_time_to_live(request).await });
+        }
+        for times in lists.join_all().await {
+            let times = times.unwrap().into_inner();
+            assert_eq!((times.granted_ttl, times.keys.len()), (600, KEYS));
+        }
+        assert!(member.growth_over(before) < GROWTH_MAX);
+    }
 }
 
 /// Together they need twenty times the memory for responses, so most have to wait.

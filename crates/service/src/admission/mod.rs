@@ -24,6 +24,7 @@ use identity::Login;
 use require_leader::{lacks_leader, wait_for_leader};
 
 pub(crate) mod access;
+pub(crate) mod counted;
 mod delegation;
 pub(crate) mod identity;
 pub(crate) mod require_leader;

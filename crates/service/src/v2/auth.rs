@@ -16,9 +16,10 @@ use serde_json::Value;
 
 use super::account_lists::{self, ROOM_BYTES, TEXT_BYTES_MAX};
 use super::history;
-use super::memory::{Counted, counted, hold_request};
+use super::memory::hold_request;
 use super::transact::transact;
 use crate::admission::Permit;
+use crate::admission::counted::{Counted, counted};
 use crate::audit::subject;
 use crate::auth::password;
 use crate::auth::v2::Refusal;

@@ -15,13 +15,14 @@ use super::access::Access;
 use super::error::{Error, ErrorCode};
 use super::history;
 use super::leases::{self, Expiration, SHORT_TTL, revoke_after};
-use super::memory::{Counted, counted, hold_request};
+use super::memory::hold_request;
 use super::node::{Action, Event, Node};
 use super::operation::Change;
 use super::path::Path;
 use super::plan::{self, Plan, Written, compose};
 use super::transact::{Applied, transact};
 use super::tree::Tree;
+use crate::admission::counted::{Counted, counted};
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};

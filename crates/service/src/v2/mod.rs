@@ -26,11 +26,11 @@ mod watcher;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
+pub use crate::admission::counted::Counted;
 pub use access::Scope;
 pub use auth::Auth;
 pub use error::{Error, ErrorCode};
 pub use import::{account_record, node_records};
-pub use memory::Counted;
 pub use node::{Action, Event, Node, stored_value};
 pub use operation::{Change, Content, Expected, Operation};
 pub use path::Path;
@@ -41,6 +41,7 @@ pub use watcher::Watcher;
 use rpc::api::errors;
 
 use crate::admission::Permit;
+use crate::admission::counted::counted;
 pub use crate::admission::reserved::{has_lease_prefix, lease_id};
 use crate::audit;
 pub use crate::auth::v2::Refusal;
@@ -49,7 +50,6 @@ use crate::context::Context;
 use crate::inspect::count::{Measured, count};
 use crate::inspect::noted;
 use access::Access;
-use memory::counted;
 use tree::Tree;
 
 /// The v2 API for one admitted request.

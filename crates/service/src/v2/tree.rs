@@ -9,10 +9,10 @@ use proto::mvccpb::KeyValue;
 use rpc::api::status::Status;
 
 use super::error::{Error, ErrorCode};
-use super::memory::{Counted, counted};
 use super::node::{Node, missing_directory};
 use super::path::{Area, Path};
 use crate::admission::Permit;
+use crate::admission::counted::{Counted, counted};
 use crate::context::Context;
 use crate::into_status::IntoStatus;
 use crate::kv::pages::PageReader;

@@ -18,10 +18,10 @@ use rpc::future::unless;
 
 use super::access::Access;
 use super::error::{Error, ErrorCode};
-use super::memory::{Counted, counted};
 use super::node::{Action, Event, Node, Stored};
 use super::path::{Area, DELETION, Path};
 use super::tree::Tree;
+use crate::admission::counted::{Counted, counted};
 use crate::context::Context;
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
