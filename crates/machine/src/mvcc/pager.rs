@@ -12,7 +12,7 @@ use super::view::{Chunk, Hidden, View, item};
 use crate::fault::ReadError;
 use crate::{Record, Refusal, Revision};
 
-/// Size of records at which a piece ends, however few keys it has.
+/// Size of records at which a piece ends at the latest, however few keys it has.
 const PAGE_BYTES: usize = 1 << 20;
 
 /// Maximum number of chunks in a piece. With small records, the switch to another thread takes longer than reading one chunk.
@@ -39,6 +39,8 @@ pub struct RangePager {
     bytes: usize,
     /// Chunks of keys in the next piece.
     chunks: usize,
+    /// Size of records at which a piece ends.
+    page_bytes: usize,
 }
 
 /// The state that a pager reads.
@@ -129,7 +131,13 @@ impl Source {
 impl RangePager {
     pub(crate) fn new(place: Place, pin: Pin, request: RangeRequest, header_revision: i64) -> Self {
         let source = Source::new(&request);
-        Self { place, request, _pin: pin, header_revision, source, bytes: 0, chunks: 1 }
+        let (bytes, chunks, page_bytes) = (0, 1, PAGE_BYTES);
+        Self { place, request, _pin: pin, header_revision, source, bytes, chunks, page_bytes }
+    }
+
+    /// Lets later pieces end at `bytes`, if that is less than a mebibyte.
+    pub fn shorten_pages(&mut self, bytes: usize) {
+        self.page_bytes = bytes.clamp(1, PAGE_BYTES);
     }
 
     /// Returns whether [`Self::sort`] has to precede the first piece.
@@ -257,7 +265,7 @@ impl RangePager {
         let mut items = items.into_iter();
         let mut kvs = Vec::with_capacity(items.len());
         let mut bytes = 0;
-        while bytes < PAGE_BYTES
+        while bytes < self.page_bytes
             && let Some(item) = items.next()
         {
             let (len, answered) = answer(&mut view, &query, item)?;
@@ -268,7 +276,7 @@ impl RangePager {
         self.chunks = if is_resident || self.bytes < CACHED_BYTES_MAX {
             1
         } else {
-            (kvs.len() * PAGE_BYTES / bytes.max(1) / CHUNK_KEYS).clamp(1, CHUNKS_MAX)
+            (kvs.len() * self.page_bytes / bytes.max(1) / CHUNK_KEYS).clamp(1, CHUNKS_MAX)
         };
         let end = match &mut self.source {
             Source::Index(walk) => {

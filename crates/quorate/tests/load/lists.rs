@@ -175,6 +175,19 @@ async fn a_stream_has_small_chunks_where_large_values_follow_small_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_readers_leave_memory_for_another_list() {
+    let server = Setup::new().flag(format!("--answer-memory-bytes={}", 32 * MIB)).start();
+    let client = Client::connect(&server).await;
+    fill(&client, "list/", 2000, 10_000).await;
+    let large = list(SortOrder::None, SortTarget::Key);
+    let held = unread(&server, &vec![large.clone(); 6]).await;
+    for connection in &held {
+        connection.heard(lab::frames::HEADERS, 10).await;
+    }
+    assert_eq!(read(&client, large).await.expect("read").kvs.len(), 2000);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_memory_of_responses_is_limited() {
     let server = Setup::new().flag("--answer-memory-bytes=16777216").start();
     let client = Client::connect(&server).await;

@@ -4,6 +4,9 @@
 //! be held, are therefore read twice: once to measure them, once to send them, both times at one
 //! revision and page by page, and never faster than the client takes them. A sorted list holds its
 //! keys' revisions in their order until then, not its records.
+//!
+//! Slow readers keep their memory for long, so a response takes less of it the less is free. For
+//! example, the first list gets 2 MiB of a free budget of 256 MiB, and the 300th gets 256 KiB.
 
 use std::rc::Rc;
 
@@ -24,6 +27,11 @@ use crate::into_status::IntoStatus;
 
 /// The lists of a response are held whole up to so many bytes of records.
 const HELD_BYTES_MAX: usize = 12 << 20;
+/// Nor beyond this part of the free budget.
+const HELD_PART: usize = 8;
+/// A page takes this part of the free budget, but at least [`PAGE_BYTES_MIN`].
+const PAGE_PART: usize = 256;
+const PAGE_BYTES_MIN: usize = 128 << 10;
 /// A reply is read at once, without pages, up to so many bytes.
 const SHORT_BYTES_MAX: usize = 256 << 10;
 
@@ -35,6 +43,7 @@ pub(crate) struct Measure {
     pub(crate) len: usize,
     pub(crate) end: RangeEnd,
     page_len_max: usize,
+    record_len_max: usize,
 }
 
 impl Measure {
@@ -45,7 +54,11 @@ impl Measure {
         end: Option<(bool, i64)>,
     ) -> usize {
         self.records += lengths.len();
-        let page_len = lengths.map(|len| field_len(RECORD, len)).sum();
+        let mut page_len = 0;
+        for len in lengths {
+            page_len += field_len(RECORD, len);
+            self.record_len_max = self.record_len_max.max(len);
+        }
         self.len += page_len;
         self.page_len_max = self.page_len_max.max(page_len);
         (self.end.more, self.end.count) = end.unwrap_or_default();
@@ -95,14 +108,20 @@ pub(super) async fn respond(
     let open = |(read_for, pager)| (read_for, PageReader::new(pager, context, permit));
     let (kinds, mut readers): (Vec<_>, Vec<_>) = pagers.into_iter().map(open).unzip();
     let mut account = pages::prepare(&mut readers, budget, 0).await?;
-    let (measures, held) = read(&mut readers, &mut account).await?;
+    let held_bytes_max = HELD_BYTES_MAX.min(budget.free() / HELD_PART);
+    let (measures, held) = read(&mut readers, &mut account, held_bytes_max).await?;
     let records: Vec<Records> = if let Some(held) = held {
         account.shrink_to(measures.iter().map(|measure| measure.len).sum());
         held.into_iter().map(Records::held).collect()
     } else {
         // The lists keep this room until their last page, because clients report a message that
         // breaks off as `Internal`, whatever the status. One page is read while another is sent.
-        let page_len_max = measures.iter().map(|measure| measure.page_len_max).max();
+        let page_bytes = PAGE_BYTES_MIN.max(budget.free() / PAGE_PART);
+        for reader in &mut readers {
+            reader.shorten_pages(page_bytes);
+        }
+        let page_len = |it: &Measure| it.page_len_max.min(page_bytes + it.record_len_max);
+        let page_len_max = measures.iter().map(page_len).max();
         let room = PAGE_ROOM_BYTES.min(2 * page_len_max.unwrap_or(0));
         account = pages::rewind(&mut readers, budget, account, room).await?;
         readers.into_iter().map(Records::paged).collect()
@@ -119,6 +138,7 @@ pub(super) async fn respond(
 async fn read(
     readers: &mut [PageReader],
     account: &mut Account,
+    held_bytes_max: usize,
 ) -> Result<(Vec<Measure>, Option<Vec<Vec<machine::Record>>>), Status> {
     let (sorted_bytes, mut earlier_len) = (account.taken(), 0);
     let (mut measures, mut held) = (Vec::new(), Some(vec![Vec::new(); readers.len()]));
@@ -138,7 +158,7 @@ async fn read(
             let page_len = measure.add(kvs.iter().map(|record| record.len()), end);
             has_ended = end.is_some();
             lists[number].extend(kvs);
-            if !account.take(page_len) || account.taken() - sorted_bytes > HELD_BYTES_MAX {
+            if !account.take(page_len) || account.taken() - sorted_bytes > held_bytes_max {
                 held = None;
                 account.shrink_to(sorted_bytes);
             }

@@ -108,6 +108,11 @@ impl PageReader {
         self.pager.as_mut().expect("a list is dropped after an error")
     }
 
+    /// Lets later pages end at `bytes`.
+    pub(super) fn shorten_pages(&mut self, bytes: usize) {
+        self.pager().shorten_pages(bytes);
+    }
+
     /// Sorts the keys on another thread; also returns whether `account` had room for them.
     async fn sort(&mut self, mut account: Account) -> Result<(Account, bool), Status> {
         let mut pager = self.pager.take().ok_or(errors::STOPPED)?;
