@@ -189,6 +189,81 @@ fn events_outlast_a_compaction_until_their_pin_expires() {
 }
 
 #[test]
+fn events_of_the_compacted_revision_outlast_the_next_compaction() {
+    let mut lab = filled(4096);
+    let mut hub = hub_for(&lab);
+    lab.apply(lab::delete(deletion(0, KEYS)));
+    let start_revision = lab.machine.reader().revision();
+    lab.apply(lab::compact(start_revision));
+    lab.settle();
+    let (key, range_end, stream) = (key(0), key(KEYS), hub.open_stream());
+    let request = pb::WatchCreateRequest {
+        key,
+        range_end,
+        start_revision,
+        prev_kv: true,
+        ..Default::default()
+    };
+    hub.create(stream, &request, &lab.machine.reader());
+    catch_up(&mut hub, &mut lab);
+    lab.apply(lab::put(pb::PutRequest { key: "later".into(), ..Default::default() }));
+    lab.apply(lab::compact(start_revision + 1));
+    lab.settle();
+    assert_eq!(responses(&mut hub, stream, &lab)[1].len(), KEYS);
+}
+
+#[test]
+fn narrow_watchers_get_the_same_events_from_the_key_index() {
+    let mut lab = filled(4096);
+    let start_revision = lab.machine.reader().revision() + 1;
+    for number in 0..3000 {
+        lab.apply(lab::put(pb::PutRequest { key: key(number * 7 % KEYS), ..Default::default() }));
+    }
+    lab.commit();
+    lab.apply(lab::delete(deletion(0, 2500)));
+    lab.apply(lab::put(pb::PutRequest { key: key(2400), ..Default::default() }));
+    let events_of = |ranges: &[(usize, usize)]| {
+        let (mut hub, reader) = (hub_for(&lab), lab.machine.reader());
+        let mut streams = Vec::new();
+        for &(from, to) in ranges {
+            let (key, range_end, stream) = (key(from), key(to), hub.open_stream());
+            let request = pb::WatchCreateRequest {
+                key,
+                range_end,
+                start_revision,
+                prev_kv: true,
+                ..Default::default()
+            };
+            hub.create(stream, &request, &reader);
+            streams.push(stream);
+        }
+        while let Some(piece) = hub.next_catch_up() {
+            hub.finish_catch_up(piece.run(&reader), &reader).unwrap();
+        }
+        [0, 1].map(|place| responses(&mut hub, streams[place], &lab).concat())
+    };
+    let listed = events_of(&[(2300, 2600), (2400, 2401)]);
+    assert_eq!(listed.each_ref().map(Vec::len), [501, 3]);
+    // Beside a watcher of all keys, history is scanned.
+    assert!(listed == events_of(&[(2300, 2600), (2400, 2401), (0, KEYS)]));
+}
+
+#[test]
+fn a_progress_request_is_answered_after_the_events() {
+    let mut lab = filled(4096);
+    let (mut hub, reader) = (hub_for(&lab), lab.machine.reader());
+    let [all, ..] = watchers(&mut hub, &lab);
+    lab.apply(lab::delete(deletion(0, KEYS)));
+    hub.publish(&lab.machine.take_events().unwrap(), &reader);
+    hub.progress(all, &reader);
+    while let Some(piece) = hub.next_catch_up() {
+        hub.finish_catch_up(piece.run(&reader), &reader).unwrap();
+    }
+    let bodies: Vec<_> = std::iter::from_fn(|| hub.next_answer(all)).map(|it| it.body).collect();
+    assert!(matches!(bodies[..], [_, Body::Long(_), Body::Progress]), "{bodies:?}");
+}
+
+#[test]
 fn many_watchers_of_a_short_revision_queue_only_its_position() {
     let mut lab = filled(usize::MAX);
     let options = watch::Options { revision_bytes_max: 16 << 10, ..watch::Options::default() };

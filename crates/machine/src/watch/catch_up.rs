@@ -3,7 +3,8 @@
 //! A piece begins at the lowest revision that a waiting watcher needs, and the others join as it
 //! reaches theirs. So one pass serves all, such as the watchers of quiet keys that resume after a
 //! restart, each at another revision. Two more [`Turn`]s keep anyone from waiting for that pass.
-//! The watcher of one key first skips to its next change, which the key index knows.
+//! The watcher of one key first skips to its next change, which the key index knows. If most events
+//! of the first read concern nobody, the piece takes the others from that index too ([`Listed`]).
 //!
 //! A piece ends when a watcher has as many revisions as one answer may contain, before a revision
 //! that would exceed its bytes, or when enough history was read; always at the end of a revision.
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use super::answer::{Answer, Body, Delivered, Events};
 use super::hub::{Hub, Options, StreamId, slot};
 use super::index::{Index, Spans};
+use super::narrow::Listed;
 use super::span::Span;
 use super::watcher::{Flags, State, Truncation};
 use super::{Event, EventKind, History, HistoryBounds, LongEvents};
@@ -24,6 +26,8 @@ use crate::{Fault, Pin, ReadError, Record, Refusal, Revision};
 const ANSWER_REVISIONS_MAX: i64 = 1000;
 /// One read of the store.
 const READ: HistoryBounds = HistoryBounds { events_max: 1000, bytes_max: 1 << 20 };
+/// The first read has one event for so many bytes of a piece, which makes 256 by default.
+const PROBE_BYTES_PER_EVENT: usize = 8 << 10;
 /// Maximum number of reads in one piece. Revisions that concern none of its watchers take up only
 /// reads.
 const READS_MAX: usize = 16;
@@ -118,12 +122,11 @@ impl Want {
 
     fn long_events(&self, history: &impl History) -> LongEvents {
         let Stretch { first, last, count } = self.last;
-        let pin = history.pin(first.main - i64::from(self.gets_previous(first.main)));
+        // After a compaction at this revision, the events are left, but not the state before them.
+        let before = self.gets_previous(first.main).then(|| history.pin(first.main - 1)).flatten();
         let mut flags = self.flags;
-        flags.set(
-            Flags::PREVIOUS,
-            self.gets_previous(first.main) && history.retained() < first.main,
-        );
+        flags.set(Flags::PREVIOUS, before.is_some());
+        let pin = before.or_else(|| history.pin(first.main));
         LongEvents { span: self.span.clone(), flags, first, last, count, pin }
     }
 }
@@ -189,6 +192,7 @@ impl Hub {
                 self.finish_one(want, done.current, done.oldest, history);
             }
         }
+        self.answer_waiting_progress();
         done.fault.map_or(Ok(()), Err)
     }
 
@@ -328,6 +332,9 @@ struct Reading {
     bytes: usize,
     is_full: bool,
     open: OpenRevision,
+    /// The number of events that a watcher has taken.
+    taken: usize,
+    listed: Option<Listed>,
 }
 
 /// The main revision whose events are being assigned.
@@ -358,7 +365,20 @@ impl Reading {
         to: i64,
         history: &impl History,
     ) -> Result<Revision, ReadError> {
-        let piece = history.read(from, to, READ)?;
+        let probed =
+            (self.options.catch_up_bytes_max / PROBE_BYTES_PER_EVENT).clamp(2, READ.events_max);
+        if self.reads == 1 && 2 * self.taken < probed {
+            let start = |want: &Want| from.max(Revision::new(want.next, 0));
+            self.listed =
+                Listed::new(wants.iter().map(|want| (&want.span, start(want))), to, history);
+        }
+        let piece = match &mut self.listed {
+            Some(listed) => listed.read(to, history)?,
+            None if self.reads == 0 => {
+                history.read(from, to, HistoryBounds { events_max: probed, ..READ })?
+            }
+            None => history.read(from, to, READ)?,
+        };
         for event in &piece.events {
             let main = event.revision.main;
             if main != self.open.main {
@@ -398,6 +418,7 @@ impl Reading {
         if takers.is_empty() {
             return Ok(());
         }
+        self.taken += 1;
         self.check_length(wants);
         let is_long = self.open.is_long;
         let asked = !is_long && takers.iter().any(|&place| wants[place].gets_previous(main));

@@ -56,6 +56,17 @@ pub trait History {
         from
     }
 
+    /// Visits the changes of the keys from `start` on, by key, while `visit` returns true. Returns
+    /// false if this history has no index, or that may lack a change from `from` on.
+    fn changes(
+        &self,
+        _start: &[u8],
+        _from: Revision,
+        _visit: &mut dyn FnMut(&[u8], Revision) -> bool,
+    ) -> bool {
+        false
+    }
+
     /// Reads the record that `key` had at main revision `main − 1`; `None` if it did not exist or
     /// is not retained. May read the disk.
     fn before(&self, key: &[u8], main: i64) -> Result<Option<Record>, ReadError>;

@@ -306,8 +306,8 @@ impl Hub {
 
     /// Answers a progress request, once for all watchers, if all are synced and none waits for a
     /// future revision. The answer's revision is at least the current one at the time of the
-    /// request: until that is published here, and while the stream's queue is full, the answer is
-    /// delayed.
+    /// request: until that is published here, while a watcher reads a long revision, and while the
+    /// stream's queue is full, the answer is delayed.
     pub fn progress(&mut self, stream: StreamId, history: &impl History) {
         let asked_at = history.current();
         if self.current >= asked_at {
@@ -456,6 +456,7 @@ impl Hub {
     pub(super) fn sync(&mut self, slot: u32) {
         let watcher = &mut self.watchers[slot as usize];
         watcher.state = State::Synced;
+        watcher.flags.set(Flags::DETOURED, false);
         self.pins.lagging.remove(&slot);
         self.index.insert(&self.watchers, slot);
         self.stats.slow_watchers -= 1;
@@ -534,14 +535,19 @@ impl Hub {
 
     fn progress_for_all(&mut self, stream: StreamId) {
         let Some(asking) = self.streams.get(stream.0 as usize) else { return };
-        let all_synced = asking
-            .watchers
-            .values()
-            .all(|&watcher| self.watchers[watcher as usize].has_progressed_to(self.current));
-        if !all_synced || asking.watchers.is_empty() {
+        let mut has_detour = false;
+        for &slot in asking.watchers.values() {
+            let watcher = &self.watchers[slot as usize];
+            if watcher.flags.has(Flags::DETOURED) && watcher.state != State::Compacted {
+                has_detour = true;
+            } else if !watcher.has_progressed_to(self.current) {
+                return;
+            }
+        }
+        if asking.watchers.is_empty() {
             return;
         }
-        if self.has_room(stream) {
+        if !has_detour && self.has_room(stream) {
             self.push(stream, NO_WATCH, self.current, Body::Progress);
         } else {
             self.streams[stream.0 as usize].progress_at = Some(self.current);

@@ -23,6 +23,7 @@ mod hub;
 mod index;
 mod interval;
 mod long;
+mod narrow;
 mod pieces;
 mod reader;
 mod span;

@@ -6,6 +6,7 @@ use super::{Event, EventKind, History, HistoryBounds, HistoryPiece};
 use crate::fault::ReadError;
 use crate::mvcc::history::{self, Bounds};
 use crate::mvcc::range::decode;
+use crate::mvcc::shared::CHUNK_KEYS;
 use crate::mvcc::tail::Entry;
 use crate::mvcc::view::View;
 use crate::reader::Reader;
@@ -63,6 +64,32 @@ impl History for Reader {
             ControlFlow::Break(())
         });
         next
+    }
+
+    fn changes(
+        &self,
+        start: &[u8],
+        from: Revision,
+        visit: &mut dyn FnMut(&[u8], Revision) -> bool,
+    ) -> bool {
+        let shared = self.shared();
+        let mut next = Some((start.to_vec(), Revision::end_of(from.main - 1)));
+        while let Some((key, after)) = next.take() {
+            let mut visits = 0;
+            shared.state.read().index.changes((&key, after), &mut |key, revision, _| {
+                if !visit(key, revision) {
+                    return ControlFlow::Break(());
+                }
+                visits += 1;
+                if visits == CHUNK_KEYS {
+                    next = Some((key.to_vec(), revision));
+                    return ControlFlow::Break(());
+                }
+                ControlFlow::Continue(())
+            });
+        }
+        // The index may lack a deletion of the oldest revision itself.
+        from.main > shared.retention.oldest()
     }
 
     fn before(&self, key: &[u8], main: i64) -> Result<Option<Record>, ReadError> {

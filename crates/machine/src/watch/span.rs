@@ -53,7 +53,6 @@ impl Span {
     }
 
     /// Returns the least key.
-    #[cfg(test)]
     pub(super) fn start(&self) -> &[u8] {
         match self {
             Self::Key(start) => start,

@@ -72,6 +72,8 @@ table! {
     GRANT_LEAVES_WIDER = FailedPrecondition, "the role could keep its present access to this range; revoke that permission first, then grant the new one";
     /// A grant after which members of two releases would have different roles.
     GRANT_BESIDE_FORMER = FailedPrecondition, "a member of release 0.9.0 would order this role's permissions differently; finish the upgrade first, or use another role";
+    /// A watch stream that has waited for its client until the history of a long revision was gone. etcd keeps those events in memory.
+    EVENTS_COMPACTED = Unavailable, "a revision was compacted before its events were read; open a new stream";
     /// A stream whose login, certificate or permission has ended. In etcd the stream continues.
     OPEN_NEW_STREAM = Unavailable,
         "the permissions of this stream have changed; open a new stream";

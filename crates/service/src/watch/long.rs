@@ -91,7 +91,7 @@ impl Pages {
         self.pager = Some(pager);
         match page {
             // Later responses may be queued. The client resumes, and learns of the compaction.
-            Err(ReadError::Refused(_)) => Err(errors::OPEN_NEW_STREAM),
+            Err(ReadError::Refused(_)) => Err(errors::EVENTS_COMPACTED),
             page => self.context.check_read(page).map(Some),
         }
     }

@@ -113,6 +113,11 @@ impl Watched {
         Ok(Fate::Watching)
     }
 
+    /// Returns whether it has not got all revisions up to `revision`.
+    pub fn is_behind(&self, revision: i64) -> bool {
+        self.next <= revision
+    }
+
     /// Checks that all events up to `until` were received.
     pub fn progress(&mut self, until: i64, model: &Model) -> Result<(), Violation> {
         let from = self.next.max(1);

@@ -73,6 +73,11 @@ impl WatchClient {
         &self.connection
     }
 
+    /// Returns whether a watcher has not got all revisions up to `revision`.
+    pub fn is_behind(&self, revision: i64) -> bool {
+        self.watchers.values().any(|watched| watched.is_behind(revision))
+    }
+
     fn send(&self, request: RequestUnion) {
         let message = WatchRequest { request_union: Some(request) };
         self.connection.request(message.encode_to_vec().into());

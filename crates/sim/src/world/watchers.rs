@@ -81,6 +81,14 @@ impl World {
             {
                 self.leave_home(place);
             }
+            Some(Err(status))
+                if status == errors::EVENTS_COMPACTED
+                    && self.watches.clients[place]
+                        .is_behind(self.checker.model().stand().compacted) =>
+            {
+                self.trace.line(self.queue.now(), || format!("stream {place} ends: {status}"));
+                self.leave_home(place);
+            }
             Some(end) => return Err(Violation(format!("watch stream {place} ends: {end:?}"))),
         }
         self.wake_serving(member);
