@@ -18,8 +18,8 @@ const ONE: HistoryBounds = HistoryBounds { events_max: 1, bytes_max: 0 };
 pub(super) struct Listed(Vec<Revision>);
 
 impl Listed {
-    /// Lists the changes of each span from its position on, up to main revision `to`. Returns `None`
-    /// if the spans have too many.
+    /// Lists the changes of each span from its position on, up to main revision `to`. Returns
+    /// `None` if the spans have too many.
     pub(super) fn new<'a>(
         spans: impl Iterator<Item = (&'a Span, Revision)>,
         to: i64,
