@@ -15,7 +15,7 @@ async fn guessed_passwords_take_little_memory_and_do_not_keep_others_out() {
     let (guesser, before) = (Client::connect(&place.server).await, place.server.memory());
     let mut guesses = JoinSet::new();
     while !guesses.try_join_next().is_some_and(|is_full| is_full.expect("no panic")) {
-        assert!(guesses.len() < 5000, "all guesses wait");
+        assert!(guesses.len() < 3000, "all guesses wait");
         let client = guesser.clone();
         guesses.spawn(async move {
             let refused = authenticate(&client, "root", &"x".repeat(60_000)).await;

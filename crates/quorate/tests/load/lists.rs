@@ -208,13 +208,13 @@ async fn the_memory_of_responses_is_limited() {
     fill(&client, "wide/", 130, 100_000).await;
     let wide = RangeRequest { key: "wide/".into(), range_end: "wide0".into(), ..large() };
     let (held, waiting) = with_healthy_clients(&server, 150 * MIB, async {
-        // Each of these 250 lists holds a page, or waits for one.
-        let held = unread(&server, &vec![wide; 25]).await;
+        // Each of these 600 lists holds a page, or waits for one.
+        let held = unread(&server, &vec![wide.clone(); 60]).await;
         // The budget is used up: large lists wait, small ones never.
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         let waiting = loop {
-            let mut kv = client.kv();
-            let mut list = tokio::spawn(async move { kv.range(large()).await });
+            let (mut kv, wide) = (client.kv(), wide.clone());
+            let mut list = tokio::spawn(async move { kv.range(wide).await });
             match tokio::time::timeout(Duration::from_secs(6), &mut list).await {
                 Ok(listed) => drop(listed.expect("no panic").expect("read")),
                 Err(_elapsed) => break list,
@@ -232,5 +232,5 @@ async fn the_memory_of_responses_is_limited() {
         connection.close().await;
     }
     let listed = in_time("the list that has waited", waiting).await.expect("no panic");
-    assert_eq!(listed.expect("read").into_inner().kvs.len(), 40_000);
+    assert_eq!(listed.expect("read").into_inner().kvs.len(), 130);
 }

@@ -11,8 +11,8 @@ use event_listener::Event;
 use crate::budget::Budget;
 
 /// Requests of one connection that may wait for the hash of a password. All calls of a client may
-/// ask for a new token at once, and Go's client logs in for each stream.
-const PASSWORDS_WAITING_MAX: usize = 4096;
+/// ask for a new token at once, and Go's client logs in for each stream. Each takes up to 30 KB.
+const PASSWORDS_WAITING_MAX: usize = 2048;
 
 /// The header in which a proxy names its client.
 pub const FORWARDED_FOR: &str = "x-forwarded-for";
