@@ -245,7 +245,7 @@ fn narrow_watchers_get_the_same_events_from_the_key_index() {
     let listed = events_of(&[(2300, 2600), (2400, 2401)]);
     assert_eq!(listed.each_ref().map(Vec::len), [501, 3]);
     // Beside a watcher of all keys, history is scanned.
-    assert!(listed == events_of(&[(2300, 2600), (2400, 2401), (0, KEYS)]));
+    assert_eq!(listed, events_of(&[(2300, 2600), (2400, 2401), (0, KEYS)]));
 }
 
 #[test]
