@@ -10,7 +10,7 @@ use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesResponse,
     LeaseRevokeRequest, LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
-use rpc::api::payload::{PIECE_BYTES, Payload};
+use rpc::api::payload::{NextPiece, PIECE_BYTES, Payload, Pieces, put_frame};
 use rpc::api::status::Status;
 use rpc::api::streams::{Disconnected, RequestStream, ResponseStream};
 use rpc::api::{decode, errors};
@@ -34,7 +34,8 @@ use crate::write::{check_space, log_request, propose};
 
 /// The keys in the response to `LeaseTimeToLive`.
 const KEYS_FIELD: u32 = 5;
-/// A follower lists more keys itself, because both members would need a copy of the leader's list.
+/// Above this size, a follower lists a lease's keys from its own state. Asking the leader would
+/// take a copy of the list on both members.
 const FORWARDED_KEYS_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) async fn grant(
@@ -89,7 +90,7 @@ pub(crate) async fn time_to_live(
     }
     let read = async || {
         let times = times_for_client(context, permit, request).await?;
-        // No list is refused: the longest ones take turns.
+        // A list above the connection's share reserves only that share, and so is not refused.
         let bytes = size_of_val(&times.keys[..]) + keys_len(&times.keys).min(PIECE_BYTES);
         Ok::<_, Status>((times, bytes.min(permit.responses().share_max())))
     };
@@ -105,11 +106,10 @@ pub(crate) async fn time_to_live(
         return Ok(Payload::of(&times).holding(held));
     }
     let keys = std::mem::take(&mut times.keys).into_iter();
-    let pieces = |mut head: BytesMut| {
-        times.encode_raw(&mut head);
-        KeyPieces { head, keys, _held: held }
-    };
-    Ok(Payload::whole_or_pieces(len, |_| unreachable!("the message is long"), pieces))
+    let mut head = BytesMut::new();
+    put_frame(&mut head, len);
+    times.encode_raw(&mut head);
+    Ok(Payload::pieces(len, Box::new(KeyPieces { head, keys, _held: held })))
 }
 
 /// Asks the leader for a lease's times, and for its keys unless these are many.
@@ -151,17 +151,15 @@ struct KeyPieces {
     _held: Option<Reservation>,
 }
 
-impl Iterator for KeyPieces {
-    type Item = Bytes;
-
-    fn next(&mut self) -> Option<Bytes> {
+impl Pieces for KeyPieces {
+    fn next(&mut self) -> NextPiece<'_> {
         let mut piece = std::mem::take(&mut self.head);
         while piece.len() < PIECE_BYTES
             && let Some(key) = self.keys.next()
         {
             prost::encoding::bytes::encode(KEYS_FIELD, &key, &mut piece);
         }
-        (!piece.is_empty()).then(|| piece.freeze())
+        Box::pin(std::future::ready(Ok((!piece.is_empty()).then(|| piece.freeze()))))
     }
 }
 
