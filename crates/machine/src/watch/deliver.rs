@@ -104,7 +104,7 @@ impl Hub {
         for slot in slots {
             self.unsync(slot, revision);
             self.queue_unsynced(slot);
-            self.watchers[slot as usize].flags.set(Flags::DETOURED, true);
+            self.watchers[slot as usize].flags.set(Flags::READS_LONG_REVISION, true);
         }
     }
 

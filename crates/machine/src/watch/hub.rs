@@ -456,7 +456,7 @@ impl Hub {
     pub(super) fn sync(&mut self, slot: u32) {
         let watcher = &mut self.watchers[slot as usize];
         watcher.state = State::Synced;
-        watcher.flags.set(Flags::DETOURED, false);
+        watcher.flags.set(Flags::READS_LONG_REVISION, false);
         self.pins.lagging.remove(&slot);
         self.index.insert(&self.watchers, slot);
         self.stats.slow_watchers -= 1;
@@ -535,11 +535,11 @@ impl Hub {
 
     fn progress_for_all(&mut self, stream: StreamId) {
         let Some(asking) = self.streams.get(stream.0 as usize) else { return };
-        let mut has_detour = false;
+        let mut is_delayed = false;
         for &slot in asking.watchers.values() {
             let watcher = &self.watchers[slot as usize];
-            if watcher.flags.has(Flags::DETOURED) && watcher.state != State::Compacted {
-                has_detour = true;
+            if watcher.flags.has(Flags::READS_LONG_REVISION) && watcher.state != State::Compacted {
+                is_delayed = true;
             } else if !watcher.has_progressed_to(self.current) {
                 return;
             }
@@ -547,7 +547,7 @@ impl Hub {
         if asking.watchers.is_empty() {
             return;
         }
-        if !has_detour && self.has_room(stream) {
+        if !is_delayed && self.has_room(stream) {
             self.push(stream, NO_WATCH, self.current, Body::Progress);
         } else {
             self.streams[stream.0 as usize].progress_at = Some(self.current);

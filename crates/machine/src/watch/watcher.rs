@@ -22,8 +22,9 @@ impl Flags {
     pub(super) const QUIET: Self = Self(32);
     /// It does not need all deletions of a long revision: see [`Truncation`].
     pub(super) const TRUNCATED: Self = Self(64);
-    /// It reads history only because a batch has omitted events. In etcd it would be synced.
-    pub(super) const DETOURED: Self = Self(128);
+    /// The watcher is unsynced only to read a long revision. In etcd it would be synced, so a
+    /// progress request waits for it instead of being dropped.
+    pub(super) const READS_LONG_REVISION: Self = Self(128);
 
     /// Reads the flags of a request. Unknown filters have no effect.
     pub(super) fn of(request: &WatchCreateRequest) -> Self {

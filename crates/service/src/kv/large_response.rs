@@ -27,9 +27,9 @@ use crate::into_status::IntoStatus;
 
 /// The lists of a response are held whole up to so many bytes of records.
 const HELD_BYTES_MAX: usize = 12 << 20;
-/// Nor beyond this part of the free budget.
+/// Those lists may also take only the free budget divided by this, to leave room for others.
 const HELD_PART: usize = 8;
-/// A page takes this part of the free budget, but at least [`PAGE_BYTES_MIN`].
+/// A page has the size of the free budget divided by this, but at least [`PAGE_BYTES_MIN`].
 const PAGE_PART: usize = 256;
 const PAGE_BYTES_MIN: usize = 128 << 10;
 /// A reply is read at once, without pages, up to so many bytes.
