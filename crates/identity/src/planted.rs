@@ -60,6 +60,8 @@ pub enum Planted {
     NoPauseAtRival,
     /// Rule 5: a founder does not note a claim.
     ClaimForgotten,
+    /// Rule 5: the note lapses although a member that was added after the founders is silent.
+    LaterMembersForgotten,
     /// Rule 6: lost entries keep a member out for good.
     LostEntriesNeverLapse,
     /// Rule 6: the verdict lapses although a voter is silent.

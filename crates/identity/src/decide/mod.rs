@@ -206,8 +206,8 @@ pub fn decide(facts: Facts) -> Decision {
 ///
 /// That cluster may be down at the next start. For example, two of three members lose their disks,
 /// and refuse to start beside the third. The third restarts, and so does the supervisor of the two.
-/// The note lapses when all initial members answer that they have never run, unless there is only
-/// one.
+/// The note lapses when all initial members, and all members of that cluster, answer that they have
+/// never run. With only one initial member, it never does.
 pub fn notes_claim(facts: Facts) -> bool {
     matches!(facts.files, Files::Empty | Files::Restored)
         && !facts.peers.has_no_cluster()

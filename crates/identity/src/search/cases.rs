@@ -39,6 +39,7 @@ const CASES: &[Case] = &[
     ("single/Data: Widen 23", "1", Planted::NamedPeerIgnored),
     ("flag-left-in/Data: Stop 1", "123", Planted::ForceAtEveryStart),
     ("static/Data: Wipe 12, Stop 3", "", Planted::ClaimForgotten),
+    ("four/Data: Wipe 123, Stop 4", "", Planted::LaterMembersForgotten),
     ("static/Full: Announce 2, Prepare 2", "123", Planted::JoinsUnasked),
     ("restored/Data: RestoreAgain 1", "23", Planted::RestoreAsksNobody),
     ("standby/Data: Stop 1, PromoteStandby 23", "1 23", Planted::LeftOutReplicaServes),

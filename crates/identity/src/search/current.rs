@@ -97,7 +97,7 @@ pub(super) fn start(world: &mut World, host: usize) {
     if own.disk.id == 0 && own.disk.noted_token.is_some_and(is_void) {
         own.disk = Disk::default();
     }
-    let Decided { decision, peer, notes_claim } = decide(world, host);
+    let Decided { decision, peer, notes_claim, claimants } = decide(world, host);
     let listed = peer.map(|it| world.hosts[it].disk.list.members).filter(|it| it.has(host));
     let is_refused = ALL.iter().any(|peer| {
         let (own, other) = (&world.hosts[host], &world.hosts[peer]);
@@ -107,6 +107,9 @@ pub(super) fn start(world: &mut World, host: usize) {
     let own = &mut world.hosts[host];
     if notes_claim && own.disk.noted_token.is_none() {
         (own.disk.noted_token, own.disk.noted_peers) = (Some(token), listed.unwrap_or_default());
+    }
+    if notes_claim {
+        own.disk.noted_claimants = own.disk.noted_claimants | claimants;
     }
     match decision {
         Decision::Resume => world.run(host),
@@ -172,8 +175,9 @@ pub(super) fn decide(world: &World, host: usize) -> Decided {
     asked.was_claimed = own.disk.noted_token.is_some();
     asked.has_silent_witness = world.has_silent_witness(host);
     asked.named = world.named_by(host);
+    asked.claimants = own.disk.noted_claimants;
     let callers = ALL.filter(|peer| world.calls(peer, host) && !world.hosts[peer].has_wrong_url);
-    for peer in world.with_listed(host, asked.named | callers).iter() {
+    for peer in world.with_listed(host, asked.named | asked.claimants | callers).iter() {
         asked.answers[peer] = Some(answer(world, host, peer));
     }
     // Other decisions do not depend on logs, and are remembered across states without them.

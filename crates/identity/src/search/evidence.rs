@@ -43,9 +43,16 @@ impl World {
     pub(super) fn notice_evidence(&mut self, host: usize) {
         let own = &self.hosts[host];
         // Rule 7: a process whose files have vanished leaves no file that could contradict a start.
-        if own.disk.has_never_run() && own.process.vanished.is_none() && self.is_contradicted(host)
-        {
-            self.hosts[host].disk.was_contradicted = true;
+        if !own.disk.has_never_run() || own.process.vanished.is_some() {
+            return;
+        }
+        for peer in self.contradicting(host).iter() {
+            let members = self.hosts[peer].disk.list.members;
+            let disk = &mut self.hosts[host].disk;
+            disk.was_contradicted = true;
+            if members.has(host) {
+                disk.met = disk.met | members;
+            }
         }
     }
 
@@ -59,12 +66,12 @@ impl World {
         };
         self.hosts[host].disk.has_met_majority |= initial.filter(is_new).has_most_of(initial);
         let is_data_gone = initial.len() > 1
-            && initial.iter().all(|it| self.hosts[it].disk.list.started.is_empty());
+            && (initial | disk.met).iter().all(|it| self.hosts[it].disk.list.started.is_empty());
         let is_awaited = ALL.iter().any(|peer| self.awaits(peer, host) && self.serves(peer));
         if is_awaited || self.hosts[host].build == Build::Etcd {
             return;
         }
-        if self.is_contradicted(host) {
+        if !self.contradicting(host).is_empty() {
             self.past.ignore(Ignored::Peer);
         } else if disk.was_contradicted && !is_data_gone {
             self.past.ignore(Ignored::EarlierStart);
@@ -120,11 +127,11 @@ impl World {
             && !other.list.started.has(host)
     }
 
-    /// Returns whether `host` can ask a member of a cluster that has run, and that no order has
-    /// set it apart from.
-    fn is_contradicted(&self, host: usize) -> bool {
+    /// Returns the members that `host` can ask, of a cluster that has run and that no order has set
+    /// it apart from.
+    fn contradicting(&self, host: usize) -> Hosts {
         let own = &self.hosts[host];
-        ALL.iter().any(|peer| {
+        ALL.filter(|peer| {
             let other = &self.hosts[peer];
             let is_known = (self.initial_members(host).has(peer) && self.answers(peer, host))
                 || (self.calls(peer, host) && !other.has_wrong_url);

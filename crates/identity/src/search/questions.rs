@@ -66,6 +66,7 @@ pub(super) struct Asked {
     pub(super) was_claimed: bool,
     pub(super) has_silent_witness: bool,
     pub(super) named: Hosts,
+    pub(super) claimants: Hosts,
     pub(super) answers: [Option<Answer>; HOSTS],
     pub(super) list: List,
     /// The last index of each host.
@@ -80,6 +81,7 @@ pub(super) struct Decided {
     /// The host whose view the member goes by.
     pub(super) peer: Option<usize>,
     pub(super) notes_claim: bool,
+    pub(super) claimants: Hosts,
 }
 
 impl Asked {
@@ -93,8 +95,9 @@ impl Asked {
         let member = (self.id != 0).then(|| real_id(self.id));
         let stored = Stored { files: self.files, member, lineage, has_approval: false };
         let named: &Vec<String> = &self.named.iter().map(url).collect();
+        let claimants: &Vec<String> = &self.claimants.iter().map(url).collect();
         let witnesses = &BTreeSet::from([WRONG_URL.to_owned()]);
-        let outcome = Survey { settings, stored, named, witnesses, answers }.evaluate();
+        let outcome = Survey { settings, stored, named, claimants, witnesses, answers }.evaluate();
         let mut facts = Facts {
             mode: self.mode,
             first_start: settings.first_start,
@@ -116,6 +119,7 @@ impl Asked {
             decision: crate::decide(facts),
             peer: (0..HOSTS).find(|peer| outcome.cluster.get(&url(*peer)).is_some_and(is_chosen)),
             notes_claim: crate::notes_claim(facts),
+            claimants: ALL.filter(|peer| outcome.claimants.contains(&url(peer))),
         }
     }
 

@@ -65,7 +65,7 @@ const GROUPS: &[u8] = &[0b1, 0b10, 0b100, 0b11, 0b110, 0b111];
 pub(super) type Actions = [(Action, &'static [u8])];
 
 pub(super) const OF_VOTERS: &Actions = &[
-    (Action::Stop, &[0b1, 0b10, 0b100, 0b110]),
+    (Action::Stop, &[0b1, 0b10, 0b100, 0b110, 0b1000]),
     (Action::Start, EACH),
     (Action::Cut, EACH),
     (Action::Heal, &[0]),

@@ -224,11 +224,14 @@ pub(super) struct Disk {
     /// Set if a note says that a cluster has claimed this member.
     pub(super) noted_token: Option<Token>,
     pub(super) noted_peers: Hosts,
+    pub(super) noted_claimants: Hosts,
     pub(super) had_force_flag: bool,
     pub(super) was_forced: bool,
     pub(super) promoted_from: Option<u8>,
     /// For the checks only: a start on this disk has met a cluster.
     pub(super) was_contradicted: bool,
+    /// For the checks only: the members of such clusters, if they have listed this host.
+    pub(super) met: Hosts,
     /// For the checks only: it was founded beside a majority that had never run either.
     pub(super) has_met_majority: bool,
 }

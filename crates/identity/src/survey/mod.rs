@@ -26,6 +26,9 @@ pub struct Survey<'a> {
     pub stored: Stored,
     /// The URLs of other members in settings and files.
     pub named: &'a [String],
+    /// The [`Outcome::claimants`] that this member has noted. They may have data, so a founder waits
+    /// for their answers. Unlike `named`, they do not show which cluster is this member's.
+    pub claimants: &'a [String],
     /// Callers whose IDs show that this member's cluster exists, even if they cannot be asked.
     pub witnesses: &'a BTreeSet<String>,
     /// The answers.
@@ -56,6 +59,8 @@ pub struct Outcome {
     pub listed_id: u64,
     /// All answers of that cluster, by URL.
     pub cluster: BTreeMap<String, View>,
+    /// The URLs of all members of the clusters that list this member.
+    pub claimants: BTreeSet<String>,
 }
 
 /// Orders the views that a member could go by. An earlier field outweighs all later ones.
@@ -95,6 +100,11 @@ impl Survey<'_> {
             Some(view) => self.go_by(view, &trusted),
             None => Outcome { peers: self.formation(), ..Outcome::default() },
         };
+        for (_, view) in trusted.iter().chain(&others) {
+            if self.listed(view).is_some() && !is_planted(Planted::LaterMembersForgotten) {
+                outcome.claimants.extend(view.urls().cloned());
+            }
+        }
         let has_silent_witness = self.stored.member.is_none()
             && self.settings.first_start != FirstStart::Joins
             && self.witnesses.iter().any(|url| matches!(self.answers.get(url), Some(None)));
@@ -220,7 +230,7 @@ impl Survey<'_> {
         }
         let peers = if has_rival { Peers::OtherCluster } else { self.classify(view, &cluster) };
         let listed_id = self.listed(view).map_or(0, |it| it.id);
-        Outcome { view: view.clone(), listed_id, cluster, peers }
+        Outcome { view: view.clone(), listed_id, cluster, peers, claimants: BTreeSet::new() }
     }
 
     fn classify(&self, view: &View, cluster: &BTreeMap<String, View>) -> Peers {
@@ -309,7 +319,7 @@ impl Survey<'_> {
         } else if founds_empty && new.iter().any(|it| it.is_restored) {
             // That member starts first, and its view then decides.
             Peers::FewNew
-        } else if is_complete && self.named.iter().all(is_accounted_for) {
+        } else if is_complete && self.named.iter().chain(self.claimants).all(is_accounted_for) {
             Peers::New
         } else if new.iter().filter(|it| !it.was_claimed).count() > members.len() / 2 {
             Peers::MostNew

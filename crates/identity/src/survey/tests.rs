@@ -32,7 +32,9 @@ fn peers(change: impl FnOnce(&mut Case, &mut Member)) -> Peers {
     let answers = views.into_iter().map(|view| Some(Surveyed::Member(Box::new(view))));
     let answers = &(2..).flat_map(urls).zip(answers).collect();
     let (named, witnesses) = (&settings.initial[1..].concat(), &BTreeSet::new());
-    Survey { settings: &settings, stored, named, witnesses, answers }.evaluate().peers
+    Survey { settings: &settings, stored, named, claimants: &[], witnesses, answers }
+        .evaluate()
+        .peers
 }
 
 fn urls(number: u64) -> Vec<String> {

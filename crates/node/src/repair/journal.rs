@@ -66,6 +66,9 @@ pub(crate) struct Pending {
     pub(crate) is_forced: bool,
     /// The URLs of the other members.
     pub(crate) peers: Vec<String>,
+    /// See [`identity::Survey::claimants`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) claimants: Vec<String>,
     pub(crate) approved: Option<Replacement>,
     /// Whether `member.damaged` has files of this repair, and none of an earlier one.
     pub(crate) has_set_aside: bool,
@@ -81,6 +84,7 @@ impl Pending {
             record,
             is_forced: false,
             peers: Vec::new(),
+            claimants: Vec::new(),
             approved: None,
             has_set_aside: false,
             token: Some(Marks::of_token(&config.bootstrap.cluster_token)),
@@ -234,6 +238,11 @@ impl Journal {
     /// Returns whether a start without data has met a cluster ([`identity::notes_claim`]).
     pub(crate) fn has_claim(&self) -> bool {
         self.pending.is_some() && !self.is_repairing()
+    }
+
+    /// Returns the members of the clusters that such a start has met.
+    pub(crate) fn claimants(&self) -> &[String] {
+        self.pending.as_ref().map_or(&[], |it| &it.claimants)
     }
 
     /// Returns whether a running member has found damage in pages that a start does not read.

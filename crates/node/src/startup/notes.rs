@@ -8,6 +8,7 @@ use storage::datadir::create_dir_all;
 use storage::{Disk, Fault, OrFault as _};
 
 use super::Startup;
+use super::survey::HEARD_MAX;
 use crate::repair::journal::{Journal, Pending};
 use crate::repair::{Cause, Record};
 use crate::standby::{Stage, record};
@@ -71,14 +72,22 @@ impl Startup {
     /// Stores that this member, which has never run, has met a cluster ([`identity::notes_claim`]).
     pub(super) fn note_claim(&mut self) -> Result<(), Fault> {
         let new = Pending::new(Cause::Disk, self.directory.problem.clone(), &self.config);
-        let Outcome { view, listed_id, .. } = &self.heard.outcome;
+        let Outcome { view, listed_id, claimants, .. } = &self.heard.outcome;
         // The members of a cluster that does not list this one are none of its peers.
         let peers = view.urls().filter(|_| *listed_id != 0).cloned().collect();
         let pending = Pending { peers, ..new };
         let data_dir = self.config.directories();
         create_dir_all(&*self.disk, &data_dir.member())?;
-        // A rejoin that has begun keeps its approval, which explains the removal of the old ID.
-        let note = |journal: &mut Journal| _ = journal.pending.get_or_insert(pending);
+        let note = |journal: &mut Journal| {
+            // A rejoin that has begun keeps its approval, which explains the removal of the old ID.
+            let noted = &mut journal.pending.get_or_insert(pending).claimants;
+            // The cluster may have grown since the first note.
+            for url in claimants {
+                if !noted.contains(url) && noted.len() < HEARD_MAX {
+                    noted.push(url.clone());
+                }
+            }
+        };
         self.directory.journal = Journal::change(&*self.disk, &data_dir, note)?;
         Ok(())
     }

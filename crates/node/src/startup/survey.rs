@@ -20,7 +20,7 @@ const REPLACED_TIMEOUTS: u32 = 30;
 /// The election timeouts in which an operator who has deleted the files can stop the member.
 pub(super) const VANISHED_TIMEOUTS: u32 = 30;
 /// URLs that are asked although neither settings nor files name them. The oldest make room.
-const HEARD_MAX: usize = 64;
+pub(super) const HEARD_MAX: usize = 64;
 
 /// What other members have said so far.
 #[derive(Debug, Default)]
@@ -82,12 +82,13 @@ impl Startup {
     }
 
     pub(super) fn contacts(&self) -> Vec<String> {
-        let named = self.named();
-        named
-            .iter()
-            .chain(self.heard.urls.iter().filter(|it| !named.contains(it)))
-            .cloned()
-            .collect()
+        let (own, mut urls) = (self.config.own_urls(), self.named());
+        for url in self.directory.journal.claimants().iter().chain(&self.heard.urls) {
+            if !own.contains(url) && !urls.contains(url) {
+                urls.push(url.clone());
+            }
+        }
+        urls
     }
 
     /// Takes the answers to [`Request::Survey`], after listening for callers for `elapsed`.
@@ -98,7 +99,7 @@ impl Startup {
         if facts.files == Files::Paused {
             return self.look_for_proof(answers);
         }
-        if !facts.was_claimed && identity::notes_claim(facts) {
+        if identity::notes_claim(facts) {
             self.note_claim()?;
         }
         if facts.files == Files::Vanished {
@@ -119,7 +120,9 @@ impl Startup {
         self.learn_own_urls(answers);
         let stored = self.directory.stored();
         let (settings, named, witnesses) = (&self.settings(), &self.named(), &self.heard.witnesses);
-        self.heard.outcome = Survey { settings, stored, named, witnesses, answers }.evaluate();
+        let claimants = self.directory.journal.claimants();
+        self.heard.outcome =
+            Survey { settings, stored, named, claimants, witnesses, answers }.evaluate();
         self.heard.summary = summary(answers);
         self.heard.recheck = Recheck::Stands;
         self.hear_of(self.heard.outcome.view.urls().cloned().collect());

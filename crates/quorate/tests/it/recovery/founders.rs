@@ -64,6 +64,31 @@ async fn refused_members_found_a_cluster_only_when_the_survivor_is_empty_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn emptied_founders_wait_for_a_member_that_was_added_later() {
+    let mut cluster = Cluster::planned_with(3, Timers::Default);
+    let founders = cluster.list(2);
+    (0..2).for_each(|number| cluster.run(number, &founders, "new"));
+    assert!((0..2).all(|number| server(&cluster, number).serves()));
+    let place = &cluster.places[2];
+    change(&cluster, 0, &["member", "add", &place.name, "--peer-urls", &place.peer]);
+    cluster.run(2, &cluster.list(3), "existing");
+    assert!(server(&cluster, 2).serves());
+
+    (0..2).for_each(|number| wipe(&mut cluster, number));
+    for number in 0..2 {
+        cluster.run(number, &founders, "new");
+        assert_refuses(&mut cluster, number, "does not show that it is this member's");
+    }
+    cluster.kill(2);
+    (0..2).for_each(|number| cluster.run(number, &founders, "new"));
+    for number in 0..2 {
+        server(&cluster, number).wait_for_line("it is empty, and has met a cluster");
+        server(&cluster, number).wait_for_line("it is down, or lacks its data");
+        assert!(!cluster.data(number).join("member/wal").exists());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_force_flag_that_was_left_in_removes_nobody() {
     let mut cluster = Cluster::planned_with(3, Timers::Default);
     cluster.places[0].flags.push("--force-new-cluster".to_owned());
