@@ -7,14 +7,11 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-mod deprecated;
 mod exchange;
 mod hosts;
 mod resolver;
 mod shared;
 
-#[expect(deprecated, reason = "released")]
-pub use deprecated::{Answer, Question, Record};
 pub use hosts::local_addresses;
 pub use resolver::Resolver;
 pub use shared::{addresses, addresses_blocking, names};

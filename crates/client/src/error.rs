@@ -218,10 +218,9 @@ impl Error {
         self.has_text(NOT_FOR_LEARNER)
     }
 
-    /// Returns whether the member has no data, or is an arbiter of release 0.9.0. Asking it again would only delay its explanation.
+    /// Returns whether the member has no data. Asking it again would only delay its explanation.
     pub(crate) fn is_lasting_refusal(&self) -> bool {
         matches!(self, Self::Refused { text, .. } if text.starts_with("quorate: the member "))
-            || self.has_text("this member is an arbiter, which serves no keys; use another member")
     }
 
     /// Returns whether every member would refuse this caller alike.

@@ -72,14 +72,12 @@ impl Local<'_> {
         if !seen.tokens.lacks_any_of(&self.marks.tokens) || is_planted(Planted::TokenIgnored) {
             return false;
         }
-        // etcd and earlier releases record no token. Only the IDs of their first members show it,
+        // etcd records no token. Only the IDs of its first members show it,
         // and a restore or a replacement removes those IDs. A lone voter does not guess, because it
         // would serve an empty store at once. One of several founders cannot serve by itself.
         let mut members = peer.members.members();
         let is_unknown = peer.profile.marks.is_none()
-            && (self.is_alone
-                || peer.began_with_data()
-                || members.any(|it| is_self_promoting(it.id)));
+            && (self.is_alone || members.any(|it| is_self_promoting(it.id)));
         let derives = |it: &Member| it.id == initial_member_id(&it.peer_urls, self.token);
         if is_unknown || peer.members.members().any(derives) {
             return seen

@@ -31,7 +31,7 @@ pub struct Receiver {
 pub struct Sender {
     /// The history of its data.
     pub history: History,
-    /// `None` for etcd and for releases up to 0.10.0.
+    /// `None` for etcd.
     pub marks: Option<Marks>,
     /// Whether the receiver knows its ID, as that of a present or a removed member.
     pub is_known: bool,
@@ -61,8 +61,8 @@ pub fn admit(receiver: &Receiver, sender: &Sender) -> Admission {
         let lineage = |history| Lineage { cluster: 0, history };
         let (own, other) = (lineage(receiver.history), lineage(sender.history));
         // A sender without marks may have joined after the order.
-        let is_overruled = (sender.marks.is_some() || is_foreign)
-            && has_ordered_data(own, receiver.marks, other, sender.marks);
+        let is_overruled =
+            sender.marks.is_some() && has_ordered_data(own, receiver.marks, other, sender.marks);
         let is_ignored = is_overruled || is_planted(Planted::NoPauseAtRival);
         return if is_ignored { Admission::Overruled } else { Admission::Rival };
     }

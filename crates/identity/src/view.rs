@@ -95,7 +95,7 @@ pub struct View {
     pub members: Membership,
     /// Whether a linearizable read has preceded it. The cluster then has a working majority, and the list is current.
     pub is_confirmed: bool,
-    /// The default for etcd and for releases up to 0.9.0.
+    /// The default for etcd.
     pub profile: Profile,
 }
 
@@ -105,9 +105,9 @@ pub struct View {
 pub struct Profile {
     /// The history of the member's data.
     pub history: History,
-    /// The orders that it has seen; `None` for releases up to 0.10.0.
+    /// The orders that it has seen; `None` for etcd.
     pub marks: Option<Marks>,
-    /// Its log at the last tick; `None` for releases up to 0.10.0.
+    /// Its log at the last tick; `None` for etcd.
     pub log: Option<LogStatus>,
     /// Whether it has no leader, so that a linearizable read would only wait.
     pub is_leaderless: bool,

@@ -55,7 +55,7 @@ pub use auth::password::{
     PASSWORD_BYTES_MAX, TooLong, check_new_password, encode_hash, hash_password, verify_password,
 };
 pub use auth::{
-    Access, Auth, GrantEffect, Proof, ROOT, RoleOrder, RolesHash, SetupStep, Status as AuthStatus,
+    Access, Auth, GrantEffect, Proof, ROOT, RolesHash, SetupStep, Status as AuthStatus,
     is_same_secret, token_index,
 };
 pub use backend_job::{

@@ -75,7 +75,7 @@ impl Marks {
         std::iter::once(count).chain(marks.flat_map(u32::to_le_bytes)).collect()
     }
 
-    /// Decodes the field `marks` of a raft message. etcd and earlier releases send none.
+    /// Decodes the field `marks` of a raft message. etcd sends none.
     pub fn from_wire(wire: &[u8]) -> Option<Self> {
         let (count, rest) = wire.split_first()?;
         let mut marks = Self::default();

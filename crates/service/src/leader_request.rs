@@ -11,7 +11,7 @@ use rpc::future::unless;
 
 use crate::admission::Permit;
 use crate::context::Context;
-use crate::runtime::{MemberError, MemberRequest, MemberResponse, RolesReported};
+use crate::runtime::{MemberError, MemberRequest, MemberResponse};
 use crate::{cluster, lease, maintenance};
 
 /// Time between two attempts, as etcd has it.
@@ -36,10 +36,6 @@ pub(crate) async fn serve(
         }
         MemberRequest::HashKv { revision } => {
             maintenance::hash_for_members(context, revision).await.map(MemberResponse::HashKv)
-        }
-        MemberRequest::Roles => {
-            context.read_index().await?;
-            Ok(MemberResponse::Roles(RolesReported::Hash(context.reader().auth().roles_hash())))
         }
         MemberRequest::CatchUp => context.read_index().await.map(|()| MemberResponse::CatchUp),
         MemberRequest::ExpectReplacement { member, database_bytes } => {

@@ -41,7 +41,7 @@ const READY_POLL: Duration = Duration::from_millis(250);
 /// How often the learner of a replacement is proposed. The removal of a leader is followed by an election.
 const ADDITIONS_MAX: usize = 3;
 
-/// Earlier releases allow one learner, whatever the other members do.
+/// Earlier releases of etcd allow one learner, whatever the other members do.
 const HAS_LEARNER_LIMIT: Version = Version::new(3, 6, 0);
 
 /// The replacements that this member has made, with the URLs. An empty disk does not remember its own.
@@ -116,7 +116,6 @@ pub(crate) async fn place(
         {
             return Ok(Place::Ready(joining(context, holder.id)));
         }
-        Some(_) if !request.may_replace => return Err(Refusal::NoMember),
         Some(holder) => {
             replaced.check(context, holder)?;
             check_silent(context, holder)

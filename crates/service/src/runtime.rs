@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use std::io;
 use std::time::Duration;
 
-use machine::{KeyValueHash, RolesHash};
+use machine::KeyValueHash;
 use node::Now;
 use proto::etcdserverpb::LeaseTimeToLiveResponse;
 use rpc::api::status::Status;
@@ -85,8 +85,6 @@ pub enum MemberRequest {
         /// The revision, 0 for the current one.
         revision: i64,
     },
-    /// Hashes the roles, after a linearizable read.
-    Roles,
     /// Waits until the member has applied all that is committed.
     CatchUp,
     /// Asks a member whether it could return after its replacement, and tells it to do so.
@@ -112,23 +110,10 @@ pub enum MemberResponse {
     Promote,
     /// The hash of a store.
     HashKv(HashReported),
-    /// What the member tells of its roles.
-    Roles(RolesReported),
     /// The member has caught up.
     CatchUp,
     /// The member has no objection.
     ExpectReplacement,
-}
-
-/// What a member tells of its roles.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RolesReported {
-    /// Their hash.
-    Hash(RolesHash),
-    /// Nothing, because it is an etcd.
-    Etcd,
-    /// Nothing, because it is of release 0.9.0 or earlier.
-    Former,
 }
 
 /// A member's hash of its store.

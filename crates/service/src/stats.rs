@@ -41,8 +41,6 @@ pub struct Stats {
     pub defragment: Histogram,
     /// Defragmentations in progress.
     pub defragmenting: AtomicU64,
-    /// Other members whose roles may differ from those here.
-    pub role_suspects: AtomicU64,
     /// Learners that this member was to give a vote.
     pub promotions: Promotions,
 }
@@ -111,7 +109,6 @@ impl Stats {
             snapshot: Histogram::new(Shape::seconds(Duration::from_millis(10), 17)),
             defragment: Histogram::new(Shape::seconds(Duration::from_millis(100), 13)),
             defragmenting: AtomicU64::new(0),
-            role_suspects: AtomicU64::new(0),
             promotions: Promotions::default(),
         }
     }

@@ -73,7 +73,7 @@ pub struct Plan {
     pub strikes_leader: bool,
     /// What hangs at another follower, in a cluster of five.
     pub second: Option<Hang>,
-    /// Whether there are no reports, as among members of etcd and earlier releases.
+    /// Whether there are no reports, as among members of etcd.
     pub is_mixed: bool,
     /// When a stalled member exits.
     stall_exit: Option<Duration>,

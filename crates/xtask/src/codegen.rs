@@ -70,8 +70,6 @@ fn generate(root: &Path) -> Result<Files> {
     code.file.iter_mut().for_each(prepare);
     let mut config = prost_build::Config::new();
     config.bytes(["."]);
-    // prost leaves these out beside a list of messages, but release 0.9.0 had them.
-    config.message_attribute(".quoratepb.TimesResponse", "#[derive(Eq, Hash)]");
     tonic_prost_build::configure()
         .build_server(false)
         .build_transport(false)

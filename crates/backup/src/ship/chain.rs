@@ -110,11 +110,8 @@ impl OpenChain {
             _audit: tasks,
         };
         chain.start_snapshot();
-        // An empty file says where the chain begins, even if its snapshot never arrives. It has a name of format 1, so that
-        // a release that knows no other does not take an older chain for the latest.
-        chain.batch.era = 0;
+        // An empty file says where the chain begins, even if its snapshot never arrives.
         chain.end_batch();
-        chain.batch.era = 1;
         chain
     }
 

@@ -148,7 +148,7 @@ fn needs_this_release(error: client::Error) -> Failure {
     }
     Failure::new(
         ERROR,
-        "nothing was changed: etcd and earlier releases have no learners that promote themselves; use `member add --learner` and `member promote`",
+        "nothing was changed: etcd has no learners that promote themselves; use `member add --learner` and `member promote`",
     )
 }
 

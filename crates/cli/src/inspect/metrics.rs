@@ -45,7 +45,6 @@ names! { SUMMED:
     QUEUE_REFUSED = "quorate_queue_refused_total",
     QUEUE_TIMEOUTS = "quorate_queue_timeouts_total",
     READ_FAULTS = "quorate_read_faults_total",
-    OTHER_ROLES = "quorate_members_with_other_roles",
     SCRUB_FAILURES = "quorate_scrub_failures_total",
     OLDEST_JOB = "quorate_disk_oldest_job_seconds",
     SYNC_MEDIAN = "quorate_disk_sync_median_seconds",

@@ -166,7 +166,7 @@ fn no_rule_fires_on_a_healthy_cluster_or_on_missing_metrics() {
 #[test]
 fn each_rule_fires_alone_in_its_case() {
     type Change = fn(&mut Answers);
-    let cases: [(&str, Severity, Change); 26] = [
+    let cases: [(&str, Severity, Change); 25] = [
         ("member-down", Critical, |it| it.is_down = true),
         ("cut-off", Critical, |it| it.status.leader = 0),
         ("alarm", Critical, |it| it.status.errors.push("memberID:1 alarm:NOSPACE".into())),
@@ -182,7 +182,6 @@ fn each_rule_fires_alone_in_its_case() {
         ("slow-network", Warning, |it| it.observe(metrics::ROUND_TRIP, 0.3, 200)),
         ("lag", Warning, |it| it.status.raft_applied_index = 3000),
         ("leader-changes", Warning, |it| it.info.leader_changes_last_hour = 4),
-        ("roles", Warning, |it| it.add(metrics::OTHER_ROLES, 1)),
         ("slow-watchers", Warning, |it| it.add(metrics::SLOW_WATCHERS, 1)),
         ("certificate", Warning, |it| it.info.certificates[0].expires_ms = NOW_MS + 29 * DAY_MS),
         ("certificate", Critical, |it| it.info.certificates[0].expires_ms = NOW_MS - 1),

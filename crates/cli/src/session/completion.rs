@@ -69,43 +69,10 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
             return Err(Failure::new(BAD_ARGUMENTS, text));
         }
     };
-    let tool = invocation.path.top();
-    let of_tool = script(shell, described(tool));
-    if !is_quorate() {
-        return print(&of_tool);
-    }
-    print(&joined(shell, &script(shell, crate::described()), &of_tool, tool.name()))
-}
-
-fn script(shell: Shell, mut root: clap::Command) -> String {
-    let mut script = Vec::new();
-    let name = root.get_name().to_owned();
+    let mut root = if is_quorate() { crate::described() } else { described(invocation.path.top()) };
+    let (name, mut script) = (root.get_name().to_owned(), Vec::new());
     clap_complete::generate(shell, &mut root, name, &mut script);
-    String::from_utf8_lossy(&script).into_owned()
-}
-
-/// Returns one script that completes both `quorate` and `tool`, which is `etcdctl` or `etcdutl`.
-/// Profiles load `quorate ctl completion` for either name.
-fn joined(shell: Shell, of_quorate: &str, of_tool: &str, tool: &str) -> String {
-    match shell {
-        // Zsh either sources the file, or calls it as a function that is named after the file.
-        Shell::Zsh => {
-            let mut script = format!("#compdef quorate {tool}\n");
-            for part in [of_quorate, of_tool] {
-                script.extend(part.split("if [ \"$funcstack[1]\"").next());
-            }
-            format!(
-                "{script}compdef _quorate quorate\ncompdef _{tool} {tool}\n\
-                 if [[ $funcstack[1] == _(quorate|{tool}) ]]; then _$service \"$@\"; fi\n"
-            )
-        }
-        // `using` has to precede all other statements.
-        Shell::PowerShell => {
-            let rest = of_tool.split_inclusive('\n').filter(|line| !line.starts_with("using "));
-            std::iter::once(of_quorate).chain(rest).collect()
-        }
-        _ => format!("{of_quorate}{of_tool}"),
-    }
+    print(&String::from_utf8_lossy(&script))
 }
 
 /// Converts the table of commands for the script generator.

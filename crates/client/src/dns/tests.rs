@@ -165,20 +165,6 @@ fn the_hosts_file_gives_names_and_addresses() {
     assert_eq!(hosts::addresses_in(file, "localhost"), ["127.0.0.1", "::1"].map(address));
 }
 
-#[test]
-#[expect(deprecated, reason = "released")]
-fn a_question_reads_only_its_own_response() {
-    const NAME: &str = "_e._tcp.few.example.";
-    let query = Query::query(Name::from_ascii(NAME).unwrap(), RecordType::SRV);
-    let bytes = response(7, &query, example).unwrap().to_vec().unwrap();
-    let read = |name, id, bytes| Question::with_id(name, Srv::TYPE, id).unwrap().read(bytes);
-    assert_eq!(read(NAME, 7, &bytes), Some(Answer::Records(vec![srv(1, "a"), srv(2, "b")])));
-    assert_eq!((read(NAME, 8, &bytes), read("other", 7, &bytes)), (None, None));
-    let cut = read(NAME, 7, &bytes[..bytes.len() - 1]);
-    assert_eq!(cut, Some(Answer::Refused(Failure::Misbehaving)));
-    assert!(Question::new("a..b", Srv::TYPE).is_none());
-}
-
 #[tokio::test]
 async fn the_lookup_for_macos_asks_the_c_library() {
     // Only the C library knows this short form, and it needs no name server.

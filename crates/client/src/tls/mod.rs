@@ -1,6 +1,5 @@
 //! TLS of a client, and the parts that the server shares: the verifier, files, and the texts of errors.
 
-mod deprecated;
 mod files;
 mod renewed;
 mod verifier;
@@ -14,8 +13,6 @@ use rustls::{AlertDescription, CertificateError, ClientConfig, InvalidMessage};
 use crate::x509::Reason;
 use crate::{Error, Tls};
 
-#[expect(deprecated, reason = "programs keep compiling")]
-pub use deprecated::{AcceptAny, Verifier, is_trusted};
 pub use files::{
     FileError, private_key, public_key, read_certificates, read_file, read_pair, read_revoked,
     read_roots, read_whole_roots, system_roots,

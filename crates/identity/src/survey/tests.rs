@@ -66,7 +66,7 @@ fn another_name_is_another_machine_unless_the_cluster_id_matches() {
 }
 
 #[test]
-fn a_token_is_not_new_to_an_earlier_release_that_may_have_lost_its_traces() {
+fn a_token_is_not_new_to_an_etcd_that_may_have_lost_its_traces() {
     let with_token = |change: fn(&mut View, &mut Member)| {
         peers(|case, entry| {
             case.settings.token = "token".into();
@@ -76,7 +76,6 @@ fn a_token_is_not_new_to_an_earlier_release_that_may_have_lost_its_traces() {
     };
     assert_eq!(peers(|case, _| case.settings.token = "alone".into()), Peers::KnownToQuorum);
     assert_eq!(with_token(|_, _| {}), Peers::Silent);
-    assert_eq!(with_token(|view, _| view.profile.history.origin = 7), Peers::KnownToQuorum);
     assert_eq!(with_token(|_, entry| entry.id = self_promoting_id(7)), Peers::KnownToQuorum);
     let recorded = with_token(|view, entry| {
         (view.profile.marks, entry.id) = (Some(Marks::default()), self_promoting_id(7));

@@ -23,12 +23,8 @@ pub(super) fn apply(granted: &mut Vec<Permission>, given: Permission) {
 /// What a grant would do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GrantEffect {
-    /// It takes no access away, and all releases store the same.
+    /// It does what it says.
     Plain,
-    /// It takes no access away, but release 0.9.0 stores another order.
-    Reorders,
-    /// It takes access away at the members that have the role in this order.
-    Narrows(RoleOrder),
     /// It should take access away, but leaves the wider permission beside the new one.
     FailsToNarrow,
 }
@@ -42,42 +38,6 @@ impl GrantEffect {
         };
         let mut after = granted.to_vec();
         apply(&mut after, given.clone());
-        if after.iter().any(is_wider) {
-            return Self::FailsToNarrow;
-        }
-        if granted.iter().any(is_wider) {
-            let is_shared = granted.iter().filter(|it| it.key == given.key).count() > 1;
-            return Self::Narrows(if is_shared {
-                RoleOrder::of(granted)
-            } else {
-                RoleOrder::Unique
-            });
-        }
-        let mut stable = granted.to_vec();
-        stable.insert(granted.partition_point(|it| it.key <= given.key), given.clone());
-        if after.len() == granted.len() || after == stable { Self::Plain } else { Self::Reorders }
-    }
-}
-
-/// What decides the order of permissions, from the least to the most doubtful.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum RoleOrder {
-    /// Their keys, which all differ.
-    Unique,
-    /// Also the order of their grants.
-    ByGrant,
-    /// Also the sort of the release that has applied the grants.
-    ByRelease,
-}
-
-impl RoleOrder {
-    pub(super) fn of(granted: &[Permission]) -> Self {
-        if granted.windows(2).all(|pair| pair[0].key != pair[1].key) {
-            Self::Unique
-        } else if granted.len() < order::SHUFFLED.start {
-            Self::ByGrant
-        } else {
-            Self::ByRelease
-        }
+        if after.iter().any(is_wider) { Self::FailsToNarrow } else { Self::Plain }
     }
 }

@@ -24,7 +24,7 @@ use storage::backend::{Op, TableId};
 
 pub use self::check::Access;
 use self::check::Permissions;
-pub use self::grant::{GrantEffect, RoleOrder};
+pub use self::grant::GrantEffect;
 pub use self::setup::SetupStep;
 pub use self::shared::{Auth, RolesHash, token_index};
 use self::tokens::Tokens;

@@ -9,7 +9,7 @@
 use std::ops::Range;
 
 /// The lengths at which items with equal keys may change places.
-pub(super) const SHUFFLED: Range<usize> = 13..50;
+const SHUFFLED: Range<usize> = 13..50;
 
 /// Sorts `list`, which is sorted except for its last item.
 pub(super) fn settle_last<T>(list: &mut [T], key: impl Fn(&T) -> &[u8] + Copy) {

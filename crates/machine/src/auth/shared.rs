@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::check::Access;
 use super::{
-    GrantEffect, Ops, Proof, ROOT, ROOT_ROLE, RoleOrder, SetupStep, Status, Store, has_password,
+    GrantEffect, Ops, Proof, ROOT, ROOT_ROLE, SetupStep, Status, Store, has_password,
     is_valid_range, tokens,
 };
 use crate::command::{AuthRequest, Author, Command};
@@ -242,13 +242,6 @@ impl Auth {
         let roles = store.roles.values().map(schema::message_value);
         let hash = roles.fold(0, |hash, role| crc32c::crc32c_append(hash, &role));
         RolesHash { revision: store.revision, hash }
-    }
-
-    /// Returns the most doubtful order that a role has.
-    pub fn role_order(&self) -> RoleOrder {
-        let store = self.store.read();
-        let orders = store.roles.values().map(|role| RoleOrder::of(&role.key_permission));
-        orders.max().unwrap_or(RoleOrder::Unique)
     }
 
     /// Returns what a grant would do now. One that the log refuses is plain.

@@ -1,6 +1,6 @@
 //! What this member knows about the health of the others.
 //!
-//! Members of this release send reports. etcd and earlier releases send none: they count as healthy, with the default
+//! Members of Quorate send reports. Those of etcd send none: they count as healthy, with the default
 //! priority, while raft hears from them. That says something, because their followers answer only between two syncs.
 
 use std::collections::{BTreeMap, BTreeSet};

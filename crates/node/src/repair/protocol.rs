@@ -18,7 +18,6 @@ pub struct CopyRequest {
     /// Whether the member does not know its history, so that a majority should confirm that of the copy.
     pub wants_confirmation: bool,
     /// Its history, as far as it knows that.
-    #[serde(default)]
     pub history: History,
 }
 
@@ -40,14 +39,14 @@ pub struct PlaceRequest {
     pub peer_urls: Vec<String>,
     /// Whether the member may have run under the id that has these URLs now, even if that has not published itself.
     pub has_run: bool,
-    /// Whether it may take the place of an id that has run. Only release 0.9.0 sends false.
+    /// Always true. Release 0.11.0 cannot decode a request without it.
+    #[serde(default)]
     pub may_replace: bool,
     /// What a new id is made of.
     pub random: u64,
     /// What an earlier answer has approved. Only this is carried out.
     pub approved: Option<Replacement>,
     /// The cluster that it means.
-    #[serde(default)]
     pub lineage: Lineage,
 }
 
@@ -79,7 +78,6 @@ pub struct Joining {
     /// The ids and peer URLs of the other members.
     pub others: Vec<(u64, Vec<String>)>,
     /// The cluster's history, if it is known.
-    #[serde(default)]
     pub history: History,
 }
 

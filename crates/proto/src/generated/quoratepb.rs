@@ -177,7 +177,6 @@ pub struct TimesRequest {
     #[prost(int64, tag = "2")]
     pub time_ms: i64,
 }
-#[derive(Eq, Hash)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TimesResponse {
     /// For each of the first 1,000 revisions; 0 if it is unknown.

@@ -26,8 +26,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::cluster::{CHECK_TIMEOUT, silence_max};
 use super::{Call, Cluster, Consistency, Member, check};
 
-/// Open calls, with those that were canceled within [`CANCELED_FOR`]. All of them may be canceled at once, and a member
-/// of release 0.9.0 closes a connection at 2,000 resets per second.
+/// Open calls, with those that were canceled within [`CANCELED_FOR`]. It bounds what one
+/// connection's windows let wait, and the resets that a member gets at once.
 const LOAD_MAX: usize = 1000;
 const CANCELED_FOR: Duration = Duration::from_secs(2);
 /// Unread bytes of one call.

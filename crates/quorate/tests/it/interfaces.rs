@@ -209,10 +209,3 @@ fn no_chart_value_is_gone() {
     add_values("", &values, &mut found);
     assert_kept_and_record("chart-values", &found);
 }
-
-/// The suite `semver` compares with the last release, which has lost these traits of 0.9.0.
-#[test]
-fn the_response_with_times_can_be_a_key() {
-    let response = proto::quoratepb::TimesResponse::default();
-    assert_eq!(std::collections::HashSet::from([response.clone(), response]).len(), 1);
-}

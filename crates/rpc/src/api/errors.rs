@@ -2,7 +2,7 @@
 
 use super::status::{Code, Status};
 
-/// Precedes the activity in the status of a member that is being repaired. `doctor` looks for it, also in earlier releases.
+/// Precedes the activity in the status of a member that is being repaired. `doctor` looks for it.
 pub const REPAIRING_PREFIX: &str = "the member repairs itself: ";
 
 macro_rules! table {
@@ -70,8 +70,6 @@ table! {
     TOO_MANY_REQUESTS = Unknown, "etcdserver: too many requests";
     /// A grant that would be added beside the permission that it should replace. etcd reports success.
     GRANT_LEAVES_WIDER = FailedPrecondition, "the role could keep its present access to this range; revoke that permission first, then grant the new one";
-    /// A grant after which members of two releases would have different roles.
-    GRANT_BESIDE_FORMER = FailedPrecondition, "a member of release 0.9.0 would order this role's permissions differently; finish the upgrade first, or use another role";
     /// A watch stream that has waited for its client until the history of a long revision was gone. etcd keeps those events in memory.
     EVENTS_COMPACTED = Unavailable, "a revision was compacted before its events were read; open a new stream";
     /// A stream whose login, certificate or permission has ended. In etcd the stream continues.

@@ -137,8 +137,6 @@ fn whole_store(stats: &Stats) -> Vec<Family> {
     families! {
         counter "quorate_read_faults_total" = load(&stats.read_faults),
             "Reads of the database that failed because of the disk or damaged data.";
-        gauge "quorate_members_with_other_roles" = load(&stats.role_suspects),
-            "Other members whose permissions may differ from those of this member.";
         gauge "etcd_disk_defrag_inflight" = load(&stats.defragmenting),
             "Whether or not defrag is active on the member. 1 means active, 0 means not.";
         histogram "etcd_disk_backend_defrag_duration_seconds" = stats.defragment.snapshot(),

@@ -42,7 +42,7 @@ pub(super) const CLUSTER_MISMATCH: &str = "cluster ID mismatch";
 /// The text by which a member recognizes that it is not known yet.
 pub const UNKNOWN_SENDER: &str = "error sender not found";
 
-/// Why a message for another member is refused. Release 0.9.0 sends it with a 403.
+/// Why a message for another member is refused. etcd sends it with a 403.
 pub const WRONG_RECEIVER: &str = "cannot process message to mismatch member";
 
 /// The ids of this member.

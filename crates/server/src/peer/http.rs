@@ -38,7 +38,7 @@ use rpc::api::errors;
 use rpc::budget::{Budget, Reservation};
 use serde::Serialize;
 use service::Services;
-use service::runtime::{HashReported, MemberRequest, MemberResponse, RolesReported};
+use service::runtime::{HashReported, MemberRequest, MemberResponse};
 use storage::backend::COPY_VERSION;
 use tokio::sync::Notify;
 
@@ -586,13 +586,10 @@ impl PeerHttp {
         }
     }
 
-    /// Returns the hash of the roles, which other members compare with theirs.
+    /// Returns the hash of the roles. Only release 0.11.0 asks, and refuses some grants after a 404.
     async fn roles(&self) -> Result<Page, Refused> {
-        match self.services.member_request(MemberRequest::Roles).await {
-            Ok(MemberResponse::Roles(RolesReported::Hash(hash))) => Ok(json(repair::json(&hash))),
-            Ok(other) => unreachable!("a hash is answered by one, not {other:?}"),
-            Err(status) => Err(Refused::failed(status.message)),
-        }
+        self.services.read_index().await.map_err(|status| Refused::failed(status.message))?;
+        Ok(json(repair::json(&self.services.reader().auth().roles_hash())))
     }
 
     /// Returns whether a downgrade of the cluster is enabled. Members ask before they join.

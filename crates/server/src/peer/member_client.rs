@@ -25,7 +25,7 @@ use rpc::api::errors;
 use rpc::api::status::{Code, Status};
 use rpc::budget::Budget;
 use serde::{Deserialize, Serialize};
-use service::runtime::{HashReported, MemberError, MemberRequest, MemberResponse, RolesReported};
+use service::runtime::{HashReported, MemberError, MemberRequest, MemberResponse};
 use tokio::sync::Semaphore;
 
 use super::connect::{self, Connection, Connector};
@@ -151,14 +151,9 @@ impl MemberClient {
             io::Error::new(io::ErrorKind::AddrNotAvailable, "it has no usable URL").into();
         for url in urls.unwrap_or_default() {
             let sent = self.send(&url, encode(self.own, request), deadline).await;
-            let response = sent.map_err(MemberError::from).and_then(|(head, body)| match request {
-                MemberRequest::Roles => decode_roles(&head, &body).map(MemberResponse::Roles),
-                MemberRequest::ExpectReplacement { .. } if is_unknown_to_etcd(&head) => {
-                    let why = "it is an etcd, which exits when it is removed; stop it first";
-                    Err(MemberError::Refused(Status::new(Code::FailedPrecondition, why)))
-                }
-                _ => decode(request, head.status, &body),
-            });
+            let response = sent
+                .map_err(MemberError::from)
+                .and_then(|(head, body)| decode(request, head.status, &body));
             match (response, request) {
                 (Ok(response), _) => return Ok(response),
                 (Err(failed), MemberRequest::HashKv { revision }) => {
@@ -229,7 +224,6 @@ fn encode(own: Own, request: MemberRequest) -> HttpRequest {
             let body = serde_json::to_vec(&AtRevision { revision }).unwrap_or_default();
             (Method::GET, HASH_PATH.to_owned(), body)
         }
-        MemberRequest::Roles => (Method::GET, ROLES_PATH.to_owned(), Vec::new()),
         // All releases answer it after a linearizable read.
         MemberRequest::CatchUp => (Method::GET, DOWNGRADE_PATH.to_owned(), Vec::new()),
         MemberRequest::ExpectReplacement { member, database_bytes } => {
@@ -245,22 +239,6 @@ fn decode_hash(body: &[u8]) -> io::Result<MemberResponse> {
         serde_json::from_slice(body)?;
     let hash = KeyValueHash { hash, compact_revision, revision: hash_revision };
     Ok(MemberResponse::HashKv(HashReported { current: header.revision, hash }))
-}
-
-/// Release 0.9.0 names its cluster for all paths below `/members`, and etcd only for those that it has.
-fn is_unknown_to_etcd(head: &Parts) -> bool {
-    head.status == StatusCode::NOT_FOUND && !head.headers.contains_key(CLUSTER_ID)
-}
-
-fn decode_roles(head: &Parts, body: &[u8]) -> Result<RolesReported, MemberError> {
-    Ok(match head.status {
-        _ if is_unknown_to_etcd(head) => RolesReported::Etcd,
-        StatusCode::NOT_FOUND => RolesReported::Former,
-        StatusCode::OK => {
-            RolesReported::Hash(serde_json::from_slice(body).map_err(io::Error::from)?)
-        }
-        status => return Err(io::Error::other(format!("it answered {status}")).into()),
-    })
 }
 
 /// Decodes the response to `request`. Members of all releases give the reasons of errors with the same texts.
@@ -329,11 +307,13 @@ pub fn decode(
             Err(MemberError::ClusterMismatch)
         }
         (MemberRequest::CatchUp, StatusCode::OK) => Ok(MemberResponse::CatchUp),
-        // Release 0.9.0 does not have the path.
-        (
-            MemberRequest::ExpectReplacement { .. },
-            StatusCode::NO_CONTENT | StatusCode::NOT_FOUND,
-        ) => Ok(MemberResponse::ExpectReplacement),
+        (MemberRequest::ExpectReplacement { .. }, StatusCode::NO_CONTENT) => {
+            Ok(MemberResponse::ExpectReplacement)
+        }
+        (MemberRequest::ExpectReplacement { .. }, StatusCode::NOT_FOUND) => {
+            let why = "it is an etcd, which exits when it is removed; stop it first";
+            refused(Status::new(Code::FailedPrecondition, why))
+        }
         (MemberRequest::ExpectReplacement { .. }, StatusCode::CONFLICT) => {
             refused(Status::new(Code::FailedPrecondition, text.trim_end().to_owned()))
         }

@@ -162,7 +162,7 @@ impl Asker {
             StatusCode::OK => Ok(response),
             REFUSED => Err(decode(response).await?),
             StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => {
-                Err(Refusal::Never("it is an etcd, or an earlier release".to_owned()))
+                Err(Refusal::Never("it is an etcd".to_owned()))
             }
             StatusCode::SERVICE_UNAVAILABLE => {
                 Err(Refusal::Later("it lacks its data, too".to_owned()))

@@ -86,7 +86,7 @@ async fn hash_of(context: &Context, peer: u64, revision: i64) -> Option<HashRepo
 }
 
 /// Returns `None` if `peer` refuses, or does not answer in time.
-pub(super) async fn ask(
+async fn ask(
     context: &Context,
     peer: u64,
     request: MemberRequest,

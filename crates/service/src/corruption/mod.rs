@@ -4,8 +4,7 @@
 //! `after_start` always runs. Three more checks are etcd's, and need its settings. [`check_at_start`] keeps a member with
 //! other data from serving. While a member leads, it compares its hash with those of all others from time to time
 //! (`--corrupt-check-time`), and the hashes that were stored with compactions (`CompactHashCheck`). What these two find
-//! becomes a CORRUPT alarm in the log. `compare` decides which member is wrong. `roles` watches members whose permissions
-//! may differ.
+//! becomes a CORRUPT alarm in the log. `compare` decides which member is wrong.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -28,7 +27,6 @@ use crate::write::raise_alarm;
 mod after_start;
 mod compare;
 mod keys;
-pub(crate) mod roles;
 
 /// How often the time of the next check is looked at.
 const POLL: Duration = Duration::from_millis(100);
@@ -125,7 +123,6 @@ async fn ask_others(context: &Context, revision: i64, timeout: Duration) -> Vec<
 /// Checks when it is time, while this member leads. Runs for as long as the member does.
 pub(crate) async fn run(context: &Rc<Context>, settings: Settings) {
     context.runtime.spawn(Box::pin(after_start::run(Rc::clone(context))));
-    context.runtime.spawn(Box::pin(roles::watch(Rc::clone(context))));
     if let Some(interval) = settings.all {
         tracing::info!(
             local_member_id = hex(context.status().member()),

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::{Client, Code, Error};
+use client::{Client, Error};
 use proto::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest,
-    AuthUserListRequest, Member, RangeRequest,
+    AuthUserListRequest, Member,
 };
 use rpc::api::errors;
 use rpc::api::status::Status;
@@ -77,18 +77,10 @@ fn dissenter(all: &[Records], title: &str) -> Option<usize> {
     all.iter().position(|records| records.get(title) != all[0].get(title))
 }
 
-/// Returns `None` for a learner that is no replica, and for an arbiter of release 0.9.0.
+/// Returns `None` for a learner that is no replica.
 async fn read_if_served(context: &Context, client: &Client) -> Result<Option<Records>, Error> {
     match Box::pin(read(context, client)).await {
         Err(error) if says(&error, &errors::NOT_SUPPORTED_FOR_LEARNER) => Ok(None),
-        Err(error) if error.code() == Some(Code::Unavailable) => {
-            // Only its refusal of a range tells an arbiter from a member that is sick.
-            let range = RangeRequest { key: "\0".into(), serializable: true, ..Default::default() };
-            match client.with_timeout(context.command_timeout).range(range).await {
-                Err(Error::Refused { text, .. }) if text.contains("is an arbiter") => Ok(None),
-                _ => Err(error),
-            }
-        }
         records => records.map(Some),
     }
 }

@@ -24,8 +24,7 @@ pub(super) fn stale(Case { moment, .. }: &Case<'_>) -> Option<Finding> {
         let confirmed = reading.metrics.get(metrics::BACKUP)?;
         let since =
             if confirmed > 0.0 { confirmed } else { reading.metrics.get(metrics::STARTED)? };
-        // An earlier release can report a time in the future.
-        Some((age(reading, since).abs(), interval_ms as f64 / 1000.0))
+        Some((age(reading, since), interval_ms as f64 / 1000.0))
     });
     let (age, interval) = ages.min_by(|one, other| one.0.total_cmp(&other.0))?;
     (age > AGE_SECONDS_MAX.max(2.0 * interval)).then(|| {

@@ -175,12 +175,6 @@ pub(super) fn scrub(case: &Case<'_>) -> Option<Finding> {
     Some(found.detail(failures(case, metrics::SCRUB_FAILURES)?))
 }
 
-pub(super) fn roles(case: &Case<'_>) -> Option<Finding> {
-    case.reading.metrics.get(metrics::OTHER_ROLES).filter(|members| *members > 0.0)?;
-    let remedy = "Finish any upgrade from release 0.9.0. Then compare the members, and delete and create again each role that differs.";
-    Some(warning("roles", "Other members may have other permissions", remedy).command("compare"))
-}
-
 /// An operator's replacement is no sign of a bad disk.
 pub(super) fn repaired(Case { moment, reading, .. }: &Case<'_>) -> Option<Finding> {
     let [causes, sources] =

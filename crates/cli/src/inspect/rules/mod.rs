@@ -63,7 +63,6 @@ const MEMBER_RULES: &[Rule] = &[
     resources::disk_space,
     data::read_faults,
     data::scrub,
-    data::roles,
     data::repaired,
     data::quota,
     data::free_space,

@@ -75,8 +75,8 @@ pub(super) fn lost_revocations(Case { reading, .. }: &Case<'_>) -> Option<Findin
     )))
 }
 
-/// Returns nothing for etcd and release 0.10.0, which do not report their lists.
-pub(super) fn revocation_lists(reading: &Reading) -> &[RevocationList] {
+/// Returns nothing for etcd, which does not report its lists.
+fn revocation_lists(reading: &Reading) -> &[RevocationList] {
     match &reading.info {
         Ok(info) => &info.revocation_lists,
         Err(_unsupported) => &[],

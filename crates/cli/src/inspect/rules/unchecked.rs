@@ -1,7 +1,6 @@
 //! Names the rules that lack their data, so that the absence of a finding does not pass for health.
 
 use super::quorum::is_young;
-use super::security::revocation_lists;
 use super::{Case, cases, groups};
 use crate::inspect::health::{Moment, is_quorate};
 use crate::inspect::metrics;
@@ -26,9 +25,6 @@ fn unchecked<'a>(case: &Case<'a>) -> Vec<(&'a str, &'static str)> {
         add(true, &*why.0, "certificate, revocation, browsers, open-peer-port, settings, no-fsync");
         add(reading.is_auth_enabled.is_none(), &why.0, "open-access");
         add(!is_young(moment.now, reading), &why.0, "earlier leader-changes");
-    } else if revocation_lists(reading).is_empty() {
-        let mut lists = moment.now.up().flat_map(|(_, other)| revocation_lists(other));
-        add(lists.any(|list| list.count > 0), "its release reports no lists", "revocation");
     }
     let lacks_settings = reading.info.as_ref().is_ok_and(|info| info.equal_settings.is_empty());
     add(lacks_settings, "its release reports no settings", "open-peer-port, settings, no-fsync");

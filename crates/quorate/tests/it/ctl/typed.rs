@@ -83,14 +83,12 @@ fn mistakes_lead_to_the_right_word() {
 #[test]
 fn bash_completes_the_name_that_was_called() {
     let script = Ctl::tool("ctl").ok("completion bash")
-        + "COMP_WORDS=(quorate ctl doc) COMP_CWORD=2; _quorate quorate doc ctl; echo $COMPREPLY\n"
-        + "complete -p etcdctl >&2 && COMP_WORDS=(etcdctl mem) COMP_CWORD=1\n"
-        + "_etcdctl etcdctl mem etcdctl; echo $COMPREPLY";
+        + "COMP_WORDS=(quorate ctl doc) COMP_CWORD=2; _quorate quorate doc ctl; echo $COMPREPLY";
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), script).unwrap();
     assert_eq!(
         std::process::Command::new("bash").arg(file.path()).output().unwrap().stdout,
-        b"doctor\nmember\n"
+        b"doctor\n"
     );
     assert!(!Ctl::tool("ctl").ok("completion --help").contains("/quorate ctl"));
 }
