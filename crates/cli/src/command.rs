@@ -9,14 +9,14 @@ mod help;
 use std::ffi::OsString;
 use std::pin::Pin;
 
-pub(crate) use flag::{Flag, Kind, Values, parse};
-pub(crate) use help::{flag_usages, help, usage};
-
-use server::config::{question, similar};
+use text::suggest::{question, similar};
 
 use crate::exit::{ERROR, Failure};
 use crate::go::push;
 use crate::program::{self, localized};
+
+pub(crate) use flag::{Flag, Kind, Values, parse};
+pub(crate) use help::{flag_usages, help, usage};
 
 /// Runs a command.
 pub(crate) type Running = Pin<Box<dyn Future<Output = Result<(), Failure>>>>;

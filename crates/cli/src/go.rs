@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use rpc::go_values::{self, IntegerError};
-use server::config::GoDuration;
+use text::go_duration::GoDuration;
+use text::go_values::{self, IntegerError};
 use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
 /// Formats `bytes` in double quotes with escapes, like Go's `%q`.

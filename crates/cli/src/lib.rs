@@ -24,9 +24,9 @@ pub mod printer;
 mod program;
 mod progress;
 mod session;
-mod text;
 mod times;
 mod transfer;
+mod wording;
 
 use clap::CommandFactory as _;
 
@@ -38,7 +38,7 @@ pub fn similar_commands(word: &str) -> Vec<String> {
     let tools = [("ctl", &ctl::ROOT), ("utl", &utl::ROOT)];
     let similar = tools.into_iter().flat_map(|(tool, root)| {
         let names = root.children.iter().map(command::Command::name);
-        server::config::similar(word, names).into_iter().map(move |name| (tool, name))
+        text::suggest::similar(word, names).into_iter().map(move |name| (tool, name))
     });
     let mut similar: Vec<_> = similar.collect();
     if similar.iter().any(|(_, name)| *name == word) {
@@ -47,7 +47,7 @@ pub fn similar_commands(word: &str) -> Vec<String> {
         let own =
             ["bench", "certs", "ctl", "demo", "gateway", "grpc-proxy", "help", "utl", "version"];
         let own = own.into_iter().filter(|name| word.starts_with(&name[..1]));
-        if let Some(name) = server::config::similar(word, own).first() {
+        if let Some(name) = text::suggest::similar(word, own).first() {
             return vec![format!("'quorate {name}'")];
         }
     }

@@ -4,7 +4,7 @@
 use std::sync::OnceLock;
 
 use crate::command::Values;
-use crate::text::shell_word;
+use crate::wording::shell_word;
 
 /// The options that choose the cluster. Passwords and tokens are never repeated.
 const CONNECTION: [&str; 10] = [

@@ -13,7 +13,7 @@ use std::io::{self, Write};
 
 use serde_json::Value;
 
-pub use rpc::go_values::si_bytes;
+pub use text::go_values::si_bytes;
 
 pub use auth::Auth;
 pub use endpoint::Health;

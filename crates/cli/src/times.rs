@@ -9,7 +9,7 @@ use backup::Time;
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime, civil};
-use server::config::parse_period;
+use text::units::parse_period;
 
 use crate::command::{Flag, Values};
 use crate::exit::Failure;

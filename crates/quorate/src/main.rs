@@ -61,7 +61,7 @@ fn main() -> ExitCode {
         Some("help") => help(&arguments[2..]),
         Some("version") => print(&server::config::own_version()),
         Some(word) if !word.starts_with('-') => {
-            let question = server::config::question(&cli::similar_commands(word));
+            let question = text::suggest::question(&cli::similar_commands(word));
             refuse(&format!("unknown command {word:?}{question}"))
         }
         _ => serve(&arguments),

@@ -8,8 +8,6 @@ pub mod fair_queue;
 pub mod pressure;
 
 pub mod future;
-pub mod go_duration;
-pub mod go_values;
 pub mod histogram;
 pub mod waiting;
 

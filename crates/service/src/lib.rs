@@ -41,7 +41,6 @@ mod write;
 pub mod fault_injection;
 pub mod redact;
 pub mod slow_log;
-pub mod text;
 
 pub use machine::ETCD_VERSION;
 

@@ -11,7 +11,7 @@ use machine::Reply;
 use prost::Message as _;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{InternalRaftRequest, RangeRequest, ResponseHeader, TxnRequest};
-use rpc::go_duration::GoDuration;
+use text::go_duration::GoDuration;
 
 use crate::admission::Permit;
 use crate::context::Context;

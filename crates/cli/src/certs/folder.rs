@@ -70,8 +70,7 @@ impl Folder {
         if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err(format!("{} has more than {FILE_BYTES_MAX} bytes", path.display()).into());
         }
-        Ok(server::config::decode_text(&bytes)
-            .ok_or_else(|| format!("{} is no text", path.display()))?)
+        Ok(text::file::decode(&bytes).ok_or_else(|| format!("{} is no text", path.display()))?)
     }
 
     /// Returns the names of the files that end with `suffix`, without it.

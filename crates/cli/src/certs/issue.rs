@@ -7,7 +7,7 @@ use super::folder::Folder;
 use super::names::{LOOPBACK, Member, Role, Side, parse_name};
 use super::record::{Entry, Record, now};
 use super::{Options, Report, Result, settings};
-use crate::text::time;
+use crate::wording::time;
 
 const DAYS: u32 = 365;
 /// Words that would otherwise become the names of members.

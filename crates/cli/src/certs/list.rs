@@ -8,7 +8,7 @@ use super::names::Side;
 use super::record::{Entry, Hex, Issuer, Record, now};
 use super::rotate::Bundle;
 use super::{Report, Result, authority, settings};
-use crate::text::{columns, time};
+use crate::wording::{columns, time};
 
 const HEADINGS: [&str; 5] = ["NAME", "KIND", "STATE", "EXPIRES", "SERIAL"];
 type Row = [String; HEADINGS.len()];

@@ -12,7 +12,7 @@ use super::names::{LOOPBACK, Member, Role, Side};
 use super::record::{Hex, Record};
 use super::{Options, Result};
 use crate::go::push;
-use crate::text::shell_word;
+use crate::wording::shell_word;
 
 const CLIENT_PORT: usize = 2379;
 /// The distance between the ports of members on one machine.

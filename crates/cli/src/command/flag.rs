@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use server::config::{question, similar};
+use text::suggest::{question, similar};
 
 use crate::{go, program};
 

@@ -12,7 +12,7 @@ use crate::inspect::name::{Name, Revision};
 use crate::inspect::syntax::{self, Warning};
 use crate::inspect::value::Difference;
 use crate::session::print;
-use crate::text::time;
+use crate::wording::time;
 
 #[derive(Deserialize)]
 pub(super) struct Write {

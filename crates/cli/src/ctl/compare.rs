@@ -16,7 +16,7 @@ use crate::inspect::member_lists;
 use crate::progress::while_waiting;
 use crate::session::context::Context;
 use crate::session::print;
-use crate::text::{columns, is_json};
+use crate::wording::{columns, is_json};
 
 /// A member may lag, or a compaction may come between two hashes.
 const ATTEMPTS_MAX: usize = 10;

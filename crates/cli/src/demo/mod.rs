@@ -26,7 +26,7 @@ use crate::printer::{Format, Printer};
 use crate::session::context::Context;
 use crate::session::signal::Interruption;
 use crate::session::{exit_code, print, run_to_end};
-use crate::text::{counted, shell_word};
+use crate::wording::{counted, shell_word};
 use directory::Directory;
 use member::Member;
 

@@ -8,7 +8,7 @@ use client::{Client, Error};
 use proto::etcdserverpb::PutRequest;
 
 use super::CALL_TIMEOUT;
-use crate::text::{counted, grouped};
+use crate::wording::{counted, grouped};
 
 const KEYS: [(&str, &str); 5] = [
     ("/demo/config/database.json", r#"{"host":"db.example","port":5432,"pool":20}"#),

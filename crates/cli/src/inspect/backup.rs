@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::cluster::{Member, Reading};
 use super::health::Moment;
 use super::metrics;
-use crate::text::time;
+use crate::wording::time;
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -192,7 +192,7 @@ impl Cluster {
             match answers.iter().map(|(_, times)| times.first_time_ms).min() {
                 Some(first) => format!(
                     "Members know the times of revisions since {}, except while they were paused or cut off.",
-                    crate::text::time(first)
+                    crate::wording::time(first)
                 ),
                 None => {
                     format!("No member reports the times of revisions. {}.", missing.join("; "))

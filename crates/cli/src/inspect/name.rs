@@ -7,10 +7,10 @@ use bytes::Bytes;
 use rpc::api::V2_PREFIX;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use service::text::is_control;
+use text::escape::is_control;
 
 use crate::go::quote;
-use crate::text::shell_word;
+use crate::wording::shell_word;
 
 const SHOWN_BYTES_MAX: usize = 512;
 pub(super) const V2_NODES: &[u8] = b"\0v2n";

@@ -14,7 +14,7 @@ use super::plan::{Change, Plan};
 use crate::exit::{ERROR, Failure};
 use crate::go::quote;
 use crate::progress::steps;
-use crate::text::{counted, grouped};
+use crate::wording::{counted, grouped};
 
 /// Below the default of the members' `--max-request-bytes`.
 pub(super) const TXN_BYTES_MAX: usize = 1 << 20;

@@ -13,7 +13,7 @@ use crate::exit::{ERROR, Failure};
 use crate::go::quote;
 use crate::inspect::cluster::Cluster;
 use crate::printer::si_bytes;
-use crate::text::counted;
+use crate::wording::counted;
 
 /// What a stored change takes beside its key and value, and what a member reserves for a put.
 const RECORD_BYTES: u64 = 48;

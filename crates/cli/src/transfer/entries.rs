@@ -11,7 +11,7 @@ use super::notes::{Note, Notes};
 use super::{Format, Options, at_line, documents, exclusion};
 use crate::inspect::name::Name;
 use crate::progress::Line;
-use crate::text::counted;
+use crate::wording::counted;
 
 const VALUE_MEMORY_BYTES: usize = 8 << 20;
 /// Their names are kept in memory.
@@ -108,7 +108,7 @@ impl Collector {
     ) -> io::Result<Vec<u8>> {
         let Some(parent) = parent else {
             let word = String::from_utf8_lossy(word);
-            let name = service::text::decode(&word).map_err(|cause| at_line(line, cause))?;
+            let name = text::escape::decode(&word).map_err(|cause| at_line(line, cause))?;
             return Ok(name.into_owned());
         };
         self.repeat(parent.len().saturating_sub(USUAL_NAME_BYTES), line)?;
@@ -125,7 +125,7 @@ impl Collector {
 
     /// Adds a string of JSON or YAML.
     pub(super) fn add_text(&mut self, name: &[u8], value: &str, line: usize) -> io::Result<()> {
-        self.add(name, &service::text::decode(value).map_err(|cause| at_line(line, cause))?, line)
+        self.add(name, &text::escape::decode(value).map_err(|cause| at_line(line, cause))?, line)
     }
 
     pub(super) fn add(&mut self, name: &[u8], value: &[u8], line: usize) -> io::Result<()> {

@@ -26,7 +26,7 @@ pub(super) fn open(path: &Path) -> io::Result<BufReader<Box<dyn Read>>> {
         if input.by_ref().take(UTF16_BYTES_MAX).read_to_end(&mut head)? as u64 == UTF16_BYTES_MAX {
             return Err(io::Error::other("UTF-16 is read up to 256 MiB; save the file as UTF-8"));
         }
-        head = server::config::decode_text(&head).ok_or_else(|| at_line(1, ENCODING))?.into_bytes();
+        head = text::file::decode(&head).ok_or_else(|| at_line(1, ENCODING))?.into_bytes();
     } else if head.contains(&0) {
         return Err(at_line(1, ENCODING));
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::inspect::name::Name;
-use crate::text::grouped;
+use crate::wording::grouped;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Note {

@@ -5,8 +5,8 @@ use std::io::{self, BufWriter, Seek as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, fchown};
 use std::path::{Path, PathBuf};
 
-use service::text::{encode, quoted};
 use tempfile::{NamedTempFile, SpooledTempFile, TempDir};
+use text::escape::{encode, quoted};
 
 use super::{Format, STANDARD, folder, yaml};
 

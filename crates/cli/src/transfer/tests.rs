@@ -85,7 +85,7 @@ proptest! {
                 Format::Yaml => yaml_serde::from_slice(&fs::read(&path).unwrap()).unwrap(),
                 _ => continue,
             };
-            let encoded = keys.iter().map(|(name, value)| (service::text::encode(name).into(), service::text::encode(value).into()));
+            let encoded = keys.iter().map(|(name, value)| (text::escape::encode(name).into(), text::escape::encode(value).into()));
             prop_assert_eq!(texts, encoded.collect::<BTreeMap<String, String>>());
         }
     }

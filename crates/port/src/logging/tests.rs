@@ -30,7 +30,7 @@ fn events_become_lines_of_json() {
         tracing::warn!(
             local_member_id = %"8e9e",
             error = &std::io::Error::other("bad \"disk\"\n") as &dyn std::error::Error,
-            took = %rpc::go_duration::GoDuration::from(Duration::from_micros(1500)),
+            took = %text::go_duration::GoDuration::from(Duration::from_micros(1500)),
             count = 3_u64,
             below = -1,
             ok = true,

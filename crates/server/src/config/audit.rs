@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use port::logging::Output;
-use rpc::go_values::parse_bool;
+use text::go_values::parse_bool;
 
 use super::values::Values;
 

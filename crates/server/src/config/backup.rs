@@ -6,7 +6,7 @@ use std::time::Duration;
 use backup::format::PAIR_BYTES_MAX;
 use backup::{ChainName, Location};
 use port::system::memory;
-use rpc::go_duration::GoDuration;
+use text::go_duration::GoDuration;
 
 use super::values::Values;
 

@@ -1,10 +1,12 @@
 //! Parses the command line in Go's syntax: one dash or two, `-flag value` or `-flag=value`, switches only with `=`. The
 //! first argument that is not a flag ends the flags.
 
+use text::suggest;
+
 use super::flag::{Flag, Kind};
 use super::secrets::loggable_argument;
 use super::values::Values;
-use super::{root, suggest, table};
+use super::{root, table};
 
 /// A parsed command line.
 #[derive(Debug, Default)]

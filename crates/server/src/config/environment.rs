@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use port::logging::{Level, Notice};
+use text::suggest;
 
 use super::exit::Exit;
 use super::flag::variable;
 use super::load::Environment;
 use super::values::Values;
-use super::{ignored, root, secrets, suggest, table};
+use super::{ignored, root, secrets, table};
 
 const PREFIX: &str = "ETCD_";
 pub(super) const UNRECOGNIZED: &str = "unrecognized environment variable";

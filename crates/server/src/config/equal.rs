@@ -1,8 +1,9 @@
 //! The settings that must be equal on all members, which `doctor` compares.
 
 use proto::quoratepb::Setting;
+use text::go_duration::GoDuration;
 
-use super::{AutoCompaction, Config, GoDuration, TokenKind};
+use super::{AutoCompaction, Config, TokenKind};
 
 /// Returns their effective values, so that a default equals the same value in a flag. Of a setting
 /// that names a file or has a secret, only its presence counts.

@@ -109,7 +109,7 @@ impl FeatureGates {
                 return Err(format!("missing bool value for {}", piece.trim()));
             };
             let (name, value) = (name.trim(), value.trim());
-            let on = rpc::go_values::parse_bool(value).ok_or_else(|| {
+            let on = text::go_values::parse_bool(value).ok_or_else(|| {
                 format!(
                     "invalid value of {name}={value}, err: strconv.ParseBool: parsing {value:?}: invalid syntax"
                 )

@@ -9,10 +9,10 @@ use std::path::Path;
 
 use port::logging::{Level, Notice, json_type};
 use proto::url::Url;
-use rpc::go_duration::GoDuration;
-use rpc::go_values::parse_signed;
 use serde::Deserialize as _;
 use serde_json::{Map, Value as Json};
+use text::go_duration::GoDuration;
+use text::go_values::parse_signed;
 
 use super::document::Node;
 use super::exit::Exit;
@@ -41,23 +41,10 @@ fn read_text(path: &Path) -> Result<String, (&'static str, std::io::Error)> {
         let limit = format!("a configuration file may have at most {FILE_BYTES_MAX} bytes");
         return Err(("read", std::io::Error::new(std::io::ErrorKind::FileTooLarge, limit)));
     }
-    decode(&bytes).ok_or_else(|| {
+    text::file::decode(&bytes).ok_or_else(|| {
         let text = "the file is neither UTF-8, nor UTF-16 with a byte order mark; save it as UTF-8";
         ("read", std::io::Error::new(std::io::ErrorKind::InvalidData, text))
     })
-}
-
-/// Decodes text by its byte order mark.
-pub fn decode(bytes: &[u8]) -> Option<String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, []) = bytes.as_chunks() else { return None };
-        char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
-    }
 }
 
 /// Decodes a document into settings.

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 
 use proto::url::Url;
-use rpc::go_duration::GoDuration;
-use rpc::go_values::{IntegerError, parse_bool, parse_signed, parse_unsigned};
+use text::go_duration::GoDuration;
+use text::go_values::{IntegerError, parse_bool, parse_signed, parse_unsigned};
+use text::units::{parse_period, parse_size};
 
 use super::features::FeatureGates;
-use super::units::{parse_period, parse_size};
 
 /// One flag, which is also an environment variable and usually a key of the configuration file.
 #[derive(Debug)]

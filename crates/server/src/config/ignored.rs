@@ -1,13 +1,14 @@
 //! Warnings about settings that have no effect, so that none is ignored without a word.
 
 use port::logging::{Level, Notice};
-use rpc::go_values::parse_bool;
+use text::go_values::parse_bool;
+use text::suggest;
 
 use super::document::Node;
 use super::flag::{Flag, Kind, variable};
 use super::load::Environment;
 use super::values::Values;
-use super::{file, suggest, table};
+use super::{file, table};
 
 /// Variables of Go's runtime, and what replaces them.
 const GO_VARIABLES: [(&str, &str); 4] = [

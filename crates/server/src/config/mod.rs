@@ -31,9 +31,7 @@ mod resolve;
 mod restrictions;
 mod root;
 mod secrets;
-mod suggest;
 mod table;
-mod units;
 mod validate;
 mod values;
 
@@ -48,7 +46,6 @@ use port::config::{AllowList, Tls, Tracing};
 use port::logging;
 pub use port::logging::Notice;
 pub use proto::url::{Scheme, Url, UrlError, texts};
-pub use rpc::go_duration::GoDuration;
 pub use service::ETCD_VERSION;
 
 pub use self::backup::{Backup, Restore};
@@ -59,15 +56,12 @@ pub use bootstrap::{
 };
 pub use exit::Exit;
 pub use features::{Feature, FeatureGates, Stage};
-pub use file::decode as decode_text;
 pub use help::{on as help_on, overview, own_version};
 pub use load::{Environment, Loaded, is_called_etcd, load};
 pub use resolve::default_serving_threads;
 pub use root::Root;
 pub(crate) use secrets::loggable_arguments;
-pub use suggest::{question, similar};
 pub use table::names as flag_names;
-pub use units::parse_period;
 pub use validate::tls_versions;
 
 /// The maximum number of serving threads. Callers are identified by one byte for their thread, and one value is for the

@@ -1,13 +1,12 @@
 //! Log lines about a configuration.
 
 use port::logging::{Level, Notice};
-use rpc::go_values::si_bytes;
+use text::go_duration::GoDuration;
+use text::go_values::si_bytes;
 
 use super::secrets::HIDDEN;
 use super::values::Values;
-use super::{
-    AutoCompaction, BUILD, ClusterState, Config, ETCD_VERSION, GoDuration, help, root, texts,
-};
+use super::{AutoCompaction, BUILD, ClusterState, Config, ETCD_VERSION, help, root, texts};
 
 const REQUEST_BYTES_RECOMMENDED: u64 = 10 << 20;
 const QUOTA_BYTES_RECOMMENDED: u64 = 8 << 30;

@@ -8,7 +8,7 @@ use port::config::{AllowList, Tls, TlsInfo, TlsVersion, Tracing};
 use port::logging::{self, Level, Notice};
 use port::system::{descriptors, memory};
 use proto::url::Url;
-use rpc::go_duration::GoDuration;
+use text::go_duration::GoDuration;
 
 use super::exit::Exit;
 use super::values::Values;

@@ -7,12 +7,13 @@ use std::path::absolute;
 use port::config::TlsInfo;
 use port::logging::{Level, Notice};
 use serde_json::Value as Json;
+use text::suggest;
 
 use super::document::Node;
 use super::flag::{Value, variable};
 use super::load::Environment;
 use super::values::Values;
-use super::{Config, Url, data_dir, root, suggest, table};
+use super::{Config, Url, data_dir, root, table};
 
 /// The flags about the certificates of clients and of peers, and the other names that people give them in files.
 const CERTIFICATES: [([&str; 2], &[&str]); 5] = [

@@ -11,7 +11,7 @@ use service::InitialRoot;
 
 use super::load::Environment;
 use super::values::Values;
-use super::{Url, file, table};
+use super::{Url, table};
 
 pub(super) const PASSWORD: &str = "initial-root-password";
 pub(super) const PASSWORD_FILE: &str = "initial-root-password-file";
@@ -66,7 +66,7 @@ fn read(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
     read.map_err(|error| format!("{}; name a file that the member can read", io_text(&error)))?;
-    checked(&file::decode(&bytes).ok_or("the file has no text; save the password as UTF-8")?)
+    checked(&text::file::decode(&bytes).ok_or("the file has no text; save the password as UTF-8")?)
 }
 
 /// Drops the end of the line, which editors and `echo` add.

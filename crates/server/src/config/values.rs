@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use proto::url::Url;
-use rpc::go_duration::GoDuration;
+use text::go_duration::GoDuration;
 
 use super::features::FeatureGates;
 use super::flag::{Flag, Kind, Value};

@@ -18,9 +18,9 @@ use rpc::api::status::{Code, Status};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Number, Value};
 use service::SignedTokens;
+use text::go_duration::GoDuration;
 
 use self::keys::Keys;
-use crate::config::GoDuration;
 
 /// Length of the longest token that is looked at.
 const TOKEN_BYTES_MAX: usize = 16 << 10;

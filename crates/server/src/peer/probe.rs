@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
+use text::go_duration::GoDuration;
 
 use super::connect::Kept;
 use super::pipeline::Settings;
 use super::urls::Urls;
-use crate::config::{GoDuration, Url};
+use crate::config::Url;
 use crate::metrics::PeerStats;
 
 /// The path of probes.

@@ -13,6 +13,7 @@ use machine::membership::Membership;
 use node::Event;
 use proto::raftpb::{self, MessageType};
 use service::worker_pool::WorkerPool;
+use text::go_duration::GoDuration;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
@@ -20,14 +21,12 @@ use super::codec::{Kind, report_frame};
 use super::handshake::{Introduced, Own, Recipient, SenderStatus};
 use super::inbox::NodeInbox;
 use super::pipeline::{Pipeline, Settings};
-use super::probe;
 use super::shared_socket::SharedSocket;
 use super::snapshot_send::SnapshotSender;
 use super::stream_reader::StreamReader;
-use super::stream_writer;
 use super::streams::Streams;
 use super::urls::Urls;
-use crate::config::GoDuration;
+use super::{probe, stream_writer};
 use crate::metrics::PeerStats;
 use crate::runtime::outbox::Outgoing;
 

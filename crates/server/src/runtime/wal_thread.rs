@@ -19,10 +19,10 @@ use port::system::scheduling;
 use proto::raftpb;
 use storage::wal::Wal;
 use storage::{Disk, Fault, File, snap};
+use text::go_duration::GoDuration;
 
 use super::inbox::Inbox;
 use super::progress::Progress;
-use crate::config::GoDuration;
 use crate::metrics::DiskStats;
 
 /// A sync of the log that takes longer is logged, as in etcd.

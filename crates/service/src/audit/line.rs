@@ -8,10 +8,10 @@ use machine::{Outcome, Refusal, Reply};
 use rpc::Remote;
 use rpc::api::errors;
 use rpc::api::status::{Code, Status};
+use text::escape::{encode, push_quoted};
 
 use super::authors::Author;
 use super::keys::{Access, CALL_BYTES_MAX, Key, Keys, REFUSED_KEYS_MAX, TEXT_BYTES_MAX, cut};
-use crate::text::{encode, push_quoted};
 
 /// The method of a write that was applied after its call had ended with an unknown outcome.
 pub(super) const LATE_WRITE: &str = "LateWrite";

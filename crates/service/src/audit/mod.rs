@@ -25,14 +25,15 @@ use parking_lot::Mutex;
 use proto::etcdserverpb::InternalRaftRequest;
 use proto::quoratepb as pb;
 use rpc::api::status::Status;
+use text::escape::quoted;
 
 use crate::context::Context;
 use crate::redact;
-use crate::text::quoted;
 use authors::Authors;
-pub(crate) use keys::Access;
 use keys::Prefixes;
 use line::{LATE_WRITE, Line, Verdict};
+
+pub(crate) use keys::Access;
 pub(crate) use trail::Proposal;
 pub use trail::Trail;
 

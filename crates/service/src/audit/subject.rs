@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use rpc::api::method::Method;
+use text::escape::{encode, quoted};
 
 use super::request::decoded;
 use crate::auth::v2::accounts::{Names, Role, User};
 use crate::inspect::noted;
-use crate::text::{encode, quoted};
 
 pub(crate) fn of_request(method: Method, message: &Bytes) -> String {
     let text = noted::administration(method, message).unwrap_or_default();

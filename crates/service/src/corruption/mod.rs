@@ -17,7 +17,7 @@ use proto::etcdserverpb::{AlarmType, RangeRequest};
 use proto::url::Url;
 use rpc::api::status::Status;
 use rpc::future::LocalFuture;
-use rpc::go_duration::GoDuration;
+use text::go_duration::GoDuration;
 
 use crate::context::Context;
 use crate::maintenance::hash_for_members;

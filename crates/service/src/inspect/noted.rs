@@ -7,15 +7,16 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use machine::Reply;
 use prost::Message as _;
-use proto::etcdserverpb::{self as pb, DeleteRangeRequest};
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::DeleteRangeRequest;
 use proto::quoratepb::{NotedCall, RequestsResponse};
 use rpc::api::method::Method;
+use text::escape::quoted;
 
 use super::{beginning, count, micros, unix_ms};
 use crate::admission::{Permit, Route};
 use crate::context::Context;
 use crate::redact;
-use crate::text::quoted;
 
 const CALLS_MAX: usize = 256;
 /// Kubernetes compacts every five minutes, which would push out everything else within a day.

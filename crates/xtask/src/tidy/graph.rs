@@ -8,28 +8,29 @@ use serde_json::Value;
 use crate::workspace;
 
 /// Our crates, without `quorate-`, and which of them each may use.
-const EDGES: [(&str, &[&str]); 20] = [
+const EDGES: [(&str, &[&str]); 21] = [
     ("proto", &[]),
     ("gofail", &[]),
     ("sys", &[]),
+    ("text", &[]),
     ("storage", &["sys", "gofail", "proto"]),
     ("machine", &["gofail", "proto", "storage"]),
     // Without `storage`, its rules cannot depend on a disk.
     ("identity", &["machine"]),
     ("node", &["gofail", "proto", "storage", "machine", "identity"]),
     ("rpc", &[]),
-    ("service", &["gofail", "proto", "storage", "machine", "identity", "node", "rpc"]),
+    ("service", &["gofail", "proto", "storage", "machine", "identity", "node", "rpc", "text"]),
     (
         "server",
         // The client for discovery: a new member asks another cluster for the addresses of its own.
         &[
             "gofail", "proto", "storage", "machine", "identity", "node", "rpc", "service",
-            "client", "port", "backup",
+            "client", "port", "backup", "text",
         ],
     ),
     ("client", &["proto"]),
     // The client for names and certificates.
-    ("port", &["sys", "proto", "rpc", "client"]),
+    ("port", &["sys", "proto", "rpc", "client", "text"]),
     // The client for its connections: names, proxies and certificates.
     ("backup", &["sys", "storage", "machine", "client"]),
     // The machine for its watch hub.
@@ -39,7 +40,7 @@ const EDGES: [(&str, &[&str]); 20] = [
         "cli",
         &[
             "proto", "client", "storage", "machine", "identity", "node", "rpc", "service", "port",
-            "server", "proxy", "backup", "sys",
+            "server", "proxy", "backup", "sys", "text",
         ],
     ),
     ("sim", &["proto", "storage", "machine", "identity", "node", "rpc", "service"]),
@@ -50,7 +51,7 @@ const EDGES: [(&str, &[&str]); 20] = [
             "backup",
         ],
     ),
-    ("quorate", &["gofail", "server", "cli"]),
+    ("quorate", &["gofail", "server", "cli", "text"]),
     ("lab", &["sys", "proto", "storage"]),
     ("xtask", &[]),
 ];

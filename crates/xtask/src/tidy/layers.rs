@@ -79,7 +79,7 @@ const LAYERS: [Crate; 7] = [
     Crate {
         name: "rpc",
         layers: &[
-            &["future", "go_duration", "go_values", "histogram", "pressure", "waiting"],
+            &["future", "histogram", "pressure", "waiting"],
             &["budget"],
             &["api"],
             &["fair_queue"],
@@ -88,7 +88,7 @@ const LAYERS: [Crate; 7] = [
     Crate {
         name: "service",
         layers: &[
-            &["fault_injection", "into_status", "peer_activity", "redact", "signal", "text"],
+            &["fault_injection", "into_status", "peer_activity", "redact", "signal"],
             &["runtime", "stats"],
             &["node_client", "queues", "worker_pool"],
             // The context holds what single RPCs keep between calls.
@@ -147,7 +147,7 @@ const LAYERS: [Crate; 7] = [
         layers: &[
             &["exit", "go", "program"],
             &["command", "printer"],
-            &["progress", "text"],
+            &["progress", "wording"],
             &["offer"],
             &["session"],
             &["job", "times"],

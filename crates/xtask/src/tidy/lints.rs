@@ -3,7 +3,7 @@
 use super::Text;
 
 /// The deterministic crates.
-const CORE: [&str; 7] = ["storage", "machine", "identity", "node", "rpc", "service", "sim"];
+const CORE: [&str; 8] = ["text", "storage", "machine", "identity", "node", "rpc", "service", "sim"];
 
 /// Returns the crates whose settings differ.
 pub(super) fn check(files: &[Text]) -> Vec<String> {

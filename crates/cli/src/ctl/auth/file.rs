@@ -172,5 +172,5 @@ fn password(text: &str) -> Result<Login, String> {
 fn read_text(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)?.take(ENTRY_BYTES_MAX as u64).read_to_end(&mut bytes)?;
-    server::config::decode_text(&bytes).ok_or_else(|| io::Error::other("save the file as UTF-8"))
+    text::file::decode(&bytes).ok_or_else(|| io::Error::other("save the file as UTF-8"))
 }

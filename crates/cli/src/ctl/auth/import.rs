@@ -16,8 +16,8 @@ use crate::offer;
 use crate::session::context::Context;
 use crate::session::signal::Interruption;
 use crate::session::{complain, log, print};
-use crate::text::{counted, is_json, shell_word};
 use crate::transfer::{Format, STANDARD};
+use crate::wording::{counted, is_json, shell_word};
 
 const DELETE: Flag =
     Flag::switch("delete", "Delete and revoke what the file lacks, except the user and role root");

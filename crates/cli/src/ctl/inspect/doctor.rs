@@ -11,7 +11,7 @@ use crate::inspect::health::{Health, MemberHealth};
 use crate::inspect::rules::{Finding, Severity};
 use crate::inspect::sides::SideHealth;
 use crate::progress::while_waiting;
-use crate::text::{columns, grouped, milliseconds, rounded, size};
+use crate::wording::{columns, grouped, milliseconds, rounded, size};
 
 /// Rates and percentiles need two readings.
 const PAUSE: Duration = Duration::from_secs(2);

@@ -10,7 +10,7 @@ use crate::inspect::name::Name;
 use crate::inspect::space::{Kind, Row, Space};
 use crate::printer::si_bytes;
 use crate::progress::showing;
-use crate::text::{columns, counted, grouped};
+use crate::wording::{columns, counted, grouped};
 
 const DEPTH: Flag =
     Flag::with("depth", command::Kind::Uint, "2", "Levels of prefixes to show, 1 to 4");

@@ -13,8 +13,8 @@ use crate::inspect::history::{Change, Page, Query, REVISIONS_MAX};
 use crate::inspect::name::{Name, Revision};
 use crate::progress::while_waiting;
 use crate::session::range::range;
-use crate::text::{columns, counted, grouped, time};
 use crate::times;
+use crate::wording::{columns, counted, grouped, time};
 
 const DELETIONS: Flag = Flag::switch("deletions", "Show only deletions");
 const DIFF: Flag =

@@ -15,7 +15,8 @@ use crate::inspect::cluster::Cluster;
 use crate::inspect::name::Name;
 use crate::inspect::value::Secrets;
 use crate::session::print;
-use crate::text::is_json;
+use crate::wording::is_json;
+
 pub(super) use {console::CONSOLE, doctor::DOCTOR, du::DU, history::HISTORY, top::TOP};
 
 pub(super) const HIDE: Flag = Flag::with(

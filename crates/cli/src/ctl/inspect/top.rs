@@ -8,7 +8,7 @@ use crate::inspect::cluster::Cluster;
 use crate::inspect::load::{Load, Query, Row, Watchers};
 use crate::inspect::name::Name;
 use crate::printer::si_bytes;
-use crate::text::{columns, counted, grouped, milliseconds, rounded, size, time};
+use crate::wording::{columns, counted, grouped, milliseconds, rounded, size, time};
 
 const BY_CLIENT: Flag = Flag::text("by-client", "Count only the calls from this IP address");
 const BY_METHOD: Flag =

@@ -10,7 +10,7 @@ use proto::mvccpb::KeyValue;
 
 use crate::go::quote;
 use crate::inspect::kubernetes::{Lifecycle, inflated, kind};
-use crate::text::counted;
+use crate::wording::counted;
 
 /// Versions of a namespace that are searched for the beginning of its deletion.
 const VERSIONS_MAX: usize = 100;

@@ -25,7 +25,7 @@ use crate::offer;
 use crate::session::complain;
 use crate::session::context::Context;
 use crate::session::range::range;
-use crate::text::{is_json, shell_word, time};
+use crate::wording::{is_json, shell_word, time};
 use report::Report;
 use source::Source;
 use writer::Writer;

@@ -8,7 +8,7 @@ use super::kubernetes::Objects;
 use crate::exit::{ERROR, Failure};
 use crate::go::quote;
 use crate::session::print;
-use crate::text::{counted, grouped};
+use crate::wording::{counted, grouped};
 
 const NAMED_KEYS_MAX: usize = 10;
 

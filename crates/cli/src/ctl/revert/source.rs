@@ -15,7 +15,7 @@ use crate::command::Values;
 use crate::exit::{ERROR, Failure};
 use crate::progress::{showing, steps};
 use crate::session::pages::Pages;
-use crate::text::counted;
+use crate::wording::counted;
 
 pub(super) struct Source<'a> {
     values: &'a Values,

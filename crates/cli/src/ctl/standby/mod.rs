@@ -16,7 +16,7 @@ use crate::inspect::member_lists;
 use crate::offer;
 use crate::session::context::Context;
 use crate::session::{complain, print};
-use crate::text::{is_json, shell_word};
+use crate::wording::{is_json, shell_word};
 use replicas::Replicas;
 
 const POLL: Duration = Duration::from_millis(100);

@@ -6,7 +6,7 @@ use proto::quoratepb::PromotionPlan;
 use serde_json::{Value, json};
 
 use crate::inspect::metrics::{LIVE_BYTES, Metrics, QUOTA};
-use crate::text::{columns, grouped, shell_word, size};
+use crate::wording::{columns, grouped, shell_word, size};
 
 pub(super) fn status(replicas: &[Replica], is_json: bool) -> String {
     let revision = |it: &Replica| it.status.header.unwrap_or_default().revision;

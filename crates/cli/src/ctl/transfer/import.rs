@@ -13,10 +13,10 @@ use crate::inspect::name::Name;
 use crate::offer;
 use crate::session::signal::Interruption;
 use crate::session::{complain, print};
-use crate::text::{counted, grouped, is_json, shell_word};
 use crate::transfer::STANDARD;
 use crate::transfer::apply::Batch;
 use crate::transfer::plan::{Change, Plan};
+use crate::wording::{counted, grouped, is_json, shell_word};
 
 /// The options that fit an import to its cluster.
 const LIMITS: [&str; 3] = [MAX_TXN_OPS.name, "command-timeout", "max-request-bytes"];

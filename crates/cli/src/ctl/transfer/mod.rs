@@ -17,10 +17,10 @@ use crate::go::quote;
 use crate::session::context::Context;
 use crate::session::signal::Interruption;
 use crate::session::{complain, log, print};
-use crate::text::{counted, is_json};
 use crate::transfer::output::{Output, is_standard_output};
 use crate::transfer::plan::{Plan, Remote, is_left_out};
 use crate::transfer::{self, Format, Options, STANDARD};
+use crate::wording::{counted, is_json};
 use import::import;
 use report::{Disclosure, Report};
 

@@ -13,9 +13,9 @@ use crate::inspect::name::Name;
 use crate::inspect::value::{Secrets, WITHHELD};
 use crate::printer::si_bytes;
 use crate::session::complain;
-use crate::text::{counted, grouped};
 use crate::transfer::Format;
 use crate::transfer::plan::{Change, Plan};
+use crate::wording::{counted, grouped};
 
 /// Words that suggest a secret, in a name or in a value that is a whole file.
 const SECRET_WORDS: [&str; 14] = [

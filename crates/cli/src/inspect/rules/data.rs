@@ -6,7 +6,7 @@ use crate::inspect::health::is_quorate;
 use crate::inspect::metrics;
 use crate::inspect::name::{Name, escaped};
 use crate::inspect::space::{OLD_SHARE_MIN, compaction};
-use crate::text::size;
+use crate::wording::size;
 
 pub(in crate::inspect) const QUOTA_WARNING: f64 = 0.8;
 const QUOTA_CRITICAL: f64 = 0.95;

@@ -7,7 +7,7 @@ use crate::inspect::cluster::{Reading, Survey, address, is_other_side};
 use crate::inspect::health::Moment;
 use crate::inspect::metrics;
 use crate::inspect::name::escaped;
-use crate::text::time;
+use crate::wording::time;
 
 /// A rolling restart of three members causes up to three.
 const LEADER_CHANGES_MAX: f64 = 3.0;

@@ -2,7 +2,7 @@
 
 use super::{Case, Finding, Runbook, warning};
 use crate::inspect::metrics;
-use crate::text::{rounded, size};
+use crate::wording::{rounded, size};
 
 /// A member refuses puts from 70 %.
 const MEMORY_WARNING: f64 = 0.6;

@@ -8,7 +8,7 @@ use proto::url::Url;
 use super::{Case, Finding, HOUR_MS, Runbook, groups, warning};
 use crate::inspect::cluster::Reading;
 use crate::inspect::name::escaped;
-use crate::text::counted;
+use crate::wording::counted;
 
 const CERTIFICATE_WARNING_DAYS: i64 = 30;
 const CERTIFICATE_CRITICAL_DAYS: i64 = 7;

@@ -8,7 +8,7 @@ use super::{Case, Finding, Runbook, warning};
 use crate::inspect::cluster::{Reading, Survey};
 use crate::inspect::health::is_quorate;
 use crate::inspect::metrics::{self, Metrics, Quantile};
-use crate::text::{grouped, milliseconds};
+use crate::wording::{grouped, milliseconds};
 
 const FSYNC_MS_MAX: f64 = 10.0;
 /// Quorate commits large batches in the background. etcd's requests wait for its commits.

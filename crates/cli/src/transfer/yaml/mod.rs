@@ -8,7 +8,7 @@ use std::io::{self, BufRead, Read as _};
 use std::rc::Rc;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span};
-use service::text::{is_control, quoted};
+use text::escape::{is_control, quoted};
 
 use super::entries::{Collector, Subtree};
 use super::input::Lines;

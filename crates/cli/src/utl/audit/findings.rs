@@ -9,10 +9,10 @@ use std::fmt;
 
 use jiff::Timestamp;
 use serde::Serialize;
-use service::text::is_control;
+use text::escape::is_control;
 
 use super::runs::{BLOCK_REVISIONS, Block, Period, Run, Runs};
-use crate::text::counted;
+use crate::wording::counted;
 
 const PROBLEMS_MAX: usize = 10_000;
 

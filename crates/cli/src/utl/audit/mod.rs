@@ -13,8 +13,8 @@ use super::report;
 use crate::command::{Command, Flag, Invocation, Values};
 use crate::exit::{ERROR, Failure};
 use crate::session::print;
-use crate::text::{self, counted};
 use crate::times;
+use crate::wording::{self, counted};
 use findings::Findings;
 use runs::{Period, Runs};
 
@@ -37,7 +37,7 @@ pub(super) const AUDIT: Command = Command {
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
-    let is_json = text::is_json(report::format(invocation)?)?;
+    let is_json = wording::is_json(report::format(invocation)?)?;
     let values = &invocation.values;
     if invocation.arguments.is_empty() {
         let text = "name the audit logs of all members: files, folders, or - for standard input";

@@ -8,7 +8,7 @@ use crate::command::{Command, Invocation, run};
 use crate::exit::Failure;
 use crate::printer::si_bytes;
 use crate::session::print;
-use crate::text::counted;
+use crate::wording::counted;
 
 pub(super) const LIST: Command = Command::leaf(
     "list <url>",

@@ -14,8 +14,8 @@ use crate::command::{Command, Flag, Invocation, Kind, run};
 use crate::exit::Failure;
 use crate::go::quote;
 use crate::session::complain;
-use crate::text::{counted, grouped};
 use crate::times::time;
+use crate::wording::{counted, grouped};
 
 const MIN_DELETED: Flag = Flag::with(
     "min-deleted",

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::report;
 use crate::command::{Command, Invocation};
 use crate::exit::Failure;
-use crate::{backup_flags, text};
+use crate::{backup_flags, wording};
 
 pub(super) const BACKUP: Command = Command {
     usage: "backup <subcommand>",
@@ -47,7 +47,7 @@ async fn open(invocation: &Invocation) -> Result<Backup, Failure> {
 }
 
 fn is_json(invocation: &Invocation) -> Result<bool, Failure> {
-    text::is_json(report::format(invocation)?)
+    wording::is_json(report::format(invocation)?)
 }
 
 fn point(point: Point) -> Value {

@@ -10,8 +10,8 @@ use crate::exit::Failure;
 use crate::printer::si_bytes;
 use crate::progress::steps;
 use crate::session::print;
-use crate::text::counted;
 use crate::times;
+use crate::wording::counted;
 
 const APPLY: Flag =
     Flag::switch("apply", "Delete the files; without it, only show what would be done");

@@ -15,7 +15,7 @@ use crate::printer::si_bytes;
 use crate::program::localized;
 use crate::progress::steps;
 use crate::session::{complain, print};
-use crate::text::shell_word;
+use crate::wording::shell_word;
 
 const OUTPUT: Flag =
     Flag::text("output", "The snapshot file to write; its directory also holds temporary files")

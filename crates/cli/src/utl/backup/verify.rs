@@ -8,8 +8,8 @@ use crate::command::{Command, Flag, Invocation, run};
 use crate::exit::{ERROR, Failure};
 use crate::progress::steps;
 use crate::session::print;
-use crate::text::counted;
 use crate::times::{period, time};
+use crate::wording::counted;
 
 const MAX_AGE: Flag = Flag::text(
     "max-age",

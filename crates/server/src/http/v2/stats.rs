@@ -9,9 +9,9 @@ use machine::schema::go_json;
 use port::http::body::ResponseBody;
 use port::http::method_not_allowed;
 use service::v2::Action;
+use text::go_duration::GoDuration;
 
 use super::{Refusal, answer};
-use crate::config::GoDuration;
 use crate::http::serving::Serving;
 
 /// The names of the counters for each action, without `Fail` and `Success`.

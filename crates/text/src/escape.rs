@@ -30,7 +30,8 @@ pub fn quoted(text: &str) -> String {
     quoted
 }
 
-pub(crate) fn push_quoted(out: &mut String, text: &str) {
+/// Appends [`quoted`] text.
+pub fn push_quoted(out: &mut String, text: &str) {
     let is_special = |byte: u8| !matches!(byte, b' '..=b'~') || byte == b'"' || byte == b'\\';
     let (plain, rest) = text.split_at(text.bytes().position(is_special).unwrap_or(text.len()));
     out.push('"');

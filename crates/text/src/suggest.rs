@@ -21,7 +21,7 @@ pub fn question(similar: &[String]) -> String {
 }
 
 /// How many letters must be added, removed or changed to make `b` of `a`.
-pub(super) fn distance(a: &str, b: &str) -> usize {
+pub fn distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, letter) in a.chars().enumerate() {

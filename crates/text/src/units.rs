@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use jiff::{Span, SpanRelativeTo};
-use rpc::go_duration::GoDuration;
-use rpc::go_values::parse_unsigned;
+
+use crate::go_duration::GoDuration;
+use crate::go_values::parse_unsigned;
 
 /// Parses bytes: `4096`, `512MB`, `1Gi` or `1.5 GiB`. Only a unit with an `i` is a power of 1,024.
-pub(super) fn parse_size(text: &str) -> Option<u64> {
+pub fn parse_size(text: &str) -> Option<u64> {
     let text = text.trim().to_ascii_lowercase();
     if let Ok(bytes) = parse_unsigned(&text) {
         return Some(bytes);
