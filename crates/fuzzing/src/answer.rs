@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode};
-use server::cluster::join;
 use server::config::Url;
 use server::peer::handshake::{self, CLUSTER_ID};
 use server::peer::{connect, member_client, version_monitor};
+use server::start::cluster::join;
 use service::runtime::MemberRequest;
 
 use crate::http2::Scripted;

@@ -94,16 +94,3 @@ impl TlsInfo {
         self.client_cert_auth || self.trusted_ca_file.is_some()
     }
 }
-
-/// Distributed tracing.
-#[derive(Debug, Clone)]
-pub struct Tracing {
-    /// `host:port` of the collector.
-    pub address: String,
-    /// The same on all members.
-    pub service_name: String,
-    /// Different on all members; may be empty.
-    pub instance_id: String,
-    /// For calls whose callers have not decided on sampling.
-    pub samples_per_million: u32,
-}

@@ -1,4 +1,4 @@
-//! What a process needs to serve etcd's clients: sockets, TLS, gRPC, HTTP, logs and signals.
+//! What a process needs to serve etcd's clients: sockets, TLS, gRPC and HTTP.
 //!
 //! This crate knows neither what an RPC means nor who answers it, a member or a proxy.
 
@@ -6,8 +6,6 @@ pub mod config;
 pub mod grpc;
 pub mod http;
 pub mod listen;
-pub mod logging;
 pub mod metrics;
-pub mod spans;
 pub mod system;
 pub mod tls;

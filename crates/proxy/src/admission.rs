@@ -4,7 +4,7 @@ use std::future::pending;
 use std::io;
 use std::sync::Arc;
 
-use port::system::memory;
+use process::memory;
 use rpc::Caller;
 use rpc::api::method::Method;
 use rpc::api::status::{Code, Status};

@@ -29,7 +29,7 @@ pub struct Config {
     /// The memory that the process may use, at its start.
     pub memory_bytes: usize,
     /// Where that limit comes from.
-    pub memory_source: port::system::memory::Source,
+    pub memory_source: process::memory::Source,
     /// Whether debug lines are logged.
     pub is_debug: bool,
     /// Whether each call is logged.

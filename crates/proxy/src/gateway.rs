@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use port::logging::{Level, List};
 use port::system::gate;
-use port::system::{descriptors, memory};
+use process::logging::{Level, List};
+use process::{descriptors, memory};
 use proto::url::Url;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
@@ -16,7 +16,7 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connect_timeout::ConnectTimeout;
-use crate::{Discovery, process};
+use crate::{Discovery, lifecycle};
 
 /// Pause after an error of `accept`.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -55,9 +55,9 @@ struct Endpoint {
 
 /// Runs the gateway until a signal ends the process. Returns why it could not start.
 pub async fn run(config: Config) -> Result<(), String> {
-    process::run(Level::Info, async |signals| {
+    lifecycle::run(Level::Info, async |signals| {
         let endpoints: Rc<[Endpoint]> = endpoints(&config).await?.into();
-        let listener = process::bind(&config.listen)?;
+        let listener = lifecycle::bind(&config.listen)?;
         refuse_loop(listener.local_addr().map_err(|error| error.to_string())?, &endpoints).await?;
         let addresses: Vec<String> = endpoints.iter().map(Endpoint::address).collect();
         tracing::info!(endpoints = ?List(&addresses), "ready to proxy client requests");
@@ -68,7 +68,7 @@ pub async fn run(config: Config) -> Result<(), String> {
             spawn_local(async move { endpoints[number].keep_probing(&connecting).await });
         }
         spawn_local(accept(listener, endpoints, connecting, config.retry_delay));
-        Ok(process::until_stopped(signals).await)
+        Ok(lifecycle::until_stopped(signals).await)
     })
     .await
 }

@@ -14,7 +14,7 @@ use port::http::handler::Handler;
 use port::http::limits::Limits;
 use port::metrics::GrpcMetrics;
 use port::system::connections::Connections;
-use port::system::memory;
+use process::memory;
 use proto::etcdserverpb::{CompactionRequest, Member};
 use rpc::Caller;
 use rpc::api::method::Method;

@@ -7,7 +7,7 @@ mod config;
 mod connect_timeout;
 mod discovery;
 pub mod gateway;
-mod process;
+mod lifecycle;
 mod start;
 
 mod admission;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::{Dialer, Tls};
-use port::logging::List;
 use port::system::drain::Draining;
+use process::logging::List;
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseRevokeRequest, Member, MemberListRequest, MemberListResponse, PutRequest, RangeRequest,

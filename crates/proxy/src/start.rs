@@ -6,17 +6,17 @@ use std::time::Duration;
 use port::http::HttpOptions;
 use port::listen::accept::{Listener, Protocols};
 use port::listen::serving_thread;
-use port::logging::Level;
 use port::system::drain;
-use port::system::shutdown::{Signal, StopSignals};
 use port::tls::{self, ServerTls};
+use process::logging::Level;
+use process::shutdown::{Signal, StopSignals};
 use rpc::future::unless;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use crate::handler::{Proxy, Shared};
 use crate::upstream::{Cluster, Upstream};
-use crate::{Config, Listen, members, process};
+use crate::{Config, Listen, lifecycle, members};
 
 /// Time for open calls when the proxy stops. It outlasts a member's default request timeout, because
 /// a balancer repeats the writes that get no answer.
@@ -27,7 +27,7 @@ const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Runs the proxy until a signal ends the process. Returns why it could not start.
 pub async fn run(config: Config) -> Result<(), String> {
     let level = if config.is_debug { Level::Debug } else { Level::Info };
-    process::run(level, async |signals| serve(config, signals).await).await
+    lifecycle::run(level, async |signals| serve(config, signals).await).await
 }
 
 async fn serve(mut config: Config, signals: StopSignals) -> Result<Option<Signal>, String> {
@@ -68,7 +68,7 @@ async fn serve(mut config: Config, signals: StopSignals) -> Result<Option<Signal
     let registered = spawn_local(members::register(shared, upstream, draining));
     tracing::info!(address, "started gRPC proxy");
 
-    let signal = process::until_stopped(signals).await;
+    let signal = lifecycle::until_stopped(signals).await;
     drain.begin();
     // What is late ends with the process, or with its lease.
     let answered = unless(serving_thread::joined(threads, STOP_TIMEOUT), drain.settled());
@@ -101,7 +101,7 @@ fn listeners(listen: &Listen) -> Result<Vec<(Listener, Protocols)>, String> {
     let bind = |url, tls: Option<Arc<ServerTls>>, grpc| {
         let http = HttpOptions { tls: tls.is_some(), ..HttpOptions::metrics_only() };
         let protocols = Protocols { tls, grpc, http: Some(Arc::new(http)), plain: None };
-        Ok((Listener::Tcp(process::bind(url)?), protocols))
+        Ok((Listener::Tcp(lifecycle::bind(url)?), protocols))
     };
     let metrics =
         listen.metrics.iter().map(|url| bind(url, tls.clone().filter(|_| url.is_secure()), false));

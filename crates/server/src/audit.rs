@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use port::logging::{AuditOutput, Output};
-use port::system::memory;
-use port::system::shutdown::StopSignals;
+use process::logging::{AuditOutput, Output};
+use process::memory;
+use process::shutdown::StopSignals;
 use service::audit::{Log, Priority};
 use storage::{Disk as _, OsDisk};
 

@@ -6,7 +6,6 @@
 mod audit;
 mod availability;
 mod client_port;
-pub mod cluster;
 pub mod config;
 mod dry_run;
 pub mod http;
@@ -17,12 +16,9 @@ pub mod metrics;
 mod milestones;
 pub mod node_options;
 pub mod peer;
-mod prepared;
-mod repair;
 pub mod runtime;
 pub mod server;
-mod settings_check;
 mod shared;
-mod startup;
+pub mod start;
 
 pub use config::ETCD_VERSION;

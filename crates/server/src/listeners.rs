@@ -9,8 +9,8 @@ use port::config::TlsInfo;
 use port::http::HttpOptions;
 use port::listen::accept::{Listener, Protocols};
 use port::listen::bind::{bind_tcp, bind_unix, try_tcp};
-use port::logging::{self, io_text};
 use port::tls::{self, Endpoint, ServerTls};
+use process::logging::{self, io_text};
 
 use crate::client_port::ClientPort;
 use crate::config::{Config, Environment, Exit, Url};

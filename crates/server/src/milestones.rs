@@ -3,7 +3,7 @@
 //! They have etcd's words, because programs wait for them. For example, Testcontainers for Node
 //! connects as soon as it has read `"status":"SERVING"`.
 
-use port::logging::DETAIL;
+use process::logging::DETAIL;
 use service::MemberHandles;
 
 use crate::config::{Config, ETCD_VERSION, texts};

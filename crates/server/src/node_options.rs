@@ -9,7 +9,7 @@ use node::{AutoCompaction, Bootstrap, FirstStart, InitialMember, RaftConfig, Sna
 use port::http::limits::Limits;
 use port::http::partial_request::{PARTIAL_REQUEST_BYTES_MAX, PartialRequests};
 use port::listen::serving_thread::BLOCKING_THREADS_MAX;
-use port::system::{descriptors, memory};
+use process::{descriptors, memory};
 use rpc::budget::Budget;
 use rpc::fair_queue::{Bounds, THREAD_UNITS};
 use service::queues::{Queues, Sizes};

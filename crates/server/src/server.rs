@@ -20,13 +20,13 @@ use node::{Event, LogRead, Node, SharedStatus, Started, Stop, WalJob};
 use port::http::limits::Limits;
 use port::listen::accept::{AcceptedSocket, Acceptor};
 use port::listen::serving_thread::{self, joined};
-use port::logging::{DETAIL, Format, Logger};
-use port::spans::Spans;
 use port::system::connections::Connections;
 use port::system::drain::{self, Drain, Draining};
 use port::system::gate::{Access, Gate};
-use port::system::shutdown::{self, Signal, StopSignals};
-use port::system::{descriptors, memory};
+use process::logging::{DETAIL, Format, Logger};
+use process::shutdown::{self, Signal, StopSignals};
+use process::spans::Spans;
+use process::{descriptors, memory};
 use service::MemberHandles;
 use service::worker_pool::LongWork;
 use storage::Disk;
@@ -36,7 +36,6 @@ use storage::wal::Wal;
 use tokio::sync::oneshot;
 
 use crate::audit::Audit;
-use crate::cluster::restore;
 use crate::config::{self, Config, Environment, Exit, Memory, texts};
 use crate::dry_run::Run;
 use crate::listeners::{Bound, GeneratedFiles, Listeners};
@@ -46,24 +45,25 @@ use crate::peer::handshake::Own;
 use crate::peer::streams::Streams;
 use crate::peer::urls::Urls;
 use crate::peer::{self, PeerThread, Task, snapshot_receive};
-use crate::prepared::Prepared;
-use crate::repair::{Process, keep_notifying};
 use crate::runtime::backend_thread::BackendThread;
-use crate::runtime::backup_thread;
 use crate::runtime::inbox::Inbox;
 use crate::runtime::log_read_thread::LogReadThread;
 use crate::runtime::long_threads::LongThreads;
 use crate::runtime::mailbox::Mailbox;
-use crate::runtime::mounts;
 use crate::runtime::node_thread::NodeThread;
 use crate::runtime::progress::Progress;
 use crate::runtime::services::MemberAccess;
 use crate::runtime::wal_thread::WalThread;
+use crate::runtime::{backup_thread, mounts};
 use crate::shared::Shared;
-use crate::startup::{
-    MemberClients, is_initialized, member_clients, repair_config, start_failed, start_observed,
+use crate::start::cluster::restore;
+use crate::start::prepared::Prepared;
+use crate::start::repair::{Process, keep_notifying};
+use crate::start::{
+    MemberClients, is_initialized, member_clients, repair_config, settings_check, start_failed,
+    start_observed,
 };
-use crate::{availability, inspection, milestones, node_options, settings_check};
+use crate::{availability, inspection, milestones, node_options};
 
 /// Time for clients to finish when a server at a terminal stops.
 const TERMINAL_TIMEOUT: Duration = Duration::from_millis(300);
@@ -103,7 +103,7 @@ pub fn run(arguments: &[String], environment: &Environment) -> ExitCode {
     logger.install(backup::is_in_library);
     logger.notices(&loaded.notices);
     descriptors::raise_limit();
-    port::system::scheduling::prepare();
+    process::scheduling::prepare();
     let ended = start_and_serve(&loaded.config, environment, &logger);
     logger.flush();
     match ended {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use port::http::limits::Limits;
-use port::spans::Spans;
 use port::system::drain::Draining;
 use port::system::gate::Gate;
+use process::spans::Spans;
 use service::ThreadRole;
 
 use crate::http::serving::Serving;

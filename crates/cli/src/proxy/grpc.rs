@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use port::config::{Tls, TlsInfo};
 use port::http::limits::Limits;
-use port::system::memory;
+use process::memory;
 use proxy::{Config, Listen, Members, Registration};
 use rpc::budget::Budget;
 use server::config::{SERVING_THREADS_MAX, Url, default_serving_threads, tls_versions};

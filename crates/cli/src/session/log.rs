@@ -113,7 +113,7 @@ pub(crate) struct Lines {
 
 impl Subscriber for Lines {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() <= self.max && metadata.target() != port::logging::PROGRESS
+        *metadata.level() <= self.max && metadata.target() != process::logging::PROGRESS
     }
 
     fn new_span(&self, _span: &Attributes<'_>) -> Id {

@@ -10,10 +10,10 @@ use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-pub(super) use client::frames::is_grpc;
 use h2::{RecvStream, SendStream};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use http::{Request, Response, StatusCode};
+use process::spans::CallSpan;
 use proto::side::{self, Side};
 use rpc::Caller;
 use rpc::api::errors;
@@ -31,8 +31,9 @@ use crate::http::connection::{self, Connection};
 use crate::http::handler::Handler;
 use crate::http::{header_value, timeout};
 use crate::metrics::GrpcMetrics;
-use crate::spans::CallSpan;
 use crate::system::pauses;
+
+pub(super) use client::frames::is_grpc;
 
 static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");

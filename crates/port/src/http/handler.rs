@@ -6,6 +6,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Response, Uri};
+use process::spans::Spans;
 use rpc::Caller;
 use rpc::api::method::Method;
 use rpc::api::payload::Payload;
@@ -17,7 +18,6 @@ use super::HttpOptions;
 use super::body::{RequestBody, ResponseBody};
 use super::limits::Limits;
 use crate::metrics::GrpcMetrics;
-use crate::spans::Spans;
 use crate::system::gate::{Access, Gate};
 
 /// Answers the requests of one serving thread. A future is dropped when its client cancels the request.

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use process::memory;
 use rpc::Remote;
 use rpc::budget::Budget;
 
 use super::connection::Connection;
 use super::partial_request::{PARTIAL_REQUEST_BYTES_MAX, PartialRequests};
-use crate::system::memory;
 
 /// Bounds on what a connection may do; nearly all are flags.
 #[derive(Debug, Clone)]

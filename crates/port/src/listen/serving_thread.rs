@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use process::scheduling;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
@@ -15,7 +16,7 @@ use super::negotiate;
 use crate::http::handler::Handler;
 use crate::system::connections::Connections;
 use crate::system::drain::Draining;
-use crate::system::{local_tasks, pauses, scheduling};
+use crate::system::{local_tasks, pauses};
 
 /// Threads in one serving thread's pool for work that may touch the disk.
 pub const BLOCKING_THREADS_MAX: usize = 8;

@@ -1,9 +1,9 @@
 //! The metrics that members and proxies both have.
 
+use process::usage;
 use prometheus::Registry;
 use prometheus::core::Collector;
 
-use crate::system::process;
 use family::{Family, families};
 
 pub mod family;
@@ -16,7 +16,7 @@ pub use queues::queue_families;
 /// Returns the metric families of the process: CPU time, memory and descriptors.
 #[expect(clippy::cast_precision_loss, reason = "metrics are floating-point numbers")]
 pub fn process_families() -> Vec<Family> {
-    let process = process::stats();
+    let process = usage::stats();
     families! {
         gauge "os_fd_used" = process.open_fds as f64, "The number of used file descriptors.";
         gauge "os_fd_limit" = process.max_fds as f64, "The file descriptor limit.";

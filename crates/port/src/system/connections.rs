@@ -12,16 +12,17 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use process::{descriptors, memory};
 use slab::Slab;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::gate::REQUEST_WAIT;
-use super::{descriptors, memory};
 
 /// Time in which a connection has to close for another one. Its thread may be busy.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -32,7 +32,7 @@ pub(crate) fn watch() -> std::io::Result<()> {
     }
     LazyLock::force(&PAUSES);
     let tick = || {
-        super::scheduling::prefer_latency();
+        process::scheduling::prefer_latency();
         loop {
             std::thread::sleep(TICK);
             PAUSES.tick(Instant::now());

@@ -22,12 +22,12 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
+use process::logging::io_text;
+use proto::url::Url;
 use rustls::SupportedProtocolVersion;
 use tracing::warn;
 
 use crate::config::{Tls, TlsInfo, TlsVersion};
-use crate::logging::io_text;
-use proto::url::Url;
 
 pub use self::revocations::read_revocations;
 pub use client::ClientTls;

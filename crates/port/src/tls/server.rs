@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ::client::tls::{RuleVerifier, Rules, explain, read_pair};
 use ::client::x509::{Certificate, Purpose, Refusal};
+use process::logging::io_text;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::SingleCertAndKey;
 use rustls::{ServerConfig, ServerConnection};
@@ -19,7 +20,6 @@ use super::files::{Configured, Credentials};
 use super::pace::paced;
 use super::{Endpoint, Error, addresses, own, shown, suites, versions};
 use crate::config::{Tls, TlsInfo};
-use crate::logging::io_text;
 
 /// Time for a handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);

@@ -4,7 +4,7 @@
 //! into fragments here: etcd's time for that is quadratic in the events, half a minute for 25,000.
 
 use bytes::{Bytes, BytesMut};
-use port::system::memory;
+use process::memory;
 use prost::Message as _;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use port::system::memory;
+use process::memory;
 use prometheus::IntGauge;
 use proto::etcdserverpb::ResponseHeader;
 use rpc::api::status::{Code, Status};

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use machine::watch::{CatchUp, Hub, Options, StreamId};
-use port::system::memory;
+use process::memory;
 use proto::etcdserverpb::ResponseHeader;
 use rpc::Caller;
 use rpc::api::errors;
@@ -25,14 +25,14 @@ use tokio::sync::Notify;
 use tokio::task::{spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 
-pub(crate) use feed::Feed;
-use feed::{BROKEN_MAX, Position, TOO_LARGE};
-use history::View;
-pub(crate) use stream::serve;
-
 use crate::handler::{LEADER_POLL, Proxy, Shared};
 use crate::metrics::Counted;
 use crate::upstream::{Checked, Consistency, RETRY_PAUSE, Upstream};
+use feed::{BROKEN_MAX, Position, TOO_LARGE};
+use history::View;
+
+pub(crate) use feed::Feed;
+pub(crate) use stream::serve;
 
 /// Unread events of a stream, as at a member. Beyond that, its watchers read history.
 const QUEUE_BYTES_MAX: usize = 1 << 20;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use port::logging::Output;
+use process::logging::Output;
 use text::go_values::parse_bool;
 
 use super::values::Values;

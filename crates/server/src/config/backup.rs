@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use backup::format::PAIR_BYTES_MAX;
 use backup::{ChainName, Location};
-use port::system::memory;
+use process::memory;
 use text::go_duration::GoDuration;
 
 use super::values::Values;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use port::logging::{Level, Notice};
+use process::logging::{Level, Notice};
 use storage::datadir::DataDir;
 
 use super::values::Values;

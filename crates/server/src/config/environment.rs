@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use port::logging::{Level, Notice};
+use process::logging::{Level, Notice};
 use text::suggest;
 
 use super::exit::Exit;

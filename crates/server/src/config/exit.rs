@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use port::logging::{self, Level, Notice};
+use process::logging::{self, Level, Notice};
 
 use super::{Discovery, help};
 

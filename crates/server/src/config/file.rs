@@ -7,7 +7,7 @@
 use std::io::Read;
 use std::path::Path;
 
-use port::logging::{Level, Notice, json_type};
+use process::logging::{Level, Notice, json_type};
 use proto::url::Url;
 use serde::Deserialize as _;
 use serde_json::{Map, Value as Json};
@@ -26,7 +26,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Reads `path` into settings.
 pub(super) fn read(path: &Path, notices: &mut Vec<Notice>) -> Result<Values, Exit> {
     let text = read_text(path).map_err(|(operation, error)| {
-        let reason = port::logging::io_text(&error);
+        let reason = process::logging::io_text(&error);
         Exit::invalid(format!("{operation} {}: {reason}", path.display()))
     })?;
     parse(&text, notices)

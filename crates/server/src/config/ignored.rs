@@ -1,6 +1,6 @@
 //! Warnings about settings that have no effect, so that none is ignored without a word.
 
-use port::logging::{Level, Notice};
+use process::logging::{Level, Notice};
 use text::go_values::parse_bool;
 use text::suggest;
 

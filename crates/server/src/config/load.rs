@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 
-use port::logging::{Level, Notice};
+use process::logging::{Level, Notice};
 
 use super::exit::Exit;
 use super::flag::variable;
@@ -23,7 +23,7 @@ pub type Environment = BTreeMap<String, String>;
 pub struct Loaded {
     /// The configuration.
     pub config: Config,
-    /// Lines for the log, in order; log them with [`port::logging::Logger::notices`].
+    /// Lines for the log, in order; log them with [`process::logging::Logger::notices`].
     pub notices: Vec<Notice>,
     /// With `--check-settings`, how the process ends if the dry run of the start succeeds.
     pub report: Option<Exit>,

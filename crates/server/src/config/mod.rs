@@ -42,9 +42,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use port::config::{AllowList, Tls, Tracing};
-use port::logging;
-pub use port::logging::Notice;
+use port::config::{AllowList, Tls};
+use process::logging;
+use process::spans::Tracing;
+
+pub use process::logging::Notice;
 pub use proto::url::{Scheme, Url, UrlError, texts};
 pub use service::ETCD_VERSION;
 
@@ -372,7 +374,7 @@ pub struct Memory {
     /// What the process may use in all, at its start.
     pub limit_bytes: usize,
     /// Where that limit comes from.
-    pub limit_source: port::system::memory::Source,
+    pub limit_source: process::memory::Source,
     /// Cache of decoded values.
     pub value_cache_bytes: usize,
     /// Cache of the storage engine.

@@ -1,6 +1,6 @@
 //! Log lines about a configuration.
 
-use port::logging::{Level, Notice};
+use process::logging::{Level, Notice};
 use text::go_duration::GoDuration;
 use text::go_values::si_bytes;
 

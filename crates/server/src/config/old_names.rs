@@ -3,7 +3,7 @@
 //!
 //! The old names are flags of the table, so all three sources read them like any other. [`apply`] then moves their values.
 
-use port::logging::{Level, Notice};
+use process::logging::{Level, Notice};
 use text::go_values::parse_bool;
 
 use super::features::Feature;

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use port::logging::{Level, Notice};
+use process::logging::{Level, Notice};
 use serde_json::Value as Json;
 
 use super::exit::Exit;

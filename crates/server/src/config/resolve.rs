@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use port::config::{AllowList, Tls, TlsInfo, TlsVersion, Tracing};
-use port::logging::{self, Level, Notice};
-use port::system::{descriptors, memory};
+use port::config::{AllowList, Tls, TlsInfo, TlsVersion};
+use process::logging::{self, Level, Notice};
+use process::spans::Tracing;
+use process::{descriptors, memory};
 use proto::url::Url;
 use text::go_duration::GoDuration;
 

@@ -5,7 +5,7 @@
 use std::path::absolute;
 
 use port::config::TlsInfo;
-use port::logging::{Level, Notice};
+use process::logging::{Level, Notice};
 use serde_json::Value as Json;
 use text::suggest;
 

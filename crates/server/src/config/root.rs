@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use machine::{ROOT, check_new_password};
-use port::logging::{Level, Notice, io_text};
+use process::logging::{Level, Notice, io_text};
 use service::InitialRoot;
 
 use super::load::Environment;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use port::config::TlsVersion;
-use port::logging::{Level, Notice, OptionsError};
 use port::tls;
+use process::logging::{Level, Notice, OptionsError};
 use proto::url::Url;
 
 use super::exit::Exit;

@@ -1,6 +1,6 @@
 //! `/debug/vars`: the command line, limits and raft's status as JSON.
 
-use port::system::process;
+use process::usage;
 use serde_json::json;
 
 use super::serving::Serving;
@@ -17,7 +17,7 @@ const SECRET_FLAGS: [&str; 5] = [
 
 /// Returns the response to `/debug/vars`.
 pub(super) fn text(serving: &Serving) -> String {
-    let process = process::stats();
+    let process = usage::stats();
     let status = serving.services.status();
     let arguments: Vec<String> = std::env::args().collect();
     let variables = json!({

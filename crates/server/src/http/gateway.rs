@@ -15,7 +15,7 @@ use port::http::connection::{self, Connection};
 use port::http::handler::Handler as _;
 use port::http::partial_request::PartialRequest;
 use port::http::{JSON, access, answer};
-use port::spans::CallSpan;
+use process::spans::CallSpan;
 use rpc::Caller;
 use rpc::api::call::FORWARDED_FOR;
 use rpc::api::errors;

@@ -9,7 +9,7 @@ use node::{HealthStatus, Shedding};
 use port::http::body::ResponseBody;
 use port::http::health::report;
 use port::http::text;
-use port::system::memory;
+use process::memory;
 use proto::etcdserverpb::{AlarmType, RangeRequest};
 use rpc::api::errors;
 use rpc::pressure::Level;

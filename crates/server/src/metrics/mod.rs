@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use port::logging::AuditOutput;
 use port::metrics::family::{Family, families, labels, load};
 use port::metrics::{GrpcMetrics, queue_families, registered};
+use process::logging::AuditOutput;
 use prometheus::{GaugeVec, IntCounter, IntCounterVec, Opts, Registry, TextEncoder};
 use service::Services;
 use service::stats::Stats;

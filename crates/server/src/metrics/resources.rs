@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use port::metrics::family::{Family, families, labels};
 use port::system::connections::Connections;
-use port::system::memory;
+use process::memory;
 use proto::quoratepb::CertificateFile;
 use storage::Disk as _;
 use storage::os::OsDisk;

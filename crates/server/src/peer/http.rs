@@ -24,9 +24,9 @@ use jiff::Timestamp;
 use node::SnapshotFormat;
 use port::http::body::ResponseBody;
 use port::http::{JSON, access, answer, header_value, method_not_allowed, text};
-use port::logging::rate_limit::RateLimit;
-use port::system::descriptors;
 use port::tls::ServerTls;
+use process::descriptors;
+use process::logging::rate_limit::RateLimit;
 use prost::Message as _;
 use proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveResponse, ResponseHeader,

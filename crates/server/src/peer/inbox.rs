@@ -104,7 +104,7 @@ impl NodeInbox {
             return;
         }
         let bytes: usize = messages.iter().map(message_bytes).sum();
-        while self.queued.get() > port::system::memory::fitted(BYTES_MAX) {
+        while self.queued.get() > process::memory::fitted(BYTES_MAX) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.queued.add(bytes);

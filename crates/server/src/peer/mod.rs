@@ -14,12 +14,12 @@ use std::time::{Duration, Instant};
 use node::{COMMIT_DELAY_MAX, Event};
 use port::listen::accept::AcceptedSocket;
 use port::listen::negotiate::Socket;
-use port::system::{local_tasks, scheduling};
+use port::system::local_tasks;
 use port::tls::ServerTls;
+use process::scheduling;
 use proto::raftpb::MessageType;
 use rpc::future::LocalFuture;
-use service::Services;
-use service::{ThreadRole, corruption};
+use service::{Services, ThreadRole, corruption};
 use tokio::sync::{Notify, mpsc};
 
 use self::http::PeerHttp;

@@ -180,7 +180,7 @@ impl Drop for StreamWriter {
 
 impl State {
     fn has_room(&self) -> bool {
-        self.socket.is_some() && self.buffer.len() <= port::system::memory::fitted(BUFFER_BYTES_MAX)
+        self.socket.is_some() && self.buffer.len() <= process::memory::fitted(BUFFER_BYTES_MAX)
     }
 
     fn is_late(&self, now: Instant) -> bool {

@@ -11,7 +11,7 @@ use std::time::Instant;
 use backup::ship::Feed;
 use machine::{BackendJob, JobKind};
 use node::Event;
-use port::system::scheduling;
+use process::scheduling;
 
 use super::inbox::Inbox;
 use super::progress::Progress;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use backup::Time;
 use backup::ship::{Confirmation, Feed, Settings, Shipper, Source, Stats, WallClock};
 use node::Node;
-use port::system::scheduling;
+use process::scheduling;
 use service::Services;
 use tokio::time::{Instant, MissedTickBehavior};
 

@@ -6,7 +6,7 @@ use std::sync::mpsc::Receiver;
 use std::thread::JoinHandle;
 
 use node::{Event, LogRead};
-use port::system::scheduling;
+use process::scheduling;
 use storage::{Disk, wal};
 
 use super::inbox::Inbox;

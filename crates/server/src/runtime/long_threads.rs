@@ -5,7 +5,7 @@
 
 use std::{io, thread};
 
-use port::system::scheduling;
+use process::scheduling;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 /// The threads. When they are dropped, they finish the steps that have started and take no more.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use machine::BackendJob;
 use node::{COMMIT_DELAY_MAX, Completion, Effects, Event, LogRead, Node, Now, Stop, WalJob};
-use port::system::scheduling;
+use process::scheduling;
 use service::node_client::thread_of;
 
 use super::inbox::Inbox;

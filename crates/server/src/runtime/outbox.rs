@@ -77,7 +77,7 @@ struct State {
 
 impl State {
     fn put(&mut self, message: raftpb::Message) {
-        if self.bytes <= port::system::memory::fitted(BYTES_MAX) {
+        if self.bytes <= process::memory::fitted(BYTES_MAX) {
             self.bytes += message_bytes(&message);
             self.outgoing.messages.push(message);
             return;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use machine::Reader;
 use node::{Event, WalJob};
-use port::system::scheduling;
+use process::scheduling;
 use proto::raftpb;
 use storage::wal::Wal;
 use storage::{Disk, Fault, File, snap};

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::workspace;
 
 /// Our crates, without `quorate-`, and which of them each may use.
-const EDGES: [(&str, &[&str]); 21] = [
+const EDGES: [(&str, &[&str]); 22] = [
     ("proto", &[]),
     ("gofail", &[]),
     ("sys", &[]),
@@ -25,22 +25,24 @@ const EDGES: [(&str, &[&str]); 21] = [
         // The client for discovery: a new member asks another cluster for the addresses of its own.
         &[
             "gofail", "proto", "storage", "machine", "identity", "node", "rpc", "service",
-            "client", "port", "backup", "text",
+            "client", "port", "backup", "text", "process",
         ],
     ),
     ("client", &["proto"]),
+    // The client for the connection to a collector of spans.
+    ("process", &["sys", "proto", "rpc", "client"]),
     // The client for names and certificates.
-    ("port", &["sys", "proto", "rpc", "client", "text"]),
+    ("port", &["sys", "proto", "rpc", "client", "process"]),
     // The client for its connections: names, proxies and certificates.
     ("backup", &["sys", "storage", "machine", "client"]),
     // The machine for its watch hub.
-    ("proxy", &["proto", "machine", "rpc", "port", "client"]),
+    ("proxy", &["proto", "machine", "rpc", "port", "client", "process"]),
     // `utl` forms a new cluster of a snapshot, with the checks of a member's first start, and writes nodes of the v2 API.
     (
         "cli",
         &[
             "proto", "client", "storage", "machine", "identity", "node", "rpc", "service", "port",
-            "server", "proxy", "backup", "sys", "text",
+            "server", "proxy", "backup", "sys", "text", "process",
         ],
     ),
     ("sim", &["proto", "storage", "machine", "identity", "node", "rpc", "service"]),
@@ -70,7 +72,7 @@ const OWNERS: [(&str, &[&str]); 10] = [
     ("anyhow", &["cli", "quorate", "sim", "lab", "xtask"]),
 ];
 const SHELL: &[&str] =
-    &["backup", "port", "server", "proxy", "client", "cli", "quorate", "fuzzing", "lab"];
+    &["backup", "process", "port", "server", "proxy", "client", "cli", "quorate", "fuzzing", "lab"];
 
 /// Crates without a runtime for asynchronous code, including all their dependencies.
 const SYNCHRONOUS: [&str; 7] = ["storage", "machine", "identity", "node", "rpc", "service", "sim"];

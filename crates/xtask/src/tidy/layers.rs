@@ -119,13 +119,7 @@ const LAYERS: [Crate; 7] = [
     },
     Crate {
         name: "port",
-        layers: &[
-            &["config", "logging", "system"],
-            &["metrics", "spans", "tls"],
-            &["http"],
-            &["grpc"],
-            &["listen"],
-        ],
+        layers: &[&["config", "system"], &["metrics", "tls"], &["http"], &["grpc"], &["listen"]],
     },
     Crate {
         name: "server",
@@ -137,9 +131,9 @@ const LAYERS: [Crate; 7] = [
             &["http"],
             &["availability", "client_port", "listeners", "shared"],
             &["peer"],
-            &["cluster"],
-            &["node_options", "prepared", "startup", "repair"],
-            &["server", "settings_check"],
+            &["node_options"],
+            &["start"],
+            &["server"],
         ],
     },
     Crate {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use flate2::bufread::MultiGzDecoder;
 use jiff::Timestamp;
-use port::logging::io_text;
+use process::logging::io_text;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 

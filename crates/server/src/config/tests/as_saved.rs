@@ -111,7 +111,7 @@ fn removed_features_are_refused_if_the_process_would_be_something_else() {
         );
     }
     let config = load_file("discovery: http://127.0.0.1:1/token").unwrap().config;
-    let refused = crate::cluster::discovery::resolved(&config).unwrap_err();
+    let refused = crate::start::cluster::discovery::resolved(&config).unwrap_err();
     assert!(refused.to_string().contains("--discovery-endpoints"));
 }
 

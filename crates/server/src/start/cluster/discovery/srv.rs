@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use client::dns::{self, LookupError, Resolver};
-use port::logging::List;
+use process::logging::List;
 
 use crate::config::{Config, DiscoverySrv, NAMES_PAUSE, NAMES_TIMEOUT, Url, members_in, texts};
 

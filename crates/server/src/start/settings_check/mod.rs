@@ -8,7 +8,7 @@ mod warnings;
 
 use std::sync::Arc;
 
-use port::logging::{self, Logger, Output};
+use process::logging::{self, Logger, Output};
 use storage::datadir::{DataDir, open_locked};
 use storage::{Disk, Fault, Lock, OpenMode, OrFault as _, OsDisk, backend, remedy, wal};
 
@@ -16,8 +16,8 @@ use self::disk::ReadOnlyDisk;
 use crate::config::{Config, Environment, Exit};
 use crate::dry_run::{Missing, Run, check_file, check_writable};
 use crate::node_options;
-use crate::prepared::Prepared;
-use crate::startup::{self, start_failed};
+use crate::start::prepared::Prepared;
+use crate::start::{self, start_failed};
 
 /// A running etcd may replace a page or a file while the check reads it. Such an error passes.
 const ATTEMPTS_BESIDE_ETCD: usize = 4;
@@ -84,7 +84,7 @@ impl Holder {
 
 fn rehearse(config: &Config, disk: ReadOnlyDisk) -> Result<(), Exit> {
     let disk: Arc<dyn Disk> = Arc::new(disk);
-    startup::rehearse(config, &disk)
+    start::rehearse(config, &disk)
 }
 
 fn rehearse_beside_etcd(config: &Config) -> Result<(), Exit> {

@@ -1,8 +1,8 @@
 //! What the gateway and the proxy have in common as processes: log, signals and listening.
 
-use port::logging::{Format, Level, Logger, Options, Output, io_text};
-use port::system::descriptors;
-use port::system::shutdown::{self, Signal, StopSignals};
+use process::descriptors;
+use process::logging::{Format, Level, Logger, Options, Output, io_text};
+use process::shutdown::{self, Signal, StopSignals};
 use proto::url::Url;
 use tokio::net::TcpListener;
 use tokio::task::LocalSet;

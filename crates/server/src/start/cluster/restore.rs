@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use backup::{BUMP_STEP, Backup, Catalog, Chain, Keys, Parent, Scope, Store, Target, Time};
 use machine::Database;
 use node::{Bootstrap, Purpose, Restore};
-use port::logging::PROGRESS;
+use process::logging::PROGRESS;
 use storage::bolt::Bolt;
 use storage::datadir::DataDir;
 use storage::{Disk, OrFault as _};

@@ -1,5 +1,10 @@
 //! Brings the node into being, by carrying out the steps of a [`Startup`].
 
+pub mod cluster;
+pub(crate) mod prepared;
+pub(crate) mod repair;
+pub(crate) mod settings_check;
+
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -8,13 +13,12 @@ use identity::{Surveyed, Unstarted};
 use node::startup::{Launch, Request, Startup, Step};
 use node::{Node, Now, Started};
 use port::http::partial_request::PARTIAL_REQUEST_BYTES_MAX;
-use port::system::{descriptors, memory};
+use process::{descriptors, memory};
 use rpc::budget::Budget;
 use service::corruption;
 use storage::datadir::DataDir;
 use storage::{Disk, snap, wal};
 
-use crate::cluster::{block_on, discovery, join, restore};
 use crate::config::{Config, Exit, Feature};
 use crate::dry_run::is_first_change;
 use crate::metrics::Metrics;
@@ -23,9 +27,10 @@ use crate::peer::connect::Connector;
 use crate::peer::handshake::Own;
 use crate::peer::member_client::MemberClient;
 use crate::peer::transport::KnownMember;
-use crate::repair::Process;
 use crate::runtime::apply_observer::ApplyObserver;
 use crate::runtime::services::AskMember;
+use crate::start::cluster::{block_on, discovery, join, restore};
+use crate::start::repair::Process;
 
 /// Starts the node and adds the observer that measures what it applies.
 pub(crate) fn start_observed(

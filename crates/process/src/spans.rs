@@ -21,14 +21,25 @@ use proto::etcdserverpb as pb;
 use rpc::api::method::Method;
 use rpc::api::status::Code;
 
-use crate::config::Tracing;
-
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for the last spans when the member stops.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer keys are cut, and longer transactions are not decoded a second time.
 const KEY_BYTES_MAX: usize = 1024;
 const TXN_BYTES_MAX: usize = 64 << 10;
+
+/// Distributed tracing.
+#[derive(Debug, Clone)]
+pub struct Tracing {
+    /// `host:port` of the collector.
+    pub address: String,
+    /// The same on all members.
+    pub service_name: String,
+    /// Different on all members; may be empty.
+    pub instance_id: String,
+    /// For calls whose callers have not decided on sampling.
+    pub samples_per_million: u32,
+}
 
 /// Creates and exports spans.
 #[derive(Debug, Clone)]

@@ -10,8 +10,8 @@ use super::{DETAIL, FATAL, Level, Logger, PANIC, PROGRESS, RAFT};
 
 /// Crates whose events are logged at every level.
 const OURS: &[&str] = &[
-    "backup", "cli", "client", "machine", "node", "port", "proxy", "quorate", "rpc", "server",
-    "service", "storage", FATAL, PANIC, PROGRESS, RAFT, DETAIL,
+    "backup", "cli", "client", "machine", "node", "port", "process", "proxy", "quorate", "rpc",
+    "server", "service", "storage", "tools", FATAL, PANIC, PROGRESS, RAFT, DETAIL,
 ];
 
 /// Spans are ignored: each line is self-contained.

@@ -7,13 +7,13 @@ use std::time::Duration;
 use port::config::TlsInfo;
 use port::tls::{ClientTls, Endpoint};
 
-use crate::cluster::restore;
 use crate::config::{Config, Environment, Exit, Feature};
 use crate::dry_run::Run;
 use crate::listeners::{Endpoints, certificates};
 use crate::node_options;
 use crate::peer::connect::Connector;
-use crate::startup::start_failed;
+use crate::start::cluster::restore;
+use crate::start::start_failed;
 
 /// Time to connect to another member, in addition to the election timeout, as in etcd.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -12,17 +12,18 @@ use identity::Surveyed;
 use node::startup::{EarlierRun, Request, Startup, Step};
 use parking_lot::Mutex;
 use port::system::gate::{Access, Gate};
-use port::system::{local_tasks, shutdown};
+use port::system::local_tasks;
+use process::shutdown;
 use tokio::runtime::Runtime;
 
 use self::ask::Asker;
-use crate::cluster::block_on;
 use crate::config::{Config, Exit};
 use crate::listeners::Listeners;
 use crate::node_options::random;
 use crate::peer::connect::Connector;
 use crate::peer::survey::Callers;
-use crate::startup::start_failed;
+use crate::start::cluster::block_on;
+use crate::start::start_failed;
 
 /// How often systemd is asked for more time, and for how much.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
