@@ -9,7 +9,7 @@ import { after, suite, test } from "node:test";
 
 import { Cluster, ETCD, OURS, base64, eventually, freePorts, request, start, stopAll } from "./lab.js";
 
-const CLI = new URL("../../crates/cli/", import.meta.url);
+const TOOLS = new URL("../../crates/tools/", import.meta.url);
 // The disk of the machine that runs the test is not the subject.
 const FAST = "--unsafe-no-fsync";
 const rules = async (cluster) => (await cluster.json("doctor")).findings.map((finding) => finding.rule).sort();
@@ -196,8 +196,8 @@ suite("commands", { concurrency: 3 }, () => {
     const cluster = await Cluster.of([OURS], "--warning-unary-request-duration=1ns");
     await cluster.enableAuth();
     const client = await cluster.client({ user: "root" });
-    const secrets = { "/registry/secrets/a": "planted", "/hidden/a": "planted", "/b": readFileSync(new URL("testdata/kubernetes/secret", CLI)), "/c": "k8s:enc:planted" };
-    const calls = [...readFileSync(new URL("src/console/calls.rs", CLI), "utf8").matchAll(/^ {12}"(\w+)".*=>/gm)].map((match) => match[1]);
+    const secrets = { "/registry/secrets/a": "planted", "/hidden/a": "planted", "/b": readFileSync(new URL("testdata/kubernetes/secret", TOOLS)), "/c": "k8s:enc:planted" };
+    const calls = [...readFileSync(new URL("src/console/calls.rs", TOOLS), "utf8").matchAll(/^ {12}"(\w+)".*=>/gm)].map((match) => match[1]);
     assert.ok(calls.includes("session") && calls.includes("write"));
     const { origin, headers, call } = await cluster.console("--hide=/hidden/", "--allow-writes");
     for (const [key, value] of Object.entries(secrets)) {
@@ -206,7 +206,7 @@ suite("commands", { concurrency: 3 }, () => {
         assert.doesNotMatch(JSON.stringify(await call(name, { key: base64(key), revision, seconds: 60, action: "delete" })), /planted|cGxhbnRl|"error"/, name);
       }
     }
-    const files = readdirSync(new URL("assets", CLI)).filter((name) => name !== "types.js");
+    const files = readdirSync(new URL("assets", TOOLS)).filter((name) => name !== "types.js");
     for (const [path, body] of [...calls.map((name) => [`api/${name}`, "{}"]), ...["", ...files].map((name) => [name])]) {
       const status = async (changed) => {
         const response = await request(`${origin}/${path}`, body, { headers: Object.fromEntries(Object.entries({ ...headers, ...changed }).filter(([, value]) => value)) });

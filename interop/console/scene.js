@@ -9,7 +9,7 @@ import { Cluster, ETCD, OURS } from "./lab.js";
 export const DEPLOYMENT = "/registry/deployments/shop/checkout";
 const NAMESPACES = ["shop", "shop", "shop", "batch", "batch", "monitoring", "shop", "ci", "batch", "kube-system", "monitoring", "search"];
 
-const object = (name) => readFileSync(new URL(`../../crates/cli/testdata/kubernetes/${name}`, import.meta.url));
+const object = (name) => readFileSync(new URL(`../../crates/tools/testdata/kubernetes/${name}`, import.meta.url));
 /** The texts must be equally long. */
 const replaced = (value, text, other) => Buffer.from(value.toString("latin1").replace(text, other), "latin1");
 const document = (kind, lines) => JSON.stringify({ kind, spec: { steps: Array.from({ length: lines }, (_, step) => ({ step, state: "Succeeded" })) } });

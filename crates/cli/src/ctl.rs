@@ -35,9 +35,11 @@ mod words;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use crate::command::Command;
-use crate::session::help::HELP;
-use crate::session::{UTILITY, completion, global, run_line};
+use tools::command::Command;
+use tools::session::help::HELP;
+use tools::session::{UTILITY, global, run_line};
+
+use crate::completion;
 
 const KEY_VALUE: &str = "Key-value commands";
 const MAINTENANCE: &str = "Cluster maintenance commands";

@@ -1,37 +1,17 @@
-//! The command line tools: `ctl` talks to a cluster as etcdctl does, `utl` works on files as etcdutl does,
-//! `bench` generates load, `proxy` starts the gateway and the gRPC proxy, `demo` runs a local cluster, and `certs` makes
-//! certificates.
+//! The commands: `ctl` talks to a cluster as etcdctl does, `utl` works on files as etcdutl does,
+//! `proxy` starts the gateway and the gRPC proxy, and `demo` runs a local cluster.
 //!
 //! [`ctl::main`] and [`utl::main`] are the whole tools: they are given the arguments after the program's name and
 //! return the status to exit with. Options, texts and outputs are those of etcd's tools, so that scripts do not notice.
 
-pub mod bench;
-pub mod certs;
+mod completion;
 pub mod ctl;
 pub mod demo;
 pub mod proxy;
 pub mod utl;
 
-mod backup_flags;
-mod command;
-mod console;
-mod exit;
-mod go;
-mod inspect;
-mod job;
-mod offer;
-pub mod printer;
-mod program;
-mod progress;
-mod session;
-mod times;
-mod transfer;
-mod wording;
-
 use clap::CommandFactory as _;
-
-pub use job::guard::{ARGUMENT as GUARD_ARGUMENT, main as guard};
-pub use program::speak_as_quorate;
+use tools::{bench, certs, command};
 
 /// Returns the command lines of `quorate` that begin with a command whose name is near to `word`.
 pub fn similar_commands(word: &str) -> Vec<String> {
@@ -56,7 +36,7 @@ pub fn similar_commands(word: &str) -> Vec<String> {
 
 /// Returns all commands and flags of `quorate`, for the completion of a shell.
 fn described() -> clap::Command {
-    use session::completion::described;
+    use completion::described;
     clap::Command::new("quorate")
         .args(server::config::flag_names().map(|name| clap::Arg::new(name).long(name)))
         .subcommands([described(&ctl::ROOT).name("ctl"), described(&utl::ROOT).name("utl")])

@@ -38,7 +38,9 @@ fn main() -> ExitCode {
     let first = arguments.get(1).and_then(|first| first.to_str());
     match (program(name, first), first) {
         // Processes that the tools start.
-        (_, Some(cli::GUARD_ARGUMENT)) => return cli::guard(arguments[2..].to_vec()),
+        (_, Some(tools::job::guard::ARGUMENT)) => {
+            return tools::job::guard::main(arguments[2..].to_vec());
+        }
         (_, Some(cli::demo::member::ARGUMENT)) => {
             cli::demo::member::end_with_demo();
             return serve(&[&arguments[..1], &arguments[2..]].concat());
@@ -49,14 +51,14 @@ fn main() -> ExitCode {
             return cli::proxy::main(arguments.into_iter().skip(1));
         }
         ("etcd", _) => return serve(&arguments),
-        _ => cli::speak_as_quorate(),
+        _ => tools::program::speak_as_quorate(),
     }
     match first {
         Some("ctl") => cli::ctl::main(arguments.into_iter().skip(2)),
         Some("utl") => cli::utl::main(arguments.into_iter().skip(2)),
         Some("demo") => cli::demo::main(arguments.into_iter().skip(1)),
-        Some("certs") => cli::certs::main(arguments.into_iter().skip(1)),
-        Some("bench") => cli::bench::main(arguments.into_iter().skip(1)),
+        Some("certs") => tools::certs::main(arguments.into_iter().skip(1)),
+        Some("bench") => tools::bench::main(arguments.into_iter().skip(1)),
         Some("gateway" | "grpc-proxy") => cli::proxy::main(arguments.into_iter().skip(1)),
         Some("help") => help(&arguments[2..]),
         Some("version") => print(&server::config::own_version()),
@@ -91,10 +93,10 @@ fn help(topic: &[OsString]) -> ExitCode {
         "ctl" => cli::ctl::main(of_tool()),
         "utl" => cli::utl::main(of_tool()),
         "demo" => cli::demo::main([topic.clone(), "--help".into()].into_iter()),
-        "certs" => cli::certs::main([topic.clone(), "--help".into()].into_iter()),
+        "certs" => tools::certs::main([topic.clone(), "--help".into()].into_iter()),
         "bench" => {
             let words = std::iter::once(topic).chain(rest).cloned();
-            cli::bench::main(words.chain(["--help".into()]))
+            tools::bench::main(words.chain(["--help".into()]))
         }
         "gateway" | "grpc-proxy" => {
             cli::proxy::main([topic.clone(), "start".into(), "--help".into()].into_iter())

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Prints crates/cli/src/inspect/kubernetes/fields.txt, from the releases of Kubernetes' Go modules that go.mod names.
+"""Prints crates/tools/src/inspect/kubernetes/fields.txt, from the releases of Kubernetes' Go modules that go.mod names.
 
 The protobuf definitions have the numbers and types. The tags of the Go types have the names that users know from YAML.
 """

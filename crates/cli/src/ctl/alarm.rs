@@ -1,9 +1,10 @@
 //! `alarm` and its subcommands.
 
+use tools::command::{Command, Invocation, run};
+use tools::exit::Failure;
+use tools::session::context::Context;
+
 use super::MAINTENANCE;
-use crate::command::{Command, Invocation, run};
-use crate::exit::Failure;
-use crate::session::context::Context;
 
 /// The command.
 pub(super) const ALARM: Command = Command {

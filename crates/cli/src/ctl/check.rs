@@ -14,13 +14,12 @@ use proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, Ran
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
-
-use crate::command::{Command, Flag, Invocation, Kind};
-use crate::exit::{BAD_FEATURE, ERROR, Failure, INVALID_INPUT};
-use crate::go::quote;
-use crate::session::context::Context;
-use crate::session::signal::Interruption;
-use crate::session::{UTILITY, complain, print};
+use tools::command::{Command, Flag, Invocation, Kind};
+use tools::exit::{BAD_FEATURE, ERROR, Failure, INVALID_INPUT};
+use tools::go::quote;
+use tools::session::context::Context;
+use tools::session::signal::Interruption;
+use tools::session::{UTILITY, complain, print};
 
 const AUTO_COMPACT: Flag =
     Flag::switch("auto-compact", "Compact storage with last revision after test is finished.");

@@ -1,13 +1,13 @@
 //! `compaction`.
 
 use proto::etcdserverpb::CompactionRequest;
+use tools::command::{Command, Flag, Invocation};
+use tools::exit::{ERROR, Failure};
+use tools::go;
+use tools::session::context::Context;
+use tools::session::print;
 
 use super::KEY_VALUE;
-use crate::command::{Command, Flag, Invocation};
-use crate::exit::{ERROR, Failure};
-use crate::go;
-use crate::session::context::Context;
-use crate::session::print;
 
 const PHYSICAL: Flag = Flag::switch(
     "physical",

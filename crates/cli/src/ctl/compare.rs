@@ -8,15 +8,15 @@ use client::{Client, Code, Error};
 use futures_util::future::join_all;
 use proto::etcdserverpb::{HashKvResponse, Member};
 use serde_json::json;
+use tools::command::{Command, Invocation, run};
+use tools::exit::{ERROR, Failure};
+use tools::inspect::member_lists;
+use tools::progress::while_waiting;
+use tools::session::context::Context;
+use tools::session::print;
+use tools::wording::{columns, is_json};
 
 use super::endpoint::hash_at;
-use crate::command::{Command, Invocation, run};
-use crate::exit::{ERROR, Failure};
-use crate::inspect::member_lists;
-use crate::progress::while_waiting;
-use crate::session::context::Context;
-use crate::session::print;
-use crate::wording::{columns, is_json};
 
 /// A member may lag, or a compaction may come between two hashes.
 const ATTEMPTS_MAX: usize = 10;

@@ -3,15 +3,16 @@
 use std::time::Instant;
 
 use client::Client;
+use tools::command::{Command, Flag, Invocation};
+use tools::exit::{ERROR, Failure};
+use tools::go;
+use tools::progress::while_waiting;
+use tools::session::context::Context;
+use tools::session::{complain, print};
 
 use super::MAINTENANCE;
 use super::endpoint::CLUSTER;
-use crate::command::{Command, Flag, Invocation};
-use crate::exit::{ERROR, Failure};
-use crate::progress::while_waiting;
-use crate::session::context::Context;
-use crate::session::{complain, print};
-use crate::{go, utl};
+use crate::utl;
 
 const DATA_DIR: Flag = Flag::text(
     "data-dir",

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use proto::etcdserverpb::DeleteRangeRequest;
+use tools::command::{Command, Flag, Invocation};
+use tools::exit::Failure;
+use tools::go::quote;
+use tools::session::complain;
+use tools::session::context::Context;
+use tools::session::range::range;
 
 use super::KEY_VALUE;
 use super::get::{BOTH, TOO_MANY};
-use crate::command::{Command, Flag, Invocation};
-use crate::exit::Failure;
-use crate::go::quote;
-use crate::session::complain;
-use crate::session::context::Context;
-use crate::session::range::range;
 
 const FROM_KEY: Flag = Flag::switch(
     "from-key",

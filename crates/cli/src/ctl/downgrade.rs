@@ -1,12 +1,12 @@
 //! `downgrade` and its subcommands.
 
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
+use tools::command::{Command, Invocation, run};
+use tools::exit::Failure;
+use tools::printer::Downgraded;
+use tools::session::context::Context;
 
 use super::MAINTENANCE;
-use crate::command::{Command, Invocation, run};
-use crate::exit::Failure;
-use crate::printer::Downgraded;
-use crate::session::context::Context;
 
 /// The command.
 pub(super) const DOWNGRADE: Command = Command {

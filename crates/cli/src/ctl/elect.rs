@@ -2,12 +2,12 @@
 
 use client::{Client, Election, Observer, Session};
 use proto::etcdserverpb::RangeRequest;
+use tools::command::{Command, Flag, Invocation};
+use tools::exit::{ERROR, Failure};
+use tools::session::context::Context;
+use tools::session::signal::Interruption;
 
 use super::CONCURRENCY;
-use crate::command::{Command, Flag, Invocation};
-use crate::exit::{ERROR, Failure};
-use crate::session::context::Context;
-use crate::session::signal::Interruption;
 
 const LISTEN: Flag = Flag::switch("listen", "observation mode").short('l');
 

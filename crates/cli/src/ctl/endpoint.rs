@@ -5,15 +5,15 @@ use std::time::Instant;
 
 use client::{Client, Error};
 use proto::etcdserverpb::{AlarmType, HashKvResponse, RangeRequest};
+use tools::command::{Command, Flag, Invocation, run};
+use tools::exit::{ERROR, Failure};
+use tools::go;
+use tools::printer::Health;
+use tools::session::context::Context;
+use tools::session::{complain, page};
 
 use super::MAINTENANCE;
 use super::race::Race;
-use crate::command::{Command, Flag, Invocation, run};
-use crate::exit::{ERROR, Failure};
-use crate::go;
-use crate::printer::Health;
-use crate::session::context::Context;
-use crate::session::{complain, page};
 
 pub(super) const CLUSTER: Flag =
     Flag::switch("cluster", "use all endpoints from the cluster member list");
@@ -116,7 +116,7 @@ async fn check(context: &Context, client: &Client) -> (String, String) {
 
 /// Probes that call `etcdctl` would restart a member that can still serve the deletions it needs.
 async fn memory_error(client: &Client) -> String {
-    if !crate::program::is_quorate() {
+    if !tools::program::is_quorate() {
         return String::new();
     }
     let errors = client.status().await.map_or_default(|status| status.errors);

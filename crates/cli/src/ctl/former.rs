@@ -1,7 +1,8 @@
 //! Commands that etcdctl had up to 3.5, and that backup and restore scripts still call.
 
-use crate::command::{Command, Flag};
-use crate::exit::{ERROR, Failure};
+use tools::command::{Command, Flag};
+use tools::exit::{ERROR, Failure};
+
 use crate::utl::{log, restore};
 
 pub(super) const RESTORE: Command = Command {

@@ -2,13 +2,13 @@
 
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use tools::command::{Command, Flag, Invocation, Kind, Values};
+use tools::exit::{BAD_FEATURE, Failure};
+use tools::printer::Format;
+use tools::session::context::Context;
+use tools::session::range::range;
 
 use super::KEY_VALUE;
-use crate::command::{Command, Flag, Invocation, Kind, Values};
-use crate::exit::{BAD_FEATURE, Failure};
-use crate::printer::Format;
-use crate::session::context::Context;
-use crate::session::range::range;
 
 const CONSISTENCY: Flag =
     Flag::with("consistency", Kind::String, "l", "Linearizable(l) or Serializable(s)");
@@ -139,7 +139,7 @@ pub(super) fn is_serializable(consistency: &str) -> Result<bool, Failure> {
         "s" => Ok(true),
         "l" => Ok(false),
         other => {
-            let text = format!("unknown consistency flag {}", crate::go::quote(other.as_bytes()));
+            let text = format!("unknown consistency flag {}", tools::go::quote(other.as_bytes()));
             Err(Failure::new(BAD_FEATURE, text))
         }
     }

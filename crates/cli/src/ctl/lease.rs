@@ -1,12 +1,13 @@
 //! `lease` and its subcommands.
 
+use tools::command::{Command, Flag, Invocation, run};
+use tools::exit::{BAD_CONNECTION, ERROR, Failure};
+use tools::go;
+use tools::printer::{Format, Revoked, TimeToLive};
+use tools::session::context::Context;
+use tools::session::print;
+
 use super::KEY_VALUE;
-use crate::command::{Command, Flag, Invocation, run};
-use crate::exit::{BAD_CONNECTION, ERROR, Failure};
-use crate::go;
-use crate::printer::{Format, Revoked, TimeToLive};
-use crate::session::context::Context;
-use crate::session::print;
 
 const KEYS: Flag = Flag::switch("keys", "Get keys attached to this lease");
 const ONCE: Flag = Flag::switch(

@@ -10,17 +10,17 @@ use std::time::{Duration, Instant};
 use client::{Client, Mutex, Session, prefix_end};
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use tools::command::{Command, Flag, Invocation, Kind};
+use tools::exit::{ERROR, Failure};
+use tools::go::quote;
+use tools::job::guard::STOP_TIMEOUT;
+use tools::job::{Deadline, End, Job};
+use tools::program::is_for_people;
+use tools::session::context::Context;
+use tools::session::signal::Interruption;
+use tools::session::{complain, log};
 
 use super::CONCURRENCY;
-use crate::command::{Command, Flag, Invocation, Kind};
-use crate::exit::{ERROR, Failure};
-use crate::go::quote;
-use crate::job::guard::STOP_TIMEOUT;
-use crate::job::{Deadline, End, Job};
-use crate::program::is_for_people;
-use crate::session::context::Context;
-use crate::session::signal::Interruption;
-use crate::session::{complain, log};
 
 const TTL: Flag = Flag::with(
     "ttl",

@@ -13,13 +13,12 @@ use proto::etcdserverpb::{
     request_op,
 };
 use proto::mvccpb::event::EventType;
-
-use crate::command::{Command, Flag, Invocation, Kind, Values};
-use crate::exit::Failure;
-use crate::session::context::Context;
-use crate::session::global::credentials;
-use crate::session::range::range;
-use crate::session::{UTILITY, print};
+use tools::command::{Command, Flag, Invocation, Kind, Values};
+use tools::exit::Failure;
+use tools::session::context::Context;
+use tools::session::global::credentials;
+use tools::session::range::range;
+use tools::session::{UTILITY, print};
 
 const DEST_CACERT: Flag = Flag::text(
     "dest-cacert",
@@ -236,7 +235,7 @@ impl Mirror {
         while let Some(response) = watcher.next().await {
             let response = response?;
             if response.compact_revision != 0 {
-                return Err(Failure::new(crate::exit::ERROR, COMPACTED));
+                return Err(Failure::new(tools::exit::ERROR, COMPACTED));
             }
             if response.canceled {
                 return Err(Watcher::cause(&response).into());

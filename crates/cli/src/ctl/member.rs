@@ -6,15 +6,15 @@ use client::{Client, Code};
 use proto::etcdserverpb::{
     Member, MemberListResponse, MemberPromoteResponse, MemberRemoveResponse, MemberUpdateResponse,
 };
+use tools::command::{Command, Flag, Invocation, Kind, run};
+use tools::exit::{ERROR, Failure};
+use tools::go;
+use tools::printer::{MemberAdded, MemberChanged};
+use tools::program::is_quorate;
+use tools::session::context::Context;
 
 use super::MAINTENANCE;
 use super::get::is_serializable;
-use crate::command::{Command, Flag, Invocation, Kind, run};
-use crate::exit::{ERROR, Failure};
-use crate::go;
-use crate::printer::{MemberAdded, MemberChanged};
-use crate::program::is_quorate;
-use crate::session::context::Context;
 
 const CONSISTENCY: Flag =
     Flag::with("consistency", Kind::String, "l", "Linearizable(l) or Serializable(s)");

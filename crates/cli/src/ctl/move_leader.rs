@@ -1,16 +1,16 @@
 //! `move-leader`.
 
 use client::Client;
+use tools::command::{Command, Invocation};
+use tools::exit::{ERROR, Failure};
+use tools::go;
+use tools::printer::LeaderMoved;
+use tools::program::is_quorate;
+use tools::session::context::Context;
 
 use super::MAINTENANCE;
 use super::member::find_id;
 use super::race::Race;
-use crate::command::{Command, Invocation};
-use crate::exit::{ERROR, Failure};
-use crate::go;
-use crate::printer::LeaderMoved;
-use crate::program::is_quorate;
-use crate::session::context::Context;
 
 /// The command.
 pub(super) const MOVE_LEADER: Command = Command {

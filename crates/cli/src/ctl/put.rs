@@ -4,13 +4,13 @@ use std::io::{self, Read as _};
 
 use bytes::Bytes;
 use proto::etcdserverpb::PutRequest;
+use tools::command::{Command, Flag, Invocation, Kind};
+use tools::exit::Failure;
+use tools::go;
+use tools::session::context::Context;
+use tools::session::input;
 
 use super::KEY_VALUE;
-use crate::command::{Command, Flag, Invocation, Kind};
-use crate::exit::Failure;
-use crate::go;
-use crate::session::context::Context;
-use crate::session::input;
 
 const IGNORE_LEASE: Flag = Flag::switch("ignore-lease", "updates the key using its current lease");
 const IGNORE_VALUE: Flag = Flag::switch("ignore-value", "updates the key using its current value");

@@ -8,12 +8,12 @@ use proto::etcdserverpb::{
     AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest, AuthRoleGrantPermissionRequest,
     AuthRoleListRequest, AuthRoleRevokePermissionRequest,
 };
+use tools::command::{Command, Flag, Invocation, run};
+use tools::exit::Failure;
+use tools::printer::Auth;
+use tools::session::context::Context;
 
 use super::AUTHENTICATION;
-use crate::command::{Command, Flag, Invocation, run};
-use crate::exit::Failure;
-use crate::printer::Auth;
-use crate::session::context::Context;
 
 const GRANT_PREFIX: Flag = Flag::switch("prefix", "grant a prefix permission");
 const GRANT_FROM_KEY: Flag = Flag::switch(

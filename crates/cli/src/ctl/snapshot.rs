@@ -8,15 +8,15 @@ use std::time::Instant;
 
 use client::{Checksum, Client, Code, Snapshot, Verdict};
 use futures_util::future::join_all;
+use tools::command::{Command, Flag, Invocation};
+use tools::exit::{Failure, INTERRUPTED};
+use tools::go;
+use tools::printer::si_bytes;
+use tools::progress::progress;
+use tools::session::context::Context;
+use tools::session::{log, print};
 
 use super::{MAINTENANCE, former};
-use crate::command::{Command, Flag, Invocation};
-use crate::exit::{Failure, INTERRUPTED};
-use crate::go;
-use crate::printer::si_bytes;
-use crate::progress::progress;
-use crate::session::context::Context;
-use crate::session::{log, print};
 
 const EXAMPLE: &str = r"  # Save snapshot to a given file
   etcdctl snapshot save /backup/etcd-snapshot.db

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
+use tools::command::{Command, Flag, Invocation, Request, understand};
+use tools::exit::{Failure, INVALID_INPUT};
+use tools::go;
+use tools::session::context::Context;
+use tools::session::print;
 
 use super::{KEY_VALUE, del, get, put, words};
-use crate::command::{Command, Flag, Invocation, Request, understand};
-use crate::exit::{Failure, INVALID_INPUT};
-use crate::go;
-use crate::session::context::Context;
-use crate::session::print;
 
 const INTERACTIVE: Flag =
     Flag::switch("interactive", "Input transaction in interactive mode").short('i');
@@ -67,7 +67,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     let context = Context::new(&invocation)?;
     let client = context.client().await?;
     let is_interactive = invocation.values.bool(&INTERACTIVE);
-    let request = read(&mut crate::session::input::stdin(), is_interactive).await?;
+    let request = read(&mut tools::session::input::stdin(), is_interactive).await?;
     let answer = context.with_given_timeout(client).txn(request).await?;
     context.show(&answer)
 }

@@ -5,13 +5,13 @@ use proto::etcdserverpb::{
     AuthRoleGetRequest, AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest,
     AuthUserGetRequest, AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
 };
+use tools::command::{Command, Flag, Invocation, run};
+use tools::exit::Failure;
+use tools::printer::Auth;
+use tools::session::context::Context;
+use tools::session::{print, prompt};
 
 use super::AUTHENTICATION;
-use crate::command::{Command, Flag, Invocation, run};
-use crate::exit::Failure;
-use crate::printer::Auth;
-use crate::session::context::Context;
-use crate::session::{print, prompt};
 
 const INTERACTIVE: Flag =
     Flag::on("interactive", "Read password from stdin instead of interactive terminal");

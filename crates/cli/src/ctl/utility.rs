@@ -1,8 +1,8 @@
 //! `help`, `options`, `version`.
 
-use crate::command::{Command, flag_usages};
-use crate::exit::Failure;
-use crate::session::{UTILITY, global, print};
+use tools::command::{Command, flag_usages};
+use tools::exit::Failure;
+use tools::session::{UTILITY, global, print};
 
 /// The release that this tool is compatible with.
 const VERSION: &str = server::ETCD_VERSION;

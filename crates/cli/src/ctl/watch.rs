@@ -8,15 +8,15 @@ use client::{WatchStream, Watcher};
 use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _};
 use tokio::sync::mpsc;
+use tools::command::{Command, Flag, Invocation, Values, parse};
+use tools::exit::{ERROR, Failure, INTERRUPTED, INVALID_INPUT};
+use tools::go::quote;
+use tools::session::context::Context;
+use tools::session::input::{INPUT_BYTES_MAX, too_long};
+use tools::session::range::range;
+use tools::session::{complain, print};
 
 use super::{KEY_VALUE, words};
-use crate::command::{Command, Flag, Invocation, Values, parse};
-use crate::exit::{ERROR, Failure, INTERRUPTED, INVALID_INPUT};
-use crate::go::quote;
-use crate::session::context::Context;
-use crate::session::input::{INPUT_BYTES_MAX, too_long};
-use crate::session::range::range;
-use crate::session::{complain, print};
 
 const INTERACTIVE: Flag = Flag::switch("interactive", "Interactive mode").short('i');
 const PREFIX: Flag = Flag::switch("prefix", "Watch on a prefix if prefix is set");
@@ -189,8 +189,8 @@ async fn run_for_events(
             .await;
         let error = match outcome {
             Ok(status) if status.success() => continue,
-            Ok(status) => crate::job::exit_text(status),
-            Err(error) => crate::job::start_text(&command[0], &error),
+            Ok(status) => tools::job::exit_text(status),
+            Err(error) => tools::job::start_text(&command[0], &error),
         };
         let words: Vec<String> =
             command.iter().map(|word| quote(word.to_string_lossy().as_bytes())).collect();

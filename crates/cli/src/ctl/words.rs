@@ -1,7 +1,7 @@
 //! Splits the lines of a transaction or of an interactive watch into words.
 
-use crate::exit::{Failure, INVALID_INPUT};
-use crate::go;
+use tools::exit::{Failure, INVALID_INPUT};
+use tools::go;
 
 /// Splits `line` at white space; `"…"` with escapes and `'…'` without are one word each.
 ///

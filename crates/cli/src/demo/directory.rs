@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
+use tools::exit::{ERROR, Failure};
 
 use super::Options;
-use crate::exit::{ERROR, Failure};
 
 /// Marks the directory, has the ports, and is locked while a demo runs.
 const MARKER: &str = "quorate-demo.json";

@@ -11,12 +11,12 @@ use bytes::Bytes;
 use client::{HttpClient, Tls};
 use http::Request;
 use rustix::process::{Signal, getpid, kill_process};
+use tools::exit::{ERROR, Failure};
+use tools::inspect::name::escaped;
+use tools::session::complain;
 
 use super::Options;
 use super::directory::Directory;
-use crate::exit::{ERROR, Failure};
-use crate::inspect::name::escaped;
-use crate::session::complain;
 
 /// The first argument of a member of a demo.
 pub const ARGUMENT: &str = "--member-of-demo";

@@ -16,17 +16,17 @@ use client::{Client, Config};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::LocalSet;
+use tools::console::Console;
+use tools::exit::{Failure, INTERRUPTED};
+use tools::inspect::cluster::Cluster;
+use tools::inspect::value::Secrets;
+use tools::job::{End, Job};
+use tools::printer::{Format, Printer};
+use tools::session::context::Context;
+use tools::session::signal::Interruption;
+use tools::session::{exit_code, print, run_to_end};
+use tools::wording::{counted, shell_word};
 
-use crate::console::Console;
-use crate::exit::{Failure, INTERRUPTED};
-use crate::inspect::cluster::Cluster;
-use crate::inspect::value::Secrets;
-use crate::job::{End, Job};
-use crate::printer::{Format, Printer};
-use crate::session::context::Context;
-use crate::session::signal::Interruption;
-use crate::session::{exit_code, print, run_to_end};
-use crate::wording::{counted, shell_word};
 use directory::Directory;
 use member::Member;
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use client::{Client, Error};
 use proto::etcdserverpb::PutRequest;
+use tools::wording::{counted, grouped};
 
 use super::CALL_TIMEOUT;
-use crate::wording::{counted, grouped};
 
 const KEYS: [(&str, &str); 5] = [
     ("/demo/config/database.json", r#"{"host":"db.example","port":5432,"pool":20}"#),

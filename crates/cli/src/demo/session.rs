@@ -9,12 +9,12 @@ use futures_util::future::join_all;
 use proto::quoratepb::TimesRequest;
 use rustix::process::Signal;
 use tokio::sync::mpsc;
+use tools::exit::Failure;
+use tools::session::print;
 
 use super::CALL_TIMEOUT;
 use super::member::{Member, State};
 use super::sample::Load;
-use crate::exit::Failure;
-use crate::session::print;
 
 pub(super) const HELP: &str = "\
 Type a word or its first letter, and Enter:

@@ -1,6 +1,6 @@
 //! The flags of `gateway start` and `grpc-proxy start`.
 
-use crate::command::{Flag, Kind};
+use tools::command::{Flag, Kind};
 
 pub(super) const GATEWAY: &[Flag] = &[
     DISCOVERY_SRV,

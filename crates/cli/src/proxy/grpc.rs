@@ -9,9 +9,9 @@ use proxy::{Config, Listen, Members, Registration};
 use rpc::budget::Budget;
 use server::config::{SERVING_THREADS_MAX, Url, default_serving_threads, tls_versions};
 use server::node_options::partial_requests;
+use tools::command::{Flag, Values};
 
 use super::{address, discovery, endpoints, flags, list, path, text};
-use crate::command::{Flag, Values};
 
 /// What a member accepts by default. It has the better errors for what is above its `--max-request-bytes`.
 const MESSAGE_BYTES: usize = 2 << 20;

@@ -10,11 +10,10 @@ use std::process::ExitCode;
 
 use proxy::{Discovery, gateway};
 use server::config::Url;
-
-use crate::command::{Command, Flag, Invocation, Values, run};
-use crate::exit::{ERROR, Failure};
-use crate::program::is_quorate;
-use crate::session::run_line;
+use tools::command::{Command, Flag, Invocation, Values, run};
+use tools::exit::{ERROR, Failure};
+use tools::program::is_quorate;
+use tools::session::run_line;
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command {
@@ -58,7 +57,7 @@ fn values(invocation: &Invocation) -> Result<&Values, String> {
             "ignoring the argument \"{}\"; lists are separated by commas\n",
             argument.display()
         );
-        crate::session::complain(&warning)
+        tools::session::complain(&warning)
             .map_err(|failure| failure.message.unwrap_or_default())?;
     }
     Ok(&invocation.values)

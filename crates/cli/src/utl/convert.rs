@@ -4,13 +4,13 @@
 use std::path::{Path, PathBuf};
 
 use machine::{Database, Snapshot};
+use tools::command::{Command, Flag, Invocation};
+use tools::exit::{ERROR, Failure};
+use tools::progress::progress;
 
 use super::files::Offline;
 use super::restore::{ADVERTISED, NAME, TOKEN, WAL_DIR};
 use super::v2::{self, OUTPUT_DIR};
-use crate::command::{Command, Flag, Invocation};
-use crate::exit::{ERROR, Failure};
-use crate::progress::progress;
 
 const DATA_DIR: Flag = Flag::text("data-dir", "Path to the data directory of a stopped member");
 const FROM: Flag =

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use machine::{Database, Rewrite};
+use tools::command::{Command, Flag, Invocation};
+use tools::exit::{ERROR, Failure};
+use tools::progress::{progress, while_waiting};
 
 use super::files::Offline;
-use crate::command::{Command, Flag, Invocation};
-use crate::exit::{ERROR, Failure};
-use crate::progress::{progress, while_waiting};
 
 const DATA_DIR: Flag =
     Flag::text("data-dir", "Required. Defragments a data directory not in use by etcd.");

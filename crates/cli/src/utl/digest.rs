@@ -7,10 +7,9 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::{self, JoinHandle};
 
 use client::{Checksum, Verdict};
-
-use crate::exit::{ERROR, Failure};
-use crate::go;
-use crate::progress::progress;
+use tools::exit::{ERROR, Failure};
+use tools::go;
+use tools::progress::progress;
 
 const PIECE_BYTES: usize = 256 << 10;
 /// A snapshot is a multiple of this length, followed by its digest.

@@ -9,11 +9,11 @@ use node::{Log, Plan, Purpose, StartError};
 use storage::backend::Options;
 use storage::datadir::{DataDir, remove_if_exists, rename};
 use storage::{Disk, Fault, OpenMode, OsDisk};
+use tools::command::Invocation;
+use tools::exit::{ERROR, Failure};
 
 use super::TIMEOUT;
 use super::owner::Owner;
-use crate::command::Invocation;
-use crate::exit::{ERROR, Failure};
 
 /// The time between two attempts to lock a file.
 const LOCK_POLL: Duration = Duration::from_millis(50);
@@ -71,7 +71,7 @@ impl Offline {
             let remedy = "start the member once, which rebuilds it from the log";
             return Err(match std::fs::metadata(&database) {
                 Err(error) if log.is_none() => {
-                    crate::go::system_text("stat", &database, &error).into()
+                    tools::go::system_text("stat", &database, &error).into()
                 }
                 _ => refused(Fault::unusable(&database, "it is missing or empty", remedy).into())
                     .into(),

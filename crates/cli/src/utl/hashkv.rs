@@ -6,13 +6,13 @@ use std::sync::Arc;
 use machine::{Database, KeyValueHash, Machine};
 use storage::backend::Options;
 use storage::{Disk, OsDisk};
+use tools::command::{Command, Flag, Invocation};
+use tools::exit::{ERROR, Failure};
 
 use super::files::open_file;
 use super::packed::with_unpacked;
 use super::report::{self, Column};
 use super::status::check_exists;
-use crate::command::{Command, Flag, Invocation};
-use crate::exit::{ERROR, Failure};
 
 const REV: Flag = Flag::int("rev", "maximum revision to hash (default: latest revision)");
 

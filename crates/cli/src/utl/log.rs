@@ -3,10 +3,9 @@
 use std::io::Write as _;
 
 use serde_json::{Map, Value};
+use tools::program;
+use tools::session::log::{Lines, set_up, write_for_people};
 use tracing::Level;
-
-use crate::program;
-use crate::session::log::{Lines, set_up, write_for_people};
 
 pub(crate) fn start() {
     set_up(Lines { max: Level::INFO, write });

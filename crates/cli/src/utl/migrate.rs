@@ -10,12 +10,12 @@ use proto::raftpb::{self, EntryType};
 use storage::backend::{Op, WriteBatch};
 use storage::datadir::DataDir;
 use storage::{Disk, wal};
+use tools::command::{Command, Flag, Invocation};
+use tools::exit::{ERROR, Failure};
+use tools::go;
+use tools::progress::progress;
 
 use super::files::Offline;
-use crate::command::{Command, Flag, Invocation};
-use crate::exit::{ERROR, Failure};
-use crate::go;
-use crate::progress::progress;
 
 const DATA_DIR: Flag = Flag::text("data-dir", "Path to the etcd data dir");
 const TARGET_VERSION: Flag = Flag::text(

@@ -25,10 +25,11 @@ mod v2;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use crate::command::{Command, Flag, Kind};
-use crate::session::completion::COMPLETION;
-use crate::session::help::HELP;
-use crate::session::run_line;
+use tools::command::{Command, Flag, Kind};
+use tools::session::help::HELP;
+use tools::session::run_line;
+
+use crate::completion::COMPLETION;
 
 /// The release that this tool is compatible with.
 const VERSION: &str = "etcdutl version: 3.7.5\nAPI version: 3.7\n";
@@ -71,7 +72,7 @@ pub(crate) static ROOT: Command = Command {
             ..Command::NONE
         },
         Command::leaf("version", "Prints the version of etcdutl", |_| {
-            Box::pin(async { crate::session::print(VERSION) })
+            Box::pin(async { tools::session::print(VERSION) })
         }),
     ],
     ..Command::NONE

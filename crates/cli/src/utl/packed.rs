@@ -10,8 +10,8 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 
-use crate::exit::{ERROR, Failure};
-use crate::progress::progress;
+use tools::exit::{ERROR, Failure};
+use tools::progress::progress;
 
 #[derive(Debug, Clone, Copy)]
 enum Packing {

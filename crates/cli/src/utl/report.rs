@@ -1,12 +1,12 @@
 //! Prints a result in the requested format.
 
 use serde_json::{Map, Value};
+use tools::command::Invocation;
+use tools::exit::{BAD_FEATURE, Failure};
+use tools::go::push;
+use tools::printer::{Format, table_of};
 
 use super::WRITE_OUT;
-use crate::command::Invocation;
-use crate::exit::{BAD_FEATURE, Failure};
-use crate::go::push;
-use crate::printer::{Format, table_of};
 
 /// One value of a result, with its names in the three formats.
 #[derive(Debug)]
@@ -50,5 +50,5 @@ pub(super) fn print(format: Format, columns: Vec<Column>) -> Result<(), Failure>
             format!("{}\n", Value::Object(fields.collect::<Map<_, _>>()))
         }
     };
-    crate::session::print(&text)
+    tools::session::print(&text)
 }

@@ -7,6 +7,11 @@ use machine::Database;
 use node::{Bootstrap, InitialMember, Restore, RestoredDatabase};
 use server::config::BootstrapError;
 use storage::{Disk, Fault, OpenMode, OsDisk, backend};
+use tools::command::{Command, Flag, Invocation, Kind};
+use tools::exit::{ERROR, Failure};
+use tools::go;
+use tools::program::is_for_people;
+use tools::progress::progress;
 
 use super::beside_log::{Scratch, Source};
 use super::digest::DigestCheck;
@@ -15,11 +20,6 @@ use super::new_directory::NewDirectory;
 use super::owner::Owner;
 use super::packed::with_unpacked;
 use super::status::check_exists;
-use crate::command::{Command, Flag, Invocation, Kind};
-use crate::exit::{ERROR, Failure};
-use crate::go;
-use crate::program::is_for_people;
-use crate::progress::progress;
 
 /// Unlike in etcd, 0 has to be given to take effect. The help is etcd's.
 const BUMP_REVISION: Flag = Flag::with(

@@ -14,14 +14,14 @@ use storage::backend::{self, Backend, Gap, Salvage, TableId};
 use storage::bolt::{self, Bolt};
 use storage::datadir::{DataDir, open_locked};
 use storage::{Disk, Fault, Lock, LogPosition, OpenMode, OrFault as _, OsDisk, wal};
+use tools::command::{Command, Flag, Invocation};
+use tools::exit::{ERROR, Failure};
+use tools::progress::progress;
 use tracing::subscriber::{NoSubscriber, with_default};
 
 use super::check::{printable, without_remedy};
 use super::restore::WAL_DIR;
 use super::status::check_exists;
-use crate::command::{Command, Flag, Invocation};
-use crate::exit::{ERROR, Failure};
-use crate::progress::progress;
 
 /// The exit code if the snapshot was written, but lacks something.
 const INCOMPLETE: u8 = 7;
@@ -85,7 +85,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     lines.push(format!(
         "\nSnapshot saved at {output}. `quorate utl snapshot restore` makes a new cluster of it.\n"
     ));
-    crate::session::print(&lines.join("\n"))?;
+    tools::session::print(&lines.join("\n"))?;
     if missing.is_empty() { Ok(()) } else { Err(Failure::silent(INCOMPLETE)) }
 }
 

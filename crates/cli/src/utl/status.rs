@@ -7,14 +7,14 @@ use machine::{Database, Revision, schema};
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
 use storage::{Fault, remedy};
+use tools::command::{Command, Invocation};
+use tools::exit::{ERROR, Failure};
+use tools::go;
+use tools::printer::si_bytes;
 
 use super::files::open_file;
 use super::packed::with_unpacked;
 use super::report::{self, Column};
-use crate::command::{Command, Invocation};
-use crate::exit::{ERROR, Failure};
-use crate::go;
-use crate::printer::si_bytes;
 
 pub(crate) const STATUS: Command = Command {
     usage: "status <filename>",

@@ -1,5 +1,5 @@
 //! What people read who call the binary by its own name. Under etcd's names it speaks as etcd's programs do:
-//! `crates/cli/tests`, `crates/server/src/config/tests.rs`, `interop/clients/etcdctl`.
+//! `crates/tools/tests`, `crates/server/src/config/tests.rs`, `interop/clients/etcdctl`.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;

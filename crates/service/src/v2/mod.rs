@@ -31,7 +31,7 @@ pub use access::Scope;
 pub use auth::Auth;
 pub use error::{Error, ErrorCode};
 pub use import::{account_record, node_records};
-pub use node::{Action, Event, Node, stored_value};
+pub use node::{Action, Event, Node};
 pub use operation::{Change, Content, Expected, Operation};
 pub use path::Path;
 pub(crate) use progress::Progress;

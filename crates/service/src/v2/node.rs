@@ -117,11 +117,6 @@ pub(super) struct Stored {
     pub(super) ttl: u64,
 }
 
-/// Returns the value of a file, given that of its key.
-pub fn stored_value(stored: &[u8]) -> Option<Bytes> {
-    Stored::decode(stored).ok().map(|stored| stored.value)
-}
-
 impl Stored {
     pub(super) fn decode_from(record: &KeyValue) -> Result<Self, Status> {
         Self::decode(record.value.clone()).map_err(|_error| not_of_v2(&record.key))

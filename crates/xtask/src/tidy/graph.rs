@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::workspace;
 
 /// Our crates, without `quorate-`, and which of them each may use.
-const EDGES: [(&str, &[&str]); 22] = [
+const EDGES: [(&str, &[&str]); 23] = [
     ("proto", &[]),
     ("gofail", &[]),
     ("sys", &[]),
@@ -37,12 +37,13 @@ const EDGES: [(&str, &[&str]); 22] = [
     ("backup", &["sys", "storage", "machine", "client"]),
     // The machine for its watch hub.
     ("proxy", &["proto", "machine", "rpc", "port", "client", "process"]),
+    ("tools", &["sys", "proto", "client", "machine", "rpc", "backup", "text", "process"]),
     // `utl` forms a new cluster of a snapshot, with the checks of a member's first start, and writes nodes of the v2 API.
     (
         "cli",
         &[
             "proto", "client", "storage", "machine", "identity", "node", "rpc", "service", "port",
-            "server", "proxy", "backup", "sys", "text", "process",
+            "server", "proxy", "backup", "sys", "text", "process", "tools",
         ],
     ),
     ("sim", &["proto", "storage", "machine", "identity", "node", "rpc", "service"]),
@@ -53,7 +54,7 @@ const EDGES: [(&str, &[&str]); 22] = [
             "backup",
         ],
     ),
-    ("quorate", &["gofail", "server", "cli", "text"]),
+    ("quorate", &["gofail", "server", "cli", "text", "tools"]),
     ("lab", &["sys", "proto", "storage"]),
     ("xtask", &[]),
 ];
@@ -71,8 +72,10 @@ const OWNERS: [(&str, &[&str]); 10] = [
     ("tokio-rustls", SHELL),
     ("anyhow", &["cli", "quorate", "sim", "lab", "xtask"]),
 ];
-const SHELL: &[&str] =
-    &["backup", "process", "port", "server", "proxy", "client", "cli", "quorate", "fuzzing", "lab"];
+const SHELL: &[&str] = &[
+    "backup", "process", "port", "server", "proxy", "client", "tools", "cli", "quorate", "fuzzing",
+    "lab",
+];
 
 /// Crates without a runtime for asynchronous code, including all their dependencies.
 const SYNCHRONOUS: [&str; 7] = ["storage", "machine", "identity", "node", "rpc", "service", "sim"];

@@ -9,7 +9,7 @@ struct Crate {
     layers: &'static [&'static [&'static str]],
 }
 
-const LAYERS: [Crate; 7] = [
+const LAYERS: [Crate; 8] = [
     Crate {
         name: "machine",
         layers: &[
@@ -137,7 +137,7 @@ const LAYERS: [Crate; 7] = [
         ],
     },
     Crate {
-        name: "cli",
+        name: "tools",
         layers: &[
             &["exit", "go", "program"],
             &["command", "printer"],
@@ -146,12 +146,11 @@ const LAYERS: [Crate; 7] = [
             &["session"],
             &["job", "times"],
             &["backup_flags"],
-            &["inspect", "utl"],
-            &["bench", "certs", "console", "proxy", "transfer"],
-            &["demo"],
-            &["ctl"],
+            &["inspect"],
+            &["bench", "certs", "console", "transfer"],
         ],
     },
+    Crate { name: "cli", layers: &[&["completion"], &["proxy", "utl"], &["demo"], &["ctl"]] },
 ];
 
 /// Returns the imports that go up, and the modules that have no layer.

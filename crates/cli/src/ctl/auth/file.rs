@@ -7,10 +7,10 @@ use std::path::Path;
 use bytes::Bytes;
 use client::prefix_end;
 use proto::authpb::permission::Type;
+use tools::transfer::{self, Format, Options, at_line};
 
 use super::ROOT;
 use super::state::{Keys, OPEN, State, TEMPORARY, allow};
-use crate::transfer::{self, Format, Options, at_line};
 
 /// Joins nested names. A user's name may have slashes, but no text has this byte.
 const SEPARATOR: u8 = 0xff;

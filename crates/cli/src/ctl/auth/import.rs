@@ -3,21 +3,21 @@
 use std::path::Path;
 
 use serde::Serialize;
+use tools::command::{Command, Flag, Invocation, Kind, Values, run};
+use tools::exit::{ERROR, Failure};
+use tools::offer;
+use tools::session::context::Context;
+use tools::session::signal::Interruption;
+use tools::session::{complain, log, print};
+use tools::transfer::{Format, STANDARD};
+use tools::wording::{counted, is_json, shell_word};
 
 use super::ROOT;
 use super::file::{File, Login};
 use super::remote::{LoginResult, Remote, Status, TRIAL};
 use super::state::{State, TEMPORARY};
 use super::steps::{Step, Steps};
-use crate::command::{Command, Flag, Invocation, Kind, Values, run};
 use crate::ctl::transfer::{APPLY, DELETE_MOST};
-use crate::exit::{ERROR, Failure};
-use crate::offer;
-use crate::session::context::Context;
-use crate::session::signal::Interruption;
-use crate::session::{complain, log, print};
-use crate::transfer::{Format, STANDARD};
-use crate::wording::{counted, is_json, shell_word};
 
 const DELETE: Flag =
     Flag::switch("delete", "Delete and revoke what the file lacks, except the user and role root");

@@ -10,14 +10,14 @@ use proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest,
     AuthUserGrantRoleRequest,
 };
+use tools::command::{Command, Invocation, run};
+use tools::exit::{ERROR, Failure};
+use tools::printer::Auth;
+use tools::program::is_quorate;
+use tools::session::context::Context;
+use tools::session::print;
 
 use super::AUTHENTICATION;
-use crate::command::{Command, Invocation, run};
-use crate::exit::{ERROR, Failure};
-use crate::printer::Auth;
-use crate::program::is_quorate;
-use crate::session::context::Context;
-use crate::session::print;
 
 const ROOT: &str = "root";
 

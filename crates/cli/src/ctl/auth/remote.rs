@@ -6,13 +6,13 @@ use proto::authpb::permission::Type;
 use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb as pb;
 use rpc::api::errors;
+use tools::exit::Failure;
+use tools::session::context::Context;
 
 use super::ROOT;
 use super::file::{File, Login};
 use super::state::{Keys, State, allow};
 use super::steps::Step;
-use crate::exit::Failure;
-use crate::session::context::Context;
 
 /// For a login that only asks how the cluster refuses it.
 pub(super) const TRIAL: &str = "quorate auth import";

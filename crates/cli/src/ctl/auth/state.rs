@@ -6,9 +6,9 @@ use std::fmt;
 use bytes::Bytes;
 use client::prefix_end;
 use proto::authpb::permission::Type;
+use tools::go::quote;
 
 use super::ROOT;
-use crate::go::quote;
 
 /// Begins the names of the roles that exist only during an import.
 pub(super) const TEMPORARY: &str = "quorate-import-";

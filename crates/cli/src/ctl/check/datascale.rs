@@ -6,13 +6,13 @@ use bytes::Bytes;
 use client::Client;
 use proto::etcdserverpb::PutRequest;
 use tokio::task::JoinSet;
+use tools::command::{Command, Flag, Invocation, Kind, run};
+use tools::exit::{ERROR, Failure};
+use tools::session::context::Context;
+use tools::session::signal::Interruption;
+use tools::session::{page, print};
 
 use super::{AUTO_COMPACT, AUTO_DEFRAG, Load, clean_up, connect, defragment, show_errors};
-use crate::command::{Command, Flag, Invocation, Kind, run};
-use crate::exit::{ERROR, Failure};
-use crate::session::context::Context;
-use crate::session::signal::Interruption;
-use crate::session::{page, print};
 
 const LOAD: Flag = Flag::with(
     "load",

@@ -12,10 +12,10 @@ use proto::etcdserverpb::{
 };
 use rpc::api::errors;
 use rpc::api::status::Status;
+use tools::exit::{ERROR, Failure};
+use tools::session::context::Context;
 
 use super::{ATTEMPTS_MAX, PAUSE, ask_all, name, unsure};
-use crate::exit::{ERROR, Failure};
-use crate::session::context::Context;
 
 /// The contents of a member's records, by titles such as `role "app"`.
 type Records = BTreeMap<String, String>;

@@ -4,15 +4,15 @@ use std::net::Ipv4Addr;
 
 use tokio::net::TcpListener;
 use tokio::task::LocalSet;
+use tools::command::{Command, Flag, Invocation, run};
+use tools::console::Console;
+use tools::exit::{ERROR, Failure};
+use tools::inspect::cluster::Cluster;
+use tools::inspect::name::escaped;
+use tools::session::signal::Interruption;
+use tools::session::{complain, print};
 
 use super::{HIDE, SHOW_SECRETS, command, secrets};
-use crate::command::{Command, Flag, Invocation, run};
-use crate::console::Console;
-use crate::exit::{ERROR, Failure};
-use crate::inspect::cluster::Cluster;
-use crate::inspect::name::escaped;
-use crate::session::signal::Interruption;
-use crate::session::{complain, print};
 
 const ALLOW_WRITES: Flag =
     Flag::switch("allow-writes", "Let the page change and delete single keys");

@@ -2,16 +2,17 @@
 
 use std::time::{Duration, Instant};
 
+use tools::command::{Command, Invocation, run};
+use tools::exit::{ERROR, Failure};
+use tools::inspect::Problem;
+use tools::inspect::cluster::Cluster;
+use tools::inspect::health::{Health, MemberHealth};
+use tools::inspect::rules::{Finding, Severity};
+use tools::inspect::sides::SideHealth;
+use tools::progress::while_waiting;
+use tools::wording::{columns, grouped, milliseconds, rounded, size};
+
 use super::{command, paragraphs, show};
-use crate::command::{Command, Invocation, run};
-use crate::exit::{ERROR, Failure};
-use crate::inspect::Problem;
-use crate::inspect::cluster::Cluster;
-use crate::inspect::health::{Health, MemberHealth};
-use crate::inspect::rules::{Finding, Severity};
-use crate::inspect::sides::SideHealth;
-use crate::progress::while_waiting;
-use crate::wording::{columns, grouped, milliseconds, rounded, size};
 
 /// Rates and percentiles need two readings.
 const PAUSE: Duration = Duration::from_secs(2);

@@ -2,15 +2,16 @@
 
 use std::cell::Cell;
 
+use tools::command::{self, Command, Flag, Invocation, run};
+use tools::exit::Failure;
+use tools::inspect::cluster::Cluster;
+use tools::inspect::name::Name;
+use tools::inspect::space::{Kind, Row, Space};
+use tools::printer::si_bytes;
+use tools::progress::showing;
+use tools::wording::{columns, counted, grouped};
+
 use super::{V2, command, key, paragraphs, show};
-use crate::command::{self, Command, Flag, Invocation, run};
-use crate::exit::Failure;
-use crate::inspect::cluster::Cluster;
-use crate::inspect::name::Name;
-use crate::inspect::space::{Kind, Row, Space};
-use crate::printer::si_bytes;
-use crate::progress::showing;
-use crate::wording::{columns, counted, grouped};
 
 const DEPTH: Flag =
     Flag::with("depth", command::Kind::Uint, "2", "Levels of prefixes to show, 1 to 4");

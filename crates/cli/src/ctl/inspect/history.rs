@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use serde::Serialize;
+use tools::command::{Command, Flag, Invocation, Kind, run};
+use tools::exit::Failure;
+use tools::inspect::calls::{self, Call};
+use tools::inspect::cluster::Cluster;
+use tools::inspect::history::{Change, Page, Query, REVISIONS_MAX};
+use tools::inspect::name::{Name, Revision};
+use tools::progress::while_waiting;
+use tools::session::range::range;
+use tools::times;
+use tools::wording::{columns, counted, grouped, time};
 
 use super::{HIDE, SHOW_SECRETS, V2, command, key, paragraphs, secrets, show};
-use crate::command::{Command, Flag, Invocation, Kind, run};
-use crate::exit::Failure;
-use crate::inspect::calls::{self, Call};
-use crate::inspect::cluster::Cluster;
-use crate::inspect::history::{Change, Page, Query, REVISIONS_MAX};
-use crate::inspect::name::{Name, Revision};
-use crate::progress::while_waiting;
-use crate::session::range::range;
-use crate::times;
-use crate::wording::{columns, counted, grouped, time};
 
 const DELETIONS: Flag = Flag::switch("deletions", "Show only deletions");
 const DIFF: Flag =

@@ -1,4 +1,4 @@
-//! The commands that show what a cluster is doing. [`crate::inspect`] makes their reports.
+//! The commands that show what a cluster is doing. [`tools::inspect`] makes their reports.
 
 mod console;
 mod doctor;
@@ -8,14 +8,13 @@ mod top;
 
 use bytes::Bytes;
 use serde::Serialize;
-
-use crate::command::{Command, Flag, Invocation, Kind, Running, Values};
-use crate::exit::{ERROR, Failure};
-use crate::inspect::cluster::Cluster;
-use crate::inspect::name::Name;
-use crate::inspect::value::Secrets;
-use crate::session::print;
-use crate::wording::is_json;
+use tools::command::{Command, Flag, Invocation, Kind, Running, Values};
+use tools::exit::{ERROR, Failure};
+use tools::inspect::cluster::Cluster;
+use tools::inspect::name::Name;
+use tools::inspect::value::Secrets;
+use tools::session::print;
+use tools::wording::is_json;
 
 pub(super) use {console::CONSOLE, doctor::DOCTOR, du::DU, history::HISTORY, top::TOP};
 

@@ -1,14 +1,15 @@
 //! `top`.
 
+use tools::command::{Command, Flag, Invocation, Kind, run};
+use tools::exit::Failure;
+use tools::inspect::calls::Call;
+use tools::inspect::cluster::Cluster;
+use tools::inspect::load::{Load, Query, Row, Watchers};
+use tools::inspect::name::Name;
+use tools::printer::si_bytes;
+use tools::wording::{columns, counted, grouped, milliseconds, rounded, size, time};
+
 use super::{command, paragraphs, show};
-use crate::command::{Command, Flag, Invocation, Kind, run};
-use crate::exit::Failure;
-use crate::inspect::calls::Call;
-use crate::inspect::cluster::Cluster;
-use crate::inspect::load::{Load, Query, Row, Watchers};
-use crate::inspect::name::Name;
-use crate::printer::si_bytes;
-use crate::wording::{columns, counted, grouped, milliseconds, rounded, size, time};
 
 const BY_CLIENT: Flag = Flag::text("by-client", "Count only the calls from this IP address");
 const BY_METHOD: Flag =
@@ -34,7 +35,7 @@ pub(crate) const TOP: Command = command(
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {
     let values = &invocation.values;
-    let period = crate::times::age(values, &SINCE)?.unwrap_or_else(|| values.duration(&SINCE));
+    let period = tools::times::age(values, &SINCE)?.unwrap_or_else(|| values.duration(&SINCE));
     let (Ok(seconds @ 1..=900), 0 | 1) = (period.as_secs().try_into(), invocation.arguments.len())
     else {
         return Err(Failure::bad_arguments(

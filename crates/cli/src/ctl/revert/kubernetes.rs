@@ -7,10 +7,9 @@ use bytes::Bytes;
 use client::Client;
 use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
-
-use crate::go::quote;
-use crate::inspect::kubernetes::{Lifecycle, inflated, kind};
-use crate::wording::counted;
+use tools::go::quote;
+use tools::inspect::kubernetes::{Lifecycle, inflated, kind};
+use tools::wording::counted;
 
 /// Versions of a namespace that are searched for the beginning of its deletion.
 const VERSIONS_MAX: usize = 100;

@@ -3,12 +3,12 @@
 use backup::{ChainName, Time};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
+use tools::exit::{ERROR, Failure};
+use tools::go::quote;
+use tools::session::print;
+use tools::wording::{counted, grouped};
 
 use super::kubernetes::Objects;
-use crate::exit::{ERROR, Failure};
-use crate::go::quote;
-use crate::session::print;
-use crate::wording::{counted, grouped};
 
 const NAMED_KEYS_MAX: usize = 10;
 

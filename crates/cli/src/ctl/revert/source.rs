@@ -5,17 +5,17 @@ use bytes::Bytes;
 use prost::Message as _;
 use proto::etcdserverpb::{RangeRequest, ResponseHeader};
 use proto::mvccpb::KeyValue;
+use tools::backup_flags;
+use tools::command::Values;
+use tools::exit::{ERROR, Failure};
+use tools::progress::{showing, steps};
+use tools::session::pages::Pages;
+use tools::wording::counted;
 use tracing::instrument::WithSubscriber as _;
 use tracing::subscriber::NoSubscriber;
 
 use super::BACKUP_URL;
 use super::writer::Writer;
-use crate::backup_flags;
-use crate::command::Values;
-use crate::exit::{ERROR, Failure};
-use crate::progress::{showing, steps};
-use crate::session::pages::Pages;
-use crate::wording::counted;
 
 pub(super) struct Source<'a> {
     values: &'a Values,

@@ -10,12 +10,12 @@ use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use proto::mvccpb::KeyValue;
+use tools::command::Values;
+use tools::inspect::kubernetes::Lifecycle;
 
 use super::kubernetes::is_of_namespace;
 use super::report::{Outcome, Report};
 use super::{APPLY, NAMESPACE, OVERWRITE};
-use crate::command::Values;
-use crate::inspect::kubernetes::Lifecycle;
 
 /// Below the defaults of `--max-txn-ops` and `--max-request-bytes`.
 const TXN_KEYS_MAX: usize = 100;

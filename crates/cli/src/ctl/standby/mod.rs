@@ -9,14 +9,14 @@ use client::StandbyCall;
 use node::standby::Stage;
 use node::standby::plan::{self, Replica, Step};
 use proto::quoratepb::PromotionPlan;
+use tools::command::{Command, Flag, Invocation, Kind, run};
+use tools::exit::{ERROR, Failure};
+use tools::inspect::member_lists;
+use tools::offer;
+use tools::session::context::Context;
+use tools::session::{complain, print};
+use tools::wording::{is_json, shell_word};
 
-use crate::command::{Command, Flag, Invocation, Kind, run};
-use crate::exit::{ERROR, Failure};
-use crate::inspect::member_lists;
-use crate::offer;
-use crate::session::context::Context;
-use crate::session::{complain, print};
-use crate::wording::{is_json, shell_word};
 use replicas::Replicas;
 
 const POLL: Duration = Duration::from_millis(100);

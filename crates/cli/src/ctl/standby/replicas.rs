@@ -4,11 +4,10 @@ use client::{Client, Code, Credentials, StandbyCall};
 use futures_util::future::join_all;
 use node::standby::plan::{Refusal, Replica};
 use proto::quoratepb::{PromotionPlan, StandbyRequest};
-
-use crate::exit::Failure;
-use crate::inspect::metrics::Metrics;
-use crate::session::context::Context;
-use crate::session::{complain, page};
+use tools::exit::Failure;
+use tools::inspect::metrics::Metrics;
+use tools::session::context::Context;
+use tools::session::{complain, page};
 
 pub(super) struct Replicas {
     clients: Vec<Client>,

@@ -4,9 +4,8 @@ use node::standby::Stage;
 use node::standby::plan::Replica;
 use proto::quoratepb::PromotionPlan;
 use serde_json::{Value, json};
-
-use crate::inspect::metrics::{LIVE_BYTES, Metrics, QUOTA};
-use crate::wording::{columns, grouped, shell_word, size};
+use tools::inspect::metrics::{LIVE_BYTES, Metrics, QUOTA};
+use tools::wording::{columns, grouped, shell_word, size};
 
 pub(super) fn status(replicas: &[Replica], is_json: bool) -> String {
     let revision = |it: &Replica| it.status.header.unwrap_or_default().revision;

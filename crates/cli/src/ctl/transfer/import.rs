@@ -1,22 +1,23 @@
 //! `import`: the guards, the write, and the commands that follow it.
 
+use tools::command::{Invocation, Values};
+use tools::exit::{ERROR, Failure};
+use tools::go::quote;
+use tools::inspect::cluster::Cluster;
+use tools::inspect::name::Name;
+use tools::offer;
+use tools::session::signal::Interruption;
+use tools::session::{complain, print};
+use tools::transfer::STANDARD;
+use tools::transfer::apply::Batch;
+use tools::transfer::plan::{Change, Plan};
+use tools::wording::{counted, grouped, is_json, shell_word};
+
 use super::report::{self, Disclosure, Report};
 use super::{
     ALL_FILES, APPLY, ATOMIC, Arguments, DELETE, DELETE_MOST, EXCLUDE, FORMAT, HIDE, IGNORE_QUOTA,
     LIMIT, MAX_TXN_OPS, PROFILE, ends_in_word,
 };
-use crate::command::{Invocation, Values};
-use crate::exit::{ERROR, Failure};
-use crate::go::quote;
-use crate::inspect::cluster::Cluster;
-use crate::inspect::name::Name;
-use crate::offer;
-use crate::session::signal::Interruption;
-use crate::session::{complain, print};
-use crate::transfer::STANDARD;
-use crate::transfer::apply::Batch;
-use crate::transfer::plan::{Change, Plan};
-use crate::wording::{counted, grouped, is_json, shell_word};
 
 /// The options that fit an import to its cluster.
 const LIMITS: [&str; 3] = [MAX_TXN_OPS.name, "command-timeout", "max-request-bytes"];

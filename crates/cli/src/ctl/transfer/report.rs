@@ -3,19 +3,19 @@
 use std::io::IsTerminal as _;
 
 use serde::Serialize;
+use tools::command::Values;
+use tools::exit::Failure;
+use tools::go::push;
+use tools::inspect::name::Name;
+use tools::inspect::value::{Secrets, WITHHELD};
+use tools::printer::si_bytes;
+use tools::session::complain;
+use tools::transfer::Format;
+use tools::transfer::plan::{Change, Plan};
+use tools::wording::{counted, grouped};
 
 use super::{APPLY, SHOW_VALUES};
-use crate::command::Values;
 use crate::ctl::inspect::secrets;
-use crate::exit::Failure;
-use crate::go::push;
-use crate::inspect::name::Name;
-use crate::inspect::value::{Secrets, WITHHELD};
-use crate::printer::si_bytes;
-use crate::session::complain;
-use crate::transfer::Format;
-use crate::transfer::plan::{Change, Plan};
-use crate::wording::{counted, grouped};
 
 /// Words that suggest a secret, in a name or in a value that is a whole file.
 const SECRET_WORDS: [&str; 14] = [

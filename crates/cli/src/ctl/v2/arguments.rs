@@ -3,10 +3,11 @@
 
 use std::ffi::OsString;
 
+use tools::command::{Flag, Running, Values};
+use tools::exit::Failure;
+use tools::go;
+
 use super::{Action, Call, Command, FAILED, HELP, VERSION, help};
-use crate::command::{Flag, Running, Values};
-use crate::exit::Failure;
-use crate::go;
 
 /// What a command line asks for.
 pub(super) enum Request {
@@ -64,7 +65,7 @@ pub(super) fn understand(root: &'static Command, words: &[OsString]) -> Result<R
 
 /// Says what is wrong, with the help. Unlike etcdctl 2.0, which exits with 0, but like later releases, this is a failure.
 fn misuse(error: &str, path: &[&'static Command]) -> Failure {
-    match crate::session::print(&format!("Incorrect Usage.\n\n{}\n", help::page(path))) {
+    match tools::session::print(&format!("Incorrect Usage.\n\n{}\n", help::page(path))) {
         Ok(()) => Failure::new(FAILED, error),
         Err(failure) => failure,
     }

@@ -2,13 +2,13 @@
 
 use http::Method;
 use serde_json::{Value, json};
+use tools::command::{Flag, Kind};
+use tools::exit::Failure;
+use tools::session::{print, prompt};
 
 use super::cluster::Query;
 use super::member::{ask, connect, failure};
 use super::{Action, Call, Command, HELP, text};
-use crate::command::{Flag, Kind};
-use crate::exit::Failure;
-use crate::session::{print, prompt};
 
 const GIVEN_ROLES: Flag =
     Flag::with("roles", Kind::Strings, "", "List of roles to grant or revoke");

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use tools::command::Flag;
+use tools::exit::Failure;
+use tools::program::localized;
+use tools::session::complain;
+
 use super::{Call, Command, FAILED, error, text};
-use crate::command::Flag;
-use crate::exit::Failure;
-use crate::program::localized;
-use crate::session::complain;
 use crate::utl::duplicate::{Content, Directories, content, duplicate};
 
 const DATA_DIR: Flag = text("data-dir", "Path to the etcd data dir");

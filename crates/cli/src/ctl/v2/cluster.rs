@@ -12,13 +12,13 @@ use client::{HttpClient, HttpResponse, Tls};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Method, Request, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use tools::command::{Flag, Kind, Values};
+use tools::exit::Failure;
+use tools::program::is_quorate;
+use tools::session::{complain, prompt, srv};
 
 use super::choice::{HEAD_START, PROBE_INTERVAL};
 use super::{REFUSED, UNREACHABLE, error, text};
-use crate::command::{Flag, Kind, Values};
-use crate::exit::Failure;
-use crate::program::is_quorate;
-use crate::session::{complain, prompt, srv};
 
 pub(super) const DEBUG: Flag =
     Flag::switch("debug", "output cURL commands which can be used to reproduce the request");

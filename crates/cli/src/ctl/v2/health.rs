@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use http::Method;
 use serde::Deserialize;
+use tools::command::Flag;
+use tools::exit::Failure;
+use tools::session::print;
 
 use super::choice::HEAD_START;
 use super::cluster::{Cluster, Query};
 use super::node::Answer;
 use super::{Call, Command, FAILED};
-use crate::command::Flag;
-use crate::exit::Failure;
-use crate::session::print;
 
 /// Time between two looks at the log.
 const PAUSE: Duration = Duration::from_secs(1);

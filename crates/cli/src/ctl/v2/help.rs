@@ -1,9 +1,10 @@
 //! Help pages in the format of etcdctl 2.
 
+use tools::command::{Flag, Kind};
+use tools::go::push;
+use tools::program::localized;
+
 use super::{Action, Command};
-use crate::command::{Flag, Kind};
-use crate::go::push;
-use crate::program::localized;
 
 /// Columns begin at multiples of this.
 const TAB: usize = 8;

@@ -3,14 +3,14 @@
 use std::io::Read as _;
 
 use http::Method;
+use tools::command::{Flag, Values};
+use tools::exit::Failure;
+use tools::go::push;
+use tools::session::print;
 
 use super::cluster::{Cluster, Query};
 use super::node::{Answer, Node, OUTPUT};
 use super::{Call, Command, REFUSED, error, number, text};
-use crate::command::{Flag, Values};
-use crate::exit::Failure;
-use crate::go::push;
-use crate::session::print;
 
 const TTL: Flag = number("ttl", "key time-to-live");
 const IN_ORDER: Flag = Flag::switch("in-order", "create in-order key under directory <key>");
@@ -170,7 +170,7 @@ fn value(call: &Call) -> Result<String, Failure> {
         return Ok(value.clone());
     }
     let mut value = Vec::new();
-    match crate::session::input::stdin().read_to_end(&mut value) {
+    match tools::session::input::stdin().read_to_end(&mut value) {
         Ok(1..) => Ok(String::from_utf8_lossy(&value).into_owned()),
         Ok(0) => Err(error(REFUSED, "Value required")),
         Err(cause) => Err(error(REFUSED, cause.to_string())),

@@ -3,12 +3,12 @@
 use http::Method;
 use serde::Deserialize;
 use serde_json::json;
+use tools::exit::Failure;
+use tools::go::{push, quote};
+use tools::session::{complain, print};
 
 use super::cluster::{Cluster, Query};
 use super::{Action, Call, Command, FAILED, HELP};
-use crate::exit::Failure;
-use crate::go::{push, quote};
-use crate::session::{complain, print};
 
 const PATH: &str = "/v2/members";
 

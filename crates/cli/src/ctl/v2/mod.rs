@@ -19,10 +19,9 @@ use std::ffi::OsString;
 use std::fmt;
 use std::process::ExitCode;
 
-use crate::command::{Flag, Kind, Running, Values};
-use crate::exit::Failure;
-use crate::session::complain;
-use crate::session::run_to_end;
+use tools::command::{Flag, Kind, Running, Values};
+use tools::exit::Failure;
+use tools::session::{complain, run_to_end};
 
 /// The exit codes: bad arguments or an unhealthy cluster.
 const FAILED: u8 = 1;
@@ -130,7 +129,7 @@ pub(super) fn is_chosen() -> bool {
 /// Runs a command line, which does not include the program's name.
 pub(super) fn main(words: &[OsString]) -> ExitCode {
     let outcome = match arguments::understand(&ROOT, words) {
-        Ok(arguments::Request::Print(text)) => crate::session::print(&text),
+        Ok(arguments::Request::Print(text)) => tools::session::print(&text),
         Ok(arguments::Request::Run(run, call)) => run_to_end(Box::pin(run_in_time(run, call))),
         Err(failure) => Err(failure),
     };

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
+use tools::command::{Flag, Kind};
+use tools::exit::Failure;
+use tools::session::{complain, print};
 
 use super::{FAILED, REFUSED, error};
-use crate::command::{Flag, Kind};
-use crate::exit::Failure;
-use crate::session::{complain, print};
 
 pub(super) const OUTPUT: Flag = Flag::with(
     "output",

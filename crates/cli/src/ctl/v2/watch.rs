@@ -4,13 +4,13 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use http::Method;
+use tools::command::{Flag, Values};
+use tools::exit::Failure;
+use tools::session::signal::Interruption;
 
 use super::cluster::{Cluster, Query};
 use super::node::{Answer, OUTPUT};
 use super::{Call, Command, FAILED, REFUSED, error, number};
-use crate::command::{Flag, Values};
-use crate::exit::Failure;
-use crate::session::signal::Interruption;
 
 const FOREVER: Flag = Flag::switch("forever", "forever watch a key until CTRL+C").short('f');
 const AFTER_INDEX: Flag = number("after-index", "watch after the given index");

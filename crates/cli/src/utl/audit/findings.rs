@@ -10,9 +10,9 @@ use std::fmt;
 use jiff::Timestamp;
 use serde::Serialize;
 use text::escape::is_control;
+use tools::wording::counted;
 
 use super::runs::{BLOCK_REVISIONS, Block, Period, Run, Runs};
-use crate::wording::counted;
 
 const PROBLEMS_MAX: usize = 10_000;
 

@@ -8,13 +8,13 @@ use std::path::Path;
 
 use jiff::Timestamp;
 use serde_json::json;
+use tools::command::{Command, Flag, Invocation, Values};
+use tools::exit::{ERROR, Failure};
+use tools::session::print;
+use tools::times;
+use tools::wording::{self, counted};
 
 use super::report;
-use crate::command::{Command, Flag, Invocation, Values};
-use crate::exit::{ERROR, Failure};
-use crate::session::print;
-use crate::times;
-use crate::wording::{self, counted};
 use findings::Findings;
 use runs::{Period, Runs};
 

@@ -1,12 +1,12 @@
 //! `backup choose`.
 
 use serde_json::json;
+use tools::backup_flags::history;
+use tools::command::{Command, Invocation, run};
+use tools::exit::{ERROR, Failure};
+use tools::session::print;
 
 use super::{is_json, open_all};
-use crate::backup_flags::history;
-use crate::command::{Command, Invocation, run};
-use crate::exit::{ERROR, Failure};
-use crate::session::print;
 
 pub(super) const CHOOSE: Command = Command::leaf(
     "choose <url> --history <name>",

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use backup::{Chain, Scope, Time};
 use serde_json::json;
+use tools::backup_flags::scope;
+use tools::command::{Command, Flag, Invocation, run};
+use tools::exit::{ERROR, Failure};
+use tools::go::parse_unsigned_hex;
+use tools::progress::steps;
+use tools::session::print;
 
 use super::{is_json, open_all};
-use crate::backup_flags::scope;
-use crate::command::{Command, Flag, Invocation, run};
-use crate::exit::{ERROR, Failure};
-use crate::go::parse_unsigned_hex;
-use crate::progress::steps;
-use crate::session::print;
 
 const APPLY: Flag =
     Flag::switch("apply", "Delete the chains; without it, only show what would be done");

@@ -2,13 +2,13 @@
 
 use backup::{Chain, Expectation, History, Time};
 use serde_json::{Value, json};
+use tools::command::{Command, Invocation, run};
+use tools::exit::Failure;
+use tools::printer::si_bytes;
+use tools::session::print;
+use tools::wording::counted;
 
 use super::{is_json, open, point, texts, window_json, window_problems};
-use crate::command::{Command, Invocation, run};
-use crate::exit::Failure;
-use crate::printer::si_bytes;
-use crate::session::print;
-use crate::wording::counted;
 
 pub(super) const LIST: Command = Command::leaf(
     "list <url>",

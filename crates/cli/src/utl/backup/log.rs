@@ -7,15 +7,15 @@ use std::time::Duration;
 use backup::{LogEntry, LogQuery, Scope, Time};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::json;
+use tools::backup_flags::{open, scope};
+use tools::command::{Command, Flag, Invocation, Kind, run};
+use tools::exit::Failure;
+use tools::go::quote;
+use tools::session::complain;
+use tools::times::time;
+use tools::wording::{counted, grouped};
 
 use super::is_json;
-use crate::backup_flags::{open, scope};
-use crate::command::{Command, Flag, Invocation, Kind, run};
-use crate::exit::Failure;
-use crate::go::quote;
-use crate::session::complain;
-use crate::times::time;
-use crate::wording::{counted, grouped};
 
 const MIN_DELETED: Flag = Flag::with(
     "min-deleted",

@@ -10,11 +10,11 @@ mod verify;
 
 use backup::{Backup, Point, Scope, Window};
 use serde_json::{Value, json};
+use tools::command::{Command, Invocation};
+use tools::exit::Failure;
+use tools::{backup_flags, wording};
 
 use super::report;
-use crate::command::{Command, Invocation};
-use crate::exit::Failure;
-use crate::{backup_flags, wording};
 
 pub(super) const BACKUP: Command = Command {
     usage: "backup <subcommand>",

@@ -2,16 +2,16 @@
 
 use backup::{Chain, Expired, Time};
 use serde_json::{Value, json};
+use tools::backup_flags::history;
+use tools::command::{Command, Flag, Invocation, run};
+use tools::exit::Failure;
+use tools::printer::si_bytes;
+use tools::progress::steps;
+use tools::session::print;
+use tools::times;
+use tools::wording::counted;
 
 use super::{is_json, open_all};
-use crate::backup_flags::history;
-use crate::command::{Command, Flag, Invocation, run};
-use crate::exit::Failure;
-use crate::printer::si_bytes;
-use crate::progress::steps;
-use crate::session::print;
-use crate::times;
-use crate::wording::counted;
 
 const APPLY: Flag =
     Flag::switch("apply", "Delete the files; without it, only show what would be done");

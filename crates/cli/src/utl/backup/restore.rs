@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 
 use backup::Time;
 use serde_json::json;
+use tools::backup_flags::{TO_REVISION, TO_TIME, target};
+use tools::command::{Command, Flag, Invocation, run};
+use tools::exit::{ERROR, Failure};
+use tools::go::system_text;
+use tools::printer::si_bytes;
+use tools::program::localized;
+use tools::progress::steps;
+use tools::session::{complain, print};
+use tools::wording::shell_word;
 
 use super::{is_json, open};
-use crate::backup_flags::{TO_REVISION, TO_TIME, target};
-use crate::command::{Command, Flag, Invocation, run};
-use crate::exit::{ERROR, Failure};
-use crate::go::system_text;
-use crate::printer::si_bytes;
-use crate::program::localized;
-use crate::progress::steps;
-use crate::session::{complain, print};
-use crate::wording::shell_word;
 
 const OUTPUT: Flag =
     Flag::text("output", "The snapshot file to write; its directory also holds temporary files")

@@ -2,14 +2,14 @@
 
 use backup::{Expectation, Time, Verified};
 use serde_json::{Value, json};
+use tools::command::{Command, Flag, Invocation, run};
+use tools::exit::{ERROR, Failure};
+use tools::progress::steps;
+use tools::session::print;
+use tools::times::{period, time};
+use tools::wording::counted;
 
 use super::{is_json, open, point, texts, window_json, window_problems};
-use crate::command::{Command, Flag, Invocation, run};
-use crate::exit::{ERROR, Failure};
-use crate::progress::steps;
-use crate::session::print;
-use crate::times::{period, time};
-use crate::wording::counted;
 
 const MAX_AGE: Flag = Flag::text(
     "max-age",

@@ -13,17 +13,17 @@ use node::{DatabaseFindings, Findings, Identity, Inspection, LogFindings, Purpos
 use serde_json::{Value, json};
 use storage::datadir::DataDir;
 use storage::{Disk, OsDisk, backend, remedy};
+use tools::command::{Command, Flag, Invocation};
+use tools::exit::{BAD_FEATURE, ERROR, Failure};
+use tools::go::push;
+use tools::printer::Format;
+use tools::progress::while_waiting;
 use tracing::subscriber::{NoSubscriber, with_default};
 
 use self::remedies::{Remedy, remedies};
 use super::restore::WAL_DIR;
 use super::status::check_exists;
 use super::{owner, report};
-use crate::command::{Command, Flag, Invocation};
-use crate::exit::{BAD_FEATURE, ERROR, Failure};
-use crate::go::push;
-use crate::printer::Format;
-use crate::progress::while_waiting;
 
 const DATA_DIR: Flag = Flag::text("data-dir", "Path to the data directory");
 
@@ -92,7 +92,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         while_waiting("checking", work).await.map_err(|error| Failure::new(ERROR, error))?;
     let text =
         if matches!(format, Format::Json) { format!("{}\n", report.json()) } else { report.text() };
-    crate::session::print(&text)?;
+    tools::session::print(&text)?;
     if matches!(report.verdict, Verdict::Refused(_)) { Err(Failure::silent(ERROR)) } else { Ok(()) }
 }
 

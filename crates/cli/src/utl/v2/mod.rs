@@ -12,12 +12,13 @@ use std::sync::Arc;
 use node::Bootstrap;
 use storage::datadir::DataDir;
 use storage::{Disk, OsDisk};
+use tools::command::{Flag, Invocation, Kind};
+use tools::exit::{ERROR, Failure};
 
 use super::new_directory::NewDirectory;
 use super::owner::Owner;
 use super::restore::{self, ADVERTISED, CLUSTER, NAME, check_new};
-use crate::command::{Flag, Invocation, Kind};
-use crate::exit::{ERROR, Failure};
+
 pub(super) use source::{Source, lock};
 
 pub(super) const OUTPUT_DIR: Flag =
