@@ -249,6 +249,7 @@ impl World {
                 hashes: Arc::default(),
                 pressure: Arc::default(),
                 inspection: Arc::default(),
+                audit: None,
             },
             options: Arc::new(options.expect("the defaults are valid")),
             stats: Arc::clone(&metrics.services),

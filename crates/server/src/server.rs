@@ -592,9 +592,8 @@ fn access(
             peers: Arc::default(),
             long_work: LongWork::new(long_threads.count()),
             hashes: Arc::default(),
-            inspection: Arc::new(
-                inspection::new(config).with_audit(audit.map(|it| Arc::clone(&it.log))),
-            ),
+            inspection: Arc::new(inspection::new(config)),
+            audit: audit.map(|it| Arc::clone(&it.log)),
             pressure: memory::watch(config.memory.limit_bytes, config.memory.limit_source)
                 .map_err(no_thread)?,
         },

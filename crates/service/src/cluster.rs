@@ -20,7 +20,7 @@ use rpc::api::status::Status;
 use crate::context::Context;
 use crate::into_status::IntoStatus;
 use crate::leader_request::ask_leader;
-use crate::runtime::MemberRequest;
+use crate::runtime::{MemberRequest, MemberResponse};
 
 pub(crate) async fn list(context: &Context, request: MemberListRequest) -> Result<Payload, Status> {
     if request.linearizable {
@@ -119,12 +119,14 @@ pub(crate) async fn promote(
     if is_learner && is_replica && !membership::is_self_promoting(request.id) {
         return Err(errors::REPLICA_PROMOTED);
     }
-    ask_leader(context, None, MemberRequest::Promote { member: request.id }).await?;
+    let member = request.id;
+    let here = || promote_learner(context, member);
+    ask_leader(context, None, MemberRequest::Promote { member }, here).await?;
     Ok(members_payload(context))
 }
 
 /// Gives a learner a vote, if this member leads.
-pub(crate) async fn promote_learner(context: &Context, id: u64) -> Result<(), Status> {
+pub(crate) async fn promote_learner(context: &Context, id: u64) -> Result<MemberResponse, Status> {
     let promoted = promote_uncounted(context, id).await;
     let promotions = &context.stats.promotions;
     match &promoted {
@@ -139,7 +141,7 @@ pub(crate) async fn promote_learner(context: &Context, id: u64) -> Result<(), St
         }
         Err(status) => promotions.failed(&status.message),
     }
-    promoted
+    promoted.map(|()| MemberResponse::Promote)
 }
 
 async fn promote_uncounted(context: &Context, id: u64) -> Result<(), Status> {

@@ -12,6 +12,7 @@ use rpc::budget::Budget;
 use rpc::histogram::Histogram;
 
 use crate::context::Context;
+use crate::runtime::HashReported;
 use crate::worker_pool::WorkerPool;
 
 /// Steps that a thread computes before other work has its turn. Each takes about a millisecond.
@@ -23,7 +24,20 @@ pub struct Hashes {
     /// Those that clients ask for.
     pub(crate) for_clients: HashQueue,
     /// Those by which members are compared. They do not wait for those of clients.
-    pub(crate) for_members: HashQueue,
+    for_members: HashQueue,
+}
+
+impl Hashes {
+    /// Hashes the store at a revision, 0 for the current one, to compare members.
+    pub(crate) async fn for_members(
+        &self,
+        context: &Context,
+        revision: i64,
+    ) -> Result<HashReported, Status> {
+        let workers = &context.workers.cluster;
+        let (hash, current) = self.for_members.hash_kv(context, workers, revision).await?;
+        Ok(HashReported { current, hash })
+    }
 }
 
 /// Callers that wait for hashes.

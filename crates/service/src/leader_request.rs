@@ -12,49 +12,21 @@ use rpc::future::unless;
 use crate::admission::Permit;
 use crate::context::Context;
 use crate::runtime::{MemberError, MemberRequest, MemberResponse};
-use crate::{cluster, lease, maintenance};
 
 /// Time between two attempts, as etcd has it.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Serves a request of another member, or of this one while it leads.
-pub(crate) async fn serve(
-    context: &Context,
-    request: MemberRequest,
-) -> Result<MemberResponse, Status> {
-    match request {
-        MemberRequest::KeepAlive { lease, checked } => {
-            lease::confirm_keys(context, lease, checked).await?;
-            let (ttl, _revision) = lease::renew(context, lease).await?;
-            Ok(MemberResponse::KeepAlive { ttl })
-        }
-        MemberRequest::TimeToLive { lease, keys } => {
-            lease::times(context, lease, keys).await.map(MemberResponse::TimeToLive)
-        }
-        MemberRequest::Promote { member } => {
-            cluster::promote_learner(context, member).await.map(|()| MemberResponse::Promote)
-        }
-        MemberRequest::HashKv { revision } => {
-            maintenance::hash_for_members(context, revision).await.map(MemberResponse::HashKv)
-        }
-        MemberRequest::CatchUp => context.read_index().await.map(|()| MemberResponse::CatchUp),
-        MemberRequest::ExpectReplacement { member, database_bytes } => {
-            maintenance::expect_replacement(context, member, database_bytes).await?;
-            Ok(MemberResponse::ExpectReplacement)
-        }
-    }
-}
-
-/// Asks the leader, which may be this member, until there is an answer.
-pub(crate) async fn ask_leader(
+/// Asks the leader until there is an answer. `here` answers while this member leads.
+pub(crate) async fn ask_leader<F: Future<Output = Result<MemberResponse, Status>>>(
     context: &Context,
     permit: Option<&Permit<'_>>,
     request: MemberRequest,
+    here: impl Fn() -> F,
 ) -> Result<MemberResponse, Status> {
     let deadline = Now(context.now().0 + context.options.request_timeout);
     loop {
         let response = match other_leader(context, deadline).await? {
-            None => serve(context, request).await,
+            None => here().await,
             Some(leader) => {
                 // A leader that hangs or is cut off would not answer until the deadline.
                 let forwarded = forward(context, permit, leader, request, deadline);

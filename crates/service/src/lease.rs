@@ -24,13 +24,14 @@ use crate::admission::counted::{Counted, counted};
 use crate::admission::identity::author;
 use crate::admission::reserved::{self, RESERVED};
 use crate::context::Context;
-use crate::inspect::count::{Measured, count};
-use crate::inspect::noted;
 use crate::into_status::IntoStatus;
-use crate::kv::encode;
 use crate::leader_request::ask_leader;
+use crate::recording::count::{Measured, count};
+use crate::recording::noted;
+use crate::requests::log_request;
+use crate::response::encode;
 use crate::runtime::{MemberRequest, MemberResponse};
-use crate::write::{check_space, log_request, propose};
+use crate::write::{check_space, propose};
 
 /// The keys in the response to `LeaseTimeToLive`.
 const KEYS_FIELD: u32 = 5;
@@ -76,7 +77,7 @@ pub(crate) async fn revoke(
     }
     let logged = || log_request!(lease_revoke, request);
     let (revision, reply) = propose(context, Some(permit), logged()).await?;
-    noted::applied(context, permit, (revision, &reply), logged);
+    noted::applied(context, permit, revision, &reply, logged);
     Ok(encode::applied(context, (revision, reply)))
 }
 
@@ -127,11 +128,7 @@ async fn times_for_client(
         context.read_index().await?;
         own_keys = Some(keys(context, id).await?);
     }
-    let request = MemberRequest::TimeToLive { lease: id, keys: wants_keys && own_keys.is_none() };
-    let response = ask_leader(context, Some(permit), request).await?;
-    let MemberResponse::TimeToLive(mut times) = response else {
-        unreachable!("a time-to-live is answered by one, not {response:?}")
-    };
+    let mut times = times_at_leader(context, permit, id, wants_keys && own_keys.is_none()).await?;
     if let Some(keys) = own_keys.filter(|_| times.granted_ttl > 0) {
         times.keys = keys;
     }
@@ -217,11 +214,7 @@ async fn check_keys(
 }
 
 /// Refuses a forwarded keep-alive if its member has `checked` other keys than the lease has here.
-pub(crate) async fn confirm_keys(
-    context: &Context,
-    lease: i64,
-    checked: Option<u64>,
-) -> Result<(), Status> {
+async fn confirm_keys(context: &Context, lease: i64, checked: Option<u64>) -> Result<(), Status> {
     match checked {
         Some(checked) if checked != hash(&keys(context, lease).await?) => {
             Err(errors::LEASE_KEYS_CHANGED)
@@ -313,20 +306,20 @@ async fn renew_at_leader(
     lease: i64,
     checked: Option<u64>,
 ) -> Result<i64, Status> {
-    let ask = |request| ask_leader(context, Some(permit), request);
-    let mut renewed = ask(MemberRequest::KeepAlive { lease, checked }).await;
+    let renew = |checked| {
+        let here = move || renew_here(context, lease, checked);
+        ask_leader(context, Some(permit), MemberRequest::KeepAlive { lease, checked }, here)
+    };
+    let mut renewed = renew(checked).await;
     if renewed == Err(errors::LEASE_KEYS_CHANGED) {
-        let response = ask(MemberRequest::TimeToLive { lease, keys: true }).await?;
-        let MemberResponse::TimeToLive(times) = response else {
-            unreachable!("a time-to-live is answered by one, not {response:?}")
-        };
+        let times = times_at_leader(context, permit, lease, true).await?;
         let check = || ReadRight::to_access(context, permit, Access::Write, &times.keys).map(drop);
         if check().is_err() {
             // The permission may be as new as the key.
             context.read_index().await?;
             check()?;
         }
-        renewed = ask(MemberRequest::KeepAlive { lease, checked: None }).await;
+        renewed = renew(None).await;
     }
     match renewed? {
         MemberResponse::KeepAlive { ttl } => Ok(ttl),
@@ -335,7 +328,7 @@ async fn renew_at_leader(
 }
 
 /// Renews a lease, if this member leads. Returns its time to live, 0 if there is no such lease, and the revision before.
-pub(crate) async fn renew(context: &Context, id: i64) -> Result<(i64, i64), Status> {
+async fn renew(context: &Context, id: i64) -> Result<(i64, i64), Status> {
     if let Some(delay) = gofail::delay("beforeCheckpointInLeaseRenew") {
         Box::pin(context.sleep(delay)).await;
     }
@@ -348,4 +341,29 @@ pub(crate) async fn renew(context: &Context, id: i64) -> Result<(i64, i64), Stat
         unreachable!("a keep-alive is answered by one, not {answer:?}")
     };
     Ok((ttl, revision))
+}
+
+/// Renews a lease for any member, if this one leads.
+pub(crate) async fn renew_here(
+    context: &Context,
+    lease: i64,
+    checked: Option<u64>,
+) -> Result<MemberResponse, Status> {
+    confirm_keys(context, lease, checked).await?;
+    let (ttl, _revision) = renew(context, lease).await?;
+    Ok(MemberResponse::KeepAlive { ttl })
+}
+
+async fn times_at_leader(
+    context: &Context,
+    permit: &Permit<'_>,
+    lease: i64,
+    keys: bool,
+) -> Result<LeaseTimeToLiveResponse, Status> {
+    let here = || async move { times(context, lease, keys).await.map(MemberResponse::TimeToLive) };
+    match ask_leader(context, Some(permit), MemberRequest::TimeToLive { lease, keys }, here).await?
+    {
+        MemberResponse::TimeToLive(times) => Ok(times),
+        other => unreachable!("a time-to-live is answered by one, not {other:?}"),
+    }
 }

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use futures_util::future::join;
-use machine::membership::{Membership, Version};
+use machine::membership::Version;
 use proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, DefragmentResponse, DowngradeInfo, DowngradeRequest,
     DowngradeResponse, HashKvRequest, HashKvResponse, HashResponse, MoveLeaderRequest,
@@ -17,17 +16,16 @@ use rpc::api::payload::Payload;
 use rpc::api::status::{Code, Status};
 use rpc::pressure::Level;
 
+use crate::ETCD_VERSION;
 use crate::admission::Permit;
 use crate::admission::access::administrator;
 use crate::context::Context;
+use crate::hashes::Hashes;
 use crate::into_status::IntoStatus;
-use crate::kv::encode;
-use crate::runtime::HashReported;
-use crate::write::{log_request, propose};
-use crate::{ETCD_VERSION, snapshot};
-
-/// How often a caller checks that waits for a physical compaction.
-const COMPACTION_POLL: Duration = Duration::from_millis(5);
+use crate::requests::log_request;
+use crate::response::encode;
+use crate::snapshot::{self, storage_version};
+use crate::write::propose;
 
 /// Lists alarms for any user; sets and clears them for administrators.
 pub(crate) async fn alarm(
@@ -105,16 +103,19 @@ pub(crate) async fn defragment(context: &Context) -> Result<Payload, Status> {
     Ok(Payload::of(&DefragmentResponse::default()))
 }
 
-pub(crate) async fn hash(context: &Context) -> Result<Payload, Status> {
+pub(crate) async fn hash(context: &Context, hashes: &Hashes) -> Result<Payload, Status> {
     // The hash is of the file: all that is applied has to be there.
     snapshot::wait_until_durable(context).await?;
-    let hashes = &context.hashes.for_clients;
-    let (hash, revision) = hashes.hash(context, &context.workers.hashes).await?;
+    let (hash, revision) = hashes.for_clients.hash(context, &context.workers.hashes).await?;
     Ok(Payload::of(&HashResponse { header: Some(context.header(revision)), hash }))
 }
 
-pub(crate) async fn hash_kv(context: &Context, request: HashKvRequest) -> Result<Payload, Status> {
-    let (hashes, workers) = (&context.hashes.for_clients, &context.workers.hashes);
+pub(crate) async fn hash_kv(
+    context: &Context,
+    hashes: &Hashes,
+    request: HashKvRequest,
+) -> Result<Payload, Status> {
+    let (hashes, workers) = (&hashes.for_clients, &context.workers.hashes);
     let (found, revision) = hashes.hash_kv(context, workers, request.revision).await?;
     Ok(Payload::of(&HashKvResponse {
         header: Some(context.header(revision)),
@@ -137,27 +138,6 @@ pub(crate) async fn expect_replacement(
         split_watch.map_or(Ok(()), |it| it.expect_replacement(urls, database_bytes))
     });
     checked.await?.map_err(|fault| Status::new(Code::FailedPrecondition, fault.to_string()))
-}
-
-/// Hashes the store at a revision, 0 for the current one, to compare members.
-pub(crate) async fn hash_for_members(
-    context: &Context,
-    revision: i64,
-) -> Result<HashReported, Status> {
-    let (hashes, workers) = (&context.hashes.for_members, &context.workers.cluster);
-    let (hash, current) = hashes.hash_kv(context, workers, revision).await?;
-    Ok(HashReported { current, hash })
-}
-
-/// Waits until the physical pass of the compaction at `revision` is durable here.
-pub(crate) async fn wait_for_compaction(context: &Context, revision: i64) -> Result<(), Status> {
-    while context.reader().finished_compaction() < revision {
-        if context.node.has_ended() {
-            return Err(errors::STOPPED);
-        }
-        context.sleep(COMPACTION_POLL).await;
-    }
-    Ok(())
 }
 
 /// Transfers leadership to another member. Only the leader accepts this.
@@ -273,11 +253,6 @@ fn alarm_text(alarm: &AlarmMember) -> String {
         Err(_unknown) => Some(format!("alarm:{}", alarm.alarm)),
     };
     member.into_iter().chain(kind).collect::<Vec<_>>().join(" ")
-}
-
-/// Returns the version of the store's layout: the cluster's, once it is decided.
-pub fn storage_version(cluster: &Membership) -> Option<Version> {
-    cluster.cluster_version
 }
 
 /// Parses `X.Y` or `X.Y.Z` and returns `X.Y.0`.

@@ -29,15 +29,3 @@ pub(crate) fn record_of(record: &Bytes) -> Result<KeyValue, Status> {
         Status::new(Code::Internal, format!("a stored record is damaged: {error}"))
     })
 }
-
-/// The end of the range of all keys that begin with `prefix`.
-pub(crate) fn prefix_end(prefix: &Bytes) -> Bytes {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < 0xff {
-            end.push(last + 1);
-            return end.into();
-        }
-    }
-    Bytes::from_static(b"\0")
-}

@@ -25,10 +25,10 @@ use rpc::api::errors;
 use rpc::api::payload::Payload;
 use rpc::api::status::{Code, Status};
 
-use crate::audit::repair_step;
 use crate::cluster::{self, change};
 use crate::context::Context;
 use crate::runtime::{MemberError, MemberRequest};
+use crate::trail::repair_step;
 
 /// The election timeouts for which a member has to be silent before it is replaced.
 const SILENT_TIMEOUTS: u32 = 3;

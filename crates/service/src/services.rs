@@ -11,9 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use machine::membership::Membership;
 use machine::{EventBatch, Reader, TxnBounds, TxnDecodeError};
-use node::View;
 use node::repair::{CopyOffer, CopyRequest, Place, PlaceRequest, Refusal};
-use node::{Completion, Event, Failure, Now, SharedStatus};
+use node::{Completion, Event, Failure, Now, RequestIds, SharedStatus, View};
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
 use rpc::api::call::Caller;
 use rpc::api::method::Method;
@@ -21,35 +20,78 @@ use rpc::api::payload::Payload;
 use rpc::api::status::Status;
 use rpc::api::streams::{RequestStream, ResponseStream};
 use rpc::api::{decode, errors, malformed};
+use rpc::pressure::Pressure;
 
+use crate::activity::ThreadActivity;
 use crate::admission::require_leader::{require_leader, watch_leader};
 use crate::admission::{Permit, Route, admit, role};
-use crate::audit::Trail;
-use crate::auth::v2::store::Store;
-use crate::context::{Context, MemberHandles, Options};
-use crate::inspect::count::{Call, Measuring};
-use crate::inspect::noted;
-use crate::kv::range_stream;
+use crate::context::Context;
+use crate::credentials::Credentials;
+use crate::disk_gets::DiskGets;
+use crate::hashes::Hashes;
+use crate::inspect::{self, Inspection};
+use crate::kv::{self, range_stream};
 use crate::node_client::NodeClient;
-use crate::recipes::{election, lock};
+use crate::options::Options;
+use crate::peer_activity::PeerActivity;
+use crate::recipes::{Recipes, election, lock};
+use crate::recording::count::{Call, Measuring};
+use crate::recording::noted;
 use crate::runtime::{MemberRequest, MemberResponse, Runtime};
+use crate::signal::Signal;
 use crate::slow_log::{self, Content};
 use crate::stats::Stats;
-use crate::worker_pool::Workers;
+use crate::trail::{Trail, subject};
+use crate::v2_users::store::Store;
+use crate::watch::{self, Watches};
+use crate::worker_pool::{LongWork, Workers};
 use crate::{
-    auth, cluster, corruption, health, inspect, kv, leader_request, lease, maintenance, repair,
-    snapshot, split_watch, standby, v2, watch,
+    audit, auth, cluster, corruption, health, lease, maintenance, repair, snapshot, split_watch,
+    standby, v2,
 };
 
 /// A transaction with more compares and operations is decoded by a thread for long work: others take a millisecond at most.
 const SHORT_TXN_PARTS_MAX: usize = 10_000;
 
+/// Access to the member, shared by all threads.
+#[derive(Debug, Clone)]
+pub struct MemberHandles {
+    /// Reads the store.
+    pub reader: Reader,
+    /// What the node publishes.
+    pub status: Arc<SharedStatus>,
+    /// Creates request IDs.
+    pub ids: Arc<RequestIds>,
+    /// Which other members are connected.
+    pub peers: Arc<PeerActivity>,
+    /// The threads for long work.
+    pub long_work: LongWork,
+    /// Hashes that are being computed.
+    pub hashes: Arc<Hashes>,
+    /// How close the process is to its memory limit.
+    pub pressure: Arc<Pressure>,
+    /// What the Inspect service reports.
+    pub inspection: Arc<Inspection>,
+    /// The audit log, if the member has one.
+    pub audit: Option<Arc<audit::Log>>,
+}
+
 /// All RPCs of one serving thread. Clones are the same services.
 #[derive(Debug, Clone)]
 pub struct Services {
     context: Rc<Context>,
-    v2_progress: Rc<v2::Progress>,
-    replaced: Rc<repair::Replaced>,
+    features: Rc<Features>,
+}
+
+/// The state that single features own.
+#[derive(Debug)]
+struct Features {
+    watches: Rc<Watches>,
+    recipes: Recipes,
+    hashes: Arc<Hashes>,
+    inspection: Arc<Inspection>,
+    v2: Rc<v2::Local>,
+    replaced: repair::Replaced,
 }
 
 /// Whom a thread serves, which decides about its background tasks.
@@ -83,8 +125,33 @@ impl Services {
         stats: Arc<Stats>,
         runtime: Rc<dyn Runtime>,
     ) -> Self {
-        let context = Rc::new(Context::new(thread, member, options, stats, runtime));
-        Self { context, v2_progress: Rc::default(), replaced: Rc::default() }
+        let workers = Workers::new(&runtime, options.blocking_threads_max, &member.long_work);
+        let short = workers.short.clone();
+        let context = Rc::new(Context {
+            disk_gets: DiskGets::new(member.reader.clone(), Rc::clone(&runtime), short),
+            node: NodeClient::new(thread, member.reader, member.status, member.ids),
+            credentials: Credentials::new(&options.auth, thread),
+            queues: options.queues.threads[usize::from(thread)].clone(),
+            options,
+            stats,
+            runtime,
+            workers,
+            peers: member.peers,
+            pressure: member.pressure,
+            leader_loss: Signal::default(),
+            activity: ThreadActivity::new(Arc::clone(&member.inspection.activity)),
+            audit: member.audit,
+        });
+        let watches = Watches::new(&context);
+        let features = Features {
+            recipes: Recipes::new(&context, &watches),
+            v2: v2::Local::new(&watches),
+            watches,
+            hashes: member.hashes,
+            inspection: member.inspection,
+            replaced: repair::Replaced::default(),
+        };
+        Self { context, features: Rc::new(features) }
     }
 
     /// Serves a unary method.
@@ -113,8 +180,10 @@ impl Services {
                     Box::pin(kv::delete_range(context, permit, decode(message)?)).await
                 }
                 _ => {
-                    let administration = noted::administration(method, &message);
-                    let response = Box::pin(rarer_unary(context, permit, method, message)).await;
+                    let administration = subject::administration(method, &message);
+                    let response =
+                        Box::pin(rarer_unary(context, &self.features, permit, method, message))
+                            .await;
                     slow_log::log_call(context, permit, Content::unknown);
                     if let (Some(text), Ok(_)) = (administration, &response) {
                         noted::destructive(context, permit, &text);
@@ -147,15 +216,27 @@ impl Services {
             let out = &mut Measuring(out, &mut call.measured.response_bytes);
             match method {
                 Method::InspectUsage => {
-                    Box::pin(inspect::usage::stream(context, permit, decode(message)?, out)).await
+                    Box::pin(inspect::usage::stream(
+                        context,
+                        &self.features.inspection,
+                        permit,
+                        decode(message)?,
+                        out,
+                    ))
+                    .await
                 }
                 Method::RangeStream => {
                     Box::pin(range_stream::stream(context, permit, decode(message)?, out)).await
                 }
                 Method::Snapshot => Box::pin(snapshot::stream(context, permit, out)).await,
                 Method::Observe => {
-                    let observed =
-                        Box::pin(election::observe(context, permit, decode(message)?, out));
+                    let observed = Box::pin(election::observe(
+                        context,
+                        &self.features.recipes,
+                        permit,
+                        decode(message)?,
+                        out,
+                    ));
                     require_leader(context, caller, observed).await
                 }
                 Method::HealthWatch => {
@@ -187,7 +268,7 @@ impl Services {
             .map_err(errors::resumable)
             .inspect_err(|status| trail.end(Some(status)))?;
         let served = match method {
-            Method::Watch => watch::serve(context, permit, requests, out).await,
+            Method::Watch => watch::serve(&self.features.watches, permit, requests, out).await,
             Method::LeaseKeepAlive if caller.requires_leader() => {
                 let renewed = Box::pin(lease::keep_alive_stream(context, permit, requests, out));
                 require_leader(context, caller, renewed).await
@@ -220,17 +301,37 @@ impl Services {
     /// Admits a request of the v2 API.
     pub async fn v2(&self, caller: &Caller, trail: &Trail) -> Result<v2::Api, Status> {
         let permit = admit(&self.context, Route::V2, caller, 0, trail).await?;
-        Ok(v2::Api::new(&self.context, permit.to_owned()))
+        Ok(v2::Api::new(&self.context, &self.features.v2, permit.to_owned()))
     }
 
     /// Adds an entry to the log in half a second, so that clients of the v2 API see it grow.
     pub fn show_progress(&self) {
-        self.v2_progress.show(&self.context);
+        self.features.v2.progress.show(&self.context);
     }
 
     /// Serves what another member asks for.
     pub async fn member_request(&self, request: MemberRequest) -> Result<MemberResponse, Status> {
-        leader_request::serve(&self.context, request).await
+        let context = &self.context;
+        match request {
+            MemberRequest::KeepAlive { lease, checked } => {
+                lease::renew_here(context, lease, checked).await
+            }
+            MemberRequest::TimeToLive { lease, keys } => {
+                lease::times(context, lease, keys).await.map(MemberResponse::TimeToLive)
+            }
+            MemberRequest::Promote { member } => cluster::promote_learner(context, member).await,
+            MemberRequest::HashKv { revision } => self
+                .features
+                .hashes
+                .for_members(context, revision)
+                .await
+                .map(MemberResponse::HashKv),
+            MemberRequest::CatchUp => context.read_index().await.map(|()| MemberResponse::CatchUp),
+            MemberRequest::ExpectReplacement { member, database_bytes } => {
+                maintenance::expect_replacement(context, member, database_bytes).await?;
+                Ok(MemberResponse::ExpectReplacement)
+            }
+        }
     }
 
     /// Checks whether this member gives a copy of its database to one that has lost its own. The caller adds the length.
@@ -245,7 +346,7 @@ impl Services {
 
     /// Returns this member's view of its cluster.
     pub fn view(&self) -> View {
-        split_watch::view(&self.context, &self.replaced)
+        split_watch::view(&self.context, &self.features.replaced)
     }
 
     /// Returns the URLs to ask for a promotion that has left this member out; `None` if there can be none.
@@ -255,7 +356,7 @@ impl Services {
 
     /// Stops the member if the cluster of one of `others` has left it behind. A replica serves only after the first call.
     pub async fn compare_with(&self, others: &[View]) {
-        split_watch::compare(&self.context, &self.replaced, others).await;
+        split_watch::compare(&self.context, &self.features.replaced, others).await;
     }
 
     /// Returns whether either API asks for users. True if that cannot be read.
@@ -266,7 +367,7 @@ impl Services {
 
     /// Takes the next step that gives a member without a log a place. The caller has checked that it is at its URLs.
     pub async fn place(&self, request: &PlaceRequest) -> Result<Place, Refusal> {
-        repair::place(&self.context, &self.replaced, request).await
+        repair::place(&self.context, &self.features.replaced, request).await
     }
 
     /// Serves a range for the member itself.
@@ -344,7 +445,7 @@ impl Services {
         let Delivery { completions, events, has_gap, is_last } = delivery;
         // Events first: a client that learns that its write is applied may ask a watch for it at once.
         if !events.is_empty() || has_gap {
-            watch::publish(&self.context, &events, has_gap);
+            watch::publish(&self.features.watches, &events, has_gap);
         }
         for completion in completions {
             self.context.node.complete(completion);
@@ -366,20 +467,22 @@ impl Services {
     /// Starts the tasks that run beside calls for as long as the thread does.
     pub fn start_tasks(&self, role: ThreadRole) {
         macro_rules! start {
-            ($task:path $(, $argument:expr)?) => {{
-                let context = Rc::clone(&self.context);
-                let task = async move { $task(&context $(, $argument)?).await };
+            ($task:path $(, $feature:ident)* $(; $argument:expr)?) => {{
+                let own = self.clone();
+                let task = async move {
+                    $task(&own.context $(, &own.features.$feature)* $(, $argument)?).await
+                };
                 self.context.runtime.spawn(Box::pin(task));
             }};
         }
         match role {
-            ThreadRole::Peers(settings) => start!(corruption::run, settings),
+            ThreadRole::Peers(settings) => start!(corruption::run, hashes; settings),
             ThreadRole::Clients => {
                 self.start_queues();
                 start!(watch_leader);
-                start!(inspect::run);
-                start!(inspect::watchers::serve);
-                start!(auth::enforce::end_waits);
+                start!(inspect::run, inspection);
+                start!(inspect::watchers::serve, inspection, watches);
+                start!(auth::enforce::end_waits, watches);
                 // One thread does the rest for all of them.
                 if self.context.node.thread() != 0 {
                     return;
@@ -391,7 +494,7 @@ impl Services {
                     start!(standby::confirm);
                 }
                 if self.context.options.v2 {
-                    start!(v2::expiry::run);
+                    start!(v2::expiry::run, watches);
                     start!(v2::history::run);
                 }
             }
@@ -402,6 +505,7 @@ impl Services {
 /// The methods whose futures are boxed, so that those of gets and puts stay small.
 async fn rarer_unary(
     context: &Rc<Context>,
+    features: &Features,
     permit: &Permit<'_>,
     method: Method,
     message: Bytes,
@@ -426,13 +530,17 @@ async fn rarer_unary(
         Method::Alarm => maintenance::alarm(context, permit, decode(message)?).await,
         Method::StatusOf => Ok(maintenance::status(context)),
         Method::Defragment => maintenance::defragment(context).await,
-        Method::Hash => maintenance::hash(context).await,
-        Method::HashKv => maintenance::hash_kv(context, decode(message)?).await,
+        Method::Hash => maintenance::hash(context, &features.hashes).await,
+        Method::HashKv => maintenance::hash_kv(context, &features.hashes, decode(message)?).await,
         Method::MoveLeader => maintenance::move_leader(context, decode(message)?).await,
         Method::Downgrade => maintenance::downgrade(context, decode(message)?).await,
-        Method::Lock => Box::pin(lock::lock(context, permit, decode(message)?)).await,
+        Method::Lock => {
+            Box::pin(lock::lock(context, &features.recipes, permit, decode(message)?)).await
+        }
         Method::Unlock => lock::unlock(context, permit, decode(message)?).await,
-        Method::Campaign => Box::pin(election::campaign(context, permit, decode(message)?)).await,
+        Method::Campaign => {
+            Box::pin(election::campaign(context, &features.recipes, permit, decode(message)?)).await
+        }
         Method::Proclaim => election::proclaim(context, permit, decode(message)?).await,
         Method::Leader => election::leader(context, permit, decode(message)?).await,
         Method::Resign => election::resign(context, permit, decode(message)?).await,
@@ -458,7 +566,9 @@ async fn rarer_unary(
         | Method::InspectRequests
         | Method::InspectWatchers
         | Method::InspectTimes
-        | Method::InspectInfo => inspect::unary(context, permit, method, message).await,
+        | Method::InspectInfo => {
+            inspect::unary(context, &features.inspection, permit, method, message).await
+        }
         Method::InspectUsage
         | Method::Range
         | Method::Put

@@ -15,9 +15,9 @@ use text::go_duration::GoDuration;
 
 use crate::admission::Permit;
 use crate::context::Context;
-use crate::inspect::noted;
-use crate::kv::encode::Encode;
+use crate::recording::noted;
 use crate::redact;
+use crate::response::encode::Encode;
 
 /// The fields of `request stats` about a request and its response; −1 where etcd does not count.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use aws_lc_rs::digest::{self, SHA256};
 use bytes::Bytes;
 use futures_util::future::try_join;
+use machine::membership::{Membership, Version};
 use machine::{Image, ReadError, Reader};
 use proto::etcdserverpb::SnapshotResponse;
 use rpc::api::errors;
@@ -15,7 +16,6 @@ use storage::bolt::writer;
 
 use crate::admission::{self, Permit};
 use crate::context::Context;
-use crate::maintenance::storage_version;
 
 /// Bytes of the image per message, a page less than in etcd. For a message of more than 32 KiB,
 /// grpc-go clears a buffer of 1 MiB, which takes a third of the CPU time of `etcdctl`.
@@ -163,4 +163,9 @@ enum ImageError {
     Read(#[from] ReadError),
     #[error(transparent)]
     Image(#[from] writer::Error),
+}
+
+/// Returns the version of the store's layout: the cluster's, once it is decided.
+pub fn storage_version(cluster: &Membership) -> Option<Version> {
+    cluster.cluster_version
 }

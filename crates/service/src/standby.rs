@@ -14,10 +14,9 @@ use rpc::api::payload::Payload;
 use rpc::api::status::{Code, Status};
 
 use crate::admission::Permit;
-use crate::auth::{password, v2};
-use crate::cluster;
 use crate::context::Context;
 use crate::into_status::IntoStatus;
+use crate::{cluster, password, v2_users};
 
 const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(1);
 /// A stored confirmation matters only after a restart, and an old one claims less.
@@ -142,8 +141,9 @@ async fn authorize(
 ) -> Result<(), Status> {
     let (auth, password) = (context.reader().auth(), password::shorten(password));
     if !auth.is_enabled() {
-        let is_admitted = !v2::store::is_guarded(context)
-            || v2::login::admits_as_root(context, permit, &user, password).await?;
+        let is_admitted = !v2_users::store::is_guarded(context)
+            || v2_users::login::admits_as_root(context, permit.applicant(), &user, password)
+                .await?;
         return if is_admitted { Ok(()) } else { Err(errors::NEEDS_ROOT_OF_V2) };
     }
     let caller = permit.caller();

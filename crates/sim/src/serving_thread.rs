@@ -118,6 +118,7 @@ impl ServingThread {
             hashes: Arc::default(),
             pressure: Arc::default(),
             inspection: Arc::default(),
+            audit: None,
         };
         let responses = Budget::fair(u32::MAX as usize);
         let queues = Arc::new(Queues::new(1, settings.queues));

@@ -1,4 +1,5 @@
-//! Text as people and Go write it: files, sizes, periods, mistyped names, and users' bytes in quotes.
+//! Text as people and Go write it: files, sizes, periods, mistyped names, and users' bytes in
+//! quotes.
 //!
 //! This crate knows nothing of a member, so the server and the tools read and print alike.
 

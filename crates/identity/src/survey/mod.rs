@@ -26,8 +26,8 @@ pub struct Survey<'a> {
     pub stored: Stored,
     /// The URLs of other members in settings and files.
     pub named: &'a [String],
-    /// The [`Outcome::claimants`] that this member has noted. They may have data, so a founder waits
-    /// for their answers. Unlike `named`, they do not show which cluster is this member's.
+    /// The [`Outcome::claimants`] that this member has noted. They may have data, so a founder
+    /// waits for their answers. Unlike `named`, they do not show which cluster is this member's.
     pub claimants: &'a [String],
     /// Callers whose IDs show that this member's cluster exists, even if they cannot be asked.
     pub witnesses: &'a BTreeSet<String>,

@@ -14,9 +14,9 @@ use rpc::api::status::Status;
 
 use super::identity::{author, user};
 use super::{Permit, reserved};
-use crate::auth::v2::store::Version;
 use crate::context::Context;
 use crate::into_status::IntoStatus;
+use crate::v2_users::store::Version;
 
 /// Refuses a caller without what the method needs, as far as that does not depend on the request.
 pub(super) fn authorize(context: &Context, permit: &Permit<'_>) -> Result<(), Status> {

@@ -1,11 +1,9 @@
 //! Who a caller is while authentication is enabled: the user of its token, or else of its certificate.
 
-use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use machine::{Auth, AuthRefusal, Author, ROOT, is_same_secret};
+use machine::{Auth, AuthRefusal, Author, ROOT};
 use rpc::api::call::Caller;
 use rpc::api::errors;
 use rpc::api::method::Needs;
@@ -14,16 +12,12 @@ use rpc::fair_queue::ClientName;
 use sha2::{Digest as _, Sha256};
 
 use super::{Permit, Route};
-use crate::auth::v2::login::credentials;
 use crate::context::Context;
+use crate::into_status::IntoStatus as _;
+use crate::v2_users::login::credentials;
+
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
-use crate::into_status::IntoStatus as _;
-
-/// Tokens that each thread remembers.
-const RECENT_TOKENS: usize = 32;
-/// Time after which a remembered token is looked up again: it may have expired, and its last use is noted.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns in whose name a request is made: that of the permit's user, or of `root` if the member makes the request itself or for
 /// a user of v2.
@@ -151,7 +145,7 @@ enum TokenRefusal {
 
 fn token_user(context: &Context, auth: &Auth, token: &str) -> Result<Author, TokenRefusal> {
     let Some(tokens) = &context.options.auth.signed_tokens else {
-        let author = context.auth.recent_tokens.author_of(context, auth, token);
+        let author = context.credentials.recent_tokens.author_of(auth, token, context.now().0);
         return author.ok_or_else(|| TokenRefusal::Invalid("unknown".to_owned()));
     };
     let author = tokens.verify(token).map_err(TokenRefusal::Invalid)?;
@@ -186,41 +180,6 @@ impl Login {
         let (password_hash, revision) = auth.password_hash(&self.name).ok()?;
         let username = self.name.clone().into();
         (password_hash == self.password_hash).then_some(Author { username, revision })
-    }
-}
-
-/// Tokens that were used on this thread within the last second, so that not every call has to look among all tokens, which all
-/// threads share.
-#[derive(Debug, Default)]
-pub(crate) struct RecentTokens(RefCell<[Option<RecentToken>; RECENT_TOKENS]>);
-
-#[derive(Debug)]
-struct RecentToken {
-    token: Box<str>,
-    author: Author,
-    checked_at: Duration,
-}
-
-impl RecentTokens {
-    /// Returns the author that a valid token stands for now.
-    fn author_of(&self, context: &Context, auth: &Auth, token: &str) -> Option<Author> {
-        let now = context.now().0;
-        // Tokens end with their numbers.
-        let place = token.bytes().rev().take(2).map(usize::from).sum::<usize>() % RECENT_TOKENS;
-        let recent = &mut self.0.borrow_mut()[place];
-        if let Some(recent) = recent
-            && recent.author.revision == auth.revision()
-            && now < recent.checked_at + RECHECK_INTERVAL
-            && is_same_secret(recent.token.as_bytes(), token.as_bytes())
-        {
-            return Some(recent.author.clone());
-        }
-        let Author { username, revision } = auth.author_of(token, now)?;
-        // A copy, whose references no other thread counts.
-        let author = Author { username: Bytes::copy_from_slice(&username), revision };
-        *recent =
-            Some(RecentToken { token: token.into(), author: author.clone(), checked_at: now });
-        Some(author)
     }
 }
 

@@ -13,15 +13,17 @@ use rpc::budget::Budget;
 use rpc::fair_queue::{self, Cost, FairQueue, Units};
 use rpc::pressure::Level;
 
-use crate::audit::Trail;
-use crate::auth::v2::store::Store;
 use crate::context::Context;
-#[cfg(feature = "planted-faults")]
-use crate::fault_injection::{Planted, is_planted};
+use crate::trail::Trail;
+use crate::v2_users::login::Applicant;
+use crate::v2_users::store::Store;
 use access::authorize;
 use delegation::Delegation;
 use identity::Login;
 use require_leader::{lacks_leader, wait_for_leader};
+
+#[cfg(feature = "planted-faults")]
+use crate::fault_injection::{Planted, is_planted};
 
 pub(crate) mod access;
 pub(crate) mod counted;
@@ -78,6 +80,10 @@ pub(crate) struct Permit<'a> {
 impl Permit<'_> {
     pub(crate) fn caller(&self) -> &Caller {
         &self.caller
+    }
+
+    pub(crate) fn applicant(&self) -> Applicant<'_> {
+        Applicant { caller: &self.caller, trail: &self.trail }
     }
 
     /// Memory for responses to the caller.
@@ -173,7 +179,7 @@ pub(crate) async fn admit<'a>(
             _ => {}
         }
         let version = caller.api_version().unwrap_or("unknown");
-        context.inspect.known_clients.count(&context.stats.clients, method.kind(), version);
+        context.activity.known_clients.count(&context.stats.clients, method.kind(), version);
     }
     if lacks_leader(context, caller) || needs_current_users(context, &permit) {
         Box::pin(wait(context, &permit)).await?;

@@ -17,12 +17,13 @@ use rpc::api::status::Status;
 use super::access::administrator;
 use super::identity::author;
 use super::{Permit, Route};
-use crate::auth::v2::login::is_root;
-use crate::auth::v2::store::Store;
-pub(crate) use crate::auth::v2::store::is_guarded;
 use crate::context::Context;
+use crate::v2_users::login::is_root;
+use crate::v2_users::store::Store;
+
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
+pub(crate) use crate::v2_users::store::is_guarded;
 
 /// All keys of the v2 API begin with this.
 pub(crate) const RESERVED: &[u8] = rpc::api::V2_PREFIX;
@@ -121,7 +122,7 @@ pub(crate) async fn is_hidden(context: &Context, permit: &Permit<'_>) -> Result<
     if auth.is_enabled() {
         return Ok(!author(context, Some(permit)).is_ok_and(|it| auth.check_admin(&it).is_ok()));
     }
-    Ok(!is_root(&store, permit).await?)
+    Ok(!is_root(&store, permit.applicant()).await?)
 }
 
 /// Returns the reader for a client of v3 whose request includes keys of the v2 API.

@@ -113,7 +113,7 @@ impl Subscriber {
             if let Err(status) = self.permitted(context).await {
                 return status;
             }
-            context.auth.changed.next().await;
+            context.credentials.changed.next().await;
         }
     }
 

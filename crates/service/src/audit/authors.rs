@@ -14,17 +14,17 @@ const BLOCK_BYTES: usize = 512 << 10;
 const AUTHOR_BYTES: usize = 256;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Author {
-    pub(super) address: Option<IpAddr>,
-    pub(super) method: &'static str,
-    pub(super) user: Bytes,
-    pub(super) certificate: Option<Arc<str>>,
-    pub(super) claimed_address: Option<Arc<str>>,
-    pub(super) is_automatic: bool,
+pub(crate) struct Author {
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) method: &'static str,
+    pub(crate) user: Bytes,
+    pub(crate) certificate: Option<Arc<str>>,
+    pub(crate) claimed_address: Option<Arc<str>>,
+    pub(crate) is_automatic: bool,
 }
 
 #[derive(Default)]
-pub(super) struct Authors(VecDeque<Block>);
+pub(crate) struct Authors(VecDeque<Block>);
 
 #[derive(Default)]
 struct Block {
@@ -35,7 +35,7 @@ struct Block {
 }
 
 impl Authors {
-    pub(super) fn add(&mut self, revision: i64, author: &Author) {
+    pub(crate) fn add(&mut self, revision: i64, author: &Author) {
         if self.0.front().is_none_or(|block| block.bytes >= BLOCK_BYTES) {
             self.0.truncate(BLOCKS_MAX - 1);
             self.0.push_front(Block::default());
@@ -61,7 +61,7 @@ impl Authors {
         block.bytes += size_of::<(i64, Arc<Author>)>();
     }
 
-    pub(super) fn of(&self, revision: i64) -> Option<pb::Author> {
+    pub(crate) fn of(&self, revision: i64) -> Option<pb::Author> {
         let author = self.0.iter().find_map(|block| {
             let place =
                 block.revisions.binary_search_by_key(&revision, |(other, _)| *other).ok()?;

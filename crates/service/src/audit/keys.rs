@@ -5,20 +5,20 @@ use machine::Reply;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{RequestOp, TxnRequest};
 
-use crate::records::prefix_end;
+use crate::requests::prefix_end;
 
 /// Longer keys and names are cut.
-pub(super) const TEXT_BYTES_MAX: usize = 1024;
+pub(crate) const TEXT_BYTES_MAX: usize = 1024;
 /// Keys in the line of a call that has had no effect. Anybody can cause such lines.
-pub(super) const REFUSED_KEYS_MAX: usize = 8;
+pub(crate) const REFUSED_KEYS_MAX: usize = 8;
 /// The memory for the keys of one call. Further ones are only counted.
-pub(super) const CALL_BYTES_MAX: usize = 256 << 10;
+pub(crate) const CALL_BYTES_MAX: usize = 256 << 10;
 
 /// The ranges whose reads are recorded.
-pub(super) struct Prefixes(Vec<(Bytes, Bytes)>);
+pub(crate) struct Prefixes(Vec<(Bytes, Bytes)>);
 
 impl Prefixes {
-    pub(super) fn new(prefixes: &[String]) -> Self {
+    pub(crate) fn new(prefixes: &[String]) -> Self {
         let mut ranges = Vec::new();
         for prefix in prefixes {
             let prefix = prefix.strip_suffix('*').unwrap_or(prefix);
@@ -40,7 +40,7 @@ impl Prefixes {
 }
 
 /// Returns at most `bytes_max` bytes. Text is cut between characters, so that it stays text.
-pub(super) fn cut(bytes: &[u8], bytes_max: usize) -> &[u8] {
+pub(crate) fn cut(bytes: &[u8], bytes_max: usize) -> &[u8] {
     if bytes.len() <= bytes_max {
         return bytes;
     }
@@ -63,30 +63,30 @@ pub(crate) enum Access {
 }
 
 #[derive(Debug)]
-pub(super) struct Key {
-    pub(super) access: Access,
-    pub(super) start: Box<[u8]>,
-    pub(super) range_end: Box<[u8]>,
-    pub(super) lease: i64,
-    pub(super) is_cut: bool,
+pub(crate) struct Key {
+    pub(crate) access: Access,
+    pub(crate) start: Box<[u8]>,
+    pub(crate) range_end: Box<[u8]>,
+    pub(crate) lease: i64,
+    pub(crate) is_cut: bool,
     /// Whether it is written, or below one of the prefixes.
-    pub(super) is_recorded: bool,
+    pub(crate) is_recorded: bool,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Keys {
-    pub(super) kept: Vec<Key>,
+pub(crate) struct Keys {
+    pub(crate) kept: Vec<Key>,
     bytes: usize,
-    pub(super) omitted: usize,
+    pub(crate) omitted: usize,
     /// These two also cover the omitted keys.
-    pub(super) has_write: bool,
-    pub(super) has_recorded_read: bool,
+    pub(crate) has_write: bool,
+    pub(crate) has_recorded_read: bool,
     /// Whether the call is a transaction, whose reply says which of the keys it has used.
-    pub(super) is_txn: bool,
+    pub(crate) is_txn: bool,
 }
 
 impl Keys {
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         reads: &Prefixes,
         access: Access,
@@ -113,7 +113,7 @@ impl Keys {
     }
 
     /// A read of a directory also counts for what is below it.
-    pub(super) fn set_v2(&mut self, reads: &Prefixes, access: Access, path: &str) {
+    pub(crate) fn set_v2(&mut self, reads: &Prefixes, access: Access, path: &str) {
         self.kept.clear();
         self.add(reads, access, path.as_bytes(), b"", 0);
         if let (Access::Read, [key]) = (access, &mut self.kept[..]) {
@@ -124,7 +124,7 @@ impl Keys {
     }
 
     /// Takes the keys that a transaction has executed, or without its `reply` those of both branches.
-    pub(super) fn set_txn(&mut self, reads: &Prefixes, txn: &TxnRequest, reply: Option<&Reply>) {
+    pub(crate) fn set_txn(&mut self, reads: &Prefixes, txn: &TxnRequest, reply: Option<&Reply>) {
         *self = Self { has_write: self.has_write, is_txn: true, ..Self::default() };
         self.add_txn(reads, txn, reply);
     }
@@ -166,7 +166,7 @@ mod tests {
     use proto::etcdserverpb::PutRequest;
 
     use super::*;
-    use crate::write::txn::op;
+    use crate::requests::op;
 
     #[test]
     fn a_read_is_recorded_if_it_can_reach_a_prefix() {

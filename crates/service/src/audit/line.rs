@@ -14,7 +14,7 @@ use super::authors::Author;
 use super::keys::{Access, CALL_BYTES_MAX, Key, Keys, REFUSED_KEYS_MAX, TEXT_BYTES_MAX, cut};
 
 /// The method of a write that was applied after its call had ended with an unknown outcome.
-pub(super) const LATE_WRITE: &str = "LateWrite";
+pub(crate) const LATE_WRITE: &str = "LateWrite";
 
 /// Locks, elections and watches keep the texts of these errors, but not their codes.
 static DENIALS: [Status; 8] = [
@@ -29,7 +29,7 @@ static DENIALS: [Status; 8] = [
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     Ok,
     Denied,
     Failed,
@@ -42,7 +42,7 @@ pub(super) enum Verdict {
 
 /// When a call gets a line, apart from a denial.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Class {
+pub(crate) enum Class {
     /// If it writes a key, or reads below one of the prefixes.
     #[default]
     ByKeys,
@@ -56,41 +56,41 @@ pub(super) enum Class {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Line {
-    pub(super) class: Class,
-    pub(super) author: Author,
-    pub(super) remote: Option<Remote>,
+pub(crate) struct Line {
+    pub(crate) class: Class,
+    pub(crate) author: Author,
+    pub(crate) remote: Option<Remote>,
     /// Whether the caller's certificate counts as the name of a user.
-    pub(super) has_certificate_user: bool,
-    pub(super) claimed_user: String,
-    pub(super) keys: Keys,
+    pub(crate) has_certificate_user: bool,
+    pub(crate) claimed_user: String,
+    pub(crate) keys: Keys,
     /// What a call that is not about keys acts on.
-    pub(super) subject: String,
-    pub(super) lease: i64,
+    pub(crate) subject: String,
+    pub(crate) lease: i64,
     /// Whether a log entry was proposed whose effect is not known.
-    pub(super) is_pending: bool,
+    pub(crate) is_pending: bool,
     /// The request ID of the last entry. It connects an unknown outcome with its [`LATE_WRITE`].
-    pub(super) request: u64,
-    pub(super) revision: i64,
+    pub(crate) request: u64,
+    pub(crate) revision: i64,
     /// Whether this call has made that revision.
-    pub(super) has_changed: bool,
-    pub(super) deleted: u64,
-    pub(super) error: &'static str,
+    pub(crate) has_changed: bool,
+    pub(crate) deleted: u64,
+    pub(crate) error: &'static str,
 }
 
 impl Line {
-    pub(super) fn automatic(method: &'static str) -> Self {
+    pub(crate) fn automatic(method: &'static str) -> Self {
         let author = Author { method, is_automatic: true, ..Author::default() };
         Self { class: Class::Detached, author, ..Self::default() }
     }
 
     /// Returns whether the call is more than a read of keys.
-    pub(super) fn acts(&self) -> bool {
+    pub(crate) fn acts(&self) -> bool {
         matches!(self.class, Class::Always | Class::Detached) || self.keys.has_write
     }
 
     /// Notes the outcome of an entry.
-    pub(super) fn applied(&mut self, outcome: &Outcome) {
+    pub(crate) fn applied(&mut self, outcome: &Outcome) {
         // The entry that exceeds the quota is applied despite this error. For keys, the outcome
         // says whether that has happened; for a lease, it does not.
         self.is_pending = outcome.result == Err(Refusal::NoSpace) && !self.keys.has_write;
@@ -105,7 +105,7 @@ impl Line {
     }
 
     /// Notes the error of a call, and returns what it means.
-    pub(super) fn failed(&mut self, status: &Status) -> Verdict {
+    pub(crate) fn failed(&mut self, status: &Status) -> Verdict {
         let denial = DENIALS.iter().find(|denial| status.message.ends_with(&*denial.message));
         // A composed text may quote the request.
         self.error = match denial.unwrap_or(status).message {
@@ -130,7 +130,7 @@ impl Line {
         }
     }
 
-    pub(super) fn json(&self, now: Duration, member: &str, verdict: Verdict) -> String {
+    pub(crate) fn json(&self, now: Duration, member: &str, verdict: Verdict) -> String {
         let (mut out, author) = (Json(String::with_capacity(384)), &self.author);
         let time = jiff::Timestamp::UNIX_EPOCH.checked_add(now).unwrap_or_default();
         out.push(format_args!("{{\"time\":\"{time:.6}\""));

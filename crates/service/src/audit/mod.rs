@@ -1,6 +1,6 @@
 //! The audit log: who has done what at this member (`docs/formats/audit.md`).
 //!
-//! Each call has a [`Trail`], on which the services note its keys, its verified user and its log
+//! Each call has a trail (`trail/mod.rs`), on which the services note its keys, its verified user and its log
 //! entry. The trail writes its line when the call ends or is dropped. Nothing here waits, and
 //! nothing is replicated.
 //!
@@ -9,12 +9,9 @@
 //! for days after it has put its key, so it writes a line before it waits. And a put may be applied
 //! after its call has timed out, so the node reports it to [`Log::late_write`].
 
-mod authors;
-mod keys;
-mod line;
-mod request;
-pub(crate) mod subject;
-mod trail;
+pub(crate) mod authors;
+pub(crate) mod keys;
+pub(crate) mod line;
 
 use std::fmt;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -24,18 +21,14 @@ use machine::{Outcome, RequestKind};
 use parking_lot::Mutex;
 use proto::etcdserverpb::InternalRaftRequest;
 use proto::quoratepb as pb;
-use rpc::api::status::Status;
 use text::escape::quoted;
 
-use crate::context::Context;
 use crate::redact;
 use authors::Authors;
 use keys::Prefixes;
 use line::{LATE_WRITE, Line, Verdict};
 
 pub(crate) use keys::Access;
-pub(crate) use trail::Proposal;
-pub use trail::Trail;
 
 /// Which lines an output that is behind keeps longest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +45,7 @@ pub type Write = Box<dyn Fn(&str, Priority) + Send + Sync>;
 /// The audit log of a member; all its threads share it.
 pub struct Log {
     member: String,
-    reads: Prefixes,
+    pub(crate) reads: Prefixes,
     write: Write,
     authors: Mutex<Authors>,
     /// The store's revision, for lines that are written without access to the store.
@@ -158,14 +151,14 @@ impl Log {
         revisions.iter().filter_map(|revision| authors.of(*revision)).collect()
     }
 
-    fn applied(&self, line: &mut Line, outcome: &Outcome) {
+    pub(crate) fn applied(&self, line: &mut Line, outcome: &Outcome) {
         line.applied(outcome);
         if outcome.has_changed() {
             self.authors.lock().add(outcome.revision, &line.author);
         }
     }
 
-    fn add(&self, now: Duration, line: &Line, verdict: Verdict) {
+    pub(crate) fn add(&self, now: Duration, line: &Line, verdict: Verdict) {
         let has_effect =
             line.has_changed || (line.acts() && matches!(verdict, Verdict::Ok | Verdict::Unknown));
         (self.write)(
@@ -173,18 +166,4 @@ impl Log {
             if has_effect { Priority::High } else { Priority::Low },
         );
     }
-}
-
-/// Records a step of the repair of `member`.
-pub(crate) fn repair_step(
-    context: &Context,
-    method: &'static str,
-    member: u64,
-    error: Option<&Status>,
-) {
-    let Some(log) = context.audit() else { return };
-    let mut line = Line { subject: format!("member {member:x}"), ..Line::automatic(method) };
-    line.revision = context.reader().revision();
-    let verdict = error.map_or(Verdict::Ok, |status| line.failed(status));
-    log.add(context.runtime.unix_time(), &line, verdict);
 }

@@ -3,22 +3,22 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::v2::store::Version;
 use crate::context::Context;
-use crate::watch;
+use crate::v2_users::store::Version;
+use crate::watch::{self, Watches};
 
 /// Time between two checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Applies changed permissions to the watchers and waits of this thread.
-pub(crate) async fn end_waits(context: &Rc<Context>) {
+pub(crate) async fn end_waits(context: &Context, watches: &Rc<Watches>) {
     let mut checked = None;
     loop {
         context.sleep(INTERVAL).await;
-        watch::recheck_paused(context);
+        watch::recheck_paused(watches);
         let current = Some((context.reader().auth().status(), Version::current(context)));
         if std::mem::replace(&mut checked, current) != current {
-            context.auth.changed.notify();
+            context.credentials.changed.notify();
         }
     }
 }

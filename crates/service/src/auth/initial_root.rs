@@ -4,8 +4,7 @@
 //! member has made already is refused, or changes nothing. So the members need no coordination, and
 //! any of them continues after a crash.
 
-use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use machine::{ROOT, SetupStep};
@@ -17,41 +16,12 @@ use proto::etcdserverpb::{
 use rpc::api::status::{Code, Status};
 
 use crate::context::Context;
-use crate::write::{log_request, propose};
+use crate::options::InitialRoot;
+use crate::requests::log_request;
+use crate::write::propose;
 
 /// Time after a failed step, and between two checks of an obstacle.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-
-/// The first administrator, and whether this process has yet to find authentication enabled at the
-/// end of the log.
-pub struct InitialRoot {
-    password: Option<String>,
-    accepts_certificate: bool,
-    is_pending: AtomicBool,
-}
-
-impl InitialRoot {
-    /// Without a `password`, only a certificate identifies `root`.
-    pub fn new(password: Option<String>, accepts_certificate: bool) -> Self {
-        assert!(password.is_some() || accepts_certificate, "root needs a way to log in");
-        Self { password, accepts_certificate, is_pending: AtomicBool::new(true) }
-    }
-
-    /// Returns whether `root` gets a password.
-    pub fn has_password(&self) -> bool {
-        self.password.is_some()
-    }
-
-    pub(super) fn is_pending(&self) -> bool {
-        self.is_pending.load(Ordering::Acquire)
-    }
-}
-
-impl fmt::Debug for InitialRoot {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("InitialRoot")
-    }
-}
 
 /// Completes the setup, and then lets the member serve.
 pub(crate) async fn run(context: &Context) {
@@ -141,7 +111,7 @@ async fn has_empty_password(context: &Context) -> Result<bool, Status> {
 /// Without a password, returns an empty hash, which no password matches.
 async fn hashed_password(context: &Context, root: &InitialRoot) -> Result<String, Status> {
     let Some(password) = root.password.clone() else { return Ok(String::new()) };
-    let salt = context.auth.secrets.salt();
+    let salt = context.credentials.secrets.salt();
     let cost = context.options.auth.bcrypt_cost;
     let hash = move || machine::hash_password(&password, salt, cost);
     let hash = context.workers.passwords.run(hash).await?;

@@ -4,7 +4,6 @@
 //! linearizable reads of the same state; etcd puts them into the log, too.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use machine::{AuthRefusal, Author, Reply};
@@ -22,80 +21,17 @@ use rpc::api::{decode, errors};
 
 use crate::admission::Permit;
 use crate::admission::access::administrator;
-use crate::admission::identity::{RecentTokens, author};
+use crate::admission::identity::author;
 use crate::context::Context;
 use crate::into_status::IntoStatus;
-use crate::kv::encode;
-use crate::signal::Signal;
-use crate::write::{log_request, propose};
+use crate::requests::log_request;
+use crate::response::encode;
+use crate::write::propose;
+use crate::{password, v2_users};
 
 pub(crate) mod enforce;
 mod grant;
 pub(crate) mod initial_root;
-pub(crate) mod password;
-mod secrets;
-mod signed;
-pub(crate) mod v2;
-
-pub use initial_root::InitialRoot;
-use password::KnownPasswords;
-use secrets::Secrets;
-pub use signed::SignedTokens;
-
-/// How users are authenticated.
-#[derive(Debug, Clone, Default)]
-pub struct Options {
-    /// Cost of password hashes (`--bcrypt-cost`).
-    pub bcrypt_cost: u32,
-    /// Time after its last use for which a token is valid (`--auth-token-ttl`).
-    pub token_ttl: Duration,
-    /// Time for which watchers and waiting calls wait for a revoked permission to return.
-    pub regrant_timeout: Duration,
-    /// Random bytes, from which tokens and salts are made. Never logged.
-    pub seed: Seed,
-    /// Tokens are signed, instead of registered by log entries.
-    pub signed_tokens: Option<Arc<dyn SignedTokens>>,
-    /// Set if the member enables authentication before it serves.
-    pub initial_root: Option<Arc<InitialRoot>>,
-}
-
-impl Options {
-    /// Returns whether the member must serve no client yet, because authentication is to come.
-    pub fn awaits_root(&self, auth: &machine::Auth) -> bool {
-        self.initial_root.as_ref().is_some_and(|root| root.is_pending() && !auth.is_enabled())
-    }
-}
-
-/// A secret. Has no text form.
-#[derive(Clone, Default)]
-pub struct Seed(pub [u8; 32]);
-
-impl std::fmt::Debug for Seed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Seed")
-    }
-}
-
-/// What one thread keeps between calls.
-#[derive(Debug)]
-pub(crate) struct Local {
-    secrets: Secrets,
-    known_passwords: KnownPasswords,
-    pub(crate) recent_tokens: RecentTokens,
-    /// Users or roles have changed.
-    pub(crate) changed: Signal,
-}
-
-impl Local {
-    pub(crate) fn new(options: &Options, thread: u8) -> Self {
-        Self {
-            secrets: Secrets::new(options.seed.clone(), thread),
-            known_passwords: KnownPasswords::default(),
-            recent_tokens: RecentTokens::default(),
-            changed: Signal::default(),
-        }
-    }
-}
 
 /// Returns whether authentication is enabled. Callers need no user, but a token has to be valid.
 pub(crate) async fn status(context: &Context, permit: &Permit<'_>) -> Result<Payload, Status> {
@@ -121,7 +57,9 @@ pub(crate) async fn authenticate(
 ) -> Result<Payload, Status> {
     let AuthenticateRequest { name, password } = request;
     let password = password::shorten(password);
-    if let Some(token) = v2::login::token_of_root(context, permit, &name, &password).await? {
+    if let Some(token) =
+        v2_users::login::token_of_root(context, permit.applicant(), &name, &password).await?
+    {
         let header = Some(context.header(context.reader().revision()));
         return Ok(Payload::of(&AuthenticateResponse { header, token }));
     }
@@ -150,7 +88,7 @@ pub(crate) async fn authenticate(
             let header = Some(context.header(context.reader().revision()));
             return Ok(Payload::of(&AuthenticateResponse { header, token }));
         }
-        let secret = context.auth.secrets.token();
+        let secret = context.credentials.secrets.token();
         let request = InternalAuthenticateRequest {
             name: name.clone(),
             password: String::new(),

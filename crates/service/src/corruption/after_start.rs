@@ -15,12 +15,14 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use node::{Difference, Now};
 
 use super::{hex, keys, raise};
 use crate::context::Context;
+use crate::hashes::Hashes;
 
 /// The default quota. A pass over a larger store can take minutes, and must not prolong an outage.
 const AWAITED_BYTES_MAX: u64 = 2 << 30;
@@ -36,7 +38,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_mins(10);
 
 /// Runs until all other voters were found equal, or this member has to stop.
-pub(super) async fn run(context: Rc<Context>) {
+pub(super) async fn run(context: Rc<Context>, hashes: Arc<Hashes>) {
     let status = context.status();
     let has_never_run = status.term() <= 1;
     let is_restored = has_never_run && context.reader().revision() > 1;
@@ -65,7 +67,7 @@ pub(super) async fn run(context: Rc<Context>) {
             comparison.pause = PAUSE_MIN;
         }
         let is_due = has_new_peer || (!open.is_empty() && context.now() >= comparison.next_round);
-        if is_due && let Some(difference) = comparison.round(&open).await {
+        if is_due && let Some(difference) = comparison.round(&hashes, &open).await {
             return status.report_difference(difference);
         }
         if comparison.needs_alarm && status.is_corrupt() {
@@ -124,11 +126,11 @@ impl<'a> Comparison<'a> {
 
     /// Compares with `peers`, one after the other, because etcd commits nothing while it hashes.
     /// Returns why this member has to stop, if it does.
-    async fn round(&mut self, peers: &[u64]) -> Option<Difference> {
+    async fn round(&mut self, hashes: &Hashes, peers: &[u64]) -> Option<Difference> {
         let (context, began) = (self.context, self.context.now());
         let mut different = Vec::new();
         for &peer in peers {
-            match keys::is_equal(context, peer).await {
+            match keys::is_equal(context, hashes, peer).await {
                 Some(true) => drop(self.equal.insert(peer)),
                 Some(false) => {
                     self.has_differed.set(true);

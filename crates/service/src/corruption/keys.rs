@@ -10,7 +10,7 @@ use node::Now;
 
 use super::has_keys;
 use crate::context::Context;
-use crate::maintenance::hash_for_members;
+use crate::hashes::Hashes;
 use crate::runtime::{HashReported, MemberRequest, MemberResponse};
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,12 +25,12 @@ pub(super) fn reading_time(context: &Context) -> Duration {
 
 /// Returns whether `peer` has the same keys and history as this member, or `None` if that cannot be
 /// told now.
-pub(super) async fn is_equal(context: &Context, peer: u64) -> Option<bool> {
+pub(super) async fn is_equal(context: &Context, hashes: &Hashes, peer: u64) -> Option<bool> {
     // A member that restarts between two answers goes back to an earlier revision.
-    Some(compare_once(context, peer).await? || compare_once(context, peer).await?)
+    Some(compare_once(context, hashes, peer).await? || compare_once(context, hashes, peer).await?)
 }
 
-async fn compare_once(context: &Context, peer: u64) -> Option<bool> {
+async fn compare_once(context: &Context, hashes: &Hashes, peer: u64) -> Option<bool> {
     context.node.read_index().await.ok()?;
     let before = context.reader().revision();
     let theirs = hash_of(context, peer, 0).await?;
@@ -38,7 +38,7 @@ async fn compare_once(context: &Context, peer: u64) -> Option<bool> {
     if !(before..=context.reader().revision()).contains(&theirs.current) {
         return Some(false);
     }
-    let ours = hash_for_members(context, revision_to_match(theirs)).await.ok()?;
+    let ours = hashes.for_members(context, revision_to_match(theirs)).await.ok()?;
     if !is_comparable(theirs, ours) {
         return None;
     }

@@ -7,6 +7,7 @@
 //! becomes a CORRUPT alarm in the log. `compare` decides which member is wrong.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use rpc::future::LocalFuture;
 use text::go_duration::GoDuration;
 
 use crate::context::Context;
-use crate::maintenance::hash_for_members;
+use crate::hashes::Hashes;
 use crate::runtime::{HashReported, MemberError, MemberRequest, MemberResponse};
 use crate::write::raise_alarm;
 
@@ -121,8 +122,8 @@ async fn ask_others(context: &Context, revision: i64, timeout: Duration) -> Vec<
 }
 
 /// Checks when it is time, while this member leads. Runs for as long as the member does.
-pub(crate) async fn run(context: &Rc<Context>, settings: Settings) {
-    context.runtime.spawn(Box::pin(after_start::run(Rc::clone(context))));
+pub(crate) async fn run(context: &Rc<Context>, hashes: &Arc<Hashes>, settings: Settings) {
+    context.runtime.spawn(Box::pin(after_start::run(Rc::clone(context), Arc::clone(hashes))));
     if let Some(interval) = settings.all {
         tracing::info!(
             local_member_id = hex(context.status().member()),
@@ -140,7 +141,7 @@ pub(crate) async fn run(context: &Rc<Context>, settings: Settings) {
         let is_leader = context.status().is_leader();
         if all.as_mut().is_some_and(|timer| timer.is_due(now))
             && is_leader
-            && let Err(status) = check_all(context, settings.timeout).await
+            && let Err(status) = check_all(context, hashes, settings.timeout).await
         {
             tracing::warn!(error = %status.message, "failed to check hash KV");
         }
@@ -151,22 +152,26 @@ pub(crate) async fn run(context: &Rc<Context>, settings: Settings) {
 }
 
 /// Hashes the current revision. As in etcd, 0 means the empty store after a compaction to 0.
-async fn current_hash(context: &Context) -> Result<HashReported, Status> {
-    let reported = hash_for_members(context, 0).await?;
+async fn current_hash(context: &Context, hashes: &Hashes) -> Result<HashReported, Status> {
+    let reported = hashes.for_members(context, 0).await?;
     if reported.hash.revision == 0 {
-        return hash_for_members(context, reported.current).await;
+        return hashes.for_members(context, reported.current).await;
     }
     Ok(reported)
 }
 
 /// Compares all data at the current revision.
-async fn check_all(context: &Rc<Context>, timeout: Duration) -> Result<(), Status> {
+async fn check_all(
+    context: &Rc<Context>,
+    hashes: &Hashes,
+    timeout: Duration,
+) -> Result<(), Status> {
     let own = context.status().member();
-    let HashReported { hash: first, .. } = current_hash(context).await?;
+    let HashReported { hash: first, .. } = current_hash(context, hashes).await?;
     let peers = ask_others(context, first.revision, timeout).await;
     // From then on, all that the others had applied is applied here, too.
     context.read_index().await?;
-    let HashReported { hash: second, current } = current_hash(context).await?;
+    let HashReported { hash: second, current } = current_hash(context, hashes).await?;
     let leader = compare::Leader { id: own, first, second, current };
     if let Some(member) = compare::ahead_or_different(&leader, &peers)
         && has_keys(context, first.revision).await

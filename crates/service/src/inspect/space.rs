@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use machine::KeyUsage;
 use proto::quoratepb::{Space, UsageResponse};
 
-use super::beginning;
+use crate::activity::beginning;
 use crate::admission::reserved::RESERVED;
 
 const DEPTH_MAX: usize = 4;

@@ -6,16 +6,17 @@ use bytes::Bytes;
 use machine::KeyUsage;
 use node::Now;
 use prost::Message as _;
+use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::{self as pb};
 use proto::quoratepb::{LoadRequest, LoadRow, TimesRequest};
 use rpc::api::method::Method;
 
-use super::count::{Sampler, first_key, prefix};
-use super::load::Windows;
 use super::space::{ROWS_MAX, Tree, sizes_below};
-use super::table::Table;
 use super::times::{Mark, Times};
+use crate::activity::load::Windows;
+use crate::activity::table::Table;
+use crate::activity::{Sampler, prefix};
+use crate::recording::count::first_key;
 
 fn requests(rows: &[LoadRow], name: &str) -> u64 {
     rows.iter().find(|row| row.name == name).map_or(0, |row| row.requests)

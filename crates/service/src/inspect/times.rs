@@ -22,11 +22,7 @@ pub(super) struct Mark {
 
 impl Mark {
     pub(super) fn now(context: &Context) -> Self {
-        Self {
-            time_ms: super::unix_ms(context),
-            revision: context.reader().revision(),
-            is_late: false,
-        }
+        Self { time_ms: context.unix_ms(), revision: context.reader().revision(), is_late: false }
     }
 }
 

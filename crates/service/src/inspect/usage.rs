@@ -14,6 +14,7 @@ use rpc::api::streams::ResponseStream;
 use rpc::future::unless;
 use rpc::pressure::Level;
 
+use super::Inspection;
 use super::space::Tree;
 use crate::admission::{self, Permit};
 use crate::context::Context;
@@ -23,13 +24,14 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) async fn stream(
     context: &Context,
+    inspection: &Inspection,
     permit: &Permit<'_>,
     request: UsageRequest,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
     context.check_memory(Level::Critical)?;
     let keys_read = Cell::new(0);
-    let mut measured = pin!(measure(context, permit, request, &keys_read));
+    let mut measured = pin!(measure(context, inspection, permit, request, &keys_read));
     let payload = loop {
         if let Some(payload) = context.within(PROGRESS_INTERVAL, &mut measured).await {
             break payload;
@@ -47,11 +49,12 @@ pub(crate) async fn stream(
 
 async fn measure(
     context: &Context,
+    inspection: &Inspection,
     permit: &Permit<'_>,
     request: UsageRequest,
     keys_read: &Cell<u64>,
 ) -> Result<Payload, Status> {
-    let _turn = context.inspect.member.walks.enter().await?;
+    let _turn = inspection.walks.enter().await?;
     let mut walk = context.reader().begin_usage(&request.prefix);
     let mut tree = Tree::new(&request.prefix, request.depth);
     loop {

@@ -7,8 +7,10 @@ use proto::quoratepb::{WatchersResponse, WatchersRow};
 use rpc::api::status::Status;
 use rpc::fair_queue::ClientName;
 
-use super::table::Table;
+use super::Inspection;
+use crate::activity::table::Table;
 use crate::context::Context;
+use crate::watch::{ClientStream, Watches};
 
 const ROWS_MAX: usize = 200;
 const STREAMS_PER_TURN: usize = 1000;
@@ -19,15 +21,15 @@ type Sums = Table<Option<IpAddr>, 4>;
 /// Takes requests for one thread. Its one place bounds what callers that leave can pile up.
 pub(super) type Thread = futures_channel::mpsc::Sender<oneshot::Sender<Sums>>;
 
-pub(super) async fn census(context: &Context) -> Result<WatchersResponse, Status> {
-    let _turn = context.inspect.member.censuses.enter().await?;
+pub(super) async fn census(inspection: &Inspection) -> Result<WatchersResponse, Status> {
+    let _turn = inspection.censuses.enter().await?;
     let ask = |thread: &mut Thread| {
         let (sender, answer) = oneshot::channel();
         // A request that does not fit is dropped, which cancels its answer.
         drop(thread.try_send(sender));
         answer
     };
-    let answers: Vec<_> = context.inspect.member.threads.lock().iter_mut().map(ask).collect();
+    let answers: Vec<_> = inspection.threads.lock().iter_mut().map(ask).collect();
     let mut sums = Sums::new(ROWS_MAX);
     for answer in answers {
         sums.merge(&answer.await.or(Err(rpc::api::errors::TOO_MANY_REQUESTS))?);
@@ -48,18 +50,18 @@ pub(super) async fn census(context: &Context) -> Result<WatchersResponse, Status
 }
 
 /// Answers for this thread.
-pub(crate) async fn serve(context: &Context) {
+pub(crate) async fn serve(context: &Context, inspection: &Inspection, watches: &Watches) {
     let (thread, mut requests) = futures_channel::mpsc::channel(1);
-    context.inspect.member.threads.lock().push(thread);
+    inspection.threads.lock().push(thread);
     while let Ok(caller) = requests.recv().await {
         let (mut sums, mut after) = (Sums::new(ROWS_MAX), None);
         while !caller.is_canceled() {
             let before = after;
-            for (id, client, stream) in
-                context.watches.borrow().streams_after(before).take(STREAMS_PER_TURN)
+            for ClientStream { id, address, stats: stream } in
+                watches.streams_after(before, STREAMS_PER_TURN)
             {
                 sums.add(
-                    &client.remote().ip(),
+                    &address,
                     [1, stream.watchers, stream.stalled, stream.queued_bytes]
                         .map(|count| count as u64),
                 );

@@ -18,12 +18,12 @@ use rpc::api::status::Status;
 use rpc::budget::{Account, Reservation};
 
 use super::Ranged;
-use super::encode::{RECORD, RangeEnd};
-use super::message::{List, Message, Records};
-use super::pages::{self, PAGE_ROOM_BYTES, PageReader};
 use crate::admission::Permit;
 use crate::context::Context;
 use crate::into_status::IntoStatus;
+use crate::response::encode::{RECORD, RangeEnd};
+use crate::response::message::{List, Message, Records};
+use crate::response::pages::{self, PAGE_ROOM_BYTES, PageReader};
 
 /// The lists of a response are held whole up to so many bytes of records.
 const HELD_BYTES_MAX: usize = 12 << 20;

@@ -20,24 +20,24 @@ use rpc::budget::{Budget, FREE_BYTES, Reservation};
 use crate::admission::access::ReadRight;
 use crate::admission::{Permit, reserved, unavailable, validate};
 use crate::context::Context;
+use crate::into_status::IntoStatus;
+use crate::recording::noted;
+use crate::redact;
+use crate::requests::{log_request, op, request_of};
+use crate::response::encode::{self, Encode as _};
+use crate::slow_log::{self, Content, SlowApply};
+use crate::write::{
+    Entry, as_applied, check_space, has_members_before_3_7, is_before_3_7, propose,
+};
+
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection;
-use crate::inspect::noted;
-use crate::into_status::IntoStatus;
-use crate::kv::encode::Encode as _;
-use crate::slow_log::{self, Content, SlowApply};
-use crate::write::txn::{op, request_of};
-use crate::write::{
-    Entry, as_applied, check_space, has_members_before_3_7, is_before_3_7, log_request, propose,
-};
-use crate::{maintenance, redact};
 
-pub(crate) mod disk_gets;
-pub(crate) mod encode;
 mod large_response;
-mod message;
-pub(crate) mod pages;
 pub(crate) mod range_stream;
+
+/// How often a caller checks that waits for a physical compaction.
+const COMPACTION_POLL: Duration = Duration::from_millis(5);
 
 /// Serves a client's range.
 pub(crate) async fn range(
@@ -231,7 +231,7 @@ fn propose_call(
             Ok((revision, reply)) => {
                 let request =
                     || InternalRaftRequest::decode(entry.data.clone()).unwrap_or_default();
-                noted::applied(context, permit, (*revision, reply), request);
+                noted::applied(context, permit, *revision, reply, request);
                 if reply.is_complete() {
                     Ok(encode::reply(&context.header(*revision), reply))
                 } else {
@@ -298,7 +298,7 @@ async fn delete_parts(
     let entry = Entry::new(context, Some(permit), request_of(txn))?;
     let (revision, reply) = entry.apply(context, Some(permit)).await?;
     let logged = || log_request!(delete_range, whole.clone());
-    noted::applied(context, permit, (revision, &reply), logged);
+    noted::applied(context, permit, revision, &reply, logged);
     let Reply::Txn(txn) = reply else {
         unreachable!("a transaction is answered by one, not {reply:?}")
     };
@@ -449,7 +449,7 @@ pub(crate) async fn compact(
     let applied = propose(context, Some(permit), log_request!(compaction, request)).await?;
     let payload = encode::applied(context, applied);
     if let Some(revision) = physical {
-        maintenance::wait_for_compaction(context, revision).await?;
+        wait_for_compaction(context, revision).await?;
     }
     Ok(payload)
 }
@@ -494,4 +494,15 @@ fn is_serializable(request: &TxnRequest) -> bool {
             Some(request_op::Request::RequestRange(range)) => range.serializable,
             _ => false,
         })
+}
+
+/// Waits until the physical pass of the compaction at `revision` is durable here.
+async fn wait_for_compaction(context: &Context, revision: i64) -> Result<(), Status> {
+    while context.reader().finished_compaction() < revision {
+        if context.node.has_ended() {
+            return Err(errors::STOPPED);
+        }
+        context.sleep(COMPACTION_POLL).await;
+    }
+    Ok(())
 }

@@ -13,13 +13,13 @@ use rpc::api::status::Status;
 use rpc::api::streams::{Disconnected, ResponseStream};
 use rpc::budget::FREE_BYTES;
 
-use super::encode::held_list;
-use super::message::Message;
-use super::pages::{self, PAGE_ROOM_BYTES, PageReader};
 use crate::admission::access::ReadRight;
 use crate::admission::{Permit, reserved, validate};
 use crate::context::Context;
 use crate::into_status::IntoStatus;
+use crate::response::encode::held_list;
+use crate::response::message::Message;
+use crate::response::pages::{self, PAGE_ROOM_BYTES, PageReader};
 
 /// Pages of small records are joined up to this size.
 const CHUNK_BYTES_MIN: usize = 128 << 10;

@@ -18,20 +18,22 @@ use rpc::api::status::Status;
 use rpc::api::streams::{Disconnected, ResponseStream};
 use rpc::future::unless;
 
+use super::Recipes;
 use crate::admission::Permit;
 use crate::admission::subscriber::Subscriber;
 use crate::context::Context;
-use crate::recipes::{Session, acquire, first_of, if_created_at, prefix_of, subscriber_of};
-use crate::records::prefix_end;
-use crate::watch;
+use crate::recipes::{Session, acquire, first_of, if_created_at, subscriber_of};
+use crate::requests::{prefix_end, prefix_of};
+use crate::watch::{self, Watches};
 
 pub(crate) async fn campaign(
     context: &Rc<Context>,
+    recipes: &Recipes,
     permit: &Permit<'_>,
     request: CampaignRequest,
 ) -> Result<Payload, Status> {
     let CampaignRequest { name, lease, value } = request;
-    let session = Session { context, permit, name: &name, lease };
+    let session = Session { context, recipes, permit, name: &name, lease };
     let held = acquire(session, Some(value), errors::ELECTION_NOT_LEADER).await?;
     let leader = LeaderKey { name, key: held.key, rev: held.create_revision, lease: held.lease };
     let header = Some(context.header(held.entered_at));
@@ -78,6 +80,7 @@ pub(crate) async fn resign(
 /// Sends the current leader, then every change of it, then the next leader, until the client is gone or its user loses the right.
 pub(crate) async fn observe(
     context: &Rc<Context>,
+    recipes: &Recipes,
     permit: &Permit<'_>,
     request: LeaderRequest,
     out: &mut impl ResponseStream,
@@ -86,7 +89,7 @@ pub(crate) async fn observe(
     let current = current_leader(context, Some(permit), &request.name).await?;
     // The stream may last for days.
     permit.trail.end(None);
-    let leaders = send_leaders(context, &subscriber, &request.name, current, out);
+    let leaders = send_leaders(context, &recipes.watches, &subscriber, &request.name, current, out);
     match unless(leaders, subscriber.lost(context)).await.unwrap_or_else(Err) {
         // Authentication was enabled, and a client with a password can log in now.
         Err(status) if status == errors::USER_EMPTY => Err(errors::OPEN_NEW_STREAM),
@@ -96,6 +99,7 @@ pub(crate) async fn observe(
 
 async fn send_leaders(
     context: &Rc<Context>,
+    watches: &Rc<Watches>,
     subscriber: &Subscriber,
     name: &Bytes,
     mut current: (i64, Option<KeyValue>),
@@ -104,25 +108,25 @@ async fn send_leaders(
     loop {
         let (revision, leader) = match current {
             (revision, Some(leader)) => (revision, leader),
-            (revision, None) => first_leader(context, name, revision + 1, out).await?,
+            (revision, None) => first_leader(watches, name, revision + 1, out).await?,
         };
         let key = leader.key.clone();
         subscriber.permitted(context).await?;
         send_leader(context, revision, leader, out).await?;
-        observe_until_deleted(context, subscriber, key, revision + 1, out).await?;
+        observe_until_deleted(context, watches, subscriber, key, revision + 1, out).await?;
         current = current_leader(context, None, name).await?;
     }
 }
 
 /// Waits for the first key of an election that has none.
 async fn first_leader(
-    context: &Rc<Context>,
+    watches: &Rc<Watches>,
     name: &Bytes,
     from: i64,
     out: &mut impl ResponseStream,
 ) -> Result<(i64, KeyValue), Status> {
     let prefix = prefix_of(name);
-    let mut subscription = watch::subscribe(context, prefix.clone(), prefix_end(&prefix), from);
+    let mut subscription = watch::subscribe(watches, prefix.clone(), prefix_end(&prefix), from);
     loop {
         let events = unless(subscription.next(), out.gone()).await;
         let events = events.map_err(|()| errors::CANCELED)?.ok_or(errors::LOST_WATCHER)?;
@@ -136,12 +140,13 @@ async fn first_leader(
 
 async fn observe_until_deleted(
     context: &Rc<Context>,
+    watches: &Rc<Watches>,
     subscriber: &Subscriber,
     key: Bytes,
     from: i64,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
-    let mut subscription = watch::subscribe(context, key, Bytes::new(), from);
+    let mut subscription = watch::subscribe(watches, key, Bytes::new(), from);
     loop {
         let events = unless(subscription.next(), out.gone()).await;
         let events = events.map_err(|()| errors::CANCELED)?.ok_or(errors::LOST_WATCHER)?;

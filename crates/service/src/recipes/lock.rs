@@ -10,16 +10,17 @@ use rpc::api::status::Status;
 
 use crate::admission::Permit;
 use crate::context::Context;
-use crate::recipes::{Session, acquire, checked_key, propose_for_recipe};
-use crate::write::log_request;
+use crate::recipes::{Recipes, Session, acquire, checked_key, propose_for_recipe};
+use crate::requests::log_request;
 
 pub(crate) async fn lock(
     context: &Rc<Context>,
+    recipes: &Recipes,
     permit: &Permit<'_>,
     request: LockRequest,
 ) -> Result<Payload, Status> {
     let LockRequest { name, lease } = request;
-    let session = Session { context, permit, name: &name, lease };
+    let session = Session { context, recipes, permit, name: &name, lease };
     let held = acquire(session, None, errors::MUTEX_SESSION_EXPIRED).await?;
     Ok(Payload::of(&LockResponse { header: Some(context.header(held.first_at)), key: held.key }))
 }

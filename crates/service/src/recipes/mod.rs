@@ -33,19 +33,19 @@ use rpc::api::errors;
 use rpc::api::status::{Code, Status};
 use rpc::future::unless;
 
-pub(crate) use self::removal::Removals;
-use self::removal::{Created, QueueGuard, remove_late};
+use self::removal::{Created, QueueGuard, Removals, remove_late};
 use crate::admission::Permit;
 use crate::admission::access::ReadRight;
 use crate::admission::subscriber::{Permission, Subscriber};
 use crate::context::Context;
+use crate::into_status::IntoStatus as _;
+use crate::records::record_of;
+use crate::requests::{compare_revision, log_request, op, prefix_end, prefix_of, request_of};
+use crate::watch::{self, Watches};
+use crate::write::{Entry, propose};
+
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
-use crate::into_status::IntoStatus as _;
-use crate::records::{prefix_end, record_of};
-use crate::watch;
-use crate::write::txn::{compare_revision, op, request_of};
-use crate::write::{Entry, log_request, propose};
 
 pub(crate) mod election;
 pub(crate) mod lock;
@@ -55,6 +55,19 @@ mod removal;
 const DEFAULT_TTL: i64 = 60;
 /// Time between two attempts of a removal, or two checks whether a stall has ended.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// What the locks and elections of one thread need beside the context.
+#[derive(Debug)]
+pub(crate) struct Recipes {
+    watches: Rc<Watches>,
+    removals: Removals,
+}
+
+impl Recipes {
+    pub(crate) fn new(context: &Rc<Context>, watches: &Rc<Watches>) -> Self {
+        Self { watches: Rc::clone(watches), removals: Removals::new(context) }
+    }
+}
 
 /// The position of a session that is first in its queue.
 #[derive(Debug)]
@@ -86,6 +99,7 @@ struct QueuePosition {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Session<'a> {
     pub(crate) context: &'a Rc<Context>,
+    pub(crate) recipes: &'a Recipes,
     pub(crate) permit: &'a Permit<'a>,
     pub(crate) name: &'a Bytes,
     /// The lease that the session ends with, or 0: then it gets one.
@@ -100,13 +114,13 @@ pub(crate) async fn acquire(
     value: Option<Bytes>,
     lost: Status,
 ) -> Result<Acquired, Status> {
-    let Session { context, permit, name, lease } = session;
+    let Session { context, recipes, permit, name, lease } = session;
     // The wait may take longer than the caller's token is valid.
     let user = subscriber_of(context, permit, name).map_err(as_recipe_error)?;
     let (sender, entered) = oneshot::channel();
     let (delegated, call) = permit.delegate(context);
     let entering = enter(
-        Rc::clone(context),
+        recipes.removals.clone(),
         delegated,
         name.clone(),
         lease,
@@ -167,14 +181,15 @@ fn subscriber_of(
 
 /// Puts the session's key into the queue unless it is there.
 async fn enter(
-    context: Rc<Context>,
+    removals: Removals,
     permit: Permit<'static>,
     name: Bytes,
     lease: i64,
     value: Bytes,
 ) -> Result<QueuePosition, Status> {
+    let context = Rc::clone(&removals.context);
     let (lease, granted) = if lease == 0 {
-        let (lease, guard) = grant_for_waiter(&context, &permit).await?;
+        let (lease, guard) = grant_for_waiter(&removals, &permit).await?;
         (lease, Some(guard))
     } else {
         (lease, None)
@@ -193,7 +208,7 @@ async fn enter(
         Err(failure) => {
             // A lease of its own takes the key with it, and refuses a transaction that is applied later.
             if granted.is_none() && failure != Failure::Withdrawn {
-                removal::start(&context, remove_late(Rc::clone(&context), entry.id, key));
+                removals.start(remove_late(Rc::clone(&context), entry.id, key));
             }
             return Err(as_recipe_error(failure.into_status()));
         }
@@ -214,9 +229,10 @@ async fn enter(
     let guard = match (&former, granted) {
         (_, Some(granted)) => Some(granted),
         (Some(_), None) => None,
-        (None, None) => {
-            Some(QueueGuard::new(&context, Created::Key { key: key.clone(), revision: entered_at }))
-        }
+        (None, None) => Some(QueueGuard::new(
+            &removals,
+            Created::Key { key: key.clone(), revision: entered_at },
+        )),
     };
     let create_revision = former.map_or(entered_at, |kv| kv.create_revision);
     Ok(QueuePosition { key, create_revision, lease, entered_at, guard })
@@ -224,12 +240,13 @@ async fn enter(
 
 /// Grants a lease for a call that brings none; the guard revokes it, even if the grant's outcome is unknown.
 async fn grant_for_waiter(
-    context: &Rc<Context>,
+    removals: &Removals,
     permit: &Permit<'_>,
 ) -> Result<(i64, QueueGuard), Status> {
+    let context = &removals.context;
     loop {
         let id = crate::lease::generate_id(context);
-        let guard = QueueGuard::new(context, Created::Lease(id));
+        let guard = QueueGuard::new(removals, Created::Lease(id));
         let grant = log_request!(lease_grant, LeaseGrantRequest { ttl: DEFAULT_TTL, id });
         match propose(context, Some(permit), grant).await {
             // That lease belongs to another client.
@@ -246,7 +263,7 @@ async fn wait_until_first(
     user: &Subscriber,
     position: &QueuePosition,
 ) -> Result<Option<(i64, KeyValue)>, Status> {
-    let Session { context, permit, name, .. } = session;
+    let Session { context, recipes, permit, name, .. } = session;
     let prefix = prefix_of(name);
     let own = RangeRequest { key: position.key.clone(), ..RangeRequest::default() };
     let older = RangeRequest {
@@ -283,7 +300,7 @@ async fn wait_until_first(
         };
         let Some(older) = older else { return Ok(Some((revision, own))) };
         permit.trail.waits();
-        let deleted = watch::wait_for_delete(context, older.key, revision + 1);
+        let deleted = watch::wait_for_delete(&recipes.watches, older.key, revision + 1);
         unless(deleted, user.lost(context)).await.map_err(as_recipe_error)??;
     }
 }
@@ -365,11 +382,6 @@ fn as_recipe_error(status: Status) -> Status {
 /// An empty key is refused before it reaches the log.
 pub(crate) fn checked_key(key: Bytes) -> Result<Bytes, Status> {
     if key.is_empty() { Err(as_recipe_error(errors::EMPTY_KEY)) } else { Ok(key) }
-}
-
-/// What the keys of queue `name` begin with.
-pub(crate) fn prefix_of(name: &Bytes) -> Bytes {
-    [name, &b"/"[..]].concat().into()
 }
 
 fn first_record(response: Option<(i64, Reply)>) -> Result<Option<KeyValue>, Status> {

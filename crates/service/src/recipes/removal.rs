@@ -6,6 +6,7 @@
 //! etcd does not write the key again. While a peer may be an etcd, a key is therefore removed only when etcd would remove it:
 //! by one attempt, for a call that was waiting. Unlike that of etcd, the attempt spares a key that has become the first.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -18,18 +19,22 @@ use proto::etcdserverpb::{
 
 use super::RETRY_PAUSE;
 use crate::context::Context;
+use crate::requests::{compare_revision, delete, log_request, op, prefix_end, request_of};
+use crate::write::Entry;
+
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
-use crate::records::prefix_end;
-use crate::write::txn::{compare_revision, delete, op, request_of};
-use crate::write::{Entry, log_request};
 
 /// Removals of one serving thread that may wait for their outcome. Further keys stay until their leases end.
 const REMOVALS_MAX: usize = 4096;
 
-/// The removals of one thread that are in progress: each holds a clone.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Removals(Rc<()>);
+/// Starts the removals of one thread.
+#[derive(Debug, Clone)]
+pub(super) struct Removals {
+    pub(super) context: Rc<Context>,
+    /// How many have not ended.
+    in_progress: Rc<Cell<usize>>,
+}
 
 /// What a call has created.
 #[derive(Debug)]
@@ -43,15 +48,15 @@ pub(super) enum Created {
 /// Removes what a call has created, unless the call succeeds.
 #[derive(Debug)]
 pub(super) struct QueueGuard {
-    context: Rc<Context>,
+    removals: Removals,
     created: Option<Created>,
     /// The prefix of the queue, once the call waits in it.
     pub(super) waits_in: Option<Bytes>,
 }
 
 impl QueueGuard {
-    pub(super) fn new(context: &Rc<Context>, created: Created) -> Self {
-        Self { context: Rc::clone(context), created: Some(created), waits_in: None }
+    pub(super) fn new(removals: &Removals, created: Created) -> Self {
+        Self { removals: removals.clone(), created: Some(created), waits_in: None }
     }
 
     /// Keeps what the call has created.
@@ -63,22 +68,32 @@ impl QueueGuard {
 impl Drop for QueueGuard {
     fn drop(&mut self) {
         if let Some(created) = self.created.take() {
-            start(&self.context, remove(Rc::clone(&self.context), created, self.waits_in.take()));
+            let context = Rc::clone(&self.removals.context);
+            self.removals.start(remove(context, created, self.waits_in.take()));
         }
     }
 }
 
-/// Runs a removal after the end of its call.
-pub(super) fn start(context: &Context, removal: impl Future<Output = ()> + 'static) {
-    if Rc::strong_count(&context.removals.0) > REMOVALS_MAX {
-        tracing::warn!("too many waiters' keys are to be removed: one stays until its lease ends");
-        return;
+impl Removals {
+    pub(super) fn new(context: &Rc<Context>) -> Self {
+        Self { context: Rc::clone(context), in_progress: Rc::default() }
     }
-    let in_progress = context.removals.clone();
-    context.runtime.spawn(Box::pin(async move {
-        removal.await;
-        drop(in_progress);
-    }));
+
+    /// Runs a removal after the end of its call.
+    pub(super) fn start(&self, removal: impl Future<Output = ()> + 'static) {
+        if self.in_progress.get() == REMOVALS_MAX {
+            tracing::warn!(
+                "too many waiters' keys are to be removed: one stays until its lease ends"
+            );
+            return;
+        }
+        let in_progress = Rc::clone(&self.in_progress);
+        in_progress.update(|count| count + 1);
+        self.context.runtime.spawn(Box::pin(async move {
+            removal.await;
+            in_progress.update(|count| count - 1);
+        }));
+    }
 }
 
 /// Removes the key that request `id` has created or is still going to create.

@@ -9,10 +9,10 @@ use super::error::Error;
 use super::path::Path;
 use super::tree::Tree;
 use crate::admission::Permit;
-use crate::auth::v2::accounts::GUEST;
-use crate::auth::v2::login::{Identity, identify};
-use crate::auth::v2::store::Store;
 use crate::context::Context;
+use crate::v2_users::accounts::GUEST;
+use crate::v2_users::login::{Identity, identify};
+use crate::v2_users::store::Store;
 
 /// What the rights to a node depend on besides its path.
 #[derive(Debug, Clone, Copy, Default)]
@@ -46,7 +46,7 @@ impl Access {
             // It may be enabled by now, at a member that is ahead.
             return Ok(store.into_unchanged());
         }
-        let roles = match identify(&store, &self.permit).await? {
+        let roles = match identify(&store, self.permit.applicant()).await? {
             Identity::User(user) => user.roles.unwrap_or_default(),
             Identity::Guest => vec![GUEST.to_owned()],
             Identity::Invalid => Vec::new(),

@@ -7,11 +7,12 @@ use machine::schema::go_json;
 use serde::de::DeserializeOwned;
 
 use super::tree::Tree;
-use crate::auth::v2::Refusal;
-use crate::auth::v2::accounts::{ROOT, Role, User};
-use crate::auth::v2::store::{Kind, Store, decode};
 use crate::context::Context;
-use crate::records::{prefix_end, record_of};
+use crate::records::record_of;
+use crate::requests::prefix_end;
+use crate::v2_users::Refusal;
+use crate::v2_users::accounts::{ROOT, Role, User};
+use crate::v2_users::store::{Kind, Store, decode};
 
 /// What users and roles may take in a response.
 pub(super) const TEXT_BYTES_MAX: usize = 1 << 20;

@@ -20,15 +20,14 @@ use super::memory::hold_request;
 use super::transact::transact;
 use crate::admission::Permit;
 use crate::admission::counted::{Counted, counted};
-use crate::audit::subject;
-use crate::auth::password;
-use crate::auth::v2::Refusal;
-use crate::auth::v2::accounts::{GUEST, Password, ROOT, Role, User, is_empty};
-use crate::auth::v2::login::is_root;
-use crate::auth::v2::store::{self, Kind, Store};
-use crate::cluster;
 use crate::context::Context;
+use crate::trail::subject;
+use crate::v2_users::accounts::{GUEST, Password, ROOT, Role, User, is_empty};
+use crate::v2_users::login::is_root;
+use crate::v2_users::store::{self, Kind, Store};
+use crate::v2_users::{Refusal, describe};
 use crate::write::is_full;
+use crate::{cluster, password};
 
 /// Roles of one user. Each request of the user may read all of them.
 const ROLES_MAX: usize = 256;
@@ -66,8 +65,8 @@ impl Auth {
     /// Returns the users and roles to an administrator.
     async fn open(&self) -> Result<Store<'_>, Refusal> {
         let store = Store::current(&self.context).await?;
-        let is_allowed =
-            !store.is_closed() && (!store.is_enabled || is_root(&store, &self.permit).await?);
+        let is_allowed = !store.is_closed()
+            && (!store.is_enabled || is_root(&store, self.permit.applicant()).await?);
         if is_allowed { Ok(store) } else { Err(errors::PERMISSION_DENIED.into()) }
     }
 
@@ -139,7 +138,7 @@ impl Auth {
             let (user, is_new) = with_user(store, &given).await?;
             // The response does not call a user new that is created with roles.
             let is_created = is_new || !is_empty(&given.roles);
-            self.permit.trail.v2_change(|| subject::v2_user(&given, is_created));
+            self.permit.trail.v2_change(|| describe::user(&given, is_created));
             let adds_roles = !is_empty(&given.roles) || !is_empty(&given.grant);
             if adds_roles && user.roles.iter().flatten().count() > ROLES_MAX {
                 return Err(Refusal::auth(
@@ -196,7 +195,7 @@ impl Auth {
         }
         self.change(async |store| {
             let (role, is_new) = with_role(store, &given).await?;
-            self.permit.trail.v2_change(|| subject::v2_role(&given, is_new));
+            self.permit.trail.v2_change(|| describe::role(&given, is_new));
             let ops = vec![store::write(Kind::Roles, name, &role)];
             Ok(Composed { ops, enables: None, is_new, text: text_of(&role)? })
         })

@@ -13,7 +13,6 @@ use rpc::budget::Account;
 
 use super::access::Access;
 use super::error::{Error, ErrorCode};
-use super::history;
 use super::leases::{self, Expiration, SHORT_TTL, revoke_after};
 use super::memory::hold_request;
 use super::node::{Action, Event, Node};
@@ -22,12 +21,14 @@ use super::path::Path;
 use super::plan::{self, Plan, Written, compose};
 use super::transact::{Applied, transact};
 use super::tree::Tree;
+use super::{Local, history};
 use crate::admission::counted::{Counted, counted};
 use crate::context::Context;
-#[cfg(feature = "planted-faults")]
-use crate::fault_injection::{Planted, is_planted};
 use crate::records::record_of;
 use crate::write::is_full;
+
+#[cfg(feature = "planted-faults")]
+use crate::fault_injection::{Planted, is_planted};
 
 /// Copies of a value in memory until it is applied: in the request, in the transaction, and in the log entry.
 const COPIES: usize = 3;
@@ -40,6 +41,7 @@ type Changed = Result<Counted<Event>, Error>;
 /// A change in progress.
 struct Writer {
     context: Rc<Context>,
+    local: Rc<Local>,
     access: Access,
     change: Change,
     /// Whether the response has the nodes.
@@ -54,6 +56,7 @@ struct Writer {
 /// Carries out a change. A request is refused only by a state that is at least as new as the request.
 pub(super) async fn change(
     context: &Rc<Context>,
+    local: &Rc<Local>,
     access: Access,
     change: Change,
     has_nodes: bool,
@@ -69,7 +72,16 @@ pub(super) async fn change(
     let access = Access { permit: Rc::new(permit), scope: access.scope };
     let context = Rc::clone(context);
     let runtime = Rc::clone(&context.runtime);
-    let writer = Writer { context, access, change, has_nodes, client, expiration, is_lease_used };
+    let writer = Writer {
+        context,
+        local: Rc::clone(local),
+        access,
+        change,
+        has_nodes,
+        client,
+        expiration,
+        is_lease_used,
+    };
     // A task of its own continues if the client goes away, and revokes the leases that are of no use.
     runtime.spawn(Box::pin(async move {
         writer.run().await;
@@ -147,7 +159,7 @@ impl Writer {
         counted(&self.access.permit, async || {
             let tree = Tree::current(&self.context);
             let unchanged = self.access.check(&tree, &self.change.path, true).await?;
-            let mut plan = compose(&tree, &self.change, conflicts).await?;
+            let mut plan = compose(&tree, &self.change, &self.local.last_name, conflicts).await?;
             plan.compare.extend(unchanged);
             // A refresh holds the former value, and a deep path the keys of its directories.
             let bytes = COPIES * plan.bytes().saturating_sub(own);

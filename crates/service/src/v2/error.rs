@@ -3,7 +3,7 @@
 use rpc::api::status::Status;
 use rpc::budget::{Budget, FREE_BYTES, Reservation};
 
-use crate::auth::v2::Refusal;
+use crate::v2_users::Refusal;
 
 /// What one byte can take in JSON.
 const ESCAPED_BYTES_MAX: usize = 6;

@@ -14,31 +14,32 @@ use super::leases::revoke_overdue;
 use super::path::{Area, Path};
 use super::tree::Tree;
 use crate::context::Context;
-use crate::watch::subscribe;
+use crate::watch::{Watches, subscribe};
 
 /// How long members other than the leader give it to delete directories, and the time between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs for as long as the member serves the v2 API.
-pub(crate) async fn run(context: &Rc<Context>) {
+pub(crate) async fn run(context: &Rc<Context>, watches: &Rc<Watches>) {
     // Neither of them ends.
-    let (Ok(()) | Err(())) = unless(delete_directories(context), revoke_overdue(context)).await;
+    let (Ok(()) | Err(())) =
+        unless(delete_directories(context, watches), revoke_overdue(context)).await;
 }
 
-async fn delete_directories(context: &Rc<Context>) {
+async fn delete_directories(context: &Rc<Context>, watches: &Rc<Watches>) {
     loop {
-        if let Err(error) = watch_timers(context).await {
+        if let Err(error) = watch_timers(context, watches).await {
             tracing::debug!(?error, "cannot delete expired directories now");
         }
         context.sleep(PAUSE).await;
     }
 }
 
-async fn watch_timers(context: &Rc<Context>) -> Result<(), Error> {
+async fn watch_timers(context: &Rc<Context>, watches: &Rc<Watches>) -> Result<(), Error> {
     let tree = Tree::current(context);
     let all = |area: Area| area.subtree(&Path::default());
     let (start, end) = all(Area::Timers);
-    let mut timers = subscribe(context, start, end, tree.revision + 1);
+    let mut timers = subscribe(watches, start, end, tree.revision + 1);
     // Those that ended while no member looked.
     let (start, end) = all(Area::Expiring);
     let mut ended = Vec::new();

@@ -13,8 +13,10 @@ use proto::etcdserverpb::{AlarmType, CompactionRequest};
 use rpc::api::errors;
 use rpc::api::status::Status;
 
-use crate::context::{Context, HistoryBound};
-use crate::write::{clear_alarm, log_request, propose};
+use crate::context::Context;
+use crate::options::HistoryBound;
+use crate::requests::log_request;
+use crate::write::{clear_alarm, propose};
 
 /// Time between two looks at the size of the store.
 const INTERVAL: Duration = Duration::from_millis(250);

@@ -18,7 +18,8 @@ use crate::admission::{Permit, reserved};
 use crate::context::Context;
 use crate::lease;
 use crate::records::record_of;
-use crate::write::{log_request, propose};
+use crate::requests::log_request;
+use crate::write::propose;
 
 /// The longest TTL after which the member that has written a node ends it.
 pub(super) const SHORT_TTL: Duration = Duration::from_secs(10);

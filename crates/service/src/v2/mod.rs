@@ -23,8 +23,22 @@ mod transact;
 mod tree;
 mod watcher;
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
+
+use rpc::api::errors;
+
+use crate::admission::Permit;
+use crate::admission::counted::counted;
+use crate::audit;
+use crate::context::Context;
+use crate::recording::count::{Measured, count};
+use crate::recording::noted;
+use crate::watch::Watches;
+use access::Access;
+use progress::Progress;
+use tree::Tree;
 
 pub use crate::admission::counted::Counted;
 pub use access::Scope;
@@ -34,39 +48,49 @@ pub use import::{account_record, node_records};
 pub use node::{Action, Event, Node};
 pub use operation::{Change, Content, Expected, Operation};
 pub use path::Path;
-pub(crate) use progress::Progress;
 pub use tree::List;
 pub use watcher::Watcher;
 
-use rpc::api::errors;
-
-use crate::admission::Permit;
-use crate::admission::counted::counted;
 pub use crate::admission::reserved::{has_lease_prefix, lease_id};
-use crate::audit;
-pub use crate::auth::v2::Refusal;
-pub use crate::auth::v2::login::basic_token;
-use crate::context::Context;
-use crate::inspect::count::{Measured, count};
-use crate::inspect::noted;
-use access::Access;
-use tree::Tree;
+pub use crate::v2_users::Refusal;
+pub use crate::v2_users::login::basic_token;
+
+/// What the v2 API keeps on one thread.
+#[derive(Debug)]
+pub(crate) struct Local {
+    watches: Rc<Watches>,
+    /// The highest name that this thread has proposed for a node in order.
+    last_name: Cell<i64>,
+    pub(crate) progress: Rc<Progress>,
+}
+
+impl Local {
+    pub(crate) fn new(watches: &Rc<Watches>) -> Rc<Self> {
+        let watches = Rc::clone(watches);
+        Rc::new(Self { watches, last_name: Cell::default(), progress: Rc::default() })
+    }
+}
 
 /// The v2 API for one admitted request.
 #[derive(Debug, Clone)]
 pub struct Api {
     context: Rc<Context>,
+    local: Rc<Local>,
     permit: Rc<Permit<'static>>,
 }
 
 impl Api {
-    pub(crate) fn new(context: &Rc<Context>, permit: Permit<'static>) -> Self {
-        Self { context: Rc::clone(context), permit: Rc::new(permit) }
+    pub(crate) fn new(context: &Rc<Context>, local: &Rc<Local>, permit: Permit<'static>) -> Self {
+        Self { context: Rc::clone(context), local: Rc::clone(local), permit: Rc::new(permit) }
     }
 
     /// Returns the files and directories.
     pub fn nodes(self, scope: Scope) -> Nodes {
-        Nodes { context: self.context, access: Access { permit: self.permit, scope } }
+        Nodes {
+            context: self.context,
+            local: self.local,
+            access: Access { permit: self.permit, scope },
+        }
     }
 
     /// Returns what administrators manage.
@@ -79,6 +103,7 @@ impl Api {
 #[derive(Debug)]
 pub struct Nodes {
     context: Rc<Context>,
+    local: Rc<Local>,
     access: Access,
 }
 
@@ -141,7 +166,9 @@ impl Nodes {
             _ => ("v2 set", audit::Access::Put),
         };
         self.access.permit.trail.v2_node(method, access, path.as_str());
-        let changed = change::change(&self.context, self.access.clone(), change, has_nodes).await;
+        let changed =
+            change::change(&self.context, &self.local, self.access.clone(), change, has_nodes)
+                .await;
         self.count(action, changed.is_ok());
         self.count_load("v2 change", &path, received, changed.is_ok().then_some(0));
         if is_recursive && changed.as_ref().is_ok_and(|event| event.value.node.is_directory) {
@@ -159,7 +186,7 @@ impl Nodes {
         self.access.permit.trail.v2_node("v2 wait", audit::Access::Read, path.as_str());
         self.access.check_watch(&self.context, &path).await?;
         self.count_load("v2 wait", &path, 0, Some(0));
-        Watcher::new(&self.context, self.access, path, from)
+        Watcher::new(&self.context, &self.local.watches, self.access, path, from)
     }
 
     /// Only values count as bytes: the transport makes the rest. A call that has failed has `sent` none.

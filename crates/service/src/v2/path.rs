@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use super::error::{Error, ErrorCode};
-use crate::records::prefix_end;
+use crate::requests::prefix_end;
 
 /// The last deletion. Like all keys of the v2 API it begins with [`crate::admission::reserved::RESERVED`].
 pub(super) const DELETION: &[u8] = b"\0v2d";

@@ -1,5 +1,7 @@
 //! The transaction for each operation: what it compares, and what it writes.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use prost::Message as _;
 use proto::etcdserverpb::{Compare, RequestOp, compare};
@@ -12,9 +14,10 @@ use super::node::{Action, Node, Stored, missing_directory};
 use super::operation::{Change, Content, Expected, Operation};
 use super::path::{Area, DELETION, LAST_NAME, Path};
 use super::tree::{Tree, below};
+use crate::requests::{compare_revision, delete, put};
+
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
-use crate::write::txn::{compare_revision, delete, put};
 
 /// The transaction for a change.
 #[derive(Debug)]
@@ -34,7 +37,12 @@ pub(super) struct Written {
 }
 
 /// Composes the transaction for a change, or says why there is none. `conflicts` is the number of earlier ones that had no effect.
-pub(super) async fn compose(tree: &Tree, change: &Change, conflicts: u32) -> Result<Plan, Error> {
+pub(super) async fn compose(
+    tree: &Tree,
+    change: &Change,
+    last_name: &Cell<i64>,
+    conflicts: u32,
+) -> Result<Plan, Error> {
     let Change { path, operation, .. } = change;
     if path.is_root() && !matches!(operation, Operation::Append(_) | Operation::CompareAndDelete(_))
     {
@@ -46,7 +54,7 @@ pub(super) async fn compose(tree: &Tree, change: &Change, conflicts: u32) -> Res
             Some(_) => Err(tree.error(ErrorCode::KeyExists, path.as_str())),
             None => create(tree, path, content, Action::Create).await,
         },
-        Operation::Append(content) => append(tree, path, content, conflicts).await,
+        Operation::Append(content) => append(tree, path, content, last_name, conflicts).await,
         Operation::Update(value) => {
             let node = tree.get(path).await?;
             if node.is_directory && !value.is_empty() {
@@ -149,13 +157,13 @@ async fn append(
     tree: &Tree,
     directory: &Path,
     content: &Content,
+    proposed: &Cell<i64>,
     conflicts: u32,
 ) -> Result<Plan, Error> {
     let key = Bytes::from_static(LAST_NAME);
     let last = tree.range(key.clone(), Bytes::new(), 1).await?.pop();
     let last_number = last.as_ref().map(number_of).transpose()?.unwrap_or(0);
     // What this thread has in the log, but not applied yet, has names, too.
-    let proposed = &tree.context.last_v2_name;
     // A follower sees names later than the leader. It has to skip those that it cannot know yet, or it would always come too late.
     let step = 4_i64.pow(conflicts.min(10));
     let number = (tree.revision.max(last_number) + step).max(proposed.get() + 1);

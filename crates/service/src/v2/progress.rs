@@ -10,8 +10,8 @@ use std::time::Duration;
 use proto::etcdserverpb::TxnRequest;
 
 use crate::context::Context;
+use crate::requests::request_of;
 use crate::write::propose;
-use crate::write::txn::request_of;
 
 const DELAY: Duration = Duration::from_millis(500);
 

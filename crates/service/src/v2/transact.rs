@@ -6,10 +6,10 @@ use rpc::api::errors;
 use rpc::api::status::Status;
 
 use crate::admission::Permit;
-use crate::auth::v2::store::Store;
 use crate::context::Context;
 use crate::into_status::IntoStatus;
-use crate::write::txn::request_of;
+use crate::requests::request_of;
+use crate::v2_users::store::Store;
 use crate::write::{Entry, check_space};
 
 /// A transaction whose comparisons held.

@@ -15,8 +15,8 @@ use crate::admission::Permit;
 use crate::admission::counted::{Counted, counted};
 use crate::context::Context;
 use crate::into_status::IntoStatus;
-use crate::kv::pages::PageReader;
 use crate::records::{self, record_of};
+use crate::response::pages::PageReader;
 
 /// The nodes as of one revision.
 #[derive(Debug, Clone)]

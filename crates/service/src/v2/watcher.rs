@@ -23,9 +23,10 @@ use super::path::{Area, DELETION, Path};
 use super::tree::Tree;
 use crate::admission::counted::{Counted, counted};
 use crate::context::Context;
+use crate::watch::{Subscription, Watches, subscribe};
+
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
-use crate::watch::{Subscription, subscribe};
 
 /// The changes of a node, or of all nodes in a directory.
 #[derive(Debug)]
@@ -57,6 +58,7 @@ impl Watcher {
     /// Watches a node, or all nodes below it, too, from an index on; 0 stands for the next one.
     pub(super) fn new(
         context: &Rc<Context>,
+        watches: &Rc<Watches>,
         access: Access,
         path: Path,
         from: i64,
@@ -74,7 +76,7 @@ impl Watcher {
         } else {
             Area::Nodes.node_range(&path)
         };
-        let subscription = subscribe(context, start, end, from);
+        let subscription = subscribe(watches, start, end, from);
         subscription.assign(access.permit.client());
         context.thread_stats().v2.watchers.fetch_add(1, Ordering::Relaxed);
         let (changes, ready) = (VecDeque::new(), VecDeque::new());
@@ -98,7 +100,7 @@ impl Watcher {
                 return Ok(Some(event));
             }
             let context = Rc::clone(&self.context);
-            match unless(self.next_changes(), context.auth.changed.next()).await {
+            match unless(self.next_changes(), context.credentials.changed.next()).await {
                 Ok(Some(changes)) => self.changes = changes.into(),
                 Ok(None) => return Ok(None),
                 Err(()) => Box::pin(self.access.check_watch(&self.context, &self.path)).await?,

@@ -3,8 +3,10 @@
 //! The hub is fed with the node's event batches ([`crate::Services::deliver`]) and wakes the streams that have something to send.
 //! History for watchers that lag behind is read on blocking threads, one piece at a time.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::net::IpAddr;
 use std::ops::Bound;
 use std::pin::pin;
 use std::rc::Rc;
@@ -29,18 +31,19 @@ use rpc::pressure::Level;
 
 use crate::admission::require_leader::leader_lost;
 use crate::admission::{Permit, reserved};
-use crate::context::{Context, Options};
+use crate::context::Context;
+use crate::recording::count::{Measured, count};
+use progress::Progress;
+use rights::{Rights, V2Sight, is_of_v2, recheck};
+
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
-use crate::inspect::count::{Measured, count};
 
 mod long;
 mod progress;
 mod rights;
 
-use progress::Progress;
 pub(crate) use rights::recheck_paused;
-use rights::{Rights, V2Sight, is_of_v2, recheck};
 
 /// Added to `--max-request-bytes` before a response is split, if the watcher allows it.
 const FRAGMENT_MARGIN_BYTES: usize = 512 << 10;
@@ -53,9 +56,23 @@ const CREATION_PAUSE: Duration = Duration::from_millis(200);
 /// Bytes of responses that are sent together.
 const TURN_BYTES: usize = 64 << 10;
 
-/// The thread's watch hub and the streams that wait for it.
+/// The watches of one thread.
 #[derive(Debug)]
 pub(crate) struct Watches {
+    context: Rc<Context>,
+    state: RefCell<State>,
+}
+
+/// A client's stream, as the Inspect service counts it.
+pub(crate) struct ClientStream {
+    pub(crate) id: StreamId,
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) stats: StreamStats,
+}
+
+/// The hub and the streams that wait for it.
+#[derive(Debug)]
+struct State {
     hub: Hub,
     reader: Reader,
     /// Open streams, with a waker if the stream's task waits for responses.
@@ -68,28 +85,33 @@ pub(crate) struct Watches {
 
 impl Watches {
     /// Creates a hub at the store's current revision.
-    pub(crate) fn new(reader: Reader, options: &Options) -> Self {
-        let hub = Hub::new(options.watch.clone(), reader.revision());
-        Self {
-            hub,
+    pub(crate) fn new(context: &Rc<Context>) -> Rc<Self> {
+        let reader = context.reader().clone();
+        let state = State {
+            hub: Hub::new(context.options.watch.clone(), reader.revision()),
             reader,
             streams: BTreeMap::new(),
             clients: BTreeMap::new(),
             ready: Vec::new(),
             rights: Rights::default(),
-        }
+        };
+        Rc::new(Self { context: Rc::clone(context), state: RefCell::new(state) })
     }
 
-    /// Returns the streams of clients, in the order of their ids.
-    pub(crate) fn streams_after(
-        &self,
-        after: Option<StreamId>,
-    ) -> impl Iterator<Item = (StreamId, &Client, StreamStats)> {
-        let rest =
-            self.clients.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
-        rest.map(|(id, client)| (*id, client, self.hub.stream_stats(*id)))
+    /// Returns up to `count` streams of clients, in the order of their ids.
+    pub(crate) fn streams_after(&self, after: Option<StreamId>, count: usize) -> Vec<ClientStream> {
+        let State { clients, hub, .. } = &*self.state.borrow();
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let describe = |(&id, client): (_, &Client)| ClientStream {
+            id,
+            address: client.remote().ip(),
+            stats: hub.stream_stats(id),
+        };
+        clients.range((start, Bound::Unbounded)).take(count).map(describe).collect()
     }
+}
 
+impl State {
     /// Wakes the streams that have something to send.
     fn wake_ready(&mut self) {
         self.hub.take_ready(&mut self.ready);
@@ -102,10 +124,10 @@ impl Watches {
 }
 
 /// Adds event batches. With `has_gap`, more were dropped after them.
-pub(crate) fn publish(context: &Rc<Context>, batches: &[Arc<EventBatch>], has_gap: bool) {
-    recheck_before_events(context);
+pub(crate) fn publish(watches: &Rc<Watches>, batches: &[Arc<EventBatch>], has_gap: bool) {
+    recheck_before_events(watches);
     {
-        let Watches { hub, reader, .. } = &mut *context.watches.borrow_mut();
+        let State { hub, reader, .. } = &mut *watches.state.borrow_mut();
         for batch in batches {
             hub.publish(batch, reader);
         }
@@ -113,33 +135,34 @@ pub(crate) fn publish(context: &Rc<Context>, batches: &[Arc<EventBatch>], has_ga
             hub.restored(reader.revision());
         }
     }
-    pump(context);
+    pump(watches);
 }
 
 /// Events that are about to be queued may be from after a revocation.
-fn recheck_before_events(context: &Rc<Context>) {
+fn recheck_before_events(watches: &Rc<Watches>) {
     #[cfg(feature = "planted-faults")]
     if is_planted(Planted::LateRevocation) {
         return;
     }
-    recheck(context);
+    recheck(watches);
 }
 
 /// Updates the stats of the thread's hub.
-fn note_stats(context: &Context, watches: &Watches) {
-    *context.thread_stats().watch.hub.lock() = watches.hub.stats();
+fn note_stats(context: &Context, state: &State) {
+    *context.thread_stats().watch.hub.lock() = state.hub.stats();
 }
 
 /// Continues after a change of the hub: wakes streams, starts the next read of history.
-pub(crate) fn pump(context: &Rc<Context>) {
+pub(crate) fn pump(watches: &Rc<Watches>) {
+    let context = &watches.context;
     let catch_up = {
-        let mut watches = context.watches.borrow_mut();
-        watches.wake_ready();
-        note_stats(context, &watches);
-        watches.hub.next_catch_up()
+        let mut state = watches.state.borrow_mut();
+        state.wake_ready();
+        note_stats(context, &state);
+        state.hub.next_catch_up()
     };
     if let Some(catch_up) = catch_up {
-        context.runtime.spawn(Box::pin(read_history(Rc::clone(context), catch_up)));
+        context.runtime.spawn(Box::pin(read_history(Rc::clone(watches), catch_up)));
     }
 }
 
@@ -150,8 +173,9 @@ async fn wait_for_memory(context: &Context) {
     }
 }
 
-async fn read_history(context: Rc<Context>, catch_up: CatchUp) {
-    wait_for_memory(&context).await;
+async fn read_history(watches: Rc<Watches>, catch_up: CatchUp) {
+    let context = &watches.context;
+    wait_for_memory(context).await;
     let reader = context.reader().clone();
     let read = {
         let reader = reader.clone();
@@ -159,13 +183,13 @@ async fn read_history(context: Rc<Context>, catch_up: CatchUp) {
     };
     // Fails only while the process is ending.
     let Ok(done) = context.workers.short.run(read).await else { return };
-    recheck_before_events(&context);
-    let finished = context.watches.borrow_mut().hub.finish_catch_up(done, &reader);
+    recheck_before_events(&watches);
+    let finished = watches.state.borrow_mut().hub.finish_catch_up(done, &reader);
     if let Err(fault) = finished {
         context.read_fault(&fault);
         context.sleep(RETRY_PAUSE).await;
     }
-    pump(&context);
+    pump(&watches);
 }
 
 /// What a watch stream does next.
@@ -183,14 +207,15 @@ enum Turn {
 
 /// Serves one watch stream until its client is gone. It does not end when the client has finished sending.
 pub(crate) async fn serve(
-    context: &Rc<Context>,
+    watches: &Rc<Watches>,
     permit: &Permit<'_>,
     mut requests: impl RequestStream,
     out: &mut impl ResponseStream,
 ) -> Result<(), Status> {
-    let stream = OpenStream::new(context);
+    let context = &watches.context;
+    let stream = OpenStream::new(watches);
     stream.assign(permit.client());
-    context.watches.borrow_mut().rights.open(stream.id);
+    watches.state.borrow_mut().rights.open(stream.id);
     let mut has_requests = true;
     let mut progress = Progress::new(context, permit.caller());
     let mut leader_lost = pin!(leader_lost(context, permit.caller()));
@@ -264,60 +289,66 @@ fn end_of_broken(context: &Context, broken: Status) -> Status {
 
 /// Watches a key or range for the member itself, from a revision on. A revision is delivered at once, a long deletion only in part ([`Hub::subscribe`]).
 pub(crate) fn subscribe(
-    context: &Rc<Context>,
+    watches: &Rc<Watches>,
     key: Bytes,
     range_end: Bytes,
     start_revision: i64,
 ) -> Subscription {
-    let stream = OpenStream::new(context);
+    let stream = OpenStream::new(watches);
     let request =
         WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
-    stream.change(|watches, id| watches.hub.subscribe(id, &request, &watches.reader));
+    stream.change(|state, id| state.hub.subscribe(id, &request, &state.reader));
     Subscription { stream }
 }
 
 /// A stream of the hub; dropping it cancels its watchers.
 #[derive(Debug)]
 struct OpenStream {
-    context: Rc<Context>,
+    watches: Rc<Watches>,
     id: StreamId,
 }
 
 impl OpenStream {
-    fn new(context: &Rc<Context>) -> Self {
-        let mut watches = context.watches.borrow_mut();
-        if watches.streams.is_empty() {
+    fn new(watches: &Rc<Watches>) -> Self {
+        let context = &watches.context;
+        let mut state = watches.state.borrow_mut();
+        if state.streams.is_empty() {
             context.runtime.deliver_events(true);
-            let revision = watches.reader.revision();
-            watches.hub.restored(revision);
+            let revision = state.reader.revision();
+            state.hub.restored(revision);
         }
-        let id = watches.hub.open_stream();
-        watches.streams.insert(id, None);
-        note_stats(context, &watches);
-        Self { context: Rc::clone(context), id }
+        let id = state.hub.open_stream();
+        state.streams.insert(id, None);
+        note_stats(context, &state);
+        Self { watches: Rc::clone(watches), id }
     }
 
     fn assign(&self, client: &Client) {
-        self.context.watches.borrow_mut().clients.insert(self.id, client.clone());
+        self.watches.state.borrow_mut().clients.insert(self.id, client.clone());
     }
 
-    fn change(&self, change: impl FnOnce(&mut Watches, StreamId)) {
-        change(&mut self.context.watches.borrow_mut(), self.id);
-        pump(&self.context);
+    fn change(&self, change: impl FnOnce(&mut State, StreamId)) {
+        change(&mut self.watches.state.borrow_mut(), self.id);
+        pump(&self.watches);
     }
 
     fn has_room(&self) -> bool {
-        self.context.watches.borrow().hub.has_room(self.id)
+        self.watches.state.borrow().hub.has_room(self.id)
     }
 
     fn has_lost_permission(&self) -> bool {
-        self.context.watches.borrow().rights.is_lost(self.id)
+        self.watches.state.borrow().rights.is_lost(self.id)
     }
 
     fn report_progress(&self) {
-        let started = self.context.now();
-        self.change(|watches, id| watches.hub.progress_tick(id));
-        self.context.thread_stats().watch.progress.observe(self.context.since(started));
+        let started = self.watches.context.now();
+        self.change(|state, id| state.hub.progress_tick(id));
+        self.watches
+            .context
+            .thread_stats()
+            .watch
+            .progress
+            .observe(self.watches.context.since(started));
     }
 
     /// Tells the watchers where to resume. The stream ends when that is sent.
@@ -326,16 +357,16 @@ impl OpenStream {
         // a notification get one. A watcher with recent events gets it only from the second report.
         self.report_progress();
         self.report_progress();
-        rights::end(&self.context, self.id);
+        rights::end(&self.watches, self.id);
     }
 
     /// Ready when the hub has something for the stream.
     fn poll_answers(&self, task: &task::Context<'_>) -> Poll<()> {
-        let mut watches = self.context.watches.borrow_mut();
-        if watches.hub.has_answers(self.id) {
+        let mut state = self.watches.state.borrow_mut();
+        if state.hub.has_answers(self.id) {
             return Poll::Ready(());
         }
-        watches.streams.insert(self.id, Some(task.waker().clone()));
+        state.streams.insert(self.id, Some(task.waker().clone()));
         Poll::Pending
     }
 
@@ -353,19 +384,19 @@ impl OpenStream {
     ) -> Result<Option<LocalFuture<Bytes>>, Status> {
         let request_bytes = message.len();
         let request: WatchRequest = decode(message.clone())
-            .inspect_err(|status| self.context.thread_stats().watch_broken(status))?;
+            .inspect_err(|status| self.watches.context.thread_stats().watch_broken(status))?;
         match request.request_union {
             Some(watch_request::RequestUnion::CreateRequest(create)) => {
                 progress.add_watcher(&create);
                 if matches!(refused, Some(fair_queue::Error::TooManyRequests))
-                    || self.context.check_memory(Level::Low).is_err()
+                    || self.watches.context.check_memory(Level::Low).is_err()
                 {
                     return self.postpone(message).map(Some);
                 }
-                let subscriber = rights::check(&self.context, permit, &create);
+                let subscriber = rights::check(&self.watches.context, permit, &create);
                 // A client that is about to log in and resume must not get a refusal first.
                 if subscriber.is_err() {
-                    recheck(&self.context);
+                    recheck(&self.watches);
                 }
                 if self.has_lost_permission() {
                     return Ok(None);
@@ -376,23 +407,23 @@ impl OpenStream {
                     is_error: subscriber.is_err(),
                     ..Measured::default()
                 };
-                count(&self.context, permit.caller(), "Watch", measured, || &create.key);
-                self.change(|watches, id| match subscriber {
+                count(&self.watches.context, permit.caller(), "Watch", measured, || &create.key);
+                self.change(|state, id| match subscriber {
                     Ok(subscriber) => {
-                        let watcher = watches.hub.create(id, &create, &watches.reader);
-                        watches.rights.add(id, watcher, subscriber);
+                        let watcher = state.hub.create(id, &create, &state.reader);
+                        state.rights.add(id, watcher, subscriber);
                     }
-                    Err(refused) => watches.hub.refuse(id, refused, &watches.reader),
+                    Err(refused) => state.hub.refuse(id, refused, &state.reader),
                 });
             }
             Some(watch_request::RequestUnion::CancelRequest(cancel)) => {
-                self.change(|watches, id| {
-                    watches.hub.cancel(id, cancel.watch_id, &watches.reader);
-                    watches.rights.cancel(id, cancel.watch_id);
+                self.change(|state, id| {
+                    state.hub.cancel(id, cancel.watch_id, &state.reader);
+                    state.rights.cancel(id, cancel.watch_id);
                 });
             }
             Some(watch_request::RequestUnion::ProgressRequest(_)) => {
-                self.change(|watches, id| watches.hub.progress(id, &watches.reader));
+                self.change(|state, id| state.hub.progress(id, &state.reader));
             }
             // A kind of a later release is ignored, as etcd does.
             None => {}
@@ -401,8 +432,8 @@ impl OpenStream {
     }
 
     fn postpone(&self, creation: Bytes) -> Result<LocalFuture<Bytes>, Status> {
-        let context = Rc::clone(&self.context);
-        if context.watches.borrow().hub.stream_stats(self.id).watchers == 0 {
+        let context = Rc::clone(&self.watches.context);
+        if self.watches.state.borrow().hub.stream_stats(self.id).watchers == 0 {
             // The client loses nothing with this stream, and may find a member with more memory.
             context.check_memory(Level::Low)?;
         }
@@ -419,11 +450,11 @@ impl OpenStream {
         v2_sight: &mut V2Sight,
         out: &mut impl ResponseStream,
     ) -> Result<(), Status> {
-        let header = header(&self.context);
-        let bytes_max = self.context.options.request_bytes_max + FRAGMENT_MARGIN_BYTES;
+        let header = header(&self.watches.context);
+        let bytes_max = self.watches.context.options.request_bytes_max + FRAGMENT_MARGIN_BYTES;
         let mut turn = Vec::new();
         loop {
-            let started = self.context.now();
+            let started = self.watches.context.now();
             let (mut bytes, mut events) = (0, 0);
             while bytes < TURN_BYTES
                 && let Some(answer) = self.next_answer()
@@ -433,7 +464,7 @@ impl OpenStream {
                     continue;
                 }
                 let is_hidden = answer.events().iter().any(is_of_v2)
-                    && Box::pin(v2_sight.is_hidden(&self.context, permit)).await?;
+                    && Box::pin(v2_sight.is_hidden(&self.watches.context, permit)).await?;
                 let answer = if is_hidden { answer.without(is_of_v2) } else { Some(answer) };
                 let Some(answer) = answer else { continue };
                 events += answer.events().len();
@@ -445,13 +476,17 @@ impl OpenStream {
             }
             if turn.is_empty() {
                 // There may be space now for stalled watchers.
-                pump(&self.context);
+                pump(&self.watches);
                 return Ok(());
             }
             gofail::reach("beforeSendWatchResponse");
             out.send_all(&mut turn).await.map_err(|Disconnected| errors::WATCH_CANCELED)?;
             // etcd observes each response, we those that are sent together.
-            self.context.thread_stats().watch.sent(events, self.context.since(started));
+            self.watches
+                .context
+                .thread_stats()
+                .watch
+                .sent(events, self.watches.context.since(started));
         }
     }
 
@@ -466,7 +501,7 @@ impl OpenStream {
     ) -> Result<(), Status> {
         let Body::Long(long) = &answer.body else { unreachable!("the caller has seen the kind") };
         out.send_all(earlier).await.map_err(|Disconnected| errors::WATCH_CANCELED)?;
-        let context = &self.context;
+        let context = &self.watches.context;
         let mut reader = context.reader().clone();
         if v2_sight.is_hidden(context, permit).await? {
             reader = reader.hiding(&reserved::KEYS);
@@ -477,21 +512,21 @@ impl OpenStream {
     }
 
     fn next_answer(&self) -> Option<Answer> {
-        self.context.watches.borrow_mut().hub.next_answer(self.id)
+        self.watches.state.borrow_mut().hub.next_answer(self.id)
     }
 }
 
 impl Drop for OpenStream {
     fn drop(&mut self) {
-        let mut watches = self.context.watches.borrow_mut();
-        watches.streams.remove(&self.id);
-        watches.clients.remove(&self.id);
-        watches.rights.remove(self.id);
-        watches.hub.close_stream(self.id);
-        if watches.streams.is_empty() {
-            self.context.runtime.deliver_events(false);
+        let mut state = self.watches.state.borrow_mut();
+        state.streams.remove(&self.id);
+        state.clients.remove(&self.id);
+        state.rights.remove(self.id);
+        state.hub.close_stream(self.id);
+        if state.streams.is_empty() {
+            self.watches.context.runtime.deliver_events(false);
         }
-        note_stats(&self.context, &watches);
+        note_stats(&self.watches.context, &state);
     }
 }
 
@@ -528,7 +563,7 @@ impl Subscription {
         loop {
             let Some(answer) = self.stream.next_answer() else {
                 // There may be space now for a watcher that lags behind.
-                pump(&self.stream.context);
+                pump(&self.stream.watches);
                 poll_fn(|task| self.stream.poll_answers(task)).await;
                 continue;
             };
@@ -554,11 +589,11 @@ fn event(event: &watch::Delivered) -> Option<(EventType, KeyValue)> {
 
 /// Waits until `key`, which existed before revision `from`, is deleted.
 pub(crate) async fn wait_for_delete(
-    context: &Rc<Context>,
+    watches: &Rc<Watches>,
     key: Bytes,
     from: i64,
 ) -> Result<(), Status> {
-    let mut subscription = subscribe(context, key, Bytes::new(), from);
+    let mut subscription = subscribe(watches, key, Bytes::new(), from);
     loop {
         let events = subscription.next().await.ok_or(errors::LOST_WATCHER)?;
         if events.iter().any(|(kind, _)| *kind == EventType::Delete) {

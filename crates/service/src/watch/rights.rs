@@ -13,11 +13,11 @@ use machine::watch::{Delivered, Refused, StreamId};
 use proto::etcdserverpb::WatchCreateRequest;
 use rpc::api::status::Status;
 
-use super::{Watches, pump};
+use super::{State, Watches, pump};
 use crate::admission::subscriber::{Permission, Subscriber};
 use crate::admission::{Permit, reserved};
-use crate::auth::v2::store::Version;
 use crate::context::Context;
+use crate::v2_users::store::Version;
 
 /// What the watchers of clients read, and for whom.
 #[derive(Debug, Default)]
@@ -82,31 +82,32 @@ pub(super) fn check(
 }
 
 /// Ends a stream like one that has lost a permission, so that its watchers learn where to resume.
-pub(super) fn end(context: &Context, stream: StreamId) {
-    let Watches { hub, rights, reader, .. } = &mut *context.watches.borrow_mut();
+pub(super) fn end(watches: &Watches, stream: StreamId) {
+    let State { hub, rights, reader, .. } = &mut *watches.state.borrow_mut();
     hub.prepare_end(stream, reader);
     rights.lost.insert(stream);
 }
 
 /// Checks all watchers if users or roles have changed.
-pub(super) fn recheck(context: &Rc<Context>) {
-    if context.watches.borrow().rights.checked != context.reader().auth().status() {
-        check_all(context);
+pub(super) fn recheck(watches: &Rc<Watches>) {
+    if watches.state.borrow().rights.checked != watches.context.reader().auth().status() {
+        check_all(watches);
     }
 }
 
 /// Like [`recheck`], and also ends the streams whose watchers have been paused for too long.
-pub(crate) fn recheck_paused(context: &Rc<Context>) {
-    if context.watches.borrow().rights.has_suspended {
-        check_all(context);
+pub(crate) fn recheck_paused(watches: &Rc<Watches>) {
+    if watches.state.borrow().rights.has_suspended {
+        check_all(watches);
     } else {
-        recheck(context);
+        recheck(watches);
     }
 }
 
-fn check_all(context: &Rc<Context>) {
-    let mut watches = context.watches.borrow_mut();
-    let Watches { hub, rights, ready, reader, .. } = &mut *watches;
+fn check_all(watches: &Rc<Watches>) {
+    let context = &watches.context;
+    let mut state = watches.state.borrow_mut();
+    let State { hub, rights, ready, reader, .. } = &mut *state;
     rights.checked = context.reader().auth().status();
     rights.has_suspended = false;
     for (&stream, subscribers) in &mut rights.streams {
@@ -137,8 +138,8 @@ fn check_all(context: &Rc<Context>) {
         }
     }
     ready.extend(&rights.lost);
-    drop(watches);
-    pump(context);
+    drop(state);
+    pump(watches);
 }
 
 /// Whether the keys of the v2 API are hidden from the client of a stream, and for which users of both APIs that was checked.

@@ -16,22 +16,12 @@ use crate::admission::{Permit, Route, reserved};
 use crate::audit;
 use crate::context::Context;
 use crate::into_status::IntoStatus;
+use crate::trail::Proposal;
 
 /// Bytes of an entry that cost as much as a small put.
 const BYTES_PER_UNIT: usize = 4 << 10;
 /// Operations of a transaction likewise.
 const OPS_PER_UNIT: usize = 4;
-
-/// Wraps a request in an `InternalRaftRequest`: `log_request!(put, request)`.
-macro_rules! log_request {
-    ($field:ident, $request:expr) => {
-        proto::etcdserverpb::InternalRaftRequest {
-            $field: Some($request),
-            ..proto::etcdserverpb::InternalRaftRequest::default()
-        }
-    };
-}
-pub(crate) use log_request;
 
 /// Puts `request` into the log and waits until it is applied here. Returns the revision and the reply.
 ///
@@ -181,12 +171,12 @@ impl Entry {
         let proposed = match units {
             Ok(units) => {
                 let data = self.data.clone();
-                match (&context.inspect.audit, permit) {
+                match (&context.audit, permit) {
                     (Some(_), Some(permit)) => {
                         permit.trail.propose(context, self.id, data, units).outcome().await
                     }
                     (Some(log), None) if audit::Log::records(self.kind) => {
-                        audit::Proposal::own(context, log, self.id, data).outcome().await
+                        Proposal::own(context, log, self.id, data).outcome().await
                     }
                     _ => context.node.propose(self.id, data, units).await,
                 }

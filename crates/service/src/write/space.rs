@@ -6,10 +6,11 @@ use rpc::api::errors;
 use rpc::api::status::Status;
 use rpc::pressure::Level;
 
-use super::{log_request, propose};
+use super::propose;
 use crate::admission::Permit;
 use crate::admission::identity::author;
 use crate::context::Context;
+use crate::requests::log_request;
 
 /// Refuses a request that would exceed the quota, and raises the alarm that says so to the whole cluster.
 pub(crate) async fn check_space(

@@ -9,7 +9,7 @@ use rpc::api::method::Method;
 use rpc::api::status::Status;
 use rpc::budget::Budget;
 use rpc::{Caller, Client, Remote};
-use service::audit::Trail;
+use service::Trail;
 use service::v2::{self, Change, Content, Operation, Path, Scope};
 use service::{Services, SignedTokens};
 

@@ -80,7 +80,7 @@ impl Request {
         runtime: &dyn Runtime,
         answer: &dyn Fn(Answer),
     ) -> Result<(), Error> {
-        let api = services.v2(&Caller::default(), &service::audit::Trail::default()).await?;
+        let api = services.v2(&Caller::default(), &service::Trail::default()).await?;
         let nodes = |is_recursive| api.nodes(Scope { has_slash: false, is_recursive });
         match self {
             Self::Get { path, is_recursive, is_linearizable } => {

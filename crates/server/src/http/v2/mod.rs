@@ -21,7 +21,7 @@ use port::http::{JSON, access, header_value};
 use rpc::Caller;
 use rpc::api::call::FORWARDED_FOR;
 use rpc::budget::{FREE_BYTES, Reservation};
-use service::audit::Trail;
+use service::Trail;
 
 use super::serving::Serving;
 

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use sha2::{Digest as _, Sha256};
 
-use super::Seed;
+use crate::options::Seed;
 
 /// The letters of tokens, as in etcd.
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
@@ -42,7 +42,7 @@ impl Secrets {
     }
 
     /// Returns a digest of a password and its hash that cannot be computed without the seed.
-    pub(super) fn digest(&self, hash: &[u8], password: &str) -> [u8; 32] {
+    pub(crate) fn digest(&self, hash: &[u8], password: &str) -> [u8; 32] {
         let digest = Sha256::new_with_prefix(self.seed.0).chain_update(hash);
         digest.chain_update([0]).chain_update(password).finalize().into()
     }

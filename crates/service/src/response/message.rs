@@ -19,34 +19,34 @@ use super::pages::PageReader;
 
 /// The records of one operation.
 #[derive(Debug)]
-pub(super) struct List {
-    pub(super) read_for: ReadFor,
+pub(crate) struct List {
+    pub(crate) read_for: ReadFor,
     /// Of the records as fields.
-    pub(super) len: usize,
-    pub(super) end: RangeEnd,
-    pub(super) records: Records,
+    pub(crate) len: usize,
+    pub(crate) end: RangeEnd,
+    pub(crate) records: Records,
 }
 
 /// Records that were read, and the reader of those that follow.
 #[derive(Debug)]
-pub(super) struct Records {
+pub(crate) struct Records {
     read: VecDeque<Record>,
     rest: Option<Box<PageReader>>,
 }
 
 impl Records {
-    pub(super) fn held(records: Vec<Record>) -> Self {
+    pub(crate) fn held(records: Vec<Record>) -> Self {
         Self { read: records.into(), rest: None }
     }
 
-    pub(super) fn paged(reader: PageReader) -> Self {
+    pub(crate) fn paged(reader: PageReader) -> Self {
         Self { read: VecDeque::new(), rest: Some(Box::new(reader)) }
     }
 }
 
 /// An encoded message without its frame.
 #[derive(Debug, Default)]
-pub(super) struct Message {
+pub(crate) struct Message {
     parts: VecDeque<Part>,
     len: usize,
 }
@@ -59,7 +59,7 @@ enum Part {
 
 impl Message {
     /// Encodes a reply, with the next of `lists` for each [`Reply::Unread`] in it.
-    pub(super) fn of_reply(
+    pub(crate) fn of_reply(
         header: &ResponseHeader,
         reply: &Reply,
         lists: &mut dyn Iterator<Item = List>,
@@ -94,7 +94,7 @@ impl Message {
     }
 
     /// Encodes the response of one operation. A chunk of `RangeStream` may have no `header`.
-    pub(super) fn of_list(header: Option<&ResponseHeader>, deleted: i64, list: List) -> Self {
+    pub(crate) fn of_list(header: Option<&ResponseHeader>, deleted: i64, list: List) -> Self {
         let List { read_for, len, end, records } = list;
         let mut message = Self::default();
         if let Some(header) = header {
@@ -111,7 +111,7 @@ impl Message {
     }
 
     /// Adds `message` as field `tag`.
-    pub(super) fn put_message(&mut self, tag: u32, mut message: Self) {
+    pub(crate) fn put_message(&mut self, tag: u32, mut message: Self) {
         self.put(|out| put_field(tag, message.len, out));
         self.parts.append(&mut message.parts);
         self.len += message.len;
@@ -128,7 +128,7 @@ impl Message {
     }
 
     /// Frames the message. `held` is the memory for its records, or for a page of them.
-    pub(super) async fn into_payload(self, held: Option<Reservation>) -> Result<Payload, Status> {
+    pub(crate) async fn into_payload(self, held: Option<Reservation>) -> Result<Payload, Status> {
         let len = self.len;
         let mut sending = self.into_sending(held);
         // What fails at once is an error, not an incomplete message.
@@ -141,7 +141,7 @@ impl Message {
     }
 
     /// Like [`Self::into_payload`], for a message whose records are all held.
-    pub(super) fn into_pieces(self, held: Option<Reservation>) -> Payload {
+    pub(crate) fn into_pieces(self, held: Option<Reservation>) -> Payload {
         Payload::pieces(self.len, Box::new(self.into_sending(held)))
     }
 

@@ -1,4 +1,4 @@
-//! Builds the transactions that the member composes itself.
+//! Builds the requests and key ranges that the member composes itself.
 
 use bytes::Bytes;
 use proto::etcdserverpb::{
@@ -6,7 +6,16 @@ use proto::etcdserverpb::{
     request_op,
 };
 
-use super::log_request;
+/// Wraps a request in an `InternalRaftRequest`: `log_request!(put, request)`.
+macro_rules! log_request {
+    ($field:ident, $request:expr) => {
+        proto::etcdserverpb::InternalRaftRequest {
+            $field: Some($request),
+            ..proto::etcdserverpb::InternalRaftRequest::default()
+        }
+    };
+}
+pub(crate) use log_request;
 
 /// A transaction as a log entry.
 pub(crate) fn request_of(txn: TxnRequest) -> InternalRaftRequest {
@@ -44,4 +53,21 @@ pub(crate) fn put(key: Bytes, value: &impl prost::Message, lease: i64, prev_kv: 
 pub(crate) fn delete(key: Bytes, range_end: Bytes, prev_kv: bool) -> RequestOp {
     let delete = DeleteRangeRequest { key, range_end, prev_kv };
     op(request_op::Request::RequestDeleteRange(delete))
+}
+
+/// The end of the range of all keys that begin with `prefix`.
+pub(crate) fn prefix_end(prefix: &Bytes) -> Bytes {
+    let mut end = prefix.to_vec();
+    while let Some(last) = end.pop() {
+        if last < 0xff {
+            end.push(last + 1);
+            return end.into();
+        }
+    }
+    Bytes::from_static(b"\0")
+}
+
+/// What the keys of the lock or election `name` begin with.
+pub(crate) fn prefix_of(name: &Bytes) -> Bytes {
+    [name, &b"/"[..]].concat().into()
 }

@@ -16,8 +16,8 @@ use serde::de::DeserializeOwned;
 
 use super::accounts::{ROOT, Role, User};
 use crate::context::Context;
-use crate::records::{self, prefix_end, record_of};
-use crate::write::txn::{compare_revision, delete, put};
+use crate::records::{self, record_of};
+use crate::requests::{compare_revision, delete, prefix_end, put};
 
 /// Whether authentication is enabled.
 pub(crate) const STATE: Bytes = rpc::api::V2_AUTH_KEY;

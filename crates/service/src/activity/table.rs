@@ -5,21 +5,21 @@ use std::collections::BTreeMap;
 
 /// Rows of `N` counts.
 #[derive(Debug, Clone)]
-pub(super) struct Table<K, const N: usize> {
-    pub(super) rows: BTreeMap<K, [u64; N]>,
-    pub(super) total: [u64; N],
+pub(crate) struct Table<K, const N: usize> {
+    pub(crate) rows: BTreeMap<K, [u64; N]>,
+    pub(crate) total: [u64; N],
     /// Whether rows were dropped.
-    pub(super) is_cut: bool,
+    pub(crate) is_cut: bool,
     /// Twice as many are held, so that a new row has time to grow before the next cut.
     rows_max: usize,
 }
 
 impl<K: Ord + Clone, const N: usize> Table<K, N> {
-    pub(super) fn new(rows_max: usize) -> Self {
+    pub(crate) fn new(rows_max: usize) -> Self {
         Self { rows: BTreeMap::new(), total: [0; N], is_cut: false, rows_max }
     }
 
-    pub(super) fn add(&mut self, key: &K, counts: [u64; N]) {
+    pub(crate) fn add(&mut self, key: &K, counts: [u64; N]) {
         add(&mut self.total, counts);
         if let Some(row) = self.rows.get_mut(key) {
             return add(row, counts);
@@ -30,7 +30,7 @@ impl<K: Ord + Clone, const N: usize> Table<K, N> {
         }
     }
 
-    pub(super) fn merge(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         let mut total = self.total;
         add(&mut total, other.total);
         other.rows.iter().for_each(|(key, counts)| self.add(key, *counts));
@@ -38,7 +38,7 @@ impl<K: Ord + Clone, const N: usize> Table<K, N> {
     }
 
     /// Keeps the rows with the largest share of any count: one huge list matters as much as many small gets.
-    pub(super) fn cut(&mut self) {
+    pub(crate) fn cut(&mut self) {
         if self.rows.len() <= self.rows_max {
             return;
         }
@@ -53,7 +53,7 @@ impl<K: Ord + Clone, const N: usize> Table<K, N> {
     }
 }
 
-pub(super) fn add<const N: usize>(sums: &mut [u64; N], counts: [u64; N]) {
+pub(crate) fn add<const N: usize>(sums: &mut [u64; N], counts: [u64; N]) {
     for (sum, count) in sums.iter_mut().zip(counts) {
         *sum = sum.saturating_add(count);
     }

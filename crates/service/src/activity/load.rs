@@ -11,8 +11,8 @@ use node::Now;
 use proto::quoratepb::{LoadRequest, LoadResponse, LoadRow};
 use rpc::api::method::Method;
 
+use super::micros;
 use super::table::Table;
-use super::{count, micros};
 
 const WINDOW_SECONDS: u64 = 10;
 const WINDOWS_MAX: u64 = 90;
@@ -20,13 +20,13 @@ const ROWS_MAX: usize = 100;
 const COMBINATIONS_MAX: usize = 200;
 
 /// Client, user, method and prefix.
-pub(super) type Names = [Bytes; 4];
+pub(crate) type Names = [Bytes; 4];
 /// Requests, errors, bytes received and sent, microseconds, and requests that are estimated.
-pub(super) type Counts = [u64; 6];
+pub(crate) type Counts = [u64; 6];
 
 /// Cheap to clone, so that sums are made without the lock.
 #[derive(Debug, Default, Clone)]
-pub(super) struct Windows(VecDeque<Arc<Window>>);
+pub(crate) struct Windows(VecDeque<Arc<Window>>);
 
 #[derive(Debug, Clone)]
 struct Window {
@@ -37,7 +37,7 @@ struct Window {
 }
 
 impl Windows {
-    pub(super) fn add(&mut self, now: Now, rows: &[(Names, Counts)]) {
+    pub(crate) fn add(&mut self, now: Now, rows: &[(Names, Counts)]) {
         let number = now.0.as_secs() / WINDOW_SECONDS;
         if self.0.back().is_none_or(|last| last.number < number) {
             if let Some(last) = self.0.back_mut().map(Arc::make_mut) {
@@ -58,7 +58,7 @@ impl Windows {
         }
     }
 
-    pub(super) fn sum(&self, request: &LoadRequest, now: Now) -> LoadResponse {
+    pub(crate) fn sum(&self, request: &LoadRequest, now: Now) -> LoadResponse {
         let current = now.0.as_secs() / WINDOW_SECONDS;
         let first = current
             .saturating_sub(u64::from(request.seconds).div_ceil(WINDOW_SECONDS).min(WINDOWS_MAX));
@@ -80,7 +80,7 @@ impl Windows {
         };
         let (mut sums, mut window_requests) = (tables(COMBINATIONS_MAX), Vec::new());
         let mut is_approximate =
-            request.prefix.as_deref().is_some_and(|wanted| count::prefix(wanted) != wanted);
+            request.prefix.as_deref().is_some_and(|wanted| super::prefix(wanted) != wanted);
         for number in (first..=current).rev() {
             let before = sums[0].total[0];
             match self.0.iter().rfind(|window| window.number == number) {
@@ -119,7 +119,7 @@ impl Windows {
     }
 
     #[cfg(test)]
-    pub(super) fn rows(&self) -> usize {
+    pub(crate) fn rows(&self) -> usize {
         let rows = |window: &Arc<Window>| {
             window
                 .tables
@@ -132,8 +132,8 @@ impl Windows {
 
 /// Cuts a filter that goes deeper than calls are counted.
 fn counted_part(wanted: &[u8]) -> &[u8] {
-    let folder = count::prefix(wanted);
-    if count::prefix(&[wanted, b"/"].concat()) == folder { folder } else { wanted }
+    let folder = super::prefix(wanted);
+    if super::prefix(&[wanted, b"/"].concat()) == folder { folder } else { wanted }
 }
 
 fn tables(rows_max: usize) -> [Table<Bytes, 6>; 4] {

@@ -1,9 +1,5 @@
 //! Counts the calls of one serving thread. A call that is not sampled costs a copy of its first bytes and a decrement.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
-use std::net::IpAddr;
-
 use bytes::Bytes;
 use node::Now;
 use prost::encoding::decode_varint;
@@ -11,79 +7,15 @@ use rpc::api::call::Caller;
 use rpc::api::method::Method;
 use rpc::api::payload::Payload;
 use rpc::api::streams::{Disconnected, ResponseStream};
-use rpc::fair_queue::ClientName;
 
-use super::load::Counts;
-use super::{beginning, micros, table};
+use crate::activity::{NAME_BYTES_MAX, Row, beginning, micros, prefix};
 use crate::admission::identity::user_name;
 use crate::context::Context;
 
-/// Calls per second that are all counted.
-const EXACT_MAX: u32 = 2000;
-/// Beyond them, one call stands for 1 to this many. Equal gaps could fall in step with a client.
-const GAP_MAX: u64 = 64;
 /// Larger calls are rare and heavy, so a sample would distort the sums.
 const SAMPLED_BYTES_MAX: usize = 64 << 10;
-/// Rows that the thread collects before it hands them over.
-const ROWS_MAX: usize = 256;
-pub(super) const NAME_BYTES_MAX: usize = 96;
-const PREFIX_SEGMENTS: usize = 3;
 /// Enough for the prefix of the first key of a request.
 const HEAD_BYTES: usize = NAME_BYTES_MAX + 16;
-
-/// Client, method, user and prefix.
-type Key = (Option<IpAddr>, &'static str, Bytes, Bytes);
-
-/// The counts of one thread that are not handed over yet.
-#[derive(Debug, Default)]
-pub(crate) struct Counter {
-    sampler: Sampler,
-    rows: RefCell<BTreeMap<Key, Counts>>,
-}
-
-/// Chooses the calls to count.
-#[derive(Debug, Default)]
-pub(super) struct Sampler {
-    exact: Cell<u32>,
-    /// The calls to skip before the next sample, and how many that was at first.
-    skips: Cell<u64>,
-    gap: Cell<u64>,
-    random: Cell<u64>,
-}
-
-impl Sampler {
-    /// Returns for how many calls this one counts.
-    #[inline]
-    pub(super) fn weight(&self) -> u64 {
-        if self.exact.get() < EXACT_MAX {
-            self.exact.update(|calls| calls + 1);
-            return 1;
-        }
-        if let Some(skips) = self.skips.get().checked_sub(1) {
-            self.skips.set(skips);
-            return 0;
-        }
-        // Knuth's linear congruential generator, whose upper bits are the good ones.
-        self.random.update(|state| state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
-        self.skips.set((self.random.get() >> 40) % GAP_MAX);
-        1 + self.gap.replace(self.skips.get())
-    }
-}
-
-impl Counter {
-    pub(super) fn next_second(&self, context: &Context) {
-        self.sampler.exact.set(0);
-        self.hand_over(context);
-    }
-
-    fn hand_over(&self, context: &Context) {
-        let rows = self.rows.take().into_iter().map(|((address, method, user, prefix), counts)| {
-            ([ClientName::Address(address).to_string().into(), user, method.into(), prefix], counts)
-        });
-        let rows: Vec<_> = rows.collect();
-        context.inspect.member.windows.lock().add(context.now(), &rows);
-    }
-}
 
 /// What is counted of a call.
 #[derive(Debug, Default, Clone, Copy)]
@@ -105,9 +37,9 @@ pub(crate) fn count<'a>(
     key: impl FnOnce() -> &'a [u8],
 ) {
     let is_large = call.request_bytes + call.response_bytes > SAMPLED_BYTES_MAX;
-    let weight = if is_large { 1 } else { context.inspect.counter.sampler.weight() };
+    let weight = if is_large { 1 } else { context.activity.sampler.weight() };
     if weight > 0 {
-        add(context, caller, (method, key()), call, weight);
+        add(context, caller, method, key(), call, weight);
     }
 }
 
@@ -115,7 +47,8 @@ pub(crate) fn count<'a>(
 fn add(
     context: &Context,
     caller: &Caller,
-    (method, key): (&'static str, &[u8]),
+    method: &'static str,
+    key: &[u8],
     call: Measured,
     weight: u64,
 ) {
@@ -128,24 +61,13 @@ fn add(
         time,
         (weight > 1).into(),
     ];
-    let key =
-        (caller.remote().ip(), method, user(context, caller), Bytes::copy_from_slice(prefix(key)));
-    let mut rows = context.inspect.counter.rows.borrow_mut();
-    table::add(rows.entry(key).or_default(), counts.map(|count| count.saturating_mul(weight)));
-    if rows.len() >= ROWS_MAX {
-        drop(rows);
-        context.inspect.counter.hand_over(context);
-    }
+    let (address, user) = (caller.remote().ip(), user(context, caller));
+    let row = Row { address, method, user, prefix: Bytes::copy_from_slice(prefix(key)) };
+    context.activity.add(row, counts.map(|count| count.saturating_mul(weight)), context.now());
 }
 
-pub(super) fn user(context: &Context, caller: &Caller) -> Bytes {
+pub(crate) fn user(context: &Context, caller: &Caller) -> Bytes {
     user_name(context, caller).map_or_else(Bytes::new, |name| beginning(&name, NAME_BYTES_MAX))
-}
-
-/// Returns the first folders of `key`: `/registry/pods/default/`. A leading slash belongs to the first.
-pub(super) fn prefix(key: &[u8]) -> &[u8] {
-    let ends = (1..key.len().min(NAME_BYTES_MAX)).filter(|at| key[*at] == b'/');
-    ends.take(PREFIX_SEGMENTS).last().map_or(&[], |end| &key[..=end])
 }
 
 /// A call with one request. It is counted when it is dropped, so one that its client cancels counts too, as an error.
@@ -189,7 +111,7 @@ impl Drop for Call<'_> {
 }
 
 /// Finds the first key in the beginning of an encoded request.
-pub(super) fn first_key(method: Method, head: &[u8]) -> Option<&[u8]> {
+pub(crate) fn first_key(method: Method, head: &[u8]) -> Option<&[u8]> {
     let named = |message, wanted| {
         first_bytes(message).filter(|(field, _)| *field == wanted).map(|(_, key)| key)
     };

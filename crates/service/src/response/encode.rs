@@ -11,13 +11,13 @@ use rpc::api::payload::{
 use rpc::budget::Reservation;
 
 use crate::context::Context;
-use crate::kv::message::{List, Message, Records};
+use crate::response::message::{List, Message, Records};
 
 const HEADER: u32 = 1;
 /// The field of records in the responses to a range and a put.
-pub(super) const RECORD: u32 = 2;
+pub(crate) const RECORD: u32 = 2;
 /// That in the response to a deletion. Its key has the same length.
-pub(super) const DELETED_RECORD: u32 = 3;
+pub(crate) const DELETED_RECORD: u32 = 3;
 
 /// Responses up to this size are built in one buffer.
 const WHOLE_BYTES_MAX: usize = PIECE_BYTES;
@@ -74,7 +74,7 @@ pub(crate) fn range(
 }
 
 /// Returns the records of a range that are in memory.
-pub(super) fn held_list(reply: RangeReply) -> List {
+pub(crate) fn held_list(reply: RangeReply) -> List {
     let len = reply.kvs.iter().map(|record| record_len(RECORD, record)).sum();
     let end = RangeEnd::from(&reply);
     List { read_for: ReadFor::Range, len, end, records: Records::held(reply.kvs) }
@@ -85,7 +85,7 @@ fn header_len(header: &ResponseHeader) -> usize {
     field_len(HEADER, prost::Message::encoded_len(header))
 }
 
-pub(super) fn put_header(header: &ResponseHeader, buffer: &mut BytesMut) {
+pub(crate) fn put_header(header: &ResponseHeader, buffer: &mut BytesMut) {
     put_field(HEADER, prost::Message::encoded_len(header), buffer);
     prost::Message::encode(header, buffer).expect("a growable buffer takes all");
 }
@@ -146,7 +146,7 @@ impl Encode for TxnReply {
 }
 
 /// Field numbers of `ResponseOp`'s oneof.
-pub(super) fn op_tag(reply: &Reply) -> u32 {
+pub(crate) fn op_tag(reply: &Reply) -> u32 {
     match reply {
         // One that still lacks its records is only measured, for log lines: any field of a response takes as much.
         Reply::Range(_) | Reply::Unread { .. } => tag_of(ReadFor::Range),
@@ -163,7 +163,7 @@ pub(super) fn op_tag(reply: &Reply) -> u32 {
     }
 }
 
-pub(super) fn tag_of(operation: ReadFor) -> u32 {
+pub(crate) fn tag_of(operation: ReadFor) -> u32 {
     match operation {
         ReadFor::Range => 1,
         ReadFor::Put => 2,
@@ -176,7 +176,7 @@ fn op_len(revision: i64, reply: &Reply) -> usize {
 }
 
 /// Inside a transaction a header carries the revision only.
-pub(super) fn sub_header(revision: i64) -> ResponseHeader {
+pub(crate) fn sub_header(revision: i64) -> ResponseHeader {
     ResponseHeader { revision, ..ResponseHeader::default() }
 }
 

@@ -20,14 +20,14 @@ const PAGE_COST: Cost = Cost { units: 64, bytes: 0 };
 /// Pages of a list that are read like a get. The threads for long work read a longer list.
 const SHORT_PAGES_MAX: usize = 4;
 /// Memory that reading a page takes: a mebibyte, and a record of the usual size beyond it.
-pub(super) const PAGE_ROOM_BYTES: usize = 2 << 20;
+pub(crate) const PAGE_ROOM_BYTES: usize = 2 << 20;
 
 /// Sorts the lists that have another order than the key index. Returns an account with the memory
 /// of their keys, and `room` more.
 ///
 /// If that memory is not free, the lists give up what they hold before they wait. Otherwise a few
 /// could hold all memory, each waiting for the others.
-pub(super) async fn prepare(
+pub(crate) async fn prepare(
     lists: &mut [PageReader],
     budget: &Budget,
     room: usize,
@@ -56,7 +56,7 @@ pub(super) async fn prepare(
 }
 
 /// Returns the lists of [`prepare`] to their first pages, and adds `room` for these to `account`.
-pub(super) async fn rewind(
+pub(crate) async fn rewind(
     lists: &mut [PageReader],
     budget: &Budget,
     mut account: Account,
@@ -109,7 +109,7 @@ impl PageReader {
     }
 
     /// Lets later pages end at `bytes`.
-    pub(super) fn shorten_pages(&mut self, bytes: usize) {
+    pub(crate) fn shorten_pages(&mut self, bytes: usize) {
         self.pager().shorten_pages(bytes);
     }
 
@@ -129,7 +129,7 @@ impl PageReader {
     }
 
     /// Like [`Self::next`], but returns the length of each record.
-    pub(super) async fn measure(&mut self) -> Result<Page<usize>, Status> {
+    pub(crate) async fn measure(&mut self) -> Result<Page<usize>, Status> {
         self.next_with(RangePager::measure).await
     }
 

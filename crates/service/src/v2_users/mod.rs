@@ -2,6 +2,7 @@
 //! admission needs them for both APIs: a client of v3 must not get around them.
 
 pub(crate) mod accounts;
+pub(crate) mod describe;
 pub(crate) mod login;
 pub(crate) mod store;
 

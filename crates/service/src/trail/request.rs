@@ -2,17 +2,17 @@
 
 use bytes::Bytes;
 use prost::Message;
-use proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::v3electionpb::{LeaderRequest, ResignRequest};
 use proto::v3lockpb::{LockRequest, UnlockRequest};
 use rpc::api::PROXY_CHECK_KEY;
 use rpc::api::method::Method;
 
-use super::keys::{Access, Prefixes};
-use super::line::{Class, Line};
 use super::subject;
-use crate::recipes::prefix_of;
-use crate::records::prefix_end;
+use crate::audit::keys::{Access, Prefixes};
+use crate::audit::line::{Class, Line};
+use crate::requests::{prefix_end, prefix_of};
 
 fn class(method: Method, message: &Bytes) -> Class {
     use Method as M;

@@ -3,15 +3,23 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use rpc::Caller;
 use rpc::api::status::Status;
 
 use super::accounts::{ROOT, User};
 use super::store::Store;
-use crate::admission::Permit;
-use crate::auth::password;
 use crate::context::Context;
+use crate::password;
+use crate::trail::Trail;
 
 const SCHEME: &str = "Basic";
+
+/// A caller that has yet to be identified, and the trail on which the result is noted.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Applicant<'a> {
+    pub(crate) caller: &'a Caller,
+    pub(crate) trail: &'a Trail,
+}
 
 /// Who a caller is.
 pub(crate) enum Identity {
@@ -22,35 +30,38 @@ pub(crate) enum Identity {
 }
 
 /// Finds the user of the caller's password, or else of its certificate.
-pub(crate) async fn identify(store: &Store<'_>, permit: &Permit<'_>) -> Result<Identity, Status> {
-    let Some(token) = permit.caller().token() else {
-        let Some(name) = permit.caller().common_name() else { return Ok(Identity::Guest) };
+pub(crate) async fn identify(
+    store: &Store<'_>,
+    applicant: Applicant<'_>,
+) -> Result<Identity, Status> {
+    let Some(token) = applicant.caller.token() else {
+        let Some(name) = applicant.caller.common_name() else { return Ok(Identity::Guest) };
         let user = store.user(name).await?;
-        permit.trail.verified(|| Some(user.as_ref()?.name.clone().into()));
+        applicant.trail.verified(|| Some(user.as_ref()?.name.clone().into()));
         return Ok(user.map_or(Identity::Guest, Identity::User));
     };
     let Some((name, password)) = credentials(token) else { return Ok(Identity::Invalid) };
     match store.user(&name).await? {
-        Some(user) if has_password(store.context, permit, &user, password).await? => {
+        Some(user) if has_password(store.context, applicant, &user, password).await? => {
             Ok(Identity::User(user))
         }
         Some(_) | None => {
-            password::log_failure(permit.caller(), &name);
+            password::log_failure(applicant.caller, &name);
             Ok(Identity::Invalid)
         }
     }
 }
 
 /// Returns whether the caller's user has the role `root`.
-pub(crate) async fn is_root(store: &Store<'_>, permit: &Permit<'_>) -> Result<bool, Status> {
-    Ok(matches!(identify(store, permit).await?, Identity::User(user) if user.has_role(ROOT)))
+pub(crate) async fn is_root(store: &Store<'_>, applicant: Applicant<'_>) -> Result<bool, Status> {
+    Ok(matches!(identify(store, applicant).await?, Identity::User(user) if user.has_role(ROOT)))
 }
 
 /// Returns a token for the v3 API if only v2 has authentication and this is the password of its administrator, so that tools can take snapshots with
 /// `--user`. The token holds the password, like each request of v2: no member has to remember it, and it ends with the password.
 pub(crate) async fn token_of_root(
     context: &Context,
-    permit: &Permit<'_>,
+    applicant: Applicant<'_>,
     name: &str,
     password: &str,
 ) -> Result<Option<String>, Status> {
@@ -69,17 +80,17 @@ pub(crate) async fn token_of_root(
     let Some(user) = store.user(name).await?.filter(|user| user.has_role(ROOT)) else {
         return Ok(None);
     };
-    if has_password(context, permit, &user, password.to_owned()).await? {
+    if has_password(context, applicant, &user, password.to_owned()).await? {
         return Ok(Some(basic_token(name, password)));
     }
-    password::log_failure(permit.caller(), name);
+    password::log_failure(applicant.caller, name);
     Ok(None)
 }
 
 /// Returns whether v2 has no authentication, or this is one of its administrators. Without a `name`, the caller counts.
 pub(crate) async fn admits_as_root(
     context: &Context,
-    permit: &Permit<'_>,
+    applicant: Applicant<'_>,
     name: &str,
     password: String,
 ) -> Result<bool, Status> {
@@ -88,12 +99,12 @@ pub(crate) async fn admits_as_root(
         return Ok(true);
     }
     if name.is_empty() {
-        return is_root(&store, permit).await;
+        return is_root(&store, applicant).await;
     }
     let Some(user) = store.user(name).await?.filter(|user| user.has_role(ROOT)) else {
         return Ok(false);
     };
-    has_password(context, permit, &user, password).await
+    has_password(context, applicant, &user, password).await
 }
 
 /// Returns the token that stands for a name and a password.
@@ -112,18 +123,18 @@ pub(crate) fn credentials(token: &str) -> Option<(String, String)> {
 
 async fn has_password(
     context: &Context,
-    permit: &Permit<'_>,
+    applicant: Applicant<'_>,
     user: &User,
     password: String,
 ) -> Result<bool, Status> {
     let is_right = password::is_right(
         context,
-        permit.caller(),
+        applicant.caller,
         password,
         Bytes::from(user.password.0.clone()),
     )
     .await?;
-    permit.trail.checked_password(&user.name, is_right);
+    applicant.trail.checked_password(&user.name, is_right);
     Ok(is_right)
 }
 

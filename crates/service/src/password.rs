@@ -1,11 +1,9 @@
 //! Hashing of passwords, which takes long: threads of their own do it, for one connection after
 //! the other. They also sign tokens.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rpc::api::call::Caller;
 use rpc::api::errors;
 use rpc::api::status::{Code, Status};
@@ -16,11 +14,6 @@ use crate::context::Context;
 const KNOWN_MAX: usize = 1024;
 /// What the log shows of a name, which any client can choose.
 const LOGGED_NAME_BYTES_MAX: usize = 256;
-
-/// Passwords that were right a short time ago, as digests that only this process can compute. A password that has been changed
-/// since has another hash, and so another digest.
-#[derive(Debug, Default)]
-pub(crate) struct KnownPasswords(Arc<Mutex<VecDeque<[u8; 32]>>>);
 
 /// Drops the part of a password that cannot change its hash, so that it takes little memory while
 /// it waits. One that is too long for a new password remains so.
@@ -43,7 +36,7 @@ pub(crate) async fn hash(
     caller: &Caller,
     password: String,
 ) -> Result<String, Status> {
-    let (salt, cost) = (context.auth.secrets.salt(), context.options.auth.bcrypt_cost);
+    let (salt, cost) = (context.credentials.secrets.salt(), context.options.auth.bcrypt_cost);
     let hashed = run(context, caller, move || machine::hash_password(&password, salt, cost));
     hashed.await?.map_err(|too_long| Status::new(Code::Unknown, too_long.to_string()))
 }
@@ -57,8 +50,8 @@ pub(crate) async fn is_right(
     password: String,
     hash: Bytes,
 ) -> Result<bool, Status> {
-    let digest = context.auth.secrets.digest(&hash, &password);
-    let known = &context.auth.known_passwords.0;
+    let digest = context.credentials.secrets.digest(&hash, &password);
+    let known = &context.credentials.known_passwords.0;
     if known.lock().contains(&digest) {
         return Ok(true);
     }
@@ -80,7 +73,7 @@ pub(crate) async fn is_right(
 }
 
 /// Runs `step` on one of those threads.
-pub(super) async fn run<T: Send + 'static>(
+pub(crate) async fn run<T: Send + 'static>(
     context: &Context,
     caller: &Caller,
     step: impl FnOnce() -> T + Send + 'static,

@@ -1,4 +1,7 @@
-//! Follows one call from its arrival to its end.
+//! Follows one call from its arrival to its end, for the audit log.
+
+mod request;
+pub(crate) mod subject;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -16,10 +19,10 @@ use rpc::api::{decode, errors};
 use rpc::fair_queue::Units;
 use rpc::future::LocalFuture;
 
-use super::authors::Author;
-use super::keys::Access;
-use super::line::{Class, Line, Verdict};
-use super::{Log, request};
+use crate::audit::Log;
+use crate::audit::authors::Author;
+use crate::audit::keys::Access;
+use crate::audit::line::{Class, Line, Verdict};
 use crate::context::Context;
 
 /// What is known of a call so far; nothing without an audit log. Clones are the same trail. If the last one is dropped before the
@@ -314,4 +317,18 @@ fn write(context: &Context, line: &mut Line, error: Option<&Status>) {
         }
         log.add(context.runtime.unix_time(), line, verdict);
     }
+}
+
+/// Records a step of the repair of `member`.
+pub(crate) fn repair_step(
+    context: &Context,
+    method: &'static str,
+    member: u64,
+    error: Option<&Status>,
+) {
+    let Some(log) = context.audit() else { return };
+    let mut line = Line { subject: format!("member {member:x}"), ..Line::automatic(method) };
+    line.revision = context.reader().revision();
+    let verdict = error.map_or(Verdict::Ok, |status| line.failed(status));
+    log.add(context.runtime.unix_time(), &line, verdict);
 }

@@ -6,14 +6,13 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use machine::Reply;
-use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::DeleteRangeRequest;
-use proto::quoratepb::{NotedCall, RequestsResponse};
+use proto::quoratepb::NotedCall;
 use rpc::api::method::Method;
-use text::escape::quoted;
 
-use super::{beginning, count, micros, unix_ms};
+use super::count;
+use crate::activity::{beginning, micros};
 use crate::admission::{Permit, Route};
 use crate::context::Context;
 use crate::redact;
@@ -24,21 +23,6 @@ const COMPACTIONS_MAX: usize = 3;
 const TEXT_BYTES_MAX: usize = 512;
 const DELETED_KEYS_MIN: i64 = 100;
 
-#[derive(Debug, Default)]
-pub(super) struct Rings {
-    slow: VecDeque<NotedCall>,
-    destructive: VecDeque<NotedCall>,
-}
-
-impl Rings {
-    pub(super) fn response(&self) -> RequestsResponse {
-        RequestsResponse {
-            slow: self.slow.clone().into(),
-            destructive: self.destructive.clone().into(),
-        }
-    }
-}
-
 fn push(ring: &mut VecDeque<NotedCall>, call: NotedCall) {
     ring.truncate(CALLS_MAX - 1);
     ring.push_front(call);
@@ -47,7 +31,7 @@ fn push(ring: &mut VecDeque<NotedCall>, call: NotedCall) {
 fn noted(context: &Context, permit: &Permit<'_>, text: &str) -> NotedCall {
     let shown = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
     NotedCall {
-        time_ms: unix_ms(context),
+        time_ms: context.unix_ms(),
         took_us: micros(context.since(permit.started)),
         client: permit.caller().remote().to_string(),
         user: count::user(context, permit.caller()),
@@ -62,13 +46,13 @@ pub(crate) fn slow(context: &Context, permit: &Permit<'_>, text: &str, first_key
     {
         let first_key = beginning(first_key, TEXT_BYTES_MAX);
         let call = NotedCall { first_key, ..noted(context, permit, text) };
-        push(&mut context.inspect.member.noted.lock().slow, call);
+        push(&mut context.activity.member.noted.lock().slow, call);
     }
 }
 
 pub(crate) fn destructive(context: &Context, permit: &Permit<'_>, text: &str) {
     let call = noted(context, permit, text);
-    let ring = &mut context.inspect.member.noted.lock().destructive;
+    let ring = &mut context.activity.member.noted.lock().destructive;
     push(ring, call);
     let mut compactions = 0..COMPACTIONS_MAX;
     ring.retain(|call| call.method != Method::Compact.name() || compactions.next().is_some());
@@ -79,12 +63,13 @@ pub(crate) fn destructive(context: &Context, permit: &Permit<'_>, text: &str) {
 pub(crate) fn applied(
     context: &Context,
     permit: &Permit<'_>,
-    (revision, reply): (i64, &Reply),
+    revision: i64,
+    reply: &Reply,
     request: impl FnOnce() -> pb::InternalRaftRequest,
 ) {
     let deleted = deleted(reply);
     if deleted >= DELETED_KEYS_MIN {
-        deletion(context, permit, (revision, deleted.cast_unsigned()), &request());
+        deletion(context, permit, revision, deleted.cast_unsigned(), &request());
     }
 }
 
@@ -103,7 +88,8 @@ fn deleted(reply: &Reply) -> i64 {
 fn deletion(
     context: &Context,
     permit: &Permit<'_>,
-    (revision, deleted): (i64, u64),
+    revision: i64,
+    deleted: u64,
     request: &pb::InternalRaftRequest,
 ) {
     let range = request.delete_range.as_ref();
@@ -122,51 +108,5 @@ fn deletion(
         range_end,
         ..noted(context, permit, &text.unwrap_or_default())
     };
-    push(&mut context.inspect.member.noted.lock().destructive, call);
-}
-
-/// Describes a request that administers the cluster; `None` for others.
-pub(crate) fn administration(method: Method, message: &Bytes) -> Option<String> {
-    macro_rules! text {
-        ($request:ident: $format:literal, $(quoted($field:ident)),+) => {
-            pb::$request::decode(message.clone())
-                .ok()
-                .map(|request| format!($format, $(quoted(&request.$field)),+))
-        };
-        ($request:ident: $format:literal, $($field:ident),+) => {
-            pb::$request::decode(message.clone()).ok().map(|request| format!($format, $(request.$field),+))
-        };
-    }
-    match method {
-        // A huge name is not copied.
-        _ if message.len() > 16 * TEXT_BYTES_MAX && method != Method::Alarm => {
-            method.changes_cluster().then(String::new)
-        }
-        Method::Compact => text!(CompactionRequest: "revision {}", revision),
-        Method::MemberAdd | Method::MemberAddPromoting => {
-            text!(MemberAddRequest: "{:?}, as a learner: {}", peer_urls, is_learner)
-        }
-        Method::MemberRemove
-        | Method::MemberUpdate
-        | Method::MemberPromote
-        | Method::MemberReplace
-        | Method::MoveLeader => text!(MemberRemoveRequest: "member {:x}", id),
-        // These requests all begin with the name. Their passwords are not even decoded.
-        Method::UserAdd | Method::UserDelete | Method::UserChangePassword => {
-            text!(AuthUserDeleteRequest: "user {}", quoted(name))
-        }
-        Method::UserGrantRole | Method::UserRevokeRole => {
-            text!(AuthUserGrantRoleRequest: "user {}, role {}", quoted(user), quoted(role))
-        }
-        Method::RoleAdd
-        | Method::RoleDelete
-        | Method::RoleGrantPermission
-        | Method::RoleRevokePermission => text!(AuthRoleDeleteRequest: "role {}", quoted(role)),
-        Method::Alarm => pb::AlarmRequest::decode(message.clone())
-            .ok()
-            .filter(|request| request.action != 0)
-            .as_ref()
-            .map(redact::alarm),
-        _ => (method.changes_cluster() || method == Method::Defragment).then(String::new),
-    }
+    push(&mut context.activity.member.noted.lock().destructive, call);
 }
