@@ -131,7 +131,7 @@ impl Client {
             } else {
                 // A large read may slow down every member that it moves to.
                 let head_start = HEAD_START * (1 << attempt.min(8));
-                self.in_time(self.unless_replaced(&link, (need, head_start), sent)).await
+                self.in_time(self.unless_replaced(&link, need, head_start, sent)).await
             };
             let error = match answer {
                 Ok(response) => {

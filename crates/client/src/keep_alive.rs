@@ -146,7 +146,7 @@ impl Renewal {
     async fn stream(&self) -> Result<(), Error> {
         self.client.renew_token().await?;
         let link = self.client.pick(Need::Quorum).await?;
-        self.client.unless_replaced(&link, (Need::Quorum, HEAD_START), self.renew(&link)).await
+        self.client.unless_replaced(&link, Need::Quorum, HEAD_START, self.renew(&link)).await
     }
 
     async fn renew(&self, link: &Link) -> Result<(), Error> {

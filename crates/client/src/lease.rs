@@ -64,7 +64,7 @@ impl Client {
             let mut answers = self.renewals(&link, requests, Leader::Optional).await?;
             answers.message().await?.ok_or(Error::StreamEnded)
         };
-        self.unless_replaced(&link, (Need::Quorum, HEAD_START), renewal).await
+        self.unless_replaced(&link, Need::Quorum, HEAD_START, renewal).await
     }
 
     /// Opens a stream for renewals.

@@ -45,11 +45,11 @@ pub fn run(data: &[u8]) {
     let own = status.label();
     let format = if mode < 0x80 { SnapshotFormat::Etcd } else { SnapshotFormat::Copy };
     let mut incoming =
-        IncomingSnapshot::create(disk, &path, (format, index), backend).expect("a disk in memory");
+        IncomingSnapshot::create(disk, &path, format, index, backend).expect("a disk in memory");
     // A fault is an answer.
     let Ok(records) = incoming.receive(&database) else { return };
     let Ok(()) = records.store() else { return };
-    let Ok(prepared) = incoming.prepare((own, &message), machine) else { return };
+    let Ok(prepared) = incoming.prepare(own, &message, machine) else { return };
     let (message, prepared) = (Box::new(message), Box::new(prepared));
     member.handle([Event::InstallSnapshot { token: Token(0), message, prepared }]);
     member.tick();

@@ -330,14 +330,8 @@ impl World {
         let network = Arc::default();
         let node_inbox =
             NodeInbox::new(inbox, Arc::default(), handles.peers, Arc::clone(&network), started);
-        let transport = Transport::new(
-            own,
-            handles.reader,
-            services.workers().cluster.clone(),
-            (node_inbox, Arc::default()),
-            settings,
-            Vec::new(),
-        );
+        let transport =
+            Transport::new(own, &services, node_inbox, Arc::default(), settings, Vec::new());
         let snapshots = self.member.snapshot_settings();
         Rc::new(PeerHttp::new(Rc::new(transport), services, snapshots, network))
     }

@@ -86,7 +86,7 @@ impl Rewrite {
                 key_bytes_max = key.len().max(key_bytes_max);
             }
             if bytes > PLANNED_BYTES_MAX {
-                return planner.large_bucket(name, (records, bytes), key_bytes_max);
+                return planner.large_bucket(name, records, bytes, key_bytes_max);
             }
         }
         planner.bucket(name)?;

@@ -90,7 +90,7 @@ impl Snapshot {
         for (table, name) in schema::tables() {
             let Usage { records, bytes, .. } = self.engine.usage(table);
             if table == schema::KEY && bytes > PLANNED_BYTES_MAX {
-                planner.large_bucket(name.as_bytes(), (records, bytes), schema::TOMBSTONE_BYTES)?;
+                planner.large_bucket(name.as_bytes(), records, bytes, schema::TOMBSTONE_BYTES)?;
                 continue;
             }
             planner.bucket(name.as_bytes())?;

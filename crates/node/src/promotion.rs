@@ -75,7 +75,7 @@ fn become_only_voter(
     let mut wal = create_log(disk, config, &data_dir, identity)?;
     let start = database.applied()?;
     let hard_state = raftpb::HardState { term: start.term, vote: 0, commit: start.index };
-    append_record(&**disk, &data_dir, &mut wal, (start, &database.membership()?), hard_state)?;
+    append_record(&**disk, &data_dir, &mut wal, start, &database.membership()?, hard_state)?;
     // It is applied before any client is served. A mark in the database would make the checkpoint of the key index unusable.
     let header = Some(RequestHeader { id: 1, ..Default::default() });
     let compaction = encode::compaction(database.last_revision()?);

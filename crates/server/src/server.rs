@@ -13,7 +13,6 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use backup::ship::{Confirmation, Feed, Settings};
-use machine::membership::is_self_promoting;
 use machine::{BackendJob, Reader};
 use node::startup::EarlierRun;
 use node::{Event, LogRead, Node, SharedStatus, Started, Stop, WalJob};
@@ -60,8 +59,7 @@ use crate::start::cluster::restore;
 use crate::start::prepared::Prepared;
 use crate::start::repair::{Process, keep_notifying};
 use crate::start::{
-    MemberClients, is_initialized, member_clients, repair_config, settings_check, start_failed,
-    start_observed,
+    is_initialized, member_clients, repair_config, settings_check, start_failed, start_observed,
 };
 use crate::{availability, inspection, milestones, node_options};
 
@@ -201,43 +199,46 @@ fn greet(config: &Config) {
     );
 }
 
-/// The queues of the threads that write to and read from the disk.
-struct DiskQueues {
-    wal: Receiver<WalJob>,
-    backend: Receiver<BackendJob>,
+/// What the threads that write to and read from the disk work on.
+struct DiskWork<'a> {
+    disk: &'a Arc<dyn Disk>,
+    data_dir: &'a DataDir,
+    wal: Wal,
+    reader: Reader,
+    wal_jobs: Receiver<WalJob>,
+    backend_jobs: Receiver<BackendJob>,
     log_reads: Receiver<LogRead>,
     feed: Option<Feed>,
 }
 
 fn spawn_disk_threads(
     config: &Config,
-    (wal, reader): (Wal, Reader),
-    (disk, data_dir): (&Arc<dyn Disk>, &DataDir),
-    queues: DiskQueues,
+    work: DiskWork<'_>,
     inbox: &Inbox,
     metrics: &Metrics,
 ) -> std::io::Result<(Vec<JoinHandle<()>>, Vec<Progress>)> {
+    let DiskWork { disk, data_dir, wal, reader, wal_jobs, backend_jobs, log_reads, feed } = work;
     let wal_thread = WalThread {
         wal,
         disk: Arc::clone(disk),
         snap_dir: data_dir.snap().to_owned(),
         reader,
         snapshots_max: config.raft.snapshots_max,
-        jobs: queues.wal,
+        jobs: wal_jobs,
         inbox: inbox.clone(),
         work: Arc::clone(&metrics.disk),
         sync: !config.store.unsafe_no_fsync,
     };
     let backend_thread = BackendThread {
-        jobs: queues.backend,
-        backup: queues.feed,
+        jobs: backend_jobs,
+        backup: feed,
         inbox: inbox.clone(),
         work: Arc::clone(&metrics.disk),
     };
     let log_read_thread = LogReadThread {
         disk: Arc::clone(disk),
         wal_dir: data_dir.wal().to_owned(),
-        reads: queues.log_reads,
+        reads: log_reads,
         inbox: inbox.clone(),
     };
     Ok([wal_thread.spawn()?, backend_thread.spawn()?, log_read_thread.spawn()?].into_iter().unzip())
@@ -277,21 +278,15 @@ impl Member {
         let backup = backup.map(|(settings, stats)| backup_thread::spawn(settings, &node, stats));
         let backup = backup.transpose().map_err(no_thread)?;
         let feed = backup.as_ref().map(|(feed, _)| feed.clone());
-        let inbox = Inbox::default();
         // Bounded by the node's own limits on jobs in flight.
         let (wal_jobs, wal_queue) = channel();
         let (backend_jobs, backend_queue) = channel();
         let (log_reads, log_read_queue) = channel();
         let (ended_sender, ended) = oneshot::channel();
-        let serving = config.memory.serving_threads;
-        // The last mailbox belongs to the peer thread.
-        let mailboxes: Arc<[Mailbox]> = (0..=serving).map(|_| Mailbox::default()).collect();
         let (drain, draining) = drain::channel();
         let long_threads = LongThreads::new().map_err(start_failed)?;
-        let queues = (inbox.clone(), Arc::clone(&mailboxes));
-        let links = (queues, member_clients(config, connector, &node));
-        let (member, limits) =
-            access((config, process.audit), &node, links, &long_threads, &metrics, origin)?;
+        let (member, limits) = access(config, process, &node, &long_threads, &metrics, origin)?;
+        let (inbox, mailboxes) = (member.inbox.clone(), Arc::clone(&member.mailboxes));
         let gate = Arc::new(Gate::new(Access::Starting));
         let shared =
             Shared { member, limits, metrics: Arc::clone(&metrics), spans, gate, draining };
@@ -302,12 +297,19 @@ impl Member {
         let peer_thread = PeerThread {
             known_members,
             tasks: tasks(config, feed.clone()),
-            ..peer_thread((config, connector), &shared, snapshots, sockets)
+            ..peer_thread(config, connector, &shared, snapshots, sockets)
         };
-        let queues =
-            DiskQueues { wal: wal_queue, backend: backend_queue, log_reads: log_read_queue, feed };
-        let (log, files) = ((wal, node.reader()), (&disk, &data_dir));
-        let disks = spawn_disk_threads(config, log, files, queues, &inbox, &metrics);
+        let work = DiskWork {
+            disk: &disk,
+            data_dir: &data_dir,
+            wal,
+            reader: node.reader(),
+            wal_jobs: wal_queue,
+            backend_jobs: backend_queue,
+            log_reads: log_read_queue,
+            feed,
+        };
+        let disks = spawn_disk_threads(config, work, &inbox, &metrics);
         let (mut disk_threads, progress) = disks.map_err(no_thread)?;
         let node_thread = NodeThread {
             progress,
@@ -569,9 +571,9 @@ fn spawn_serving_threads(
 
 /// Returns what threads need to have services, and the limits on their connections.
 fn access(
-    (config, audit): (&Config, Option<&Audit>),
+    config: &Config,
+    process: &Process<'_>,
     node: &Node,
-    ((inbox, mailboxes), members): ((Inbox, Arc<[Mailbox]>), MemberClients),
     long_threads: &LongThreads,
     metrics: &Metrics,
     started: Instant,
@@ -580,11 +582,12 @@ fn access(
     limits.grow_with_memory(config.memory.answer_memory_bytes_max);
     let options = node_options::services(config, limits.responses.clone()).map_err(start_failed)?;
     let access = MemberAccess {
-        inbox,
-        mailboxes,
+        inbox: Inbox::default(),
+        // The last mailbox belongs to the peer thread.
+        mailboxes: (0..=config.memory.serving_threads).map(|_| Mailbox::default()).collect(),
         started,
         long_threads: long_threads.handle(),
-        members,
+        members: member_clients(config, process.connector, node),
         handles: MemberHandles {
             reader: node.reader(),
             status: node.status(),
@@ -593,7 +596,7 @@ fn access(
             long_work: LongWork::new(long_threads.count()),
             hashes: Arc::default(),
             inspection: Arc::new(inspection::new(config)),
-            audit: audit.map(|it| Arc::clone(&it.log)),
+            audit: process.audit.map(|it| Arc::clone(&it.log)),
             pressure: memory::watch(config.memory.limit_bytes, config.memory.limit_source)
                 .map_err(no_thread)?,
         },
@@ -618,7 +621,8 @@ fn snapshot_settings(
 }
 
 fn peer_thread(
-    (config, connector): (&Config, &Connector),
+    config: &Config,
+    connector: &Connector,
     shared: &Shared,
     snapshots: snapshot_receive::Settings,
     sockets: tokio::sync::mpsc::Receiver<AcceptedSocket>,

@@ -202,7 +202,7 @@ fn check_addition(context: &Context, is_learner: bool) -> Result<(), Status> {
     }
     let cluster = context.cluster();
     let (voters, started) = counted(&cluster, |_| true);
-    let answer = may_grow(is_learner, (voters, started), || settled(context, &cluster));
+    let answer = may_grow(is_learner, voters, started, || settled(context, &cluster));
     if let Err(refusal) = &answer {
         let why = if *refusal == errors::UNHEALTHY {
             "local member has not been connected to enough peers"
@@ -263,7 +263,8 @@ pub(crate) fn settled_without(context: &Context, cluster: &Membership, absent: u
 /// down, and the others have to be enough without it. Not all of them have to be up.
 fn may_grow(
     is_learner: bool,
-    (voters, started): (usize, usize),
+    voters: usize,
+    started: usize,
     settled: impl FnOnce() -> usize,
 ) -> Result<(), Status> {
     let is_second = started == 1 && voters == 1;
@@ -306,7 +307,7 @@ mod tests {
     #[test]
     fn a_cluster_grows_while_those_who_are_there_are_enough_for_the_larger_one() {
         let answer = |is_learner, voters, started, settled| {
-            may_grow(is_learner, (voters, started), || settled).map_err(|status| status.message)
+            may_grow(is_learner, voters, started, || settled).map_err(|status| status.message)
         };
         let unhealthy = Err(errors::UNHEALTHY.message);
         let too_few = Err(errors::MEMBER_NOT_ENOUGH_STARTED.message);

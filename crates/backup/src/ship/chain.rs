@@ -340,7 +340,8 @@ impl OpenChain {
         self.snapshots.running.spawn_local(snapshot::upload(
             context,
             stored,
-            (name, self.era),
+            name,
+            self.era,
             view.snapshot,
         ));
         self.snapshots.due = Instant::now() + self.context.settings.snapshot_interval;

@@ -53,12 +53,13 @@ enum Failure {
 pub(super) async fn upload(
     context: Rc<Context>,
     stored: Rc<Stored>,
-    (batch, era): (BatchName, Era),
+    batch: BatchName,
+    era: Era,
     snapshot: Snapshot,
 ) -> Result<u64, Duration> {
     let mut next = FileName { batch, part: 0, is_last: false };
     let is_first = stored.snapshot.get().is_none();
-    let failure = match copy(&context, &stored, (&mut next, era), snapshot).await {
+    let failure = match copy(&context, &stored, &mut next, era, snapshot).await {
         Ok(bytes) => {
             tracing::info!(chain = %stored.chain, revision = batch.revision, bytes, "stored a snapshot in the backup");
             if is_first {
@@ -83,7 +84,8 @@ pub(super) async fn upload(
 async fn copy(
     context: &Context,
     stored: &Stored,
-    (next, era): (&mut FileName, Era),
+    next: &mut FileName,
+    era: Era,
     snapshot: Snapshot,
 ) -> Result<u64, Failure> {
     let pairs = schema::tables().flat_map(move |(table, name)| {
@@ -99,7 +101,7 @@ async fn copy(
         next.is_last = reading.is_none();
         let file = format::seal(&stored.chain.path(next), &context.settings.keys, part.compressed);
         tokio::select! {
-            () = put(context, stored, (next, era), &file) => file_bytes += file.len() as u64,
+            () = put(context, stored, next, era, &file) => file_bytes += file.len() as u64,
             () = tokio::time::sleep(PART_TIMEOUT) => return Err(Failure::Stalled),
             // No work is lost yet, so the view is not held for a store that is down.
             () = until(|| context.is_failing()), if next.part == 0 && !next.is_last => return Err(Failure::Stalled),

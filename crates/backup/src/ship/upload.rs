@@ -109,7 +109,7 @@ pub(super) async fn in_order(context: &Context, mut queue: UnboundedReceiver<Upl
         if stored.skew_ms(name.batch.era).is_none() {
             notes::prepare(context, &stored, name.batch.era.max(1), era).await;
         }
-        put(context, &stored, (&name, era), &bytes).await;
+        put(context, &stored, &name, era, &bytes).await;
         context.waiting.update(|files| files - 1);
     }
 }
@@ -118,7 +118,8 @@ pub(super) async fn in_order(context: &Context, mut queue: UnboundedReceiver<Upl
 pub(super) async fn put(
     context: &Context,
     stored: &Stored,
-    (name, era): (&FileName, Era),
+    name: &FileName,
+    era: Era,
     bytes: &Bytes,
 ) {
     // A snapshot follows the notes that the changes of its era cause.

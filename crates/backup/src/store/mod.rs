@@ -116,7 +116,7 @@ impl Store {
     ) -> Result<(), Error> {
         let Backend::Directory(root) = self.backend.clone() else { return Ok(()) };
         let work = async move |_: &dyn ObjectStore| Ok(work(&root)?);
-        self.call((operation, ""), CALL_TIMEOUT, work).await
+        self.call(operation, "", CALL_TIMEOUT, work).await
     }
 
     /// Returns whether the store says that `file` does not exist. A member may lack the permission
@@ -130,7 +130,7 @@ impl Store {
         let ask = async move |store: &dyn ObjectStore| {
             Ok(matches!(store.head(&path).await, Err(object_store::Error::NotFound { .. })))
         };
-        self.call(("look for", file), CALL_TIMEOUT, ask).await.unwrap_or(false)
+        self.call("look for", file, CALL_TIMEOUT, ask).await.unwrap_or(false)
     }
 
     /// Stores a file, wholly or not at all. It is durable on return.
@@ -153,7 +153,7 @@ impl Store {
             }
             Ok(())
         };
-        self.call(("write", file), CALL_TIMEOUT, put).await
+        self.call("write", file, CALL_TIMEOUT, put).await
     }
 
     pub(crate) async fn get(&self, file: &str) -> Result<Bytes, Error> {
@@ -182,7 +182,7 @@ impl Store {
                 read => Ok(Ok(read?)),
             }
         };
-        self.call(("read", file), CALL_TIMEOUT, get).await?.map_err(|what| Error::file(file, what))
+        self.call("read", file, CALL_TIMEOUT, get).await?.map_err(|what| Error::file(file, what))
     }
 
     /// Lists all chains, in about `bytes_max` of memory.
@@ -222,7 +222,7 @@ impl Store {
             }
             Ok(listing.finish())
         };
-        self.call(("list", ""), LIST_TIMEOUT, list).await
+        self.call("list", "", LIST_TIMEOUT, list).await
     }
 
     /// Deletes those of `files` that exist, and calls `progress` with each further number of them. It goes on after a
@@ -249,9 +249,9 @@ impl Store {
                     .collect())
             };
             let errors: Vec<object_store::Error> =
-                self.call(("delete from", ""), CALL_TIMEOUT, delete).await?;
+                self.call("delete from", "", CALL_TIMEOUT, delete).await?;
             if let Some(error) = errors.first() {
-                result = result.and_then(|()| Err(self.error(("delete from", ""), error)));
+                result = result.and_then(|()| Err(self.error("delete from", "", error)));
             }
             if errors.len() >= count {
                 break;
@@ -266,12 +266,13 @@ impl Store {
         let Backend::Directory(root) = &self.backend else { return Ok(()) };
         let chain = root.join(chain.to_string());
         let delete = async move |_: &dyn ObjectStore| Ok(directory::remove_unfinished(&chain)?);
-        self.call(("delete from", ""), CALL_TIMEOUT, delete).await
+        self.call("delete from", "", CALL_TIMEOUT, delete).await
     }
 
     async fn call<T: Send + 'static>(
         &self,
-        (operation, file): (&'static str, &str),
+        operation: &'static str,
+        file: &str,
         timeout: Duration,
         work: impl AsyncFnOnce(&dyn ObjectStore) -> Result<T, Cause> + Send + 'static,
     ) -> Result<T, Error> {
@@ -294,14 +295,10 @@ impl Store {
                 .await
                 .map_err(|_elapsed| "it does not answer")??
         };
-        called.await.map_err(|cause: Cause| self.error((operation, file), &cause))
+        called.await.map_err(|cause: Cause| self.error(operation, file, &cause))
     }
 
-    fn error(
-        &self,
-        (operation, file): (&'static str, &str),
-        cause: &dyn std::fmt::Display,
-    ) -> Error {
+    fn error(&self, operation: &'static str, file: &str, cause: &dyn std::fmt::Display) -> Error {
         let target = format!("{}/{file}", self.name).trim_end_matches('/').to_owned();
         Error::Store { operation, target, cause: describe(&cause.to_string()) }
     }

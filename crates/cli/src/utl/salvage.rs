@@ -102,7 +102,7 @@ fn salvage(mut data_dir: DataDir, scratch: &Path, output: &Path) -> Result<Repor
     // The log lines of the machine would look like those of a running member.
     let machine = with_default(NoSubscriber::new(), || {
         let mut machine = Machine::recover(backend.clone(), machine::Options::default())?;
-        replay(&mut machine, (&*disk, data_dir.wal()), &remains, &mut report).map(|()| machine)
+        replay(&mut machine, &*disk, data_dir.wal(), &remains, &mut report).map(|()| machine)
     })?;
     describe_gaps(&gaps, (&*disk, &database), &machine, &mut report);
     let snapshot = Snapshot::open(&backend)?;
@@ -208,7 +208,8 @@ fn begins_with_first_entry(disk: &dyn Disk, dir: &Path) -> bool {
 /// Applies the entries of the log that the database lacks.
 fn replay(
     machine: &mut Machine,
-    (disk, dir): (&dyn Disk, &Path),
+    disk: &dyn Disk,
+    dir: &Path,
     remains: &Remains,
     report: &mut Report,
 ) -> Result<(), machine::Fault> {

@@ -84,7 +84,8 @@ impl Client {
     pub(crate) async fn unless_replaced<T>(
         &self,
         link: &Link,
-        (need, head_start): (Need, Duration),
+        need: Need,
+        head_start: Duration,
         call: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         tokio::select! {

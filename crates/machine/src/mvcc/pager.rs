@@ -282,7 +282,7 @@ impl RangePager {
             Source::Index(walk) => {
                 // The list may wait for long, and must not keep records that others have dropped.
                 walk.deferred = items.map(|item| Item { record: None, ..item }).collect();
-                walk.advance(kvs.len(), is_cut, (&view, &query))?
+                walk.advance(kvs.len(), is_cut, &view, &query)?
             }
             Source::Sorted(listing) => listing.advance(kvs.len()),
             Source::Unsorted => unreachable!("its keys were collected"),
@@ -356,7 +356,8 @@ impl Walk {
         &mut self,
         answered: usize,
         is_cut: bool,
-        (view, query): (&View<'_>, &Query<'_>),
+        view: &View<'_>,
+        query: &Query<'_>,
     ) -> Result<Option<(bool, i64)>, ReadError> {
         self.left -= answered;
         self.answered += i64::try_from(answered).expect("a page's length fits");

@@ -101,7 +101,7 @@ impl Placement {
         let Some((rank, voter)) = consensus.ranks.get(&to).zip(voters.others.get(&to)) else {
             return;
         };
-        let Some(reason) = self.reason(own, (reach, voters.majority), *rank, voter.healthy_for)
+        let Some(reason) = self.reason(own, reach, voters.majority, *rank, voter.healthy_for)
         else {
             return;
         };
@@ -126,7 +126,8 @@ impl Placement {
     fn reason(
         &self,
         own: Own,
-        (reach, majority): (usize, usize),
+        reach: usize,
+        majority: usize,
         successor: Rank,
         healthy_for: Duration,
     ) -> Option<HandOverReason> {
@@ -176,7 +177,7 @@ mod tests {
     #[test]
     fn a_priority_counts_only_for_a_voter_that_is_otherwise_as_good() {
         let reason = |rank, seconds| {
-            Placement::default().reason(OWN, (3, 2), rank, Duration::from_secs(seconds))
+            Placement::default().reason(OWN, 3, 2, rank, Duration::from_secs(seconds))
         };
         assert_eq!(reason(PREFERRED, 60), Some(HandOverReason::Priority));
         assert_eq!(reason(PREFERRED, 59), None);
@@ -189,7 +190,7 @@ mod tests {
     fn an_operator_suspends_priorities_and_a_pause_everything_but_stalls() {
         let leaders = [OWN, Own { is_slow: true, ..OWN }, Own { must_leave: true, ..OWN }];
         let hands_over = |placement: &Placement| {
-            leaders.map(|own| placement.reason(own, (3, 2), PREFERRED, HEALTHY_MIN).is_some())
+            leaders.map(|own| placement.reason(own, 3, 2, PREFERRED, HEALTHY_MIN).is_some())
         };
         let mut placement = Placement::default();
         assert_eq!(hands_over(&placement), [true, true, true]);

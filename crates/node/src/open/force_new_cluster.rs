@@ -116,7 +116,8 @@ impl Raise {
     /// Changes the database. `machine` does not see the raise, and has to be recovered again.
     pub(super) fn run(
         &self,
-        (backend, machine): (&Backend, &mut Machine),
+        backend: &Backend,
+        machine: &mut Machine,
         observer: &mut Option<Box<dyn ApplyObserver>>,
         unix_ms: u64,
     ) -> Result<(), machine::Fault> {

@@ -359,7 +359,7 @@ impl Inspector<'_> {
                 }
                 // A member of ours has derived the membership from this very log.
                 Some(found) if found.label.is_some() || log.needs_record => plan.membership.clone(),
-                Some(found) => members::checked(disk, data_dir, (found, &plan.membership), log)?,
+                Some(found) => members::checked(disk, data_dir, found, &plan.membership, log)?,
             };
         }
         if found.is_some() {

@@ -63,7 +63,7 @@ pub(super) fn skip_missing_entries(
     // Before 3.6 only the log knows the members, and older releases store no term either.
     let membership = match found.storage_version {
         Some(_) => stored.clone(),
-        None => members::checked(disk, data_dir, (found, stored), log)?,
+        None => members::checked(disk, data_dir, found, stored, log)?,
     };
     if found.applied.term == 0 || ConfState::of(&membership) != ConfState::of(stored) {
         let what = format!(

@@ -173,7 +173,7 @@ impl Log {
         }
         let options = wal::Options { segments_max: 0, ..wal::Options::default() };
         let mut wal = Wal::resume(Arc::clone(disk), self.segments, options)?;
-        append_record(&**disk, data_dir, &mut wal, (applied, membership), hard_state)?;
+        append_record(&**disk, data_dir, &mut wal, applied, membership, hard_state)?;
         wal.sync()
     }
 }
@@ -189,7 +189,8 @@ pub(crate) fn append_record(
     disk: &dyn Disk,
     data_dir: &DataDir,
     wal: &mut Wal,
-    (position, membership): (LogPosition, &Membership),
+    position: LogPosition,
+    membership: &Membership,
     hard_state: raftpb::HardState,
 ) -> Result<(), Fault> {
     let (conf_state, data) = (ConfState::of(membership).into(), membership_document(membership));

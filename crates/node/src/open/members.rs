@@ -20,7 +20,8 @@ const ETCD_REMEDY: &str = "start etcd on it again, update that to the newest pat
 pub(super) fn checked(
     disk: &dyn Disk,
     data_dir: &DataDir,
-    (found, stored): (&DatabaseFindings, &Membership),
+    found: &DatabaseFindings,
+    stored: &Membership,
     log: &Log,
 ) -> Result<Membership, Fault> {
     let (start, is_complete) = at_start(disk, data_dir, log)?;
@@ -36,7 +37,7 @@ pub(super) fn checked(
     // Only the limit on learners, or a peer URL that is not known here, can have prevented an addition.
     let was_added =
         |member: &Member| stored.knows(member.id) || (is_complete && !member.is_learner);
-    let mut logged = replay(disk, data_dir, log, (start, found.applied.index), was_added)?;
+    let mut logged = replay(disk, data_dir, log, start, found.applied.index, was_added)?;
     let (in_database, in_log) = (ConfState::of(stored), ConfState::of(&logged));
     let is_related = stored.members().len() == 0
         || found.applied.index == 0
@@ -62,7 +63,7 @@ pub(crate) fn as_far_as_known(
     log: &Log,
 ) -> Result<Membership, Fault> {
     let (start, _) = at_start(disk, data_dir, log)?;
-    replay(disk, data_dir, log, (start, log.recovered.hard_state.commit), |_member| true)
+    replay(disk, data_dir, log, start, log.recovered.hard_state.commit, |_member| true)
 }
 
 /// Returns the membership at the beginning of the log, and whether its names and URLs are known, too.
@@ -87,7 +88,8 @@ fn replay(
     disk: &dyn Disk,
     data_dir: &DataDir,
     log: &Log,
-    (mut membership, last): (Membership, u64),
+    mut membership: Membership,
+    last: u64,
     was_added: impl Fn(&Member) -> bool,
 ) -> Result<Membership, Fault> {
     log.for_each(disk, data_dir.wal(), |entry| {

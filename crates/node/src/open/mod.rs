@@ -145,9 +145,15 @@ pub(crate) fn start(
     let Opened { status, consensus, mut machine, backend, mut wal, data_dir, start, raise } =
         open(disk, &config, now)?;
     if let Some(raise) = raise {
-        raise.run((&backend, &mut machine), &mut observer, config.unix_ms)?;
-        let start = (raise.start, machine.membership());
-        append_record(&**disk, &data_dir, &mut wal, start, raise.hard_state)?;
+        raise.run(&backend, &mut machine, &mut observer, config.unix_ms)?;
+        append_record(
+            &**disk,
+            &data_dir,
+            &mut wal,
+            raise.start,
+            machine.membership(),
+            raise.hard_state,
+        )?;
         wal.sync()?;
         drop((machine, backend, wal, data_dir));
         return self::start(disk, Config { forces_new_cluster: false, ..config }, now, observer);
@@ -207,7 +213,7 @@ fn open(disk: &Arc<dyn Disk>, config: &Config, now: Now) -> Result<Opened, Start
     let state = match &database {
         Some((Database::Etcd(image), _)) => {
             let converted =
-                take_over::convert(disk, &data_dir, image, (applied, &membership), config)
+                take_over::convert(disk, &data_dir, image, applied, &membership, config)
                     .map_err(refused)?;
             if is_restored {
                 label.history.origin = converted.origin;
@@ -221,7 +227,7 @@ fn open(disk: &Arc<dyn Disk>, config: &Config, now: Now) -> Result<Opened, Start
     data_dir.prepare(&**disk)?;
     let (backend, mut machine) = state.map_or_else(|| create_state(disk, &data_dir, config), Ok)?;
     // The log comes first: it frees the space of old segments.
-    let wal = write_log(disk, &data_dir, next, (start, &membership), config.wal)?;
+    let wal = write_log(disk, &data_dir, next, start, &membership, config.wal)?;
     match &database {
         Some((Database::Etcd(_), source)) => {
             take_over::set_aside(&**disk, &data_dir, source, !is_restored)?
@@ -364,7 +370,8 @@ fn write_log(
     disk: &Arc<dyn Disk>,
     data_dir: &DataDir,
     next: NextLog,
-    start: (LogPosition, &Membership),
+    start: LogPosition,
+    membership: &Membership,
     options: wal::Options,
 ) -> Result<Wal, Fault> {
     let NextLog { segments, identity: Identity { member, cluster }, needs_record, appended } = next;
@@ -384,7 +391,7 @@ fn write_log(
     if let Some((entries, hard_state)) = appended {
         if needs_record {
             let before = raftpb::HardState { commit: 0, ..hard_state };
-            append_record(&**disk, data_dir, &mut wal, start, before)?;
+            append_record(&**disk, data_dir, &mut wal, start, membership, before)?;
         }
         wal.append(&entries, Some(&hard_state))?;
         wal.sync()?;

@@ -131,7 +131,7 @@ pub fn restore_database(
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<RestoredDatabase, RestoreError> {
     let bump = request.revision_bump;
-    let new = new_cluster(request.snapshot, (request.name, request.cluster), bump)?;
+    let new = new_cluster(request.snapshot, request.name, request.cluster, bump)?;
     let applied = new.entries.len() as u64;
 
     let mut rewrite = Rewrite::new(request.snapshot.clone());
@@ -168,7 +168,8 @@ pub fn restore_database(
 /// data would then be taken for a new one. All members that restore the same data derive the same ids.
 fn new_cluster(
     source: &Database,
-    (name, cluster): (&str, &Bootstrap),
+    name: &str,
+    cluster: &Bootstrap,
     revision_bump: i64,
 ) -> Result<NewCluster, StartError> {
     let (new, old) = (NewCluster::new(cluster, name)?, source.membership()?);
@@ -192,7 +193,7 @@ pub fn create_member(
     backend: &Backend,
     (name, cluster): (&str, &Bootstrap),
 ) -> Result<(), RestoreError> {
-    let new = new_cluster(&Database::Ours(backend.clone()), (name, cluster), 0)?;
+    let new = new_cluster(&Database::Ours(backend.clone()), name, cluster, 0)?;
     let applied = LogPosition { index: new.entries.len() as u64, term: BOOTSTRAP_TERM };
     machine::set_members(backend, &Membership::of(new.members.clone()), applied)?;
     backend.finish();
@@ -212,13 +213,7 @@ fn write_log(
     let options = wal::Options::default();
     let mut wal = Wal::create(Arc::clone(disk), data_dir.wal(), identity, options)?;
     wal.append(&new.entries, None)?;
-    append_record(
-        &**disk,
-        data_dir,
-        &mut wal,
-        (position, &Membership::of(new.members)),
-        hard_state,
-    )?;
+    append_record(&**disk, data_dir, &mut wal, position, &Membership::of(new.members), hard_state)?;
     Ok(wal.sync()?)
 }
 

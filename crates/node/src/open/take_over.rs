@@ -103,7 +103,8 @@ pub(super) fn convert(
     disk: &Arc<dyn Disk>,
     data_dir: &DataDir,
     image: &Bolt,
-    (applied, membership): (LogPosition, &Membership),
+    applied: LogPosition,
+    membership: &Membership,
     config: &Config,
 ) -> Result<Converted, machine::Fault> {
     let (converted, database) = (converted_path(data_dir), data_dir.database());

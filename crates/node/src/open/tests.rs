@@ -388,7 +388,8 @@ fn before_3_6_the_message_of_a_snapshot_says_who_is_a_member_and_later_it_has_to
         prepare_snapshot(
             &place.disk,
             &place.dirs.database(),
-            (own, &message),
+            own,
+            &message,
             (options, place.config.machine_options()),
         )
     };

@@ -110,7 +110,7 @@ impl Repair {
         let (position, membership) = (database.applied()?, database.membership()?);
         let label =
             database.label()?.unwrap_or_else(|| Label::new(0, 0, machine::History::default()));
-        if let Some(refusal) = self.check_copy(&log, (position, &label), offer)? {
+        if let Some(refusal) = self.check_copy(&log, position, &label, offer)? {
             return self.refused(refusal);
         }
         let (backend, own) = (imported.backend.clone(), log.identity);
@@ -151,7 +151,7 @@ impl Repair {
             } else {
                 before
             };
-            append_record(&*self.disk, &self.data_dir, &mut wal, (position, &membership), state)?;
+            append_record(&*self.disk, &self.data_dir, &mut wal, position, &membership, state)?;
             wal.sync()?;
         }
         self.done(Progress::Refilled)
@@ -161,7 +161,8 @@ impl Repair {
     fn check_copy(
         &self,
         log: &Log,
-        (position, label): (LogPosition, &Label),
+        position: LogPosition,
+        label: &Label,
         offer: CopyOffer,
     ) -> Result<Option<Refusal>, Fault> {
         if position.index < log.recovered.start.index {

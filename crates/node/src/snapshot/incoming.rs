@@ -71,7 +71,8 @@ impl IncomingSnapshot {
     pub fn create(
         disk: Arc<dyn Disk>,
         database: &Path,
-        (format, index): (SnapshotFormat, u64),
+        format: SnapshotFormat,
+        index: u64,
         options: backend::Options,
     ) -> Result<Self, Fault> {
         let dir = database.parent().unwrap_or(database);
@@ -120,7 +121,8 @@ impl IncomingSnapshot {
     /// Recovers the machine of the member `own` from all that came with `message`. Its backend is durable on return.
     pub fn prepare(
         self,
-        (own, message): (machine::Label, &raftpb::Message),
+        own: machine::Label,
+        message: &raftpb::Message,
         options: machine::Options,
     ) -> Result<PreparedState, machine::Fault> {
         let Self { sink, mut file, database, .. } = self;
@@ -128,12 +130,12 @@ impl IncomingSnapshot {
         gofail::check("snapDBDirSyncError").or_fault("sync", &file.path)?;
         let prepared = match sink {
             Sink::Copy { import, .. } => {
-                prepare_copy((import.finish()?, &file.path), (own, message), options)
+                prepare_copy(import.finish()?, &file.path, own, message, options)
             }
             // The file needs no sync: no start reads it.
             Sink::Etcd { complete, .. } => {
                 file.disk.rename(&file.path, &complete).or_fault("rename", &file.path)?;
-                prepare_snapshot(&file.disk, &database, (own, message), (self.options, options))
+                prepare_snapshot(&file.disk, &database, own, message, (self.options, options))
             }
         };
         prepared.inspect(|_prepared| file.is_kept = true)
@@ -160,7 +162,7 @@ mod tests {
         let disk = Arc::new(MemDisk::new().with_available_bytes(400_000));
         let (database, options) = (Path::new("/db"), backend::Options::default());
         let mut incoming =
-            IncomingSnapshot::create(disk, database, (SnapshotFormat::Copy, 1), options).unwrap();
+            IncomingSnapshot::create(disk, database, SnapshotFormat::Copy, 1, options).unwrap();
         // Together, they are too short for a commit, so nothing reads them.
         let piece = vec![0; 100_000];
         incoming.receive(&piece).unwrap().store().unwrap();

@@ -21,7 +21,8 @@ const REMEDY: &str = "update the leader to the newest patch release and remove t
 pub fn prepare_snapshot(
     disk: &Arc<dyn Disk>,
     database: &Path,
-    (own, message): (Label, &raftpb::Message),
+    own: Label,
+    message: &raftpb::Message,
     options: (backend::Options, machine::Options),
 ) -> Result<PreparedState, machine::Fault> {
     let snapshot = message.snapshot.clone().unwrap_or_default();
@@ -38,8 +39,10 @@ pub fn prepare_snapshot(
 
 /// Like [`prepare_snapshot`], for a backend at `path` that was received as a copy.
 pub(super) fn prepare_copy(
-    (imported, path): (Imported, &Path),
-    (own, message): (Label, &raftpb::Message),
+    imported: Imported,
+    path: &Path,
+    own: Label,
+    message: &raftpb::Message,
     options: machine::Options,
 ) -> Result<PreparedState, machine::Fault> {
     let snapshot = message.snapshot.clone().unwrap_or_default();

@@ -88,8 +88,7 @@ impl World {
         write_file(&*disk, &snap::database_path(&dir, index), &file)?;
         let own = receiver.process.as_ref().ok_or("no process")?.node.status().label();
         let options = (receiver.config.backend.options, receiver.config.machine_options());
-        let prepared =
-            Box::new(prepare_snapshot(&disk, &dir.join("db"), (own, &message), options)?);
+        let prepared = Box::new(prepare_snapshot(&disk, &dir.join("db"), own, &message, options)?);
         let peer = message.to;
         let token = self.expect_answer(format!("{to}: snapshot at {index}"));
         let installing = Installing { from: from.to_owned(), to: to.to_owned(), peer };

@@ -97,6 +97,9 @@ pub async fn serve<T>(
     let client = limits.connection(options.remote.clone());
     let output = Output::new(answered, client.client().responses().clone());
     let mut acceptor = RequestAcceptor::new(output.clone());
+    let activity = Arc::clone(slot.activity());
+    let requests =
+        Requests { client, output: output.clone(), activity, draining: draining.clone() };
     let turns = poll_fn(|context| {
         if pings.as_mut().poll(context).is_ready() {
             return Poll::Ready(());
@@ -115,8 +118,7 @@ pub async fn serve<T>(
             match accepted {
                 Some(Ok(request)) => {
                     has_requests = true;
-                    let counts = (slot.activity(), &draining);
-                    dispatch(&handler, &options, request, &client, &output, counts);
+                    dispatch(&handler, &options, &requests, request);
                 }
                 Some(Err(error)) => {
                     log_break(&options.remote, &error);
@@ -173,32 +175,32 @@ fn log_break(remote: &Remote, error: &h2::Error) {
     }
 }
 
+/// What the requests of one connection share.
+#[derive(Clone)]
+struct Requests {
+    client: Connection,
+    output: Output,
+    activity: Arc<Activity>,
+    draining: Draining,
+}
+
 fn dispatch(
     handler: &Rc<impl Handler>,
     options: &Options,
+    requests: &Requests,
     (mut request, mut respond): AcceptedRequest,
-    client: &Connection,
-    output: &Output,
-    (activity, draining): (&Arc<Activity>, &Draining),
 ) {
+    let Requests { client, output, activity, draining } = requests;
     let handler = Rc::clone(handler);
     let access = handler.gate().access_to(request.uri().path());
     if access == Access::Starting {
-        let (options, client, output) = (options.clone(), client.clone(), output.clone());
-        let (activity, draining) = (Arc::clone(activity), draining.clone());
+        let (options, requests) = (options.clone(), requests.clone());
         return start(Box::pin(async move {
             tokio::select! {
                 () = handler.gate().leaves(Access::Starting) => {}
                 _gone = poll_fn(|context| respond.poll_reset(context)) => return,
             }
-            dispatch(
-                &handler,
-                &options,
-                (request, respond),
-                &client,
-                &output,
-                (&activity, &draining),
-            );
+            dispatch(&handler, &options, &requests, (request, respond));
         }));
     }
     let is_http = |_: &&Arc<HttpOptions>| !options.grpc || !call::is_grpc(request.headers());

@@ -381,7 +381,7 @@ mod tests {
         raftpb::Entry { r#type: 0, term, index, data }
     }
 
-    fn append(term: u64, (index, log_term): (u64, u64), count: u64) -> raftpb::Message {
+    fn append(term: u64, index: u64, log_term: u64, count: u64) -> raftpb::Message {
         raftpb::Message {
             r#type: MessageType::MsgApp.into(),
             from: 1,
@@ -407,7 +407,7 @@ mod tests {
     fn short_frames_keep_the_history_of_their_messages() {
         let sent: Vec<raftpb::Message> = (7..)
             .zip([0, 0, 5, 5, 6])
-            .map(|(index, history)| raftpb::Message { history, ..append(3, (index, 3), 1) })
+            .map(|(index, history)| raftpb::Message { history, ..append(3, index, 3, 1) })
             .collect();
         assert_eq!(decoded(Kind::MsgApp, &encoded(Kind::MsgApp, &sent), 100), Ok(sent));
     }
@@ -415,23 +415,23 @@ mod tests {
     #[test]
     fn other_messages_between_appends_keep_their_type() {
         let heartbeat =
-            raftpb::Message { r#type: MessageType::MsgHeartbeat.into(), ..append(3, (8, 3), 0) };
-        let sent = vec![append(3, (7, 3), 1), heartbeat, append(3, (8, 3), 1)];
+            raftpb::Message { r#type: MessageType::MsgHeartbeat.into(), ..append(3, 8, 3, 0) };
+        let sent = vec![append(3, 7, 3, 1), heartbeat, append(3, 8, 3, 1)];
         assert_eq!(decoded(Kind::MsgApp, &encoded(Kind::MsgApp, &sent), 100), Ok(sent));
     }
 
     /// Appends of one leader: a probe, entries, a commit only, a jump back, another term.
     fn appends() -> Vec<raftpb::Message> {
         vec![
-            append(3, (7, 2), 0),
-            append(3, (7, 2), 2),
-            append(3, (9, 3), 1),
-            append(3, (10, 3), 0),
-            append(3, (10, 3), 5),
-            append(3, (9, 3), 6),
-            append(3, (15, 3), 1),
-            append(5, (16, 3), 1),
-            append(5, (17, 5), 1),
+            append(3, 7, 2, 0),
+            append(3, 7, 2, 2),
+            append(3, 9, 3, 1),
+            append(3, 10, 3, 0),
+            append(3, 10, 3, 5),
+            append(3, 9, 3, 6),
+            append(3, 15, 3, 1),
+            append(5, 16, 3, 1),
+            append(5, 17, 5, 1),
         ]
     }
 
@@ -446,7 +446,7 @@ mod tests {
             reject: true,
             reject_hint: 70,
             context: Bytes::from_static(b"context"),
-            ..append(3, (7, 2), 1)
+            ..append(3, 7, 2, 1)
         };
         kinds.map(message).into()
     }

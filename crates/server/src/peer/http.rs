@@ -109,6 +109,13 @@ struct PeerConnection {
     has_certificate: bool,
 }
 
+impl PeerConnection {
+    fn new(io: impl Io + 'static, remote: Remote, cut: Rc<Notify>, slot: Slot) -> Self {
+        let socket = SharedSocket::new(io);
+        Self { remote, socket, cut, slot, requests: Cell::default(), has_certificate: false }
+    }
+}
+
 /// A response that is a page, or an endless stream.
 type Answer = Response<Either<ResponseBody, stream_writer::Body>>;
 
@@ -156,7 +163,7 @@ impl PeerHttp {
             return;
         };
         let Some(tls) = tls else {
-            return self.serve_http(io, remote, (cut, slot, false), pending()).await;
+            return self.serve_http(PeerConnection::new(io, remote, cut, slot), pending()).await;
         };
         let accepted = async {
             let stream = tls.accept(io, &remote).await?;
@@ -176,29 +183,20 @@ impl PeerHttp {
                 None => pending().right_future(),
             };
             let has_certificate = stream.get_ref().1.peer_certificates().is_some();
-            self.serve_http(stream, remote, (cut, slot, has_certificate), refusal).await;
+            let connection = PeerConnection::new(stream, remote, cut, slot);
+            self.serve_http(PeerConnection { has_certificate, ..connection }, refusal).await;
         }
     }
 
     /// Serves a connection until it ends, `cut` closes it, or its certificate is refused.
     async fn serve_http(
         self: Rc<Self>,
-        io: impl Io + 'static,
-        remote: Remote,
-        (cut, slot, has_certificate): (Rc<Notify>, Slot, bool),
+        connection: PeerConnection,
         refusal: impl Future<Output = Refusal>,
     ) {
-        let requests = Cell::default();
-        let socket = SharedSocket::new(io);
+        let connection = Rc::new(connection);
+        let PeerConnection { remote, socket, cut, .. } = &*connection;
         let io = TokioIo::new(socket.clone());
-        let connection = Rc::new(PeerConnection {
-            remote: remote.clone(),
-            socket,
-            cut: Rc::clone(&cut),
-            slot,
-            requests,
-            has_certificate,
-        });
         let service = {
             let (server, connection) = (Rc::clone(&self), Rc::clone(&connection));
             service_fn(move |request: Request<Incoming>| {

@@ -124,9 +124,9 @@ impl PeerThread {
         );
         let transport = Rc::new(Transport::new(
             own,
-            services.reader().clone(),
-            services.workers().short.clone(),
-            (node_inbox, self.streams),
+            &services,
+            node_inbox,
+            self.streams,
             settings,
             self.known_members,
         ));

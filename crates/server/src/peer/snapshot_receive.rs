@@ -156,14 +156,14 @@ impl Receiver {
         let Settings { disk, database, machine, backend } = self.settings.clone();
         let target = self
             .blocking(move || {
-                Ok(IncomingSnapshot::create(disk, &database, (format, index), backend)?)
+                Ok(IncomingSnapshot::create(disk, &database, format, index, backend)?)
             })
             .await?;
-        let (target, bytes) = self.store(target, (body, &replaced), stats).await?;
+        let (target, bytes) = self.store(target, body, &replaced, stats).await?;
         let received = started.elapsed();
         self.network.database_save.observe(received);
         let (own, copy) = (self.services.status().label(), message.clone());
-        let prepared = self.blocking(move || target.prepare((own, &copy), machine)).await?;
+        let prepared = self.blocking(move || target.prepare(own, &copy, machine)).await?;
         // The time from the last byte until the database is durable, with the conversion of one in etcd's format.
         self.network.database_fsync.observe(started.elapsed().saturating_sub(received));
         // Not rejected if the inbox is full: the node takes care of the files in any case.
@@ -218,7 +218,8 @@ impl Receiver {
     async fn store(
         &self,
         mut target: IncomingSnapshot,
-        (mut body, replaced): (Pieces, &Notify),
+        mut body: Pieces,
+        replaced: &Notify,
         stats: &PeerStats,
     ) -> Result<(IncomingSnapshot, u64), Refused> {
         let (arrived, mut unchecked) = mpsc::channel::<Bytes>(PIECES_WAITING_MAX);

@@ -137,7 +137,7 @@ impl SnapshotSender {
         let body = ResponseBody::from(body);
         let path = if format == SnapshotFormat::Copy { COPY_PATH } else { "/raft/snapshot" };
         let request = connect::streamed(Method::POST, &url, path, headers, body);
-        let feed = feed(self.workers.clone(), Arc::clone(&self.stats), (head, source), pieces);
+        let feed = feed(self.workers.clone(), Arc::clone(&self.stats), head, source, pieces);
         // The response may arrive early, when the snapshot is refused.
         let fed = async {
             feed.await?;
@@ -227,7 +227,7 @@ pub(super) fn copy_body(
 ) -> ResponseBody {
     let (pieces, body) = mpsc::channel(PIECES_WAITING_MAX);
     tokio::task::spawn_local(async move {
-        if let Err(error) = feed(workers, stats, (Bytes::new(), Source::Copy(copy)), pieces).await {
+        if let Err(error) = feed(workers, stats, Bytes::new(), Source::Copy(copy), pieces).await {
             tracing::warn!(%error, "failed to send a copy of the database");
         }
     });
@@ -238,7 +238,8 @@ pub(super) fn copy_body(
 async fn feed(
     workers: WorkerPool,
     stats: Arc<PeerStats>,
-    (head, mut source): (Bytes, Source),
+    head: Bytes,
+    mut source: Source,
     pieces: mpsc::Sender<Result<Bytes, Aborted>>,
 ) -> io::Result<()> {
     let gone = || io::Error::new(io::ErrorKind::BrokenPipe, "the connection is gone");

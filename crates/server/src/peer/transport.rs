@@ -12,6 +12,7 @@ use machine::Reader;
 use machine::membership::Membership;
 use node::Event;
 use proto::raftpb::{self, MessageType};
+use service::Services;
 use service::worker_pool::WorkerPool;
 use text::go_duration::GoDuration;
 use tokio::sync::Notify;
@@ -83,14 +84,22 @@ impl Transport {
     /// member knows from the log that it belongs to the cluster, since the log or a snapshot has to come from them.
     pub fn new(
         own: Own,
-        reader: Reader,
-        workers: WorkerPool,
-        (node_inbox, streams): (NodeInbox, Arc<Streams>),
+        services: &Services,
+        node_inbox: NodeInbox,
+        streams: Arc<Streams>,
         settings: Settings,
         known_members: Vec<KnownMember>,
     ) -> Self {
-        let (settings, state) = (Rc::new(settings), RefCell::default());
-        Self { own, reader, workers, node_inbox, streams, settings, known_members, state }
+        Self {
+            own,
+            reader: services.reader().clone(),
+            workers: services.workers().short.clone(),
+            node_inbox,
+            streams,
+            settings: Rc::new(settings),
+            known_members,
+            state: RefCell::default(),
+        }
     }
 
     /// The ids of this member and its cluster.

@@ -266,7 +266,7 @@ pub(crate) fn is_initialized(config: &Config, disk: &dyn Disk) -> Result<bool, E
 }
 
 /// Creates a thread's access to other members.
-pub(crate) type MemberClients = Arc<dyn Fn() -> Rc<AskMember> + Send + Sync>;
+type MemberClients = Arc<dyn Fn() -> Rc<AskMember> + Send + Sync>;
 
 /// Returns what creates a thread's access to other members. Their responses share one budget.
 pub(crate) fn member_clients(config: &Config, connector: &Connector, node: &Node) -> MemberClients {

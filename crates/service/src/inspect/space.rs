@@ -71,7 +71,7 @@ impl Tree {
         };
         rank(&mut self.largest, &row, |row| row.live_bytes);
         rank(&mut self.most_rewritten, &row, |row| row.old_revisions);
-        self.attach((row, 0));
+        self.attach(row, 0);
     }
 
     pub(super) fn finish(mut self) -> UsageResponse {
@@ -97,10 +97,10 @@ impl Tree {
     fn close(&mut self) {
         let (mut folder, _) = self.open.pop().expect("the caller has looked");
         let rows = cut(&mut folder);
-        self.attach((folder, rows));
+        self.attach(folder, rows);
     }
 
-    fn attach(&mut self, (child, below): (Space, usize)) {
+    fn attach(&mut self, child: Space, below: usize) {
         let has_children = self.open.len() <= self.depth;
         let (parent, rows) = self.innermost();
         parent.keys += child.keys;

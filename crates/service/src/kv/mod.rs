@@ -130,7 +130,8 @@ fn log_slow_range(
         took,
         "read-only range ",
         &redact::range(request),
-        (&response, answer.as_ref().err()),
+        &response,
+        answer.as_ref().err(),
     );
 }
 
@@ -140,7 +141,8 @@ fn log_slow_read(
     took: Duration,
     prefix: &str,
     request: &str,
-    (response, status): (&str, Option<&Status>),
+    response: &str,
+    status: Option<&Status>,
 ) {
     context.thread_stats().slow_apply();
     let error =
@@ -360,7 +362,7 @@ pub(crate) async fn txn(
             },
         );
         let status = answer.as_ref().err();
-        log_slow_read(context, took, "read-only txn ", &redact::txn(&request), (&response, status));
+        log_slow_read(context, took, "read-only txn ", &redact::txn(&request), &response, status);
     }
     let succeeded = answer.as_ref().ok().map(|answer| answer.succeeded);
     let answer = answer.map(|answer| answer.payload);

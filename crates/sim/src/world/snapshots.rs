@@ -230,7 +230,7 @@ pub(crate) fn store(
     let index = transfer.message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
     let (disk, options) = (member.disk.mount(), member.config.backend.options);
     let mut incoming =
-        IncomingSnapshot::create(disk, &member.database(), (format_at(index), index), options)?;
+        IncomingSnapshot::create(disk, &member.database(), format_at(index), index, options)?;
     for piece in transfer.file.chunks(PIECE_BYTES) {
         incoming.receive(piece)?.store()?;
     }
@@ -245,5 +245,5 @@ pub(crate) fn prepare(
 ) -> Result<PreparedState, machine::Fault> {
     let status = member.process.as_ref().expect("it takes a step").node.status();
     let own = status.label();
-    incoming.prepare((own, &transfer.message), member.config.machine_options())
+    incoming.prepare(own, &transfer.message, member.config.machine_options())
 }

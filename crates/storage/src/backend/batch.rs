@@ -103,7 +103,8 @@ pub(super) fn apply(
     table: &mut Table<'_, &'static [u8], &'static [u8]>,
     ops: &[&Op],
     is_thinning: bool,
-    (compressor, usage): (&mut Compressor, &mut Usage),
+    compressor: &mut Compressor,
+    usage: &mut Usage,
 ) -> Result<(), redb::Error> {
     let mut stored = Vec::new();
     // The greatest key in the table.
@@ -113,7 +114,7 @@ pub(super) fn apply(
         let run = append_run(last.as_deref(), rest);
         if run >= APPEND_RUN_MIN {
             let (appended, after) = rest.split_at(run);
-            append(table, appended, &mut stored, (compressor, usage))?;
+            append(table, appended, &mut stored, compressor, usage)?;
             if let Some(Op::Put(key, _)) = appended.last() {
                 last = Some(key.clone());
             }
@@ -193,7 +194,8 @@ fn append(
     table: &mut Table<'_, &'static [u8], &'static [u8]>,
     run: &[&Op],
     stored: &mut Vec<u8>,
-    (compressor, usage): (&mut Compressor, &mut Usage),
+    compressor: &mut Compressor,
+    usage: &mut Usage,
 ) -> Result<(), redb::Error> {
     let mut cursor = table.upper_bound_mut(Bound::<&[u8]>::Unbounded)?;
     for op in run {

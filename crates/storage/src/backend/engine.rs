@@ -322,7 +322,7 @@ impl Write<'_> {
             if !ops.is_empty() {
                 let (mut table, usage) = self.table(number)?;
                 let compressor = &mut *engine.compressor.lock();
-                batch::apply(&mut table, ops, is_thinning, (compressor, usage))
+                batch::apply(&mut table, ops, is_thinning, compressor, usage)
                     .map_err(fault("write", path))?;
             }
         }

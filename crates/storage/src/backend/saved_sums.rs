@@ -87,7 +87,7 @@ impl SavedSums {
         let mut durable = Generation { number: 1, commits: [current, 0], ..Generation::default() };
         replace_file(disk, &path, |file| {
             file.set_len(file_bytes(count))?;
-            write_sectors(file, (sums, durable.number), &mut sectors, 0..count)?;
+            write_sectors(file, sums, durable.number, &mut sectors, 0..count)?;
             durable = durable.with(&sectors);
             file.write_all_at(0, &head([durable, Generation::default()]))
         })?;
@@ -144,7 +144,7 @@ impl SavedSums {
         for sector in changed.clone() {
             self.sectors[sector].is_in_second_place ^= true;
         }
-        write_sectors(&*self.file, (sums, number), &mut self.sectors, changed)?;
+        write_sectors(&*self.file, sums, number, &mut self.sectors, changed)?;
         let next = Generation { number, commits, ..self.durable }.with(&self.sectors);
         self.file.write_all_at(0, &head([next, self.durable]))?;
         self.file.sync_data()?;
@@ -269,7 +269,8 @@ fn read_sectors(file: &dyn File, generation: Generation) -> io::Result<Read> {
 /// Writes the sectors with the ascending `numbers` to the places that `sectors` names, adjacent ones with one call.
 fn write_sectors(
     file: &dyn File,
-    (sums, generation): (&[AtomicU32], u64),
+    sums: &[AtomicU32],
+    generation: u64,
     sectors: &mut [Sector],
     numbers: impl Iterator<Item = usize>,
 ) -> io::Result<()> {

@@ -97,7 +97,7 @@ fn a_large_bucket_needs_only_its_size_and_wastes_little() {
         let buckets = vec![("large", numbered(count, value_len)), ("small", numbered(9, 900))];
         let (mut planner, bytes) =
             (Planner::new(PAGE_BYTES).unwrap(), count * (8 + value_len as u64));
-        planner.large_bucket(b"large", (count, bytes), 8).unwrap();
+        planner.large_bucket(b"large", count, bytes, 8).unwrap();
         planner.bucket(b"small").unwrap();
         (0..9).for_each(|_| planner.pair(8, 900).unwrap());
         let bolt = open(&write(planner.finish(), &buckets).unwrap()).unwrap();

@@ -130,7 +130,8 @@ impl Planner {
     pub fn large_bucket(
         &mut self,
         name: &[u8],
-        (pairs, bytes): (u64, u64),
+        pairs: u64,
+        bytes: u64,
         key_bytes_max: usize,
     ) -> Result<(), Error> {
         self.bucket(name)?;

@@ -151,11 +151,11 @@ impl Asker {
         request: String,
     ) -> Result<Response<Incoming>, Refusal> {
         // A peer that hangs must not take the long timeout from the others.
-        self.send(peer, (Method::GET, "/version"), Bytes::new(), SHORT_TIMEOUT)
+        self.send(peer, Method::GET, "/version", Bytes::new(), SHORT_TIMEOUT)
             .await
             .map_err(later)?;
         let response = self
-            .send(peer, (Method::POST, path), request.into(), LONG_TIMEOUT)
+            .send(peer, Method::POST, path, request.into(), LONG_TIMEOUT)
             .await
             .map_err(later)?;
         match response.status() {
@@ -174,7 +174,8 @@ impl Asker {
     async fn send(
         &self,
         peer: &str,
-        (method, path): (Method, &str),
+        method: Method,
+        path: &str,
         body: Bytes,
         time: Duration,
     ) -> io::Result<Response<Incoming>> {
