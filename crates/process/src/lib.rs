@@ -5,6 +5,7 @@
 pub mod descriptors;
 pub mod logging;
 pub mod memory;
+pub mod readiness;
 pub mod scheduling;
 pub mod shutdown;
 pub mod spans;

@@ -1,21 +1,18 @@
-//! Signals that stop the process, and the notification that it is ready.
+//! Signals that stop the process, and its restart.
 
 use std::io;
-use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::thread;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::flag;
 use signal_hook::iterator::Signals;
 use tokio::sync::oneshot;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use crate::logging::DETAIL;
 
@@ -114,30 +111,6 @@ fn exit() -> ! {
     std::process::exit(0)
 }
 
-/// Notifies systemd that the member is ready, if systemd has started the process and expects it.
-///
-/// `socket` is the value of `NOTIFY_SOCKET`.
-pub fn notify_ready(socket: Option<&str>) {
-    info!(target: DETAIL, "notifying init daemon");
-    // systemd would show the last status of the start for as long as the process runs.
-    let message = b"READY=1\nSTATUS=";
-    match socket.filter(|path| !path.is_empty()).map_or(Ok(()), |path| send(path, message)) {
-        Ok(()) => info!(target: DETAIL, "successfully notified init daemon"),
-        Err(error) => error!(error = %error, "failed to notify systemd for readiness"),
-    }
-}
-
-/// Tells systemd what a start is busy with, and asks for `time` more to finish it.
-pub fn notify_busy(socket: Option<&str>, status: &str, time: Duration) {
-    let message =
-        format!("STATUS={}\nEXTEND_TIMEOUT_USEC={}", status.replace('\n', " "), time.as_micros());
-    if let Some(Err(error)) =
-        socket.filter(|path| !path.is_empty()).map(|path| send(path, message.as_bytes()))
-    {
-        tracing::debug!(%error, "failed to notify systemd");
-    }
-}
-
 /// Runs the program again in this process, so that its supervisor notices nothing. Returns only if that fails.
 ///
 /// After a stop signal, the process exits with 0 instead.
@@ -164,27 +137,6 @@ pub fn restart(name: &str, value: &str) -> io::Error {
     }
 }
 
-/// Sends one datagram. A path that begins with `@` is in the abstract namespace.
-fn send(path: &str, message: &[u8]) -> io::Result<()> {
-    let socket = UnixDatagram::unbound()?;
-    match path.strip_prefix('@') {
-        Some(name) => abstract_address(name).and_then(|address| socket.connect_addr(&address))?,
-        None => socket.connect(Path::new(path))?,
-    }
-    socket.send(message).map(|_bytes| ())
-}
-
-#[cfg(target_os = "linux")]
-fn abstract_address(name: &str) -> io::Result<std::os::unix::net::SocketAddr> {
-    use std::os::linux::net::SocketAddrExt as _;
-    std::os::unix::net::SocketAddr::from_abstract_name(name)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn abstract_address(_name: &str) -> io::Result<std::os::unix::net::SocketAddr> {
-    Err(io::ErrorKind::Unsupported.into())
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::process::ExitStatusExt as _;
@@ -194,32 +146,6 @@ mod tests {
     use signal_hook::low_level::raise;
 
     use super::*;
-
-    #[test]
-    fn readiness_arrives_at_the_socket_and_clears_the_status() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("notify");
-        let socket = UnixDatagram::bind(&path).unwrap();
-        notify_ready(path.to_str());
-        let mut buffer = [0; 16];
-        let length = socket.recv(&mut buffer).unwrap();
-        assert_eq!(&buffer[..length], b"READY=1\nSTATUS=");
-    }
-
-    #[test]
-    fn a_socket_that_is_not_there_is_an_error() {
-        assert!(send("/nonexistent/notify", b"READY=1").is_err());
-    }
-
-    #[test]
-    #[cfg(target_os = "linux")]
-    fn abstract_sockets_are_found() {
-        let name = format!("quorate-notify-{}", std::process::id());
-        let socket = UnixDatagram::bind_addr(&abstract_address(&name).unwrap()).unwrap();
-        send(&format!("@{name}"), b"READY=1").unwrap();
-        let mut buffer = [0; 16];
-        assert_eq!(socket.recv(&mut buffer).unwrap(), 7);
-    }
 
     /// Runs `test` again in a child, through a link, and returns its output. The child calls `before`, removes the link,
     /// restarts, and calls `after`.

@@ -31,7 +31,7 @@ pub(crate) async fn run(
 /// Reports the start to systemd, and waits for the signal to stop.
 pub(crate) async fn until_stopped(signals: StopSignals) -> Option<Signal> {
     let first = signals.first();
-    shutdown::notify_ready(std::env::var("NOTIFY_SOCKET").ok().as_deref());
+    process::readiness::notify_ready(std::env::var("NOTIFY_SOCKET").ok().as_deref());
     first.await.ok()
 }
 

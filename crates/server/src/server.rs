@@ -23,6 +23,7 @@ use port::system::connections::Connections;
 use port::system::drain::{self, Drain, Draining};
 use port::system::gate::{Access, Gate};
 use process::logging::{DETAIL, Format, Logger};
+use process::readiness::Readiness;
 use process::shutdown::{self, Signal, StopSignals};
 use process::spans::Spans;
 use process::{descriptors, memory};
@@ -57,7 +58,7 @@ use crate::runtime::{backup_thread, mounts};
 use crate::shared::Shared;
 use crate::start::cluster::restore;
 use crate::start::prepared::Prepared;
-use crate::start::repair::{Process, keep_notifying};
+use crate::start::repair::{OPENING, Process};
 use crate::start::{
     is_initialized, member_clients, repair_config, settings_check, start_failed, start_observed,
 };
@@ -136,6 +137,9 @@ fn start_and_serve(
 ) -> Result<End, Exit> {
     let signals = StopSignals::install()
         .map_err(|error| Exit::start_failed(format!("cannot handle signals: {error}")))?;
+    let readiness = Readiness::start(environment.get("NOTIFY_SOCKET").map(String::as_str))
+        .map_err(no_thread)?;
+    readiness.show(|| OPENING.to_owned());
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -169,18 +173,17 @@ fn start_and_serve(
         let data_dir = config.data_dir.display();
         tracing::info!(name = config.name, %data_dir, "starting Quorate {}", env!("CARGO_PKG_VERSION"));
     }
-    let notify = environment.get("NOTIFY_SOCKET").map(String::as_str);
     let audit = Audit::start(config, &signals)?;
     let process = Process {
         runtime: &runtime,
         listeners: &listeners,
         connector: &connector,
-        notify,
+        readiness: &readiness,
         audit: audit.as_ref(),
         earlier,
     };
     let member = Member::start(config, &process, spans, backup, stores.as_ref())?;
-    runtime.block_on(member.serve(config, listeners, signals.first(), notify))
+    runtime.block_on(member.serve(config, listeners, signals.first(), &readiness))
 }
 
 /// Logs how to connect, for a user who has started the server in a terminal.
@@ -349,7 +352,7 @@ impl Member {
         config: &Config,
         listeners: Listeners,
         mut signal: oneshot::Receiver<Signal>,
-        notify: Option<&str>,
+        readiness: &Readiness,
     ) -> Result<End, Exit> {
         let mut acceptors = tokio::task::JoinSet::new();
         // It ends with them.
@@ -375,10 +378,11 @@ impl Member {
         let gate = &self.shared.gate;
         let member = &self.shared.member;
         milestones::started(config, &member.handles);
+        readiness.show(|| "catching up with the cluster".to_owned());
         let ready =
             availability::until_ready(gate, member, &listeners.clients, &mut accept_clients);
         let outcome = tokio::select! {
-            opened = while_catching_up(&status, notify, ready) => {
+            opened = ready => {
                 opened?;
                 config.auth.check(member.handles.reader.auth().is_enabled())?;
                 // Scripts connect as soon as they have read the next lines.
@@ -393,7 +397,7 @@ impl Member {
                 }
                 tokio::select! {
                     never = availability::follow(gate, &status) => match never {},
-                    never = notify_ready(&status, notify) => match never {},
+                    never = notify_ready(&status, readiness) => match never {},
                     first = &mut signal => Outcome::Signal(first.ok()),
                     stop = &mut self.ended => Outcome::Ended(stop.ok()),
                 }
@@ -695,24 +699,10 @@ enum Outcome {
     Ended(Option<Stop>),
 }
 
-/// Waits for `done`. A learner in a voter's place may need longer for that than systemd allows by itself.
-async fn while_catching_up<T>(
-    status: &SharedStatus,
-    notify: Option<&str>,
-    done: impl Future<Output = T>,
-) -> T {
-    let notify = notify.filter(|_| is_self_promoting(status.member()));
-    tokio::select! {
-        result = done => result,
-        never = keep_notifying(notify, || "catching up with the cluster".to_owned()) => match never {},
-    }
-}
-
 /// Tells systemd when the next member may stop.
-async fn notify_ready(status: &SharedStatus, notify: Option<&str>) -> Infallible {
-    let votes = status.until(|| !status.awaits_vote());
-    while_catching_up(status, notify, votes).await;
-    shutdown::notify_ready(notify);
+async fn notify_ready(status: &SharedStatus, readiness: &Readiness) -> Infallible {
+    status.until(|| !status.awaits_vote()).await;
+    readiness.ready();
     std::future::pending().await
 }
 

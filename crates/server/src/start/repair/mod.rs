@@ -4,16 +4,14 @@
 mod ask;
 mod ports;
 
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use identity::Surveyed;
 use node::startup::{EarlierRun, Request, Startup, Step};
 use parking_lot::Mutex;
 use port::system::gate::{Access, Gate};
 use port::system::local_tasks;
-use process::shutdown;
+use process::readiness::Readiness;
 use tokio::runtime::Runtime;
 
 use self::ask::Asker;
@@ -25,9 +23,8 @@ use crate::peer::survey::Callers;
 use crate::start::cluster::block_on;
 use crate::start::start_failed;
 
-/// How often systemd is asked for more time, and for how much.
-const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
-const NOTIFY_EXTENSION: Duration = Duration::from_secs(90);
+/// The status of a start while it asks nobody.
+pub(crate) const OPENING: &str = "opening the data directory";
 
 /// What the process has before its node.
 #[derive(Debug)]
@@ -36,8 +33,7 @@ pub(crate) struct Process<'a> {
     pub(crate) runtime: &'a Runtime,
     pub(crate) listeners: &'a Listeners,
     pub(crate) connector: &'a Connector,
-    /// The value of `NOTIFY_SOCKET`.
-    pub(crate) notify: Option<&'a str>,
+    pub(crate) readiness: &'a Readiness,
     pub(crate) audit: Option<&'a crate::audit::Audit>,
     /// Set if the process has restarted itself.
     pub(crate) earlier: Option<EarlierRun>,
@@ -103,25 +99,16 @@ impl Process<'_> {
             .runtime
             .spawn_blocking(move || (block_on(asker.run(&mut startup, request)), startup));
         let ports = ports::Ports::start(config, Arc::clone(&shared)).map_err(start_failed)?;
+        let described = Arc::clone(&shared);
+        self.readiness.show(move || described.describe());
         let asked = local_tasks::block_on(self.runtime, async {
             tokio::select! {
                 asked = asking => asked,
-                never = keep_notifying(self.notify, || shared.describe()) => match never {},
                 never = ports.serve(self.listeners) => match never {},
             }
         });
+        self.readiness.show(|| OPENING.to_owned());
         let (step, startup) = asked.map_err(start_failed)?;
         Ok((startup, step.map_err(start_failed)?.map_err(start_failed)?))
-    }
-}
-
-/// Tells systemd what the member is doing, so that it keeps waiting for the start.
-pub(crate) async fn keep_notifying(
-    socket: Option<&str>,
-    activity: impl Fn() -> String,
-) -> Infallible {
-    loop {
-        tokio::time::sleep(NOTIFY_INTERVAL).await;
-        shutdown::notify_busy(socket, &activity(), NOTIFY_EXTENSION);
     }
 }
