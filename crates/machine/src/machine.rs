@@ -344,6 +344,7 @@ impl Machine {
         self.shared().is_commit_awaited.store(false, Ordering::Relaxed);
         let applied = self.applied();
         let previous_index = std::mem::replace(&mut self.committed, applied).index;
+        assert!(previous_index <= applied.index, "a commit never lowers the applied index");
         let mut ops = std::mem::take(&mut self.applier.pending);
         self.applier.pending_auth_bytes = 0;
         let meta = |key, value| (schema::META, Op::Put(Bytes::from_static(key), value));
@@ -361,6 +362,7 @@ impl Machine {
         let shared = Arc::clone(self.shared());
         let last = shared.current();
         let first = std::mem::replace(&mut self.committed_revision, last) + 1;
+        assert!(first <= last + 1, "a commit never lowers the revision");
         let revisions = first..=last;
         let slices = shared.state.read().tail.len() / self.applier.options.slice_keys.max(1);
         let records = if self.applier.store.last_long >= first {

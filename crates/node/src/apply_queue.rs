@@ -16,6 +16,9 @@ pub(crate) struct ApplyQueue {
 
 impl ApplyQueue {
     pub(crate) fn extend(&mut self, committed: Vec<Committed>) {
+        if let (Some(last), Some(next)) = (self.entries.back(), committed.first()) {
+            assert!(last.index < next.index, "raft commits each entry once, in order");
+        }
         self.bytes += committed.iter().map(cost).sum::<usize>();
         self.entries.extend(committed);
     }
@@ -28,6 +31,10 @@ impl ApplyQueue {
 
     /// Puts back an entry that is not finished.
     pub(crate) fn push_front(&mut self, entry: Committed) {
+        assert!(
+            self.entries.front().is_none_or(|next| entry.index < next.index),
+            "only the first entry is put back"
+        );
         self.bytes += cost(&entry);
         self.entries.push_front(entry);
     }

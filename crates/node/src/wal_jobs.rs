@@ -42,6 +42,8 @@ impl WalJobs {
 
     /// Numbers `job` and adds it to `effects`; returns its number.
     pub(crate) fn push(&mut self, job: WalJob, effects: &mut Effects) -> u64 {
+        let follows = |one: &raftpb::Entry, next: &raftpb::Entry| one.index + 1 == next.index;
+        assert!(job.entries.is_sorted_by(follows), "the entries of a job have no gap");
         self.last += 1;
         self.count(self.last, &job.entries);
         effects.wal.push(WalJob { job: self.last, ..job });
@@ -62,6 +64,7 @@ impl WalJobs {
 
     /// Records that all jobs up to `job` are durable.
     pub(crate) fn persisted(&mut self, job: u64) {
+        assert!(job <= self.last, "only a job that was handed out is done");
         self.durable = self.durable.max(job);
     }
 

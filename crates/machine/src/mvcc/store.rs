@@ -65,6 +65,7 @@ impl Store {
             bytes: 0,
             done: Operations::default(),
         });
+        assert_eq!(changes.begin, self.shared.current(), "no revision comes between two slices");
         WriteTxn { store: self, lessor, changes }
     }
 
@@ -283,6 +284,7 @@ impl WriteTxn<'_> {
     /// Deletes ascending keys that exist. Those of a long revision must be close to each other in
     /// the index, which is read under the lock to find them again.
     fn delete_all(&mut self, keys: &[Vec<u8>], cursor: &mut DeletionCursor) {
+        debug_assert!(keys.is_sorted(), "an outline finds its keys again by their order");
         let mut outlined = keys;
         while !self.is_long()
             && let Some(key) = outlined.split_off_first()
@@ -359,6 +361,7 @@ impl WriteTxn<'_> {
             self.store.last_long = revision;
         }
         if self.changes.count > 0 {
+            assert_eq!(revision, self.store.shared.current() + 1, "revisions have no gap");
             self.store.shared.set_current(revision);
             let Operations { puts, events, .. } = self.changes.done;
             self.store.finished = KeyChanges { put: puts, deleted: events - puts };

@@ -58,6 +58,8 @@ impl Node {
                 }
                 Payload::ConfChange(data) => self.apply_conf_change(at, data.clone(), effects)?,
             }
+            assert!(!self.machine.has_unfinished(), "raft learns only of whole entries");
+            assert!(self.applied() >= index, "the machine has the entry that raft learns of");
             self.consensus.applied_to(index);
             has_applied = true;
         }
@@ -141,6 +143,7 @@ impl Node {
         data: Bytes,
         effects: &mut Effects,
     ) -> Result<(), machine::Fault> {
+        assert!(!self.machine.has_unfinished(), "a long entry ends before the next begins");
         gofail::reach("beforeApplyOneConfChange");
         let index = at.index;
         let change = raftpb::ConfChange::decode(data).map_err(|error| machine::Fault::Entry {

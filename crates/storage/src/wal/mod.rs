@@ -355,6 +355,7 @@ impl Wal {
         if crate::fault_hooks::is_planted(crate::fault_hooks::Planted::SkippedSync) {
             self.unsynced = false;
         }
+        assert!(self.encoder.pending().is_empty(), "a sync covers all that was appended");
         if self.unsynced {
             self.tail.file.sync_data().or_fault("sync", &self.tail.path)?;
             self.stats.syncs += 1;
@@ -430,6 +431,7 @@ impl Wal {
         // Closes the files of the last removal if the caller has not taken them.
         self.removed.clear();
         for name in released {
+            assert!(!self.unsynced, "what replaces a segment is durable before its removal");
             let path = self.dir.join(name.to_string());
             self.removed.extend(self.disk.open(&path, OpenMode::ReadWrite));
             self.disk.remove_file(&path).or_fault("remove", &path)?;
