@@ -1,5 +1,7 @@
 //! Suggestions for mistyped names.
 
+pub use strsim::levenshtein as distance;
+
 /// Maximum edit distance of a suggestion.
 const DISTANCE_MAX: usize = 2;
 
@@ -18,21 +20,6 @@ pub fn question(similar: &[String]) -> String {
         [] => ".".to_owned(),
         _ => format!("; did you mean {}?", similar[..similar.len().min(OFFERED_MAX)].join(" or ")),
     }
-}
-
-/// How many letters must be added, removed or changed to make `b` of `a`.
-pub fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, letter) in a.chars().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, other) in b.iter().enumerate() {
-            let changed = diagonal + usize::from(letter != *other);
-            diagonal = row[j + 1];
-            row[j + 1] = changed.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytesize::ByteSize;
 use jiff::{Span, SpanRelativeTo};
 
 use crate::go_duration::GoDuration;
@@ -13,24 +14,9 @@ pub fn parse_size(text: &str) -> Option<u64> {
     if let Ok(bytes) = parse_unsigned(&text) {
         return Some(bytes);
     }
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
-    let unit: u128 = match unit.strip_suffix('b').unwrap_or(unit) {
-        "" if !number.contains('.') => 1,
-        "k" => 1_000,
-        "m" => 1_000_000,
-        "g" => 1_000_000_000,
-        "t" => 1_000_000_000_000,
-        "ki" => 1 << 10,
-        "mi" => 1 << 20,
-        "gi" => 1 << 30,
-        "ti" => 1 << 40,
-        _ => return None,
-    };
-    let number = number.trim_end();
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
-    let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
-    (digits.checked_mul(unit)? / scale).try_into().ok()
+    // A fraction without a unit is a mistake, and the library saturates.
+    let has_unit = text.ends_with(char::is_alphabetic);
+    text.parse().ok().map(|ByteSize(bytes)| bytes).filter(|bytes| has_unit && *bytes < u64::MAX)
 }
 
 /// Parses a period that is not negative: `90s`, `1h30m`, `7d` or `2 weeks`.

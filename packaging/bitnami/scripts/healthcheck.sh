@@ -21,8 +21,9 @@ fi
 
 password="${ETCD_INITIAL_ROOT_PASSWORD:-${ETCD_ROOT_PASSWORD:-}}"
 if [[ -n "${settings[initial-root-password-file]:-}" ]]; then
-  # Drops what editors add: line ends, a byte order mark, and the padding of UTF-16.
-  password="$(tr -d '\r\000\376\377' <"${settings[initial-root-password-file]}")"
+  password="$(head -n 1 "${settings[initial-root-password-file]}")"
+  # Drops what editors add: a carriage return, and a byte order mark.
+  password="${password%$'\r'}"
   password="${password#$'\xef\xbb\xbf'}"
 fi
 check=(/opt/bitnami/etcd/bin/etcdctl endpoint health "${flags[@]}")

@@ -40,9 +40,7 @@ impl Keys {
     }
 
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
-        // Keys are ASCII. What this drops are byte order marks and the upper halves of UTF-16.
-        let ascii = bytes.iter().filter(|byte| byte.is_ascii() && **byte != 0);
-        let text: String = ascii.copied().map(char::from).collect();
+        let text = text::file::decode(bytes).ok_or("it is no text; save it as UTF-8")?;
         let mut keys = Vec::new();
         for (number, line) in (1..).zip(text.replace("\r\n", "\n").split(['\n', '\r'])) {
             let line = line.split('#').next().unwrap_or_default().trim();

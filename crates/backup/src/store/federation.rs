@@ -147,7 +147,8 @@ impl Federation {
 fn read_text(path: &str) -> Result<String, String> {
     let bytes = client::tls::read_file(path.as_ref())
         .map_err(|error| format!("cannot read {path}: {}", error.reason))?;
-    Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').trim().to_owned())
+    let text = text::file::decode(&bytes).ok_or_else(|| format!("{path} is no text"))?;
+    Ok(text.trim().to_owned())
 }
 
 fn token(document: &Value, field: &str) -> Result<String, String> {

@@ -8,7 +8,7 @@ use tools::exit::{ERROR, Failure};
 use tools::go;
 use tools::progress::while_waiting;
 use tools::session::context::Context;
-use tools::session::{complain, print};
+use tools::session::{complain, log, print};
 
 use super::MAINTENANCE;
 use super::endpoint::CLUSTER;
@@ -32,7 +32,7 @@ pub(super) const DEFRAG: Command = Command {
 
 async fn run(invocation: Invocation) -> Result<(), Failure> {
     if !invocation.values.text(&DATA_DIR).is_empty() {
-        utl::log::start();
+        log::start_for_files();
         return utl::defrag::run(invocation).await;
     }
     let context = Context::new(&invocation)?.for_each_endpoint(invocation.values.bool(&CLUSTER));

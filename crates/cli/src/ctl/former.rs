@@ -2,13 +2,14 @@
 
 use tools::command::{Command, Flag};
 use tools::exit::{ERROR, Failure};
+use tools::session::log;
 
-use crate::utl::{log, restore};
+use crate::utl::restore;
 
 pub(super) const RESTORE: Command = Command {
     run: Some(|invocation| {
         Box::pin(async move {
-            log::start();
+            log::start_for_files();
             restore::run(&invocation)
         })
     }),

@@ -10,8 +10,7 @@ mod digest;
 pub(crate) mod duplicate;
 mod files;
 mod hashkv;
-pub(crate) mod log;
-mod migrate;
+pub(crate) mod migrate;
 mod new_directory;
 mod owner;
 mod packed;
@@ -27,7 +26,7 @@ use std::process::ExitCode;
 
 use tools::command::{Command, Flag, Kind};
 use tools::session::help::HELP;
-use tools::session::run_line;
+use tools::session::{log, run_line};
 
 use crate::completion::COMPLETION;
 
@@ -80,6 +79,6 @@ pub(crate) static ROOT: Command = Command {
 
 /// Runs a command line, which does not include the program's name.
 pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    log::start();
+    log::start_for_files();
     run_line(&ROOT, arguments)
 }

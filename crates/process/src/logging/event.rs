@@ -6,25 +6,24 @@ use tracing::subscriber::Interest;
 use tracing::{Event, Metadata, Subscriber};
 
 use super::line::Source;
-use super::{DETAIL, FATAL, Level, Logger, PANIC, PROGRESS, RAFT};
+use super::{DETAIL, FATAL, Level, PANIC, PROGRESS, RAFT};
+
+/// The target of the client library, which is the name of the logger of etcd's client.
+const CLIENT: &str = "etcd-client";
 
 /// Crates whose events are logged at every level.
 const OURS: &[&str] = &[
     "backup", "cli", "client", "machine", "node", "port", "process", "proxy", "quorate", "rpc",
-    "server", "service", "storage", "tools", FATAL, PANIC, PROGRESS, RAFT, DETAIL,
+    "server", "service", "storage", "tools", FATAL, PANIC, PROGRESS, RAFT, DETAIL, CLIENT,
 ];
 
 /// Spans are ignored: each line is self-contained.
 const NO_SPAN: u64 = 1;
 
-pub(super) struct EventLog {
-    logger: Logger,
-}
-
-impl EventLog {
-    pub(super) fn new(logger: Logger) -> Self {
-        Self { logger }
-    }
+/// Gives `write` the events from `level` on.
+pub(super) struct EventLog<W> {
+    pub(super) level: Level,
+    pub(super) write: W,
 }
 
 /// Returns the level of an event's line, or `None` if it is not logged.
@@ -42,18 +41,18 @@ fn level_of(metadata: &Metadata<'_>) -> Option<Level> {
     (level >= Level::Warn || OURS.contains(&root)).then_some(level)
 }
 
-impl Subscriber for EventLog {
+impl<W: Fn(Level, Source<'_>, &Event<'_>) + 'static> Subscriber for EventLog<W> {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
         if self.enabled(metadata) { Interest::always() } else { Interest::never() }
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         // What `tracing::enabled!` asks about is neither an event nor a span.
-        !metadata.is_span() && level_of(metadata) >= Some(self.logger.shared.level)
+        !metadata.is_span() && level_of(metadata) >= Some(self.level)
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(match self.logger.shared.level {
+        Some(match self.level {
             Level::Debug => LevelFilter::DEBUG,
             Level::Info => LevelFilter::INFO,
             Level::Warn => LevelFilter::WARN,
@@ -73,13 +72,13 @@ impl Subscriber for EventLog {
         let metadata = event.metadata();
         let Some(level) = level_of(metadata) else { return };
         let source = Source {
-            logger: (metadata.target() == RAFT).then_some(RAFT),
+            logger: Some(metadata.target()).filter(|it| [RAFT, CLIENT].contains(it)),
             caller: metadata.file().zip(metadata.line()),
             // What raft does normally is for those who know it.
             is_detail: matches!(metadata.target(), DETAIL | RAFT),
             is_progress: metadata.target() == PROGRESS,
         };
-        self.logger.event(level, &source, &|visitor| event.record(visitor));
+        (self.write)(level, source, event);
     }
 
     fn enter(&self, _span: &Id) {}

@@ -184,7 +184,11 @@ impl Logger {
 
     /// Returns a subscriber that logs to this logger.
     pub fn subscriber(&self) -> impl tracing::Subscriber + Send + Sync + 'static {
-        event::EventLog::new(self.clone())
+        let logger = self.clone();
+        let write = move |level, source: Source<'_>, event: &tracing::Event<'_>| {
+            logger.event(level, &source, &|visitor| event.record(visitor));
+        };
+        event::EventLog { level: self.shared.level, write }
     }
 
     /// Logs one notice.
@@ -261,13 +265,28 @@ fn end_after_panic() {
     std::process::exit(2);
 }
 
-/// Writes notices to standard error without a logger, in the default format, from the default level on.
-pub fn write_directly(notices: &[Notice]) {
-    let encoder = Encoder::new(Format::Json);
+/// Writes notices to standard error without a logger, from the default level on.
+pub fn write_directly(format: Format, notices: &[Notice]) {
+    let encoder = Encoder::new(format);
     for notice in notices.iter().filter(|notice| notice.level >= Level::Info) {
         // If standard error is closed, the line is lost.
         let _closed = std::io::stderr().lock().write_all(encoder.notice(notice).as_bytes());
     }
+}
+
+/// Writes the events of a command to standard error at once, so that they keep their order with its
+/// output. `is_wanted` sees the message. Only the first call has an effect.
+pub fn install_for_command(format: Format, level: Level, is_wanted: fn(&str) -> bool) {
+    let encoder = Encoder::new(format);
+    let write = move |level, source: Source<'_>, event: &tracing::Event<'_>| {
+        let mut message = line::MessageVisitor::default();
+        event.record(&mut message);
+        if !source.is_progress && is_wanted(&message.text) {
+            let line = encoder.event(level, &source, &message.text, &|it| event.record(it));
+            let _closed = std::io::stderr().lock().write_all(line.as_bytes());
+        }
+    };
+    drop(tracing::subscriber::set_global_default(event::EventLog { level, write }));
 }
 
 /// Returns an I/O error in the words of the operating system: `no such file or directory`.

@@ -155,7 +155,7 @@ impl Exit {
                 let line = format!("quorate: {reason}\n");
                 let _closed = std::io::stderr().lock().write_all(line.as_bytes());
             }
-            None => logging::write_directly(&self.notices),
+            None => logging::write_directly(logging::Format::Json, &self.notices),
         }
         ExitCode::from(self.code)
     }

@@ -69,9 +69,8 @@ fn read(path: &Path) -> Result<String, String> {
     checked(&text::file::decode(&bytes).ok_or("the file has no text; save the password as UTF-8")?)
 }
 
-/// Drops the end of the line, which editors and `echo` add.
 fn checked(text: &str) -> Result<String, String> {
-    let password = text.trim_end_matches(['\r', '\n']);
+    let password = text::file::without_blank_end(text);
     check_new_password(password)?;
     let flag = password.strip_prefix("--").and_then(|rest| rest.split('=').next());
     if flag.and_then(table::find).is_some() {

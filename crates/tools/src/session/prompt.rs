@@ -1,8 +1,6 @@
 //! Reads a password.
 
-use std::io::{self, BufRead as _, Write as _};
-
-use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 
 use super::input;
 use crate::exit::Failure;
@@ -19,19 +17,10 @@ pub fn password(question: &str) -> Result<String, Failure> {
     let mut err = io::stderr().lock();
     err.write_all(question.as_bytes())?;
     err.flush()?;
-    let stdin = io::stdin();
-    let shown = tcgetattr(&stdin).ok();
-    if let Some(shown) = &shown {
-        let mut hidden = shown.clone();
-        hidden.local_modes.remove(LocalModes::ECHO);
-        tcsetattr(&stdin, OptionalActions::Flush, &hidden).map_err(io::Error::from)?;
+    if io::stdin().is_terminal() {
+        return Ok(rpassword::read_password()?);
     }
     let mut line = String::new();
-    let read = input::stdin().read_line(&mut line);
-    if let Some(shown) = &shown {
-        tcsetattr(&stdin, OptionalActions::Flush, shown).map_err(io::Error::from)?;
-        err.write_all(b"\n")?;
-    }
-    read?;
+    input::stdin().read_line(&mut line)?;
     Ok(line.trim_end_matches(['\n', '\r']).to_owned())
 }

@@ -14,13 +14,21 @@ const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
 pub(super) fn read_env(input: &mut dyn BufRead, entries: &mut Collector) -> io::Result<()> {
     let mut lines = Lines::new(input, entries.text_bytes_max());
-    while let Some(text) = lines.read()? {
+    while let Some(text) = lines.read_statement(b"#")? {
         let line = lines.number;
         let text = text.trim_start();
         if text.is_empty() || text.starts_with('#') {
             continue;
         }
-        let (name, rest) = text.split_once('=').unwrap_or_default();
+        // Compose takes the value of a bare name from its own environment.
+        let bare = text.trim_end();
+        if bare.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
+            // The word may be the rest of a secret, so the note has only its line.
+            entries.notes.add(Note::BareName, b"NAME", line);
+            entries.skipped.insert(bare.into());
+            continue;
+        }
+        let (name, rest) = text.split_once(['=', ':']).unwrap_or_default();
         let words: Vec<&str> = name.split_whitespace().collect();
         let (["export", name] | [name]) = words[..] else {
             return Err(at_line(line, "expected NAME=value; put several lines in quotes"));
@@ -81,7 +89,7 @@ pub(super) fn read_properties(input: &mut dyn BufRead, entries: &mut Collector) 
     let content = |text: &str| text.trim_start_matches(BLANKS).trim_end_matches('\n').to_owned();
     let continues = |text: &str| text.bytes().rev().take_while(|it| *it == b'\\').count() % 2 == 1;
     let mut lines = Lines::new(input, entries.text_bytes_max());
-    while let Some(text) = lines.read()? {
+    while let Some(text) = lines.read_statement(b"#!")? {
         let line = lines.number;
         // Spring's separator.
         if matches!(text.trim_end(), "#---" | "!---") {

@@ -8,11 +8,13 @@ use bytes::Bytes;
 use tempfile::SpooledTempFile;
 
 use super::notes::{Note, Notes};
-use super::{Format, Options, at_line, documents, exclusion};
+use super::{Format, LOOKS_LIKE_DUMP, Options, at_line, documents, exclusion};
 use crate::inspect::name::Name;
 use crate::progress::Line;
 use crate::wording::counted;
 
+const OF_V2: &str =
+    "this is a response of the v2 API, whose nodes `quorate utl convert --from v2` takes over";
 const VALUE_MEMORY_BYTES: usize = 8 << 20;
 /// Their names are kept in memory.
 const ENTRIES_MAX: usize = 20_000_000;
@@ -174,6 +176,24 @@ impl Collector {
         }
     }
 
+    /// Refuses the `values` at the top of a file if they are those of a dump. As names and values,
+    /// a dump would give keys such as `kvs/0/value`. An export has no nested names, so it passes.
+    pub(super) fn refuse_dump(&self, values: &[Subtree]) -> io::Result<()> {
+        let find = |name: &[u8]| values.iter().find(|it| it.name(&self.all) == name);
+        let line_of = |outer: &[u8], inner: &[u8]| {
+            let nested = &self.all[find(outer)?.entries.clone()];
+            let found = nested.iter().find(|it| it.name.get(outer.len() + 1..) == Some(inner));
+            found.map(|it| it.line)
+        };
+        if let Some(line) = line_of(b"kvs", b"0/key").or_else(|| line_of(b"header", b"member_id")) {
+            return Err(at_line(line, LOOKS_LIKE_DUMP));
+        }
+        match line_of(b"node", b"key").or_else(|| line_of(b"node", b"dir")) {
+            Some(line) if find(b"action").is_some() => Err(at_line(line, OF_V2)),
+            _ => Ok(()),
+        }
+    }
+
     fn push(&mut self, entry: Entry) -> io::Result<()> {
         if entry.name.len() + entry.value_bytes > self.bytes_max {
             return Err(at_line(entry.line, self.too_large()));
@@ -209,6 +229,8 @@ impl Collector {
 
     pub(super) fn finish(mut self, options: &Options) -> io::Result<Entries> {
         self.begin_document();
+        let documents = std::mem::take(&mut self.documents);
+        documents::merge(&mut self, &documents)?;
         let values = self.values.into_inner().map_err(|error| no_space(error.error()))?;
         let mut entries = Entries {
             all: self.all,
@@ -219,7 +241,6 @@ impl Collector {
             values: BufReader::new(values),
             position: self.written,
         };
-        documents::merge(&mut entries, &self.documents, &options.profiles)?;
         // The last line of a name comes first, and stays.
         let all = &mut entries.all;
         all.sort_unstable_by(|one, other| (&one.name, other.line).cmp(&(&other.name, one.line)));

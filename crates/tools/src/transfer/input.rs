@@ -1,37 +1,21 @@
 //! A file as a stream of UTF-8, however it was saved.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
 use super::{STANDARD, at_line};
-use crate::inspect::syntax::BOM;
 
-/// UTF-16 is converted in memory.
-const UTF16_BYTES_MAX: u64 = 256 << 20;
-const ENCODING: &str =
+pub(super) const ENCODING: &str =
     "this is neither UTF-8, nor UTF-16 with a byte order mark; save the file as UTF-8";
 
-pub(super) fn open(path: &Path) -> io::Result<BufReader<Box<dyn Read>>> {
-    let mut input: Box<dyn Read> = if path == Path::new(STANDARD) {
+pub(super) fn open(path: &Path) -> io::Result<impl BufRead> {
+    let input: Box<dyn Read> = if path == Path::new(STANDARD) {
         Box::new(io::stdin())
     } else {
         Box::new(File::open(path)?)
     };
-    let mut head = Vec::new();
-    input.by_ref().take(BOM.len() as u64).read_to_end(&mut head)?;
-    if head == BOM {
-        head.clear();
-    } else if matches!(head[..], [0xfe | 0xff, ..]) {
-        if input.by_ref().take(UTF16_BYTES_MAX).read_to_end(&mut head)? as u64 == UTF16_BYTES_MAX {
-            return Err(io::Error::other("UTF-16 is read up to 256 MiB; save the file as UTF-8"));
-        }
-        head = text::file::decode(&head).ok_or_else(|| at_line(1, ENCODING))?.into_bytes();
-    } else if head.contains(&0) {
-        return Err(at_line(1, ENCODING));
-    }
-    let whole: Box<dyn Read> = Box::new(Cursor::new(head).chain(input));
-    Ok(BufReader::with_capacity(1 << 16, whole))
+    Ok(BufReader::with_capacity(1 << 16, text::file::stream(input)))
 }
 
 pub(super) struct Lines<'a> {
@@ -48,6 +32,20 @@ impl<'a> Lines<'a> {
 
     /// Returns the next line, with `\n` for any kind of line break.
     pub(super) fn read(&mut self) -> io::Result<Option<String>> {
+        let line = self.read_bytes()?;
+        self.text_of(line)
+    }
+
+    /// Like [`Self::read`], but a comment, which begins with one of `marks`, may have any encoding.
+    pub(super) fn read_statement(&mut self, marks: &[u8]) -> io::Result<Option<String>> {
+        let line = self.read_bytes()?;
+        if line.trim_ascii_start().first().is_some_and(|first| marks.contains(first)) {
+            return Ok(Some(String::from_utf8_lossy(&line).into_owned()));
+        }
+        self.text_of(line)
+    }
+
+    fn read_bytes(&mut self) -> io::Result<Vec<u8>> {
         self.number += 1;
         let mut line: Vec<u8> = Vec::new();
         loop {
@@ -70,6 +68,10 @@ impl<'a> Lines<'a> {
             let is_pair = self.input.fill_buf()?.starts_with(b"\n");
             self.input.consume(usize::from(is_pair));
         }
+        Ok(line)
+    }
+
+    fn text_of(&self, line: Vec<u8>) -> io::Result<Option<String>> {
         match String::from_utf8(line) {
             Ok(line) if line.is_empty() => Ok(None),
             // The YAML parser would take a zero byte for the end of the file.

@@ -20,11 +20,15 @@ use std::io;
 use std::path::Path;
 
 use entries::{Collector, Entries};
+use json::Origin;
 
 /// The path that stands for standard input or output.
 pub const STANDARD: &str = "-";
 /// Levels of mappings and lists.
 const DEPTH_MAX: usize = 64;
+const LOOKS_LIKE_DUMP: &str = "this looks like a dump of keys; give --format etcd for the JSON of \
+    `etcdctl get -w json`, with or without its header, or --format consul for that of \
+    `consul kv export`, with or without flags";
 const TOO_DEEP: &str = "the mappings are nested too deeply";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,9 +36,13 @@ pub enum Format {
     Json,
     Yaml,
     Folder,
-    /// These two are only read.
+    /// The others are only read.
     Env,
     Properties,
+    /// The JSON of `etcdctl get -w json`.
+    Etcd,
+    /// The JSON of `consul kv export`.
+    Consul,
 }
 
 impl Format {
@@ -45,6 +53,8 @@ impl Format {
             "folder" => Some(Self::Folder),
             "env" => Some(Self::Env),
             "properties" => Some(Self::Properties),
+            "etcd" => Some(Self::Etcd),
+            "consul" => Some(Self::Consul),
             _ => None,
         }
     }
@@ -57,7 +67,8 @@ impl Format {
         } else {
             // `.env` has no extension, and that of `.env.local` is no format.
             let name = path.file_name()?.to_string_lossy();
-            let by_end = Self::named(name.rsplit_once('.')?.1);
+            let by_end = Self::named(name.rsplit_once('.')?.1)
+                .filter(|it| !matches!(it, Self::Etcd | Self::Consul));
             by_end.or_else(|| name.starts_with(".env.").then_some(Self::Env))
         }
     }
@@ -73,7 +84,6 @@ pub struct Options {
     pub separator: u8,
     /// Names in each note; 0 is all.
     pub names_max: u64,
-    pub profiles: Vec<String>,
     pub excluded: Vec<String>,
     pub takes_all_files: bool,
 }
@@ -85,7 +95,6 @@ impl Options {
             bytes_max,
             separator: b'/',
             names_max: 1,
-            profiles: Vec::new(),
             excluded: Vec::new(),
             takes_all_files: false,
         }
@@ -97,6 +106,8 @@ pub fn read(path: &Path, options: &Options) -> io::Result<Entries> {
     let mut entries = Collector::new(options);
     match options.format {
         Format::Json => json::read(input::open(path)?, &mut entries)?,
+        Format::Etcd => json::read_dump(input::open(path)?, Origin::Etcd, &mut entries)?,
+        Format::Consul => json::read_dump(input::open(path)?, Origin::Consul, &mut entries)?,
         Format::Yaml => yaml::read(input::open(path)?, &mut entries)?,
         Format::Folder => entries = folder::read(path, options)?,
         Format::Env => assignments::read_env(&mut input::open(path)?, &mut entries)?,

@@ -44,7 +44,7 @@ impl Output {
             return Err(io::Error::other(format!("create the folder {} first", parent.display())));
         }
         let target = match format {
-            Format::Env | Format::Properties => {
+            Format::Env | Format::Properties | Format::Etcd | Format::Consul => {
                 return Err(io::Error::other("an export is JSON, YAML or a folder"));
             }
             Format::Folder if is_standard => {

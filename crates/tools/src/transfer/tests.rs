@@ -119,8 +119,8 @@ fn a_refusal_names_the_line_and_the_cause() {
         (Format::Json, b"{\"a\": 1,\n\"b\": 2", "line 2: expected a comma"),
         (Format::Json, b"{}\n{}", "line 2: expected the end"),
         (Format::Json, b"{\n\"a\": [1}", "line 2: expected a comma"),
-        (Format::Json, br#"[{"key": "a", "value": "info"}]"#, "line 1: expected an object"),
-        (Format::Env, b"A=1\nB\n", "line 2: expected NAME=value"),
+        (Format::Json, br#"[{"key": "a", "value": "info"}]"#, "line 1: this looks like a dump"),
+        (Format::Env, b"A=1\nB C\n", "line 2: expected NAME=value"),
         (Format::Env, b"A=1\nB='x\nC=2\n", "line 2: this value has no closing quote"),
         (Format::Properties, b"a=1\nb=C:\\users", "line 2: what follows \\u"),
         (Format::Yaml, b"a: 1\nb: {{ .Value }}\n", "line 2: expected a name"),
@@ -219,9 +219,14 @@ fn the_files_of_other_programs_are_read_and_each_loss_is_named() {
         (Format::Yaml, "a: 1\n---\nb: 2", "a=1|b=2", "b (line 3)"),
         (Format::Env, env, "A=1#1|B=x\n\"\ny|C=\\n$|D=", "later line: A (line 2)"),
         (Format::Properties, properties, "a.b=12 # 3|c d=é👩|e=", "later line: e (line 5)"),
-        (Format::Properties, "a=1\n#---\nspring.profiles=x\na=2", "a=1", "x (line 3)"),
-        (Format::Json, consul, "a=1", "Consul: a"),
-        (Format::Json, etcd, "a=1", "b (line 2)"),
+        (Format::Env, "A: x=1\nB\n", "A=x=1", "without a value"),
+        (Format::Yaml, "a:\n  b: [\n    1\n  ]\nc: {\n  d: 2\n}", "a/b/0=1|c/d=2", ""),
+        (Format::Yaml, "a: | # c\n  [\n  ]\nb: [\n  1\n]", "a=[\n]\n|b/0=1", ""),
+        (Format::Json, r#"{"kvs/0/key": "a"}"#, "kvs/0/key=a", ""),
+        (Format::Consul, r#"[{"key": "a", "value": "MQ=="}]"#, "a=1", ""),
+        (Format::Etcd, r#"[{"key": "YQ==", "value": "MQ=="}]"#, "a=1", ""),
+        (Format::Consul, consul, "a=1", "Consul: a"),
+        (Format::Etcd, etcd, "a=1", "b (line 2)"),
         (Format::Json, r#"{"header": {"a": 1}, "kvs": [2]}"#, "header/a=1|kvs/0=2", ""),
     ] {
         let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
@@ -235,12 +240,29 @@ fn the_files_of_other_programs_are_read_and_each_loss_is_named() {
 }
 
 #[test]
-fn the_document_of_a_profile_counts_only_if_it_is_chosen() {
-    let text = b"l: [a, b]\np: 1\n---\nspring: {profiles: [x, y]}\nl: [c]\np: 2";
-    let mut options = Options::new(Format::Yaml, 1000);
-    assert_eq!(summary(&options, text).0, "l/0=a|l/1=b|p=1");
-    options.profiles.push("y".to_owned());
-    assert_eq!(summary(&options, text).0, "l/0=c|p=2|spring/profiles/0=x|spring/profiles/1=y");
+fn what_would_need_a_guess_is_refused() {
+    for (format, text, cause) in [
+        (Format::Yaml, "p: 1\n---\nspring: {profiles: [x, y]}\np: 2", "line 3: this document"),
+        (Format::Yaml, "p: 1\n---\nspring.config.activate.onProfile: x", "profile of Spring"),
+        (Format::Properties, "a=1\n#---\nspring.profiles=x\na=2", "line 3: this document"),
+        (Format::Json, r#"{"kvs": [{"key": "YQ==", "value": "MQ=="}]}"#, "--format etcd"),
+        (Format::Json, r#"{"header": {"cluster_id": 1, "member_id": 2}}"#, "--format etcd"),
+        (Format::Yaml, "kvs:\n- key: YQ==\n  value: MQ==", "--format etcd"),
+        (Format::Json, r#"{"action": "get", "node": {"dir": true}}"#, "v2 API"),
+        (Format::Etcd, r#"[{"key": "YQ=="}]"#, "--keys-only"),
+        (Format::Etcd, r#"{"a": 1}"#, "not the dump"),
+    ] {
+        let error = parse(format, text.as_bytes()).unwrap_err();
+        assert!(error.contains(cause), "{text}: {error}");
+    }
+}
+
+#[test]
+fn a_comment_may_have_another_encoding() {
+    for format in [Format::Env, Format::Properties] {
+        assert_eq!(summary(&Options::new(format, 100), b"# gr\xf6\xdfe\na=1").0, "a=1");
+        assert!(parse(format, b"a=gr\xf6\xdfe").unwrap_err().contains("neither UTF-8"));
+    }
 }
 
 #[test]

@@ -34,7 +34,7 @@ const EDGES: [(&str, &[&str]); 23] = [
     // The client for names and certificates.
     ("port", &["sys", "proto", "rpc", "client", "process"]),
     // The client for its connections: names, proxies and certificates.
-    ("backup", &["sys", "storage", "machine", "client"]),
+    ("backup", &["sys", "storage", "machine", "client", "text"]),
     // The machine for its watch hub.
     ("proxy", &["proto", "machine", "rpc", "port", "client", "process"]),
     ("tools", &["sys", "proto", "client", "machine", "rpc", "backup", "text", "process"]),

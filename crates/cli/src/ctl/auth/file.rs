@@ -113,7 +113,7 @@ impl File {
                 self.role_lines.insert(role.to_owned(), line);
                 return Ok(());
             }
-            (["no-password"], "true") => Login::Certificate,
+            (["no-password"], "true" | "True" | "TRUE") => Login::Certificate,
             (["password"], _) => password(value)?,
             (["password-env"], name) => {
                 let unset = |_error| format!("the variable {name:?} is not set, or is no text");
@@ -122,7 +122,7 @@ impl File {
             (["password-file"], name) => {
                 let path = path.parent().unwrap_or(path).join(name);
                 let text = read_text(&path).map_err(|error| error.to_string());
-                let login = text.and_then(|text| password(text.trim_end_matches(['\r', '\n'])));
+                let login = text.and_then(|text| password(text::file::without_blank_end(&text)));
                 login.map_err(|why| format!("{}: {why}", path.display()))?
             }
             _ => return Err(USER.to_owned()),

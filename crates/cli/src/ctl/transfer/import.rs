@@ -16,7 +16,7 @@ use tools::wording::{counted, grouped, is_json, shell_word};
 use super::report::{self, Disclosure, Report};
 use super::{
     ALL_FILES, APPLY, ATOMIC, Arguments, DELETE, DELETE_MOST, EXCLUDE, FORMAT, HIDE, IGNORE_QUOTA,
-    LIMIT, MAX_TXN_OPS, PROFILE, ends_in_word,
+    LIMIT, MAX_TXN_OPS, ends_in_word,
 };
 
 /// The options that fit an import to its cluster.
@@ -130,7 +130,7 @@ fn next_step(invocation: &Invocation, revision: i64, deletes_most: bool) -> Stri
     for flag in [ALL_FILES, ATOMIC, DELETE, IGNORE_QUOTA].iter().filter(|flag| values.bool(flag)) {
         command.extend([" --", flag.name]);
     }
-    command += &repeated(values, &[EXCLUDE.name, FORMAT.name, HIDE.name, PROFILE.name]);
+    command += &repeated(values, &[EXCLUDE.name, FORMAT.name, HIDE.name]);
     command += &repeated(values, &LIMITS);
     let command = offer::ctl(&command, &[prefix, path]);
     format!("Nothing was written. To write these changes:\n\n  {command}\n")

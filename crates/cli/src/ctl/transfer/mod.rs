@@ -37,8 +37,10 @@ pub(super) const DELETE_MOST: Flag =
     Flag::switch("delete-most", "Allow --delete to delete more than half of what exists");
 const EXCLUDE: Flag =
     Flag::with("exclude", Kind::Strings, "", "Skip these files of a folder; a name may have one *");
-const FORMAT: Flag =
-    Flag::text("format", "json, yaml, env, properties or folder (default: by the path)");
+const FORMAT: Flag = Flag::text(
+    "format",
+    "json, yaml, env, properties, folder, or a dump of etcd or consul (default: by the path)",
+);
 const EXPORT_FORMAT: Flag = Flag::text("format", "json, yaml or folder (default: by the path)");
 const IGNORE_QUOTA: Flag =
     Flag::switch("ignore-quota", "Write even if the keys seem to exceed a member's quota");
@@ -55,8 +57,6 @@ const MAX_TXN_OPS: Flag = Flag::with(
     "Changes per transaction; must not exceed the --max-txn-ops of the members",
 );
 const OVERWRITE: Flag = Flag::switch("overwrite", "Replace an existing file");
-const PROFILE: Flag =
-    Flag::with("profile", Kind::Strings, "", "Also read the documents for these Spring profiles");
 const REV: Flag = Flag::with(
     "rev",
     Kind::Uint,
@@ -83,11 +83,11 @@ pub(super) const IMPORT: Command =
     .example("  etcdctl import /app/ config/\n  etcdctl export /staging/ | etcdctl import /app/ - --delete --apply")
     .flags(&[
         ALL_FILES, APPLY, ATOMIC, DELETE, DELETE_MOST, EXCLUDE, FORMAT, HIDE, IGNORE_QUOTA, LIMIT,
-        MAX_TXN_OPS, PROFILE, REV, SHOW_SECRETS, SHOW_VALUES,
+        MAX_TXN_OPS, REV, SHOW_SECRETS, SHOW_VALUES,
     ]);
 pub(super) const DIFF: Command = command("diff <prefix> <path>", "Compares the keys with a prefix to a file or a folder", run!(diff))
     .long("Compares the keys with a prefix to a file or a folder. Exits with 1 if they differ, and with 2 if it cannot tell.")
-    .flags(&[ALL_FILES, EXCLUDE, FORMAT, HIDE, LIMIT, PROFILE, REV, SHOW_SECRETS, SHOW_VALUES])
+    .flags(&[ALL_FILES, EXCLUDE, FORMAT, HIDE, LIMIT, REV, SHOW_SECRETS, SHOW_VALUES])
     .misuse_code(TROUBLE);
 
 const fn command(
@@ -126,8 +126,8 @@ impl Arguments {
             let remedy = if is_export {
                 "give --format json, yaml or folder"
             } else if path == Path::new(STANDARD) || path.exists() {
-                "give --format json, yaml, env, properties or folder, and convert TOML, INI or \
-                 XML to one of those"
+                "give --format json, yaml, env, properties, folder, etcd or consul, and convert \
+                 TOML, INI or XML to one of those"
             } else {
                 "there is no such file or folder"
             };
@@ -179,7 +179,6 @@ impl Arguments {
         }
         let options = Options {
             names_max: values.unsigned(&LIMIT),
-            profiles: list(&PROFILE),
             excluded,
             takes_all_files: values.bool(&ALL_FILES),
             ..Options::new(self.format, self.context.config.request_bytes_max)

@@ -1,4 +1,4 @@
-//! Finds audit lines in files as members, rotations, journals and container runtimes leave them.
+//! Finds audit lines in files as members, rotations and journals leave them.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read as _};
@@ -35,15 +35,6 @@ pub(super) struct Line {
     pub(super) has_changed: bool,
 }
 
-/// A line inside the JSON of Docker, of `journalctl -o json`, or of a log shipper.
-#[derive(Deserialize)]
-struct Wrapped {
-    #[serde(alias = "log", alias = "MESSAGE")]
-    message: String,
-}
-
-type Decode = fn([u8; 2]) -> u16;
-
 /// Adds the lines of a file, of the files in a folder, or of standard input.
 pub(super) fn read(path: &Path, runs: &mut Runs) -> Result<(), String> {
     let failed = |path: &Path, error: io::Error| {
@@ -64,7 +55,11 @@ pub(super) fn read(path: &Path, runs: &mut Runs) -> Result<(), String> {
     // logrotate leaves an empty file until the next line, and may compress that file too.
     let is_empty_file = path.is_file() && runs.other_lines == other_lines_before;
     if found == 0 && !is_empty_file {
-        return Err(format!("{} has no audit line; name what --audit-log wrote", path.display()));
+        return Err(format!(
+            "{} has no audit line; name what --audit-log wrote, or unwrap the lines \
+             (docs/guides/audit-verify.md)",
+            path.display()
+        ));
     }
     Ok(())
 }
@@ -79,20 +74,12 @@ fn read_file(path: &Path, runs: &mut Runs) -> io::Result<u64> {
     if input.fill_buf()?.starts_with(&[0x1f, 0x8b]) {
         input = Box::new(BufReader::new(MultiGzDecoder::new(input)));
     }
-    let utf16: Option<Decode> = match input.fill_buf()? {
-        [0xff, 0xfe, ..] => Some(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => Some(u16::from_be_bytes),
-        _ => None,
-    };
+    let mut input = BufReader::new(text::file::stream(input));
     let mut found = 0;
     let mut text = Vec::new();
     while !input.fill_buf()?.is_empty() {
-        if let Some(decode) = utf16 {
-            text = read_utf16_line(&mut input, decode)?.into_bytes();
-        } else {
-            text.clear();
-            (&mut input).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut text)?;
-        }
+        text.clear();
+        (&mut input).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut text)?;
         if let Some(line) = parse(&text) {
             runs.add(&line).map_err(io::Error::other)?;
             found += 1;
@@ -103,26 +90,10 @@ fn read_file(path: &Path, runs: &mut Runs) -> io::Result<u64> {
     Ok(found)
 }
 
-fn read_utf16_line(input: &mut impl BufRead, decode: Decode) -> io::Result<String> {
-    let mut units = Vec::new();
-    while units.last() != Some(&u16::from(b'\n')) && units.len() < LINE_BYTES_MAX {
-        let mut pair = [0; 2];
-        match input.read_exact(&mut pair) {
-            Ok(()) => units.push(decode(pair)),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(String::from_utf16_lossy(&units))
-}
-
-/// Skips what precedes the JSON: a byte order mark, or a prefix of `journalctl` or `kubectl logs`.
+/// Skips what precedes the JSON: a prefix of `journalctl` or `kubectl logs`.
 fn parse(text: &[u8]) -> Option<Line> {
     let json = &text[text.iter().position(|byte| *byte == b'{')?..];
-    let line: Line = serde_json::from_slice(json).ok().or_else(|| {
-        let wrapped: Wrapped = serde_json::from_slice(json).ok()?;
-        serde_json::from_str(&wrapped.message).ok()
-    })?;
+    let line: Line = serde_json::from_slice(json).ok()?;
     let is_valid = line.member.len() + line.run.len() <= NAMES_BYTES_MAX
         && line.run.is_empty() == (line.sequence == 0)
         && i64::try_from(line.sequence.max(line.revision)).is_ok();

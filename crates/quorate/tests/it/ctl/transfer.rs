@@ -291,12 +291,15 @@ fn the_output_of_get_goes_back_to_its_place_unless_it_is_incomplete() {
     let before = ctl.ok("export /");
     for option in ["--limit 1", "--keys-only"] {
         let dump = ctl.ok(&format!("get /a/ --prefix -w json {option}"));
-        assert!(piped(&ctl, "import /a/ - --apply", &dump).err.contains("get without"));
+        assert!(
+            piped(&ctl, "import /a/ - --apply --format etcd", &dump).err.contains("get without")
+        );
     }
     let dump = ctl.ok("get /a/ --prefix -w json");
     ctl.ok("del /a/ --prefix");
     for input in [empty, dump] {
-        assert_eq!(piped(&ctl, "import /a/ - --apply", &input).code, Some(0));
+        assert!(piped(&ctl, "import /a/ - --apply", &input).err.contains("--format etcd"));
+        assert_eq!(piped(&ctl, "import /a/ - --apply --format etcd", &input).code, Some(0));
     }
     assert_eq!(ctl.ok("export /"), before);
     assert_eq!(ctl.start("diff /a/ - --no-such-flag").wait().code, Some(2));

@@ -65,27 +65,13 @@ fn unescape_parameter(text: &str) -> Result<Cow<'_, str>, FormError> {
 
 /// Replaces `%xx` by the byte that it stands for. What is not UTF-8 afterwards cannot be shown in JSON, and is replaced.
 pub(super) fn unescape(text: &str) -> Result<Cow<'_, str>, FormError> {
-    if !text.contains('%') {
-        return Ok(text.into());
-    }
-    let bytes = text.as_bytes();
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while let Some(&byte) = bytes.get(at) {
-        if byte != b'%' {
-            out.push(byte);
-            at += 1;
-            continue;
+    for (at, _) in text.match_indices('%') {
+        let escape = &text.as_bytes()[at..text.len().min(at + 3)];
+        if escape.len() < 3 || !escape[1..].iter().all(u8::is_ascii_hexdigit) {
+            return Err(FormError::Escape(String::from_utf8_lossy(escape).into_owned()));
         }
-        let digit = |place| char::from(*bytes.get(at + place)?).to_digit(16);
-        let Some((high, low)) = digit(1).zip(digit(2)) else {
-            let end = bytes.len().min(at + 3);
-            return Err(FormError::Escape(String::from_utf8_lossy(&bytes[at..end]).into_owned()));
-        };
-        out.push(u8::try_from(high * 16 + low).expect("two digits make a byte"));
-        at += 3;
     }
-    Ok(String::from_utf8_lossy(&out).into_owned().into())
+    Ok(percent_encoding::percent_decode_str(text).decode_utf8_lossy())
 }
 
 #[cfg(test)]

@@ -7,44 +7,54 @@ use rpc::api::V2_PREFIX;
 
 use super::Reader;
 use crate::transfer::at_line;
-use crate::transfer::entries::Entry;
+use crate::transfer::entries::Collector;
 use crate::transfer::notes::Note;
 
-const NO_DUMP: &str = "expected an object of names and values, or the output of \
-                       `consul kv export` or `etcdctl get -w json`";
+const NO_DUMP: &str = "this is not the dump that --format names";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(in crate::transfer) enum Origin {
     Etcd,
     Consul,
 }
 
-/// Returns whether `entries` are the beginning of a response of etcd. `jq -S` puts `count` first.
-pub(super) fn is_header(entries: &[Entry]) -> bool {
-    let has = |name: &[u8]| entries.iter().any(|entry| *entry.name == *name);
-    entries.iter().all(|entry| entry.name.starts_with(b"header/") || &*entry.name == b"count")
-        && has(b"header/cluster_id")
-        && has(b"header/member_id")
+pub(in crate::transfer) fn read(
+    input: impl BufRead,
+    origin: Origin,
+    entries: &mut Collector,
+) -> io::Result<()> {
+    let mut reader = Reader { input, entries, line: 1 };
+    match origin {
+        Origin::Etcd => reader.response()?,
+        Origin::Consul => drop(reader.dump(origin)?),
+    }
+    reader.end()
 }
 
 impl<R: BufRead> Reader<'_, R> {
-    /// Reads what follows the header. A response that lacks keys or values would destroy them.
-    pub(super) fn response(&mut self) -> io::Result<()> {
-        let mut has_keys = &*self.entries.all[0].name == b"count";
-        let mut has_values = false;
-        self.entries.all.clear();
-        while self.has_next(b'}', false)? {
-            match self.name()?.as_str() {
-                "kvs" => has_values = self.dump(Origin::Etcd)?,
-                "count" => has_keys = self.scalar()? != "0",
-                "more" => {
-                    if self.scalar()? == "true" {
+    /// Reads a response, or only its list of keys. One that lacks keys or values would destroy
+    /// them.
+    fn response(&mut self) -> io::Result<()> {
+        let (mut has_keys, mut has_values) = (false, false);
+        if self.token()? == Some(b'[') {
+            has_values = self.dump(Origin::Etcd)?;
+        } else {
+            self.take(b'{', "a response of etcd")?;
+            let mut is_first = true;
+            while self.has_next(b'}', std::mem::take(&mut is_first))? {
+                match self.name()?.as_str() {
+                    "header" => self.skip_header()?,
+                    "kvs" => has_values = self.dump(Origin::Etcd)?,
+                    "count" => has_keys = self.scalar()? != "0",
+                    "more" if self.scalar()? == "true" => {
                         return Err(at_line(self.line, "keys are missing; get without --limit"));
                     }
+                    "more" => {}
+                    _ => return Err(at_line(self.line, NO_DUMP)),
                 }
-                _ => return Err(at_line(self.line, NO_DUMP)),
             }
         }
+        has_keys |= !self.entries.all.is_empty();
         if has_keys && !has_values {
             let cause = "no key has a value; get without --keys-only and --count-only, or export";
             return Err(at_line(self.line, cause));
@@ -52,8 +62,18 @@ impl<R: BufRead> Reader<'_, R> {
         Ok(())
     }
 
+    fn skip_header(&mut self) -> io::Result<()> {
+        self.take(b'{', "a header")?;
+        let mut is_first = true;
+        while self.has_next(b'}', std::mem::take(&mut is_first))? {
+            self.name()?;
+            self.scalar()?;
+        }
+        Ok(())
+    }
+
     /// Reads the list of keys, and returns whether any key has a value.
-    pub(super) fn dump(&mut self, origin: Origin) -> io::Result<bool> {
+    fn dump(&mut self, origin: Origin) -> io::Result<bool> {
         self.entries.has_whole_keys = true;
         self.take(b'[', "a list of keys")?;
         let mut has_values = false;
@@ -86,10 +106,7 @@ impl<R: BufRead> Reader<'_, R> {
                 _ => return Err(at_line(self.line, NO_DUMP)),
             }
         }
-        // Other lists have keys and values too, and a value such as `info` is valid base64.
-        let Some(key) = key.filter(|_| origin == Origin::Etcd || flags.is_some()) else {
-            return Err(at_line(line, NO_DUMP));
-        };
+        let key = key.ok_or_else(|| at_line(line, NO_DUMP))?;
         if flags.is_some_and(|flags| flags != "0") {
             self.entries.notes.add(Note::ConsulFlags, &key, line);
         }
@@ -107,6 +124,6 @@ impl<R: BufRead> Reader<'_, R> {
         } else {
             (self.literal()? == "null").then(Vec::new)
         };
-        decoded.ok_or_else(|| at_line(self.line, format!("this is no base64; {NO_DUMP}")))
+        decoded.ok_or_else(|| at_line(self.line, "this is no base64; check --format"))
     }
 }

@@ -10,19 +10,17 @@ use std::io::{self, BufRead, Read as _};
 use serde::de::IgnoredAny;
 
 use super::entries::{Collector, Subtree};
-use super::{DEPTH_MAX, TOO_DEEP, at_line};
+use super::input::ENCODING;
+use super::{DEPTH_MAX, LOOKS_LIKE_DUMP, TOO_DEEP, at_line};
+pub(super) use dump::{Origin, read as read_dump};
 
 pub(super) fn read(input: impl BufRead, entries: &mut Collector) -> io::Result<()> {
     let mut reader = Reader { input, entries, line: 1 };
     if reader.token()? == Some(b'[') {
-        reader.dump(dump::Origin::Consul)?;
-    } else {
-        reader.object(None, 0)?;
+        return Err(at_line(reader.line, LOOKS_LIKE_DUMP));
     }
-    match reader.token()? {
-        None => Ok(()),
-        Some(_) => Err(reader.expected("the end of the file")),
-    }
+    reader.object(None, 0)?;
+    reader.end()
 }
 
 struct Reader<'a, R> {
@@ -40,12 +38,16 @@ impl<R: BufRead> Reader<'_, R> {
             let word = self.name()?;
             let name = self.entries.join(parent, word.as_bytes(), line)?;
             values.push(self.value(&name, line, depth)?);
-            if values.len() <= 2 && name == b"header" && dump::is_header(&self.entries.all) {
-                return self.response();
-            }
         }
         self.entries.end_mapping(&mut values);
-        Ok(())
+        if parent.is_none() { self.entries.refuse_dump(&values) } else { Ok(()) }
+    }
+
+    fn end(&mut self) -> io::Result<()> {
+        match self.token()? {
+            None => Ok(()),
+            Some(_) => Err(self.expected("the end of the file")),
+        }
     }
 
     fn value(&mut self, name: &[u8], line: usize, depth: usize) -> io::Result<Subtree> {
@@ -175,7 +177,11 @@ impl<R: BufRead> Reader<'_, R> {
     }
 
     fn expected(&mut self, what: &str) -> io::Error {
-        let end = if matches!(self.peek(), Ok(None)) { ", but the file ends" } else { "" };
-        at_line(self.line, format!("expected {what}{end}"))
+        let cause = match self.peek() {
+            Ok(Some(0)) => ENCODING.to_owned(),
+            Ok(None) => format!("expected {what}, but the file ends"),
+            _ => format!("expected {what}"),
+        };
+        at_line(self.line, cause)
     }
 }

@@ -72,7 +72,8 @@ impl<'text, E: Iterator<Item = Result<(Event<'text>, Span), ScanError>>> Reader<
                 Event::MappingStart(..) => {
                     has_mapping = true;
                     self.entries.begin_document();
-                    self.mapping(None, 0)?;
+                    let values = self.mapping(None, 0)?;
+                    self.entries.refuse_dump(&values)?;
                 }
                 Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => {}
                 // An empty document, such as that after a final `---`.

@@ -20,6 +20,10 @@ pub(super) struct Source<'a> {
     /// The letters before `pending`, and the letters of `pending` that the parser has read.
     released: usize,
     read: usize,
+    /// The indentation of the last line.
+    indent: usize,
+    /// Where the last line ends that may begin a block of text.
+    block_start: usize,
     /// Why the input has ended early. The parser takes that for the end of the file.
     error: Option<io::Error>,
 }
@@ -27,7 +31,16 @@ pub(super) struct Source<'a> {
 impl<'a> Source<'a> {
     pub(super) fn new(lines: Lines<'a>, letters_max: usize) -> Self {
         let letters_max = letters_max.max(FLOW_LETTERS_MAX);
-        Self { lines, letters_max, pending: VecDeque::new(), released: 0, read: 0, error: None }
+        Self {
+            lines,
+            letters_max,
+            pending: VecDeque::new(),
+            released: 0,
+            read: 0,
+            indent: 0,
+            block_start: 0,
+            error: None,
+        }
     }
 
     pub(super) fn letter(&mut self) -> Option<char> {
@@ -69,9 +82,27 @@ impl<'a> Source<'a> {
             return Err(at_line(self.lines.number, cause));
         }
         if self.read == self.pending.len() {
-            self.pending.extend(self.lines.read()?.unwrap_or_default().chars());
+            let line = self.lines.read()?.unwrap_or_default();
+            self.push(&line);
         }
         Ok(())
+    }
+
+    /// People put a closing bracket in the column of its key. Other parsers accept that, and this
+    /// one needs the bracket indented. Only in a block of text would more spaces change a value,
+    /// and the parser has not left a block before it has released the block's first line.
+    fn push(&mut self, line: &str) {
+        let text = line.trim_start_matches(' ');
+        if text.starts_with([']', '}']) && self.block_start <= self.released {
+            self.pending.extend(std::iter::repeat_n(' ', self.indent + 1));
+        }
+        self.pending.extend(line.chars());
+        if !text.trim().is_empty() {
+            self.indent = line.len() - text.len();
+        }
+        if text.split_whitespace().any(|word| word.len() <= 3 && word.starts_with(['|', '>'])) {
+            self.block_start = self.released + self.pending.len();
+        }
     }
 
     fn is_in_brackets(&self) -> bool {

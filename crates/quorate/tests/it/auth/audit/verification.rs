@@ -78,12 +78,12 @@ fn logs_are_read_as_other_programs_save_them() {
         windows.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         windows.into_bytes(),
         each(|line| format!("Jan 01 01:00:00 host quorate[7]: {line}\n{{\"level\":\"info\"}}")),
-        each(|line| json!({"log": line, "time": "2020-01-01T01:00:00Z"}).to_string()),
-        each(|line| json!({"MESSAGE": line}).to_string()),
     ] {
         let ended = verify(saved, &[]);
         assert!(ended.out.contains("2 to 3 and 4 lines of größe: found no gap"), "{ended:?}");
     }
+    let wrapped = verify(each(|line| json!({"log": line}).to_string()), &[]);
+    assert!(wrapped.err.contains("unwrap the lines"), "{wrapped:?}");
 }
 
 #[test]
