@@ -238,7 +238,14 @@ impl Release {
     }
 
     /// Adds the control files, and the scripts that only Debian needs, to `tree`.
+    ///
+    /// The package is installed beside Debian's etcd, so it cannot own etcd's names. `postinst`
+    /// links the programs whose names are free.
     fn deb(&self, platform: &Platform, tree: &Path) -> Result<()> {
+        for name in ETCD_NAMES {
+            fs::remove_file(tree.join("usr/bin").join(name))?;
+            fs::remove_file(tree.join(format!("usr/share/man/man1/{name}.1")))?;
+        }
         let source = workspace::root().join("packaging/deb");
         let control = fs::read_to_string(source.join("control"))?
             .replace("@VERSION@", &self.version)
@@ -250,10 +257,9 @@ impl Release {
         )?;
         install(&source.join("former-etcd"), &tree.join("usr/lib/quorate/former-etcd"), 0o755)?;
         let folder = tree.join("DEBIAN");
-        for (name, mode) in
-            [("conffiles", 0o644), ("postinst", 0o755), ("prerm", 0o755), ("postrm", 0o755)]
-        {
-            install(&source.join(name), &folder.join(name), mode)?;
+        install(&source.join("conffiles"), &folder.join("conffiles"), 0o644)?;
+        for script in ["preinst", "postinst", "prerm", "postrm"] {
+            install(&source.join(script), &folder.join(script), 0o755)?;
         }
         write(&folder.join("control"), control.as_bytes(), 0o644)?;
         let name = format!("quorate_{}_{}.deb", self.version, platform.architecture);
