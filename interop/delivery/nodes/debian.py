@@ -9,6 +9,8 @@ from clusters import run
 from machines import PROGRAMS, TIMEOUT, Machine, package
 
 UNITS = "/etc/systemd/system"
+INSTALL = "apt-get install --yes /quorate.deb"
+UPGRADE = "dpkg --install /quorate.deb"
 
 
 class Debian(Machine):
@@ -19,6 +21,7 @@ class Debian(Machine):
             path.mkdir()
         run("mount", "-t", "overlay", "-o", f"lowerdir={PROGRAMS}/debian,upperdir={upper},workdir={work}", "overlay", self.root)
         shutil.copy(package("quorate_*_amd64.deb"), self.root / "quorate.deb")
+        shutil.copy(PROGRAMS / "etcd-server.deb", self.root)
         self.write("/etc/hostname", self.name)
         self.write("/etc/hosts", "127.0.0.1 localhost\n")
         self.write("/etc/resolv.conf", "")
@@ -47,3 +50,25 @@ class Debian(Machine):
         self.process.terminate()
         self.process.wait(TIMEOUT)
         self.boot()
+
+    def show(self, unit: str, name: str) -> str:
+        return self.sh(f"systemctl show --value --property={name} {unit}").strip()
+
+    def program(self, unit: str = "etcd") -> str:
+        """Returns the file that the unit runs."""
+        return self.sh(f"readlink /proc/{self.show(unit, 'MainPID')}/exe").strip()
+
+    def upgrade(self, unit: str = "etcd") -> None:
+        """Installs the package again, which has to restart the unit."""
+        process = self.show(unit, "MainPID")
+        self.sh(UPGRADE)
+        self.wait_for(f"test ! -e /proc/{process}; systemctl is-active {unit}")
+
+    def offer_etcd_server(self) -> None:
+        """Gives apt a repository with Debian's etcd-server as version 99."""
+        self.sh("""dpkg-deb --raw-extract /etcd-server.deb /offer; sed -i 's/^Version:.*/Version: 99/' /offer/DEBIAN/control
+            mkdir /repository; cd /repository; dpkg-deb -Znone --build /offer offer.deb
+            { cat /offer/DEBIAN/control; echo Filename: ./offer.deb; stat --format='Size: %s' offer.deb
+              echo "SHA256: $(sha256sum <offer.deb | cut -c -64)"; } >Packages
+            rm -f /etc/apt/sources.list.d/*
+            echo 'deb [trusted=yes] file:/repository ./' >/etc/apt/sources.list; apt-get update""")
