@@ -23,7 +23,8 @@ with tarfile.open(archive) as image:
     assert config["architecture"] == architecture and config["config"]["Cmd"] == ["/usr/local/bin/etcd"], config
     for number, layer in enumerate(manifest["layers"]):
         with tarfile.open(fileobj=io.BytesIO(blob(layer))) as files:
-            files.extractall(folder)
+            # The default filter would drop the modes of directories, which an engine keeps.
+            files.extractall(folder, filter="fully_trusted")
     # Docker's older store finds the same image in its own way.
     for each in json.load(image.extractfile("./manifest.json")):
         image.getmember("./" + each["Config"])
