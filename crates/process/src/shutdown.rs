@@ -139,6 +139,8 @@ pub fn restart(name: &str, value: &str) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use std::os::unix::process::ExitStatusExt as _;
     use std::process::Output;
 
