@@ -179,26 +179,18 @@ impl Hub {
         history: &impl History,
     ) -> Result<(), Fault> {
         self.is_reading = false;
-        // A stream with room takes its whole share of the piece. Otherwise its first watchers would
-        // fill the queue, and the events of the others would be read again.
-        let mut deliverable = Vec::new();
         for want in done.wants {
             // The watcher may have been canceled since then.
-            let watcher = self.watchers.get(want.slot as usize);
-            let Some(watcher) = watcher.filter(|it| it.serial == want.serial) else { continue };
-            let has_answer =
-                watcher.next < done.oldest.of(&want) || want.found.is_some() || want.is_long;
-            if done.fault.is_some() {
+            let is_same = self
+                .watchers
+                .get(want.slot as usize)
+                .is_some_and(|watcher| watcher.serial == want.serial);
+            if is_same && done.fault.is_some() {
                 // The events may end within a revision.
                 self.queue_unsynced(want.slot);
-            } else if has_answer && !self.has_room(StreamId(watcher.stream)) {
-                self.stall(want.slot);
-            } else {
-                deliverable.push(want);
+            } else if is_same {
+                self.finish_one(want, done.current, done.oldest, history);
             }
-        }
-        for want in deliverable {
-            self.finish_one(want, done.current, done.oldest, history);
         }
         self.answer_waiting_progress();
         done.fault.map_or(Ok(()), Err)
@@ -226,7 +218,12 @@ impl Hub {
     fn finish_one(&mut self, want: Want, current: i64, oldest: Oldest, history: &impl History) {
         let slot = want.slot;
         let watcher = &self.watchers[slot as usize];
-        if watcher.next < oldest.of(&want) {
+        let is_compacted = watcher.next < oldest.of(&want);
+        let stream = StreamId(watcher.stream);
+        if (is_compacted || want.found.is_some() || want.is_long) && !self.has_room(stream) {
+            return self.stall(slot);
+        }
+        if is_compacted {
             return self.cancel_compacted(slot, oldest.compacted);
         }
         if want.next == watcher.next && want.next <= self.current {
