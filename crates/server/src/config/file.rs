@@ -55,6 +55,12 @@ fn parse(text: &str, notices: &mut Vec<Notice>) -> Result<Values, Exit> {
     let written = documents.next().unwrap_or(Ok(Node::Scalar(Json::Null)));
     let written = written.map_err(|error| invalid(error.to_string()))?;
     let later = documents.find(|document| !matches!(document, Ok(Node::Scalar(Json::Null))));
+    // The parser also ends a document at a line that is indented less than the first one.
+    if let Some(Err(error)) = &later
+        && error.to_string().contains("expected <document start>")
+    {
+        return Err(invalid(format!("{error}; all settings at the top need the same indentation")));
+    }
     if later.is_some() {
         let text =
             "ignored what follows `---` in the configuration file: only the first document counts";

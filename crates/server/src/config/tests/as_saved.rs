@@ -35,6 +35,8 @@ fn a_file_reads_the_same_however_it_is_saved() {
         assert_eq!((config.store.quota_bytes, config.raft.wals_max), (Some(4000), Some(8)));
     }
     assert!(error_of(&load_bytes(b"name: m\xfcnchen").unwrap_err()).contains("save it as UTF-8"));
+    let indented = load_bytes(b" name: a\ndata-dir: b").unwrap_err();
+    assert!(error_of(&indented).contains("the same indentation"));
     let lost = load_bytes(b"name: a\n---\nhost-whitelist: a").unwrap_err();
     assert!(error_of(&lost).contains("would have no effect"));
 }
