@@ -92,6 +92,9 @@ fn zone_named(name: &str) -> Result<TimeZone, String> {
     }
     let is_exact = name.starts_with(['+', '-']) || name.contains('/');
     DateTimeParser::new().parse_time_zone(name).ok().filter(|_| is_exact).ok_or_else(|| {
+        if !is_exact && (name.len() < 3 || name.contains(char::is_lowercase)) {
+            return FORMS.to_owned();
+        }
         format!(
             "has the unknown zone {name}; write UTC, an offset such as +01:00, or a name such as \
              Europe/Berlin"
@@ -106,8 +109,9 @@ fn civil_time(words: &[&str], now: &ZonedDateTime) -> Option<civil::DateTime> {
         [word] => match time(word) {
             Some(time) if time <= now.time() => Some(now.date().to_datetime(time)),
             Some(time) => Some(yesterday.to_datetime(time)),
-            // The library would drop a zone in brackets.
-            None => word.parse().ok().filter(|_| !word.contains('[')),
+            // The library would drop an offset, and a zone in brackets.
+            None if word.contains('[') || word.parse::<Timestamp>().is_ok() => None,
+            None => word.parse().ok(),
         },
         ["yesterday", word] => Some(yesterday.to_datetime(time(word)?)),
         // The library would drop the time of a first word that has one.
@@ -160,7 +164,6 @@ mod tests {
             ("02:30", "change of the clocks"),
             ("2026-10-24 09:05 EST", "unknown zone"),
             ("09:05 Mars/Olympus", "unknown zone"),
-            ("9:05 PM", "unknown zone"),
             ("09:05 GMT+2", "unknown zone"),
         ] {
             assert!(parse(text).unwrap_err().contains(reason), "{text}");
@@ -175,6 +178,9 @@ mod tests {
             "01/02/2026 9:05",
             "01/02/26 9:05",
             "1 month",
+            "15m ago",
+            "9:05 PM",
+            "2026-10-24T09:05+02:00 UTC",
             "09:05 GMT +02",
             "2026-10-24T07:05[UTC]",
         ] {

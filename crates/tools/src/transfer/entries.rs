@@ -51,6 +51,7 @@ pub(super) struct Collector {
     pub(super) skipped: BTreeSet<Vec<u8>>,
     pub(super) has_whole_keys: bool,
     separator: u8,
+    is_format_given: bool,
     /// Those that have ended, and have entries.
     documents: Vec<Range<usize>>,
     values: BufWriter<SpooledTempFile>,
@@ -83,6 +84,7 @@ impl Collector {
             skipped: BTreeSet::new(),
             has_whole_keys: false,
             separator: options.separator,
+            is_format_given: options.is_format_given,
             documents: Vec::new(),
             values: BufWriter::new(SpooledTempFile::new(VALUE_MEMORY_BYTES)),
             written: 0,
@@ -179,6 +181,9 @@ impl Collector {
     /// Refuses the `values` at the top of a file if they are those of a dump. As names and values,
     /// a dump would give keys such as `kvs/0/value`. An export has no nested names, so it passes.
     pub(super) fn refuse_dump(&self, values: &[Subtree]) -> io::Result<()> {
+        if self.is_format_given {
+            return Ok(());
+        }
         let find = |name: &[u8]| values.iter().find(|it| it.name(&self.all) == name);
         let line_of = |outer: &[u8], inner: &[u8]| {
             let nested = &self.all[find(outer)?.entries.clone()];

@@ -39,6 +39,8 @@ impl<'a> Lines<'a> {
     /// Like [`Self::read`], but a comment, which begins with one of `marks`, may have any encoding.
     pub(super) fn read_statement(&mut self, marks: &[u8]) -> io::Result<Option<String>> {
         let line = self.read_bytes()?;
+        // Files that were joined by `cat` each bring a byte order mark.
+        let line = line.strip_prefix("\u{feff}".as_bytes()).map(<[u8]>::to_vec).unwrap_or(line);
         if line.trim_ascii_start().first().is_some_and(|first| marks.contains(first)) {
             return Ok(Some(String::from_utf8_lossy(&line).into_owned()));
         }

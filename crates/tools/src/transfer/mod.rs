@@ -78,6 +78,8 @@ impl Format {
 #[derive(Debug)]
 pub struct Options {
     pub format: Format,
+    /// Whether the user has named the format, which then also holds for what looks like a dump.
+    pub is_format_given: bool,
     /// For a name and its value together.
     pub bytes_max: usize,
     /// Joins nested names.
@@ -92,6 +94,7 @@ impl Options {
     pub fn new(format: Format, bytes_max: usize) -> Self {
         Self {
             format,
+            is_format_given: false,
             bytes_max,
             separator: b'/',
             names_max: 1,

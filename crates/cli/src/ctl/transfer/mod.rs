@@ -180,6 +180,7 @@ impl Arguments {
         let options = Options {
             names_max: values.unsigned(&LIMIT),
             excluded,
+            is_format_given: values.is_set(FORMAT.name),
             takes_all_files: values.bool(&ALL_FILES),
             ..Options::new(self.format, self.context.config.request_bytes_max)
         };
