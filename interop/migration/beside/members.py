@@ -15,7 +15,6 @@ LATEST = (pathlib.Path(__file__).parents[2] / "reference/latest-release").read_t
 PROGRAMS = {
     "ours": OURS,
     "latest": REFERENCE / f"quorate-{LATEST}",
-    "former": REFERENCE / "quorate-739f2178",
     "etcd37": REFERENCE / "etcd",
     "etcd36": REFERENCE / "etcd-3.6",
     "etcd35": REFERENCE / "etcd-3.5",
