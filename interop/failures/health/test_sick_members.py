@@ -1,12 +1,9 @@
-#!/usr/bin/env python3
-"""One member is sick for as long as a test lasts, and the other two serve. $BIN is the directory of the reference's binaries, $SERVER
-the server, $WORK a directory of the suite's own; arguments select tests by name.
+"""One member is sick for as long as a test lasts, and the other two serve.
 
-It needs root, FUSE and `bindfs`. Every call to a file system hangs while its `bindfs` is stopped.
+Every call to a file system hangs while its `bindfs` is stopped. The mounts and processes of a test end with its namespaces.
 """
 
 import concurrent.futures
-import contextlib
 import fcntl
 import json
 import os
@@ -14,7 +11,6 @@ import pathlib
 import signal
 import socket
 import subprocess
-import sys
 import threading
 import time
 import urllib.error
@@ -25,7 +21,6 @@ from clusters import OURS, REFERENCE, WORK, Cluster, encoded, eventually, ports,
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 # So that a test writes more than the buffers hold.
 SMALL = ["--proposals-in-flight-bytes-max=2000000", "--write-behind-bytes=2000000"]
-CLEANUP = contextlib.ExitStack()
 
 
 def http(address, path, body=None, timeout=10):
@@ -62,9 +57,7 @@ def move_leader(cluster, member):
 
 
 def background(*command, **options):
-    process = subprocess.Popen(list(map(str, command)), **options)
-    CLEANUP.callback(process.kill)
-    return process
+    return subprocess.Popen(list(map(str, command)), **options)
 
 
 def file_system(path):
@@ -72,16 +65,9 @@ def file_system(path):
     below = pathlib.Path(f"{path}.below")
     below.mkdir(0o700)
     path.mkdir()
-    CLEANUP.callback(run, "umount", "--lazy", path)
     process = background("bindfs", "-f", below, path)
     eventually("the mount", path.is_mount)
     return process
-
-
-def new_cluster(name):
-    cluster = Cluster(name, 3)
-    CLEANUP.callback(cluster.remove)
-    return cluster
 
 
 def start(cluster, *options):
@@ -111,7 +97,7 @@ def compact_after_other_writes(cluster):
 
 
 def test_a_member_with_a_hung_file_system_sheds_its_clients_until_it_recovers():
-    cluster = new_cluster("hung")
+    cluster = Cluster("hung", 3)
     disk, sick = file_system(cluster.dirs[0]), cluster.clients[0]
     start(cluster, "--enable-v2")
     proxy = f"127.0.0.1:{ports(1)[0]}"
@@ -155,7 +141,7 @@ def test_a_member_with_a_hung_file_system_sheds_its_clients_until_it_recovers():
 
 
 def test_leases_watches_and_waiters_outlast_a_long_stall():
-    cluster, events = new_cluster("leases"), WORK / "http-events"
+    cluster, events = Cluster("leases", 3), WORK / "http-events"
     disk, sick = file_system(cluster.dirs[0]), cluster.clients[0]
     start(cluster)
     proxy = f"127.0.0.1:{ports(1)[0]}"
@@ -211,7 +197,6 @@ def test_leases_watches_and_waiters_outlast_a_long_stall():
 
 def test_a_single_member_with_a_hung_disk_is_alive_but_not_ready():
     cluster = Cluster("single", 1)
-    CLEANUP.callback(cluster.remove)
     disk, address = file_system(cluster.dirs[0]), cluster.clients[0]
     cluster.start([OURS])
     disk.send_signal(signal.SIGSTOP)
@@ -225,7 +210,7 @@ def test_a_single_member_with_a_hung_disk_is_alive_but_not_ready():
 
 
 def test_a_write_and_a_watch_outlast_a_short_pause():
-    cluster, events = new_cluster("pause"), WORK / "events"
+    cluster, events = Cluster("pause", 3), WORK / "events"
     disk = file_system(cluster.dirs[1])
     start(cluster)
     background("curl", "-sN", "--noproxy", "*", f"http://{cluster.clients[1]}/v3/watch", "-d",
@@ -239,7 +224,7 @@ def test_a_write_and_a_watch_outlast_a_short_pause():
 
 
 def test_a_member_without_a_quorum_logs_what_etcd_logs():
-    cluster = new_cluster("warnings")
+    cluster = Cluster("warnings", 3)
     start(cluster)
     cluster.stop("kill", members=[1, 2])
     eventually("no leader", lambda: not leads(cluster, 0))
@@ -249,7 +234,7 @@ def test_a_member_without_a_quorum_logs_what_etcd_logs():
 
 
 def test_a_leader_with_a_hung_database_hands_over_and_exits():
-    cluster = new_cluster("backend")
+    cluster = Cluster("backend", 3)
     disk = file_system(cluster.dirs[0])
     start(cluster, f"--wal-dir={WORK / 'backend-wal'}", "--disk-stall-exit=6s")
     disk.send_signal(signal.SIGSTOP)
@@ -265,7 +250,7 @@ def test_a_leader_with_a_hung_database_hands_over_and_exits():
 
 
 def test_a_leader_that_blocks_while_it_applies_is_replaced_and_fails_its_probe():
-    cluster = new_cluster("blocked")
+    cluster = Cluster("blocked", 3)
     disk = file_system(cluster.dirs[0])
     options = [f"--wal-dir={WORK / 'blocked-wal'}", "--disk-stall-exit=3s", "--engine-cache-bytes=1048576"]
     start(cluster, *options)
@@ -283,7 +268,7 @@ def test_a_leader_that_blocks_while_it_applies_is_replaced_and_fails_its_probe()
 
 
 def test_a_hung_backup_directory_and_a_blocked_log_cost_no_leadership():
-    cluster, pipe = new_cluster("side"), WORK / "pipe"
+    cluster, pipe = Cluster("side", 3), WORK / "pipe"
     backup = file_system(WORK / "backup")
     os.mkfifo(pipe)
     unread = os.open(pipe, os.O_RDWR)
@@ -295,17 +280,16 @@ def test_a_hung_backup_directory_and_a_blocked_log_cost_no_leadership():
 
 
 def test_a_leader_with_a_full_disk_exits():
-    cluster = new_cluster("full")
+    cluster = Cluster("full", 3)
     cluster.dirs[0].mkdir()
     run("mount", "-t", "tmpfs", "-o", "size=6m,mode=700", "none", cluster.dirs[0])
-    CLEANUP.callback(run, "umount", "--lazy", cluster.dirs[0])
     start(cluster, f"--wal-dir={WORK / 'full-wal'}")
     check_the_others_serve(cluster)
     assert cluster.processes[0].wait(30) == 1
 
 
 def test_a_leader_that_is_short_of_memory_refuses_only_its_own_clients():
-    cluster = new_cluster("memory")
+    cluster = Cluster("memory", 3)
     start(cluster, f"--memory-limit-bytes={64 << 20}")
     while "short of memory" not in http(cluster.clients[0], "/v3/kv/put", {"key": encoded(b"key")})[1]:
         assert puts(cluster.clients[1], key=os.urandom(300_000))
@@ -328,7 +312,7 @@ def release_in_a_stall(cluster, disk, timeout):
 
 
 def test_the_key_of_a_waiter_that_gave_up_is_removed_after_the_stall():
-    cluster = new_cluster("orphan")
+    cluster = Cluster("orphan", 3)
     disk, other = file_system(cluster.dirs[0]), cluster.clients[1]
     start(cluster)
     assert not release_in_a_stall(cluster, disk, timeout=10).result(15)
@@ -337,7 +321,7 @@ def test_the_key_of_a_waiter_that_gave_up_is_removed_after_the_stall():
 
 
 def test_a_waiter_beside_etcd_gets_its_lock_after_the_stall():
-    cluster = new_cluster("beside")
+    cluster = Cluster("beside", 3)
     disk, sick = file_system(cluster.dirs[0]), cluster.clients[0]
     cluster.launch([REFERENCE / "etcd"], member=2)
     cluster.start([OURS], members=[0, 1])
@@ -349,7 +333,7 @@ def test_a_waiter_beside_etcd_gets_its_lock_after_the_stall():
 
 
 def test_a_waiter_that_gave_up_keeps_the_lock_that_it_gets_from_etcd():
-    cluster = new_cluster("lock")
+    cluster = Cluster("lock", 3)
     disk, (sick, _, etcd) = file_system(cluster.dirs[0]), cluster.clients
     cluster.launch([REFERENCE / "etcd"], member=2)
     cluster.start([OURS], members=[0, 1])
@@ -363,7 +347,6 @@ def test_a_waiter_that_gave_up_keeps_the_lock_that_it_gets_from_etcd():
 
 def test_a_waiter_that_gave_up_keeps_the_lock_of_an_etcd_that_came_and_went_in_the_stall():
     cluster = Cluster("visitor", 4)
-    CLEANUP.callback(cluster.remove)
     disk, (sick, other, _, etcd) = file_system(cluster.dirs[0]), cluster.clients
     # etcd asks the lowest peer URL for the members, and a stalled member would not list it.
     cluster.peers.sort(reverse=True)
@@ -383,7 +366,7 @@ def test_a_waiter_that_gave_up_keeps_the_lock_of_an_etcd_that_came_and_went_in_t
 
 
 def test_a_late_removal_spares_the_key_of_a_holder_at_etcd():
-    cluster = new_cluster("late")
+    cluster = Cluster("late", 3)
     ours, _, etcd = cluster.clients
     # The others have known this etcd as a member of ours.
     cluster.start([OURS])
@@ -410,7 +393,7 @@ def test_a_late_removal_spares_the_key_of_a_holder_at_etcd():
 
 
 def test_a_stalled_learner_gets_no_vote_and_a_learner_is_no_sign_of_a_leader():
-    cluster = new_cluster("learner")
+    cluster = Cluster("learner", 3)
     disk, everybody = file_system(cluster.dirs[2]), cluster.initial
     cluster.initial = everybody.rpartition(",")[0]
     cluster.start([OURS], members=[0, 1])
@@ -437,7 +420,7 @@ def test_a_stalled_learner_gets_no_vote_and_a_learner_is_no_sign_of_a_leader():
 
 
 def test_a_member_can_be_made_the_leader_right_after_its_stall():
-    cluster = new_cluster("moved")
+    cluster = Cluster("moved", 3)
     disk = file_system(cluster.dirs[2])
     start(cluster)
     target = member_id(cluster, 2)
@@ -453,7 +436,7 @@ def test_a_member_can_be_made_the_leader_right_after_its_stall():
 
 
 def test_priorities_choose_the_successor_and_yield_to_an_operator():
-    cluster = new_cluster("priority")
+    cluster = Cluster("priority", 3)
     cluster.launch([OURS], "--leader-priority=0")
     cluster.launch([OURS], "--leader-priority=7", member=1)
     cluster.start([OURS], members=[2])
@@ -464,13 +447,3 @@ def test_priorities_choose_the_successor_and_yield_to_an_operator():
     assert leads(cluster, 0)
     cluster.stop(members=[0])
     assert leads(cluster, 1)
-
-
-for word in sys.argv[1:]:
-    assert any(name.startswith("test_") and word in name for name in list(globals())), f"there is no test {word}"
-for name, test in list(globals().items()):
-    if name.startswith("test_") and any(word in name for word in sys.argv[1:] or [""]):
-        began = time.monotonic()
-        with CLEANUP:
-            test()
-        print(f"passed  {name} ({time.monotonic() - began:.0f}s)", flush=True)

@@ -1,21 +1,18 @@
-#!/usr/bin/env python3
-"""Ours starts on data directories that etcd has left, and etcd on what `utl convert` makes of them: $BIN is the directory of the
-reference's binaries, $SERVER our binary, $WORK a directory of the suite's own. The arguments are the names of the etcds in $BIN.
+"""Ours starts on data directories that etcd has left, and etcd on what `utl convert` makes of them.
 
 Before and after, everything that clients and operators can see has to be the same.
 """
 
+import functools
 import hashlib
 import json
 import re
 import shutil
 import subprocess
-import sys
 import urllib.request
 
 from clusters import ETCD, OURS, REFERENCE, UTL, Cluster, eventually, fill, run
 
-RELEASES = sys.argv[1:]
 ROOT = "--user=root:secret"
 
 
@@ -212,8 +209,8 @@ def contents(directory):
     return {path: hashlib.sha256(path.read_bytes()).digest() for path in files}
 
 
-for release in RELEASES:
+TESTS = {}
+for release in ["etcd-3.5", "etcd-3.6", "etcd"]:
     cases = [killed, full, with_authentication, learner, with_received_snapshot]
     for case in cases + [with_legacy_keys] * (release == "etcd-3.5"):
-        case(f"{release}-{case.__name__}", [REFERENCE / release])
-        print(f"{release}, {case.__name__}: taken over, and back", flush=True)
+        TESTS[f"data.{release}:{case.__name__}"] = functools.partial(case, case.__name__, [REFERENCE / release])

@@ -1,5 +1,4 @@
-#!/usr/bin/env python3
-"""Snapshots between etcd and ours: $BIN is the directory of the reference's binaries, $SERVER our binary, $WORK a directory of its own.
+"""Snapshots between etcd and ours.
 
 Snapshots of both, restored by the tools of both, start the servers of both, as one member and as three, with the same hash.
 """
@@ -12,49 +11,49 @@ from clusters import ETCD, OURS, REFERENCE, UTL, WORK, Cluster, eventually, fill
 
 SERVERS = {"etcd": ETCD, "ours": [OURS]}
 TOOLS = {"etcd": [REFERENCE / "etcdutl"], "ours": UTL}
+VALUES = {"kind": list(SERVERS)}
 
 
-def snapshots():
-    """Makes a snapshot of each server, and returns it with its hash."""
-    for kind, server in SERVERS.items():
-        cluster = Cluster(f"source-{kind}", 1)
-        cluster.start(server)
-        fill(cluster)
-        path = WORK / f"{kind}.snapshot"
-        cluster.ctl("snapshot", "save", path)
-        status = {run(*tool, "snapshot", "status", path, "-w", form) for tool in TOOLS.values() for form in ["json"]}
-        assert len(status) == 1, f"snapshot status: {status}"
-        yield kind, path, cluster.hashes()
-        cluster.remove()
+def snapshot(kind):
+    """Makes a snapshot of a server, and returns it with its hash."""
+    cluster = Cluster(f"source-{kind}", 1)
+    cluster.start(SERVERS[kind])
+    fill(cluster)
+    path = WORK / f"{kind}.snapshot"
+    cluster.ctl("snapshot", "save", path)
+    status = {run(*tool, "snapshot", "status", path, "-w", "json") for tool in TOOLS.values()}
+    assert len(status) == 1, f"snapshot status: {status}"
+    return path, cluster.hashes()
 
 
-def restored():
+def test_restored(kind):
     exact, bumped = ["--bump-revision=0"], ["--bump-revision=1000", "--mark-compacted"]
     hashes = {}
-    for kind, path, expected in snapshots():
-        for tool, server, size in itertools.product(TOOLS, SERVERS, [1, 3]):
-            for options in [exact, bumped] if size == 1 else [exact]:
-                cluster = Cluster(f"{kind}-{tool}-{server}-{size}-{len(options)}", size)
-                cluster.restore(TOOLS[tool], path, options)
-                cluster.start(SERVERS[server])
-                found = cluster.hashes()
-                if options == bumped:
-                    expected_here = hashes.setdefault(kind, found)
-                    assert found[1] > 1000, f"revisions before the restore are not compacted: {found}"
-                else:
-                    expected_here = expected
-                assert found == expected_here, f"{cluster.dirs[0]}: {found}, not {expected_here}"
-                cluster.ctl("put", "after", "restore")
-                cluster.remove()
-                print(f"snapshot of {kind}, restored by {tool}, {size} members of {server} {' '.join(options)}: equal")
+    path, expected = snapshot(kind)
+    for tool, server, size in itertools.product(TOOLS, SERVERS, [1, 3]):
+        for options in [exact, bumped] if size == 1 else [exact]:
+            cluster = Cluster(f"{kind}-{tool}-{server}-{size}-{len(options)}", size)
+            cluster.restore(TOOLS[tool], path, options)
+            cluster.start(SERVERS[server])
+            found = cluster.hashes()
+            if options == bumped:
+                expected_here = hashes.setdefault(kind, found)
+                assert found[1] > 1000, f"revisions before the restore are not compacted: {found}"
+            else:
+                expected_here = expected
+            assert found == expected_here, f"{cluster.dirs[0]}: {found}, not {expected_here}"
+            cluster.ctl("put", "after", "restore")
+            cluster.remove()
+            print(f"snapshot of {kind}, restored by {tool}, {size} members of {server} {' '.join(options)}: equal")
 
 
-def raised_by_default():
+def test_raised_by_default():
     """The result equals that of etcd's tool with the flags that its manual advises."""
     flags = {"etcd": ["--bump-revision=1000000000", "--mark-compacted"], "ours": []}
+    path, _ = snapshot("ours")
     cluster = Cluster("raised", 3)
     for member, tool in enumerate(["etcd", "ours", "ours"]):
-        run(*TOOLS[tool], "snapshot", "restore", WORK / "ours.snapshot", *cluster.formed(member), *flags[tool])
+        run(*TOOLS[tool], "snapshot", "restore", path, *cluster.formed(member), *flags[tool])
     cluster.launch(ETCD, member=2)
     cluster.start([OURS], members=[0, 1])
     cluster.ctl("put", "after", "restore")
@@ -64,7 +63,7 @@ def raised_by_default():
     cluster.remove()
 
 
-def log_of_a_killed_etcd():
+def test_log_of_a_killed_etcd():
     """A restore for one member replays it. For several, `salvage` does."""
     source = Cluster("killed", 1)
     source.start(ETCD, "--backend-batch-interval=1h")
@@ -84,7 +83,7 @@ def log_of_a_killed_etcd():
         cluster.remove()
 
 
-def forced():
+def test_forced():
     """A real etcd joins a forced member, and continues on its directory."""
     cluster = Cluster("forced", 2)
     cluster.start([OURS])
@@ -104,9 +103,3 @@ def forced():
     cluster.start(ETCD, members=[0])
     assert cluster.hashes() == expected
     cluster.remove()
-
-
-restored()
-raised_by_default()
-log_of_a_killed_etcd()
-forced()

@@ -1,16 +1,12 @@
-#!/usr/bin/env python3
-"""One replica beside three etcd voters: it serves, is removed, joins again, and is promoted when they are lost.
-
-    suite.py ETCD...    ETCD names a binary in the directory $BIN; $WORK is a directory of the suite's own
-"""
+"""One replica beside three etcd voters: it serves, is removed, joins again, and is promoted when they are lost."""
 
 import contextlib
+import functools
 import json
 import pathlib
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -169,16 +165,12 @@ class Trial:
         assert "permission denied" in self.refusal("--user=reader:secret", "get", "key1")
 
 
-def main() -> None:
-    for etcd in sys.argv[1:] or ["etcd"]:
-        trial = Trial(etcd)
-        serving = [trial.writes, trial.reads, trial.watches, trial.leases, trial.locks, trial.compare]
-        for check in [trial.join, *serving, trial.new_leader, trial.authentication, *serving,
-                      trial.remove, trial.join_by_snapshot, trial.compare, trial.promote]:
-            print(f"{etcd}: {check.__name__}", flush=True)
-            check()
-        trial.cluster.remove()
+def try_beside(etcd: str) -> None:
+    trial = Trial(etcd)
+    serving = [trial.writes, trial.reads, trial.watches, trial.leases, trial.locks, trial.compare]
+    for check in [trial.join, *serving, trial.new_leader, trial.authentication, *serving,
+                  trial.remove, trial.join_by_snapshot, trial.compare, trial.promote]:
+        check()
 
 
-if __name__ == "__main__":
-    main()
+TESTS = {f"{etcd}:trial": functools.partial(try_beside, etcd) for etcd in ["etcd", "etcd-3.6", "etcd-3.5", "etcd-3.5.16"]}

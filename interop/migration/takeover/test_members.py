@@ -1,14 +1,12 @@
-#!/usr/bin/env python3
-"""Ours takes over clusters whose members an etcd has changed: $BIN is the directory of the reference's binaries, $SERVER our binary, $WORK a
-directory of the suite's own. The arguments are the names of the etcds in $BIN.
+"""Ours takes over clusters whose members an etcd has changed.
 
 Afterwards the members and the hash are those that etcd has reported. Each history runs with snapshot files and without.
 """
 
+import functools
 import json
 import re
 import shutil
-import sys
 
 from clusters import OURS, REFERENCE, UTL, WORK, Cluster, eventually, fill, run
 
@@ -139,11 +137,11 @@ def assert_equal(cluster, expected):
     cluster.remove()
 
 
-def snapshot_of_leader(name, release):
+def snapshot_of_leader(release):
     """Ours joins, and gets the leader's database."""
     experimental = "experimental-" if "3.5" in release else ""
     flags = [*FLAGS, "--snapshot-count=10", f"--{experimental}snapshot-catchup-entries=5"]
-    cluster = promoted(name, release, flags)
+    cluster = promoted("leader", release, flags)
     for number in range(40):
         cluster.ctl("put", f"key{number}", "before ours joins")
     join(cluster, [OURS], 3, FLAGS, as_learner=True)
@@ -151,8 +149,9 @@ def snapshot_of_leader(name, release):
     assert_equal(cluster, (members(cluster, members=[0]), cluster.hashes()))
 
 
-def same_ids(name):
+def test_same_ids():
     """etcdutl restores with the old ids. An etcd may take part, but not a member from before."""
+    name = "same-ids"
     cluster, snapshot = backup(name, None)
     cluster.dirs[2].rename(WORK / f"{name}-old")
     cluster.remove()
@@ -174,19 +173,15 @@ def same_ids(name):
     cluster.remove()
 
 
-def main():
-    for release in sys.argv[1:]:
-        can_upgrade = EARLIER.get(release) in sys.argv[1:]
-        for history in [grown, promoted, shrunk, restored, *[upgraded] * can_upgrade]:
-            for count in [10, 100_000]:
-                flags = [*FLAGS, f"--snapshot-count={count}"]
-                take_over(history(f"{release}-{history.__name__}-{count}", release, flags), release, flags)
-            print(f"{release}, {history.__name__}: equal members and hash", flush=True)
-        if release != "etcd-3.4":
-            snapshot_of_leader(f"{release}-leader", release)
-            print(f"{release}, snapshot of a leader: equal members and hash", flush=True)
-    same_ids("same-ids")
-    print("restored by etcdutl with the old ids: an old member stays out")
+def after(history, release, count):
+    flags = [*FLAGS, f"--snapshot-count={count}"]
+    take_over(history(history.__name__, release, flags), release, flags)
 
 
-main()
+TESTS = {}
+for release in ["etcd-3.4", *EARLIER]:
+    for history in [grown, promoted, shrunk, restored, *[upgraded] * (release in EARLIER)]:
+        for count in [10, 100_000]:
+            TESTS[f"members.{release}:{history.__name__}-{count}"] = functools.partial(after, history, release, count)
+    if release != "etcd-3.4":
+        TESTS[f"members.{release}:leader"] = functools.partial(snapshot_of_leader, release)
