@@ -1,20 +1,20 @@
 //! Members of one cluster as processes, of Quorate and of etcd: starting, killing, partitioning, and asking them for their state.
 
-use std::fs::OpenOptions;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use proto::etcdserverpb::StatusResponse;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::api::Api;
 use super::certificates;
 use super::network::{Link, Network};
+use super::process::Process;
 use super::proxy::Proxy;
 use crate::workspace;
 
@@ -24,7 +24,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Time between two checks whether a killed process has ended.
+/// Time between two checks whether a process has ended.
 const END_POLL: Duration = Duration::from_millis(1);
 /// How long a healed cluster may take until every member serves.
 const HEAL_TIMEOUT: Duration = Duration::from_mins(1);
@@ -106,7 +106,7 @@ pub struct Member {
     pub flags: Vec<String>,
     /// Its further environment.
     pub variables: Vec<(&'static str, String)>,
-    child: Option<Child>,
+    process: Option<Process>,
 }
 
 impl Member {
@@ -118,6 +118,7 @@ impl Member {
 
 /// Members of one cluster, their network and their data.
 pub struct Cluster {
+    /// First, so that the processes end before their network is removed.
     pub members: Vec<Member>,
     pub network: Network,
     /// Further flags of all members.
@@ -166,7 +167,7 @@ impl Cluster {
             name,
             flags: Vec::new(),
             variables: Vec::new(),
-            child: None,
+            process: None,
         });
         Ok(number)
     }
@@ -190,14 +191,11 @@ impl Cluster {
         let place = self.network.place(number);
         let (peer, client) = (self.peer_url(number), format!("http://{}", place.client));
         let member = &mut self.members[number];
-        ensure!(member.child.is_none(), "{} runs already", member.name);
-        let log = OpenOptions::new().create(true).append(true).open(&member.log)?;
+        ensure!(member.process.is_none(), "{} runs already", member.name);
         let mut command = self.network.command(number, &member.software.binary);
-        command
-            .args(member_flags(&member.name, &member.data, &client, &peer, &list, state))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log);
+        command.args(member_flags(&member.name, &member.data, &client, &peer));
+        command.arg(format!("--initial-cluster={list}"));
+        command.arg(format!("--initial-cluster-state={state}"));
         if let Some(entries) = self.entries {
             command.args(member.software.forgetful(entries));
         }
@@ -209,8 +207,7 @@ impl Cluster {
             command.arg("--peer-client-cert-auth");
             command.args(certificates::flags(certificates, "--peer-"));
         }
-        let child = command.spawn();
-        member.child = Some(child.with_context(|| format!("starting {}", member.title()))?);
+        member.process = Some(Process::with_log(&mut command, &member.log)?);
         Ok(())
     }
 
@@ -252,38 +249,28 @@ impl Cluster {
     ///
     /// The load continues: on a busy machine it can take many seconds until all threads of a killed process are gone.
     pub async fn kill(&mut self, number: usize) -> Result<()> {
-        let mut child = self.taken(number)?;
-        child.kill()?;
-        while child.try_wait()?.is_none() {
-            tokio::time::sleep(END_POLL).await;
-        }
-        Ok(())
-    }
-
-    fn taken(&mut self, number: usize) -> Result<Child> {
-        let child = self.members[number].child.take();
-        child.with_context(|| format!("m{} does not run", number + 1))
+        self.signal(number, Signal::KILL)?;
+        self.wait_for_end(number).await.map(drop)
     }
 
     /// Waits until a member has exited. Returns how, unless it did not run.
     pub async fn wait_for_end(&mut self, number: usize) -> Result<Option<ExitStatus>> {
         let deadline = Instant::now() + HEAL_TIMEOUT;
         let member = &mut self.members[number];
-        while let Some(child) = &mut member.child {
-            if let Some(status) = child.try_wait()? {
-                member.child = None;
+        while let Some(process) = &mut member.process {
+            if let Some(status) = process.try_wait()? {
+                member.process = None;
                 return Ok(Some(status));
             }
             ensure!(Instant::now() < deadline, "{} does not end", member.name);
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(END_POLL).await;
         }
         Ok(None)
     }
 
     pub fn signal(&self, number: usize, signal: Signal) -> Result<()> {
-        let child = self.members[number].child.as_ref();
-        let child = child.with_context(|| format!("m{} does not run", number + 1))?;
-        Ok(kill_process(Pid::from_child(child), signal)?)
+        let process = self.members[number].process.as_ref();
+        process.with_context(|| format!("m{} does not run", number + 1))?.signal(signal)
     }
 
     /// Cuts a member off from all others, in both directions.
@@ -296,25 +283,19 @@ impl Cluster {
 
     /// The numbers of the members that should run.
     pub fn running(&self) -> Vec<usize> {
-        (0..self.members.len()).filter(|number| self.members[*number].child.is_some()).collect()
+        (0..self.members.len()).filter(|number| self.members[*number].process.is_some()).collect()
     }
 
     /// The ids of the processes that should run.
     pub fn pids(&self) -> impl Iterator<Item = u32> {
-        self.members.iter().filter_map(|member| Some(member.child.as_ref()?.id()))
+        self.members.iter().filter_map(|member| Some(member.process.as_ref()?.id()))
     }
 
     /// Fails if a member has exited.
     pub fn check_processes(&mut self) -> Result<()> {
         for member in &mut self.members {
-            let Some(child) = &mut member.child else { continue };
-            if let Some(status) = child.try_wait()? {
-                bail!(
-                    "{} has ended by itself: {status}; its log ends:\n{}",
-                    member.title(),
-                    workspace::end_of_log(&member.log)
-                );
-            }
+            let title = member.title();
+            member.process.as_mut().map_or(Ok(()), |process| process.check(&title))?;
         }
         Ok(())
     }
@@ -389,29 +370,8 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for number in self.running() {
-            let ended = self.taken(number).and_then(|mut child| {
-                child.kill()?;
-                Ok(child.wait()?)
-            });
-            if let Err(error) = ended {
-                workspace::warn(&format!("{error:#}"));
-            }
-        }
-    }
-}
-
-/// Returns the flags that every member needs: its client and peer URLs, and the `list` and `state` of its initial cluster.
-pub fn member_flags(
-    name: &str,
-    data: &Path,
-    client: &str,
-    peer: &str,
-    list: &str,
-    state: &str,
-) -> [String; 8] {
+/// Returns the flags for the name, the data and the URLs of a member.
+pub fn member_flags(name: &str, data: &Path, client: &str, peer: &str) -> [String; 6] {
     [
         format!("--name={name}"),
         format!("--data-dir={}", data.display()),
@@ -419,8 +379,6 @@ pub fn member_flags(
         format!("--advertise-client-urls={client}"),
         format!("--listen-peer-urls={peer}"),
         format!("--initial-advertise-peer-urls={peer}"),
-        format!("--initial-cluster={list}"),
-        format!("--initial-cluster-state={state}"),
     ]
 }
 
@@ -429,7 +387,7 @@ pub fn own_id(status: &StatusResponse) -> u64 {
     status.header.map_or(0, |header| header.member_id)
 }
 
-/// The directory for data and logs. It is removed after a successful run.
+/// The directory for data and logs.
 pub struct Directory(TempDir);
 
 impl Directory {
@@ -442,8 +400,13 @@ impl Directory {
         self.0.path()
     }
 
-    /// Keeps the directory and prints its path.
-    pub fn keep(self) {
-        workspace::warn(&format!("data and logs stay in {}", self.0.keep().display()));
+    /// Runs `work` with a new directory, which stays if `work` fails and has written something.
+    pub fn run<T>(purpose: &str, work: impl AsyncFnOnce(&Path) -> Result<T>) -> Result<T> {
+        let directory = Self::new(purpose)?;
+        let result = workspace::block_on(work(directory.path()));
+        if result.is_err() && directory.path().read_dir()?.next().is_some() {
+            workspace::warn(&format!("data and logs stay in {}", directory.0.keep().display()));
+        }
+        result
     }
 }

@@ -13,13 +13,13 @@ const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 pub async fn delay_syncs(pids: &[u32], delay: Duration) -> Result<Vec<Process>> {
     let mut tracers = Vec::new();
     for pid in pids {
-        let tracer = Command::new("strace")
+        let mut strace = Command::new("strace");
+        strace
             .args(["--follow-forks", "--output=/dev/null", "--trace=fsync,fdatasync"])
             .arg(format!("--inject=fsync,fdatasync:delay_enter={}", delay.as_micros()))
             .arg(format!("--attach={pid}"))
-            .stderr(Stdio::null())
-            .spawn();
-        tracers.push(Process(tracer.context("faults of disks need strace")?));
+            .stderr(Stdio::null());
+        tracers.push(Process::spawn(&mut strace).context("faults of disks need strace")?);
     }
     let deadline = Instant::now() + ATTACH_TIMEOUT;
     for pid in pids {

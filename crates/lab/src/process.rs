@@ -1,25 +1,74 @@
-//! Child processes, and what `/proc` and their HTTP pages say of them.
+//! The launcher of all members, proxies and helpers, and what `/proc` and their HTTP pages say of
+//! them.
 
+use std::fs::OpenOptions;
 use std::net::SocketAddr;
-use std::process::Child;
+use std::ops::{Deref, DerefMut};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
 
-use anyhow::{Context as _, Result, ensure};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use anyhow::{Context as _, Result, bail, ensure};
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::grpc::TIMEOUT;
+use crate::workspace;
 
 /// In which `/proc` counts time, on every Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// A child that is killed when it is dropped.
 #[derive(Debug)]
-pub struct Process(pub Child);
+pub struct Process {
+    child: Child,
+    log: Option<PathBuf>,
+}
+
+impl Process {
+    pub fn spawn(command: &mut Command) -> Result<Self> {
+        let child = command.spawn().with_context(|| format!("starting {command:?}"))?;
+        Ok(Self { child, log: None })
+    }
+
+    /// Starts a server, whose standard error is appended to `log`.
+    pub fn with_log(command: &mut Command, log: &Path) -> Result<Self> {
+        let file = OpenOptions::new().create(true).append(true).open(log)?;
+        let mut process =
+            Self::spawn(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(file))?;
+        process.log = Some(log.to_owned());
+        Ok(process)
+    }
+
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process(Pid::from_child(&self.child), signal)?)
+    }
+
+    /// Fails if the process has exited. The error calls it `name`.
+    pub fn check(&mut self, name: &str) -> Result<()> {
+        let Some(status) = self.child.try_wait()? else { return Ok(()) };
+        let Some(log) = &self.log else { bail!("{name} has ended by itself: {status}") };
+        bail!("{name} has ended by itself: {status}; its log ends:\n{}", workspace::end_of_log(log))
+    }
+}
+
+impl Deref for Process {
+    type Target = Child;
+
+    fn deref(&self) -> &Child {
+        &self.child
+    }
+}
+
+impl DerefMut for Process {
+    fn deref_mut(&mut self) -> &mut Child {
+        &mut self.child
+    }
+}
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let _already_ended = self.0.kill().and_then(|()| self.0.wait());
+        let _already_ended = self.child.kill().and_then(|()| self.child.wait());
     }
 }
 

@@ -1,19 +1,17 @@
 //! `grpc-proxy start` as a process on a loopback port, of Quorate or of etcd, and the options that put it into a test.
 
-use std::fs::OpenOptions;
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, ensure};
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 
 use super::api::Api;
 use super::ports::free_address;
 use super::process::{self, Process};
 use crate::grpc::TIMEOUT;
-use crate::workspace;
 
 /// Makes Quorate's proxy share every watch stream that has no token.
 pub const SHARE_ALL: &str = "--shared-watch-streams-min=0";
@@ -71,7 +69,6 @@ impl Proxy {
     ) -> Result<Self> {
         let address = free_address();
         let log = directory.join(format!("proxy-{}.log", address.port()));
-        let file = OpenOptions::new().create(true).append(true).open(&log)?;
         let members: Vec<String> = members.iter().map(ToString::to_string).collect();
         let mut command = Command::new(binary);
         command
@@ -80,18 +77,15 @@ impl Proxy {
             .arg(format!("--listen-addr={address}"))
             // `MemberList` is then relayed, and etcd's proxy does not connect to the default URL.
             .arg("--advertise-client-url=")
-            .args(flags)
-            .stdin(Stdio::null())
-            .stdout(file.try_clone()?)
-            .stderr(file);
-        let process = Process(command.spawn().context("starting a proxy")?);
+            .args(flags);
+        let process = Process::with_log(&mut command, &log)?;
         let mut proxy = Self { address, api: Api::new(address, TIMEOUT)?, log, command, process };
         proxy.wait_until(async |_| Ok(TcpStream::connect(address)?)).await?;
         Ok(proxy)
     }
 
     pub fn pid(&self) -> u32 {
-        self.process.0.id()
+        self.process.id()
     }
 
     /// Waits until the proxy has a member.
@@ -123,20 +117,19 @@ impl Proxy {
 
     /// Fails if the proxy has exited.
     pub fn check_process(&mut self) -> Result<()> {
-        let Some(status) = self.process.0.try_wait()? else { return Ok(()) };
-        bail!("the proxy has ended: {status}; its log ends:\n{}", workspace::end_of_log(&self.log));
+        self.process.check("the proxy")
     }
 
     /// Sends SIGKILL.
     pub fn kill(&mut self) -> Result<()> {
         self.check_process()?;
-        Ok(self.process.0.kill()?)
+        Ok(self.process.kill()?)
     }
 
     /// Starts a killed proxy again, on the same port.
     pub fn rerun(&mut self) -> Result<()> {
-        self.process.0.wait()?;
-        self.process = Process(self.command.spawn()?);
+        self.process.wait()?;
+        self.process = Process::with_log(&mut self.command, &self.log)?;
         Ok(())
     }
 

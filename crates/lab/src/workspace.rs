@@ -40,6 +40,12 @@ pub fn warn(text: &str) {
     eprintln!("{text}");
 }
 
+/// Runs `work` on the calling thread, where it may spawn local tasks.
+pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    tokio::task::LocalSet::new().block_on(&runtime, work)
+}
+
 /// Gives the calling thread the least priority.
 pub fn least_priority() -> Result<()> {
     Ok(rustix::process::setpriority_process(None, 19)?)

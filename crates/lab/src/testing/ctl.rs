@@ -3,12 +3,13 @@
 use std::fs::File;
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 
 use super::server::{binary, eventually};
+use crate::process::Process;
 
 /// How the client is called.
 #[derive(Debug, Clone)]
@@ -21,7 +22,7 @@ pub struct Ctl {
 
 /// A command that runs; dropping it kills it.
 pub struct Running {
-    pub child: Child,
+    pub child: Process,
     pub outputs: TempDir,
 }
 
@@ -80,7 +81,7 @@ impl Ctl {
     fn launch(&self, command: &mut Command, words: &[&str]) -> Running {
         let outputs = TempDir::new().expect("a temporary directory");
         let file = |name| File::create(outputs.path().join(name)).expect("a file");
-        let child = command
+        command
             .arg0(self.name)
             .args(&self.first)
             .args(words)
@@ -90,10 +91,8 @@ impl Ctl {
             .env("ETCDCTL_API", self.api)
             .stdin(Stdio::piped())
             .stdout(file("out"))
-            .stderr(file("err"))
-            .spawn()
-            .expect("the binary runs");
-        Running { child, outputs }
+            .stderr(file("err"));
+        Running { child: Process::spawn(command).expect("the binary runs"), outputs }
     }
 
     pub fn start(&self, line: &str) -> Running {
@@ -129,7 +128,7 @@ impl Ctl {
 
 impl Running {
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("it runs");
+        self.child.signal(signal).expect("it runs");
     }
 
     /// Signals the group of [`Ctl::in_group`], as a terminal does.
@@ -156,14 +155,6 @@ impl Running {
         eventually("the command ends", || self.child.try_wait().expect("our child").is_some());
         let code = self.child.wait().expect("it has ended").code();
         Ended { code, out: self.read("out"), err: self.read("err") }
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // Whether it still runs does not matter.
-        drop(self.child.kill());
-        drop(self.child.wait());
     }
 }
 

@@ -1,25 +1,26 @@
 //! Starts the built binary, waits for what it says, and ends it.
 
-use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Condvar, Mutex};
+use std::process::{Command, ExitStatus};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit};
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
 use tempfile::TempDir;
 
 use super::turns;
+use crate::cluster::member_flags;
 pub use crate::ports::free_port;
-use crate::process;
+use crate::process::{self, Process};
 
 /// How long anything may take that is expected to happen: generous, the machine may be busy with other tests.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 pub const MIB: u64 = 1 << 20;
 /// The line after which clients are served.
 const READY: &str = "ready to serve client requests";
+const LOG: &str = "stderr";
 
 /// How a process is to be started.
 #[derive(Debug, Clone, Default)]
@@ -89,6 +90,10 @@ impl Setup {
     /// Starts without waiting.
     pub fn spawn(&self) -> Server {
         turns::wait();
+        self.launch()
+    }
+
+    fn launch(&self) -> Server {
         let temporary = TempDir::new().expect("a temporary directory");
         let data_dir = self.data_dir.clone().unwrap_or_else(|| temporary.path().join("data"));
         let client =
@@ -99,19 +104,16 @@ impl Setup {
             command
                 // On a busy machine, a login at the default cost outlasts the client's timeout.
                 .arg("--bcrypt-cost=4")
-                .arg(format!("--data-dir={}", data_dir.display()))
-                .arg(format!("--listen-client-urls={client}"))
-                .arg(format!("--advertise-client-urls={client}"))
-                .arg(format!("--listen-peer-urls={peer}"))
-                .arg(format!("--initial-advertise-peer-urls={peer}"))
+                .args(member_flags("default", &data_dir, &client, &peer))
                 .arg(format!("--initial-cluster=default={peer}"));
         }
         command.args(&self.flags).env_clear().envs(self.environment.iter().cloned());
         if let Some(directory) = &self.working_directory {
             command.current_dir(directory);
         }
-        let (child, log) = launch(command);
-        Server { child, log, client, data_dir, _temporary: temporary }
+        let log = temporary.path().join(LOG);
+        let process = Process::with_log(command.envs(portable()), &log).expect("the binary runs");
+        Server { process: Mutex::new(process), client, data_dir, temporary }
     }
 
     fn command(&self) -> Command {
@@ -140,43 +142,19 @@ pub fn portable() -> Option<(&'static str, &'static str)> {
 
 /// Runs the binary with exactly `flags` to its end; returns its exit code and what it wrote on standard error.
 pub fn run_to_end(flags: &[&str]) -> (Option<i32>, String) {
-    let mut command = Command::new(binary());
-    command.args(flags).env_clear();
-    let (mut child, log) = launch(command);
-    let status = wait_for_exit(&mut child, TIMEOUT);
-    if status.is_none() {
-        child.kill().expect("it runs");
-        child.wait().expect("it was killed");
-    }
-    log.wait(|_| false, TIMEOUT);
-    (status.expect("it ends").code(), log.text())
-}
-
-fn launch(mut command: Command) -> (Child, Arc<Log>) {
-    command.envs(portable()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut child = command.spawn().expect("the binary runs");
-    let stderr = child.stderr.take().expect("piped");
-    let log = Arc::new(Log::default());
-    let writer = Arc::clone(&log);
-    std::thread::spawn(move || {
-        for line in BufReader::new(stderr).split(b'\n') {
-            let Ok(line) = line else { break };
-            writer.push(String::from_utf8_lossy(&line).into_owned());
-        }
-        writer.end();
-    });
-    (child, log)
+    let mut server = Setup::exact(flags.iter().map(|flag| (*flag).to_owned()).collect()).launch();
+    (server.wait().code(), server.log())
 }
 
 /// A running process; dropping it kills it.
 #[derive(Debug)]
 pub struct Server {
-    child: Child,
-    log: Arc<Log>,
+    /// Locked, because a wait for a line of the log has to notice an exit.
+    process: Mutex<Process>,
     client: String,
     data_dir: PathBuf,
-    /// Removed at the end.
-    _temporary: TempDir,
+    /// Holds the log, and is removed after the process has ended.
+    temporary: TempDir,
 }
 
 impl Server {
@@ -197,19 +175,27 @@ impl Server {
 
     /// The ID of the process.
     pub fn pid(&self) -> Pid {
-        Pid::from_child(&self.child)
+        Pid::from_child(&self.process())
+    }
+
+    fn process(&self) -> MutexGuard<'_, Process> {
+        self.process.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn exit_status(&self) -> Option<ExitStatus> {
+        self.process().try_wait().expect("it is our child")
     }
 
     /// Sends a signal. Returns after a stop has taken effect: on a busy machine, some threads run a little longer.
     pub fn signal(&self, signal: Signal) {
-        kill_process(self.pid(), signal).expect("it runs");
+        self.process().signal(signal).expect("it runs");
         if signal == Signal::STOP {
             eventually("all threads are stopped", || self.is_stopped());
         }
     }
 
     fn is_stopped(&self) -> bool {
-        let threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id()));
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid()));
         threads.expect("it runs").all(|thread| {
             let path = thread.expect("it runs").path().join("status");
             std::fs::read_to_string(path).is_ok_and(|status| status.contains("\nState:\tT"))
@@ -218,12 +204,12 @@ impl Server {
 
     /// Describes how the process has exited, or where its threads are. A silent log does not show
     /// whether a server was killed, stopped or blocked.
-    fn state(&mut self) -> String {
-        if let Ok(Some(status)) = self.child.try_wait() {
+    fn state(&self) -> String {
+        if let Some(status) = self.exit_status() {
             return format!("the server has exited: {status}");
         }
         let mut lines = vec!["the server's threads:".to_owned()];
-        let threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id()));
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid()));
         for thread in threads.into_iter().flatten().flatten() {
             let read = |file| std::fs::read_to_string(thread.path().join(file)).unwrap_or_default();
             let status = read("status");
@@ -239,35 +225,34 @@ impl Server {
 
     /// Ends it without warning, as a crash does.
     pub fn kill(&mut self) {
-        self.child.kill().expect("it can be killed");
-        self.child.wait().expect("it is our child");
+        let mut child = self.process();
+        child.kill().and_then(|()| child.wait()).expect("it is our child");
     }
 
     /// Waits until it has ended by itself.
     pub fn wait(&mut self) -> ExitStatus {
-        let status = wait_for_exit(&mut self.child, TIMEOUT);
-        status.unwrap_or_else(|| panic!("did not end:\n{}", self.log.text()))
+        let status = poll(|| self.exit_status());
+        status.unwrap_or_else(|| panic!("did not end:\n{}", self.log()))
     }
 
     /// Waits until it has ended by itself and gives the signal that ended it, or the exit code.
     pub fn wait_code(&mut self) -> i32 {
         let status = self.wait();
-        self.log.wait(|_| false, TIMEOUT);
         status.code().or_else(|| status.signal().map(|signal| 128 + signal)).expect("either")
     }
 
     /// Returns the kilobytes of a line in the process's `status`, such as `RssAnon`.
     pub fn kilobytes(&self, name: &str) -> u64 {
-        process::status_kib(self.child.id(), &format!("{name}:")).expect("it runs").into()
+        process::status_kib(self.process().id(), &format!("{name}:")).expect("it runs").into()
     }
 
     pub fn is_running(&mut self) -> bool {
-        self.child.try_wait().expect("it is our child").is_none()
+        self.exit_status().is_none()
     }
 
     /// Waits until clients are served, or the process has ended.
     pub fn serves(&self) -> bool {
-        matches!(self.log.wait(|lines| contains(lines, READY), TIMEOUT), Waited::Found)
+        self.logs_any(&[READY])
     }
 
     /// Waits for a line of the log that contains `text`.
@@ -277,15 +262,26 @@ impl Server {
 
     /// Waits for a line of the log that contains one of `texts`.
     pub fn wait_for_any_line(&self, texts: &[&str]) {
-        match self.log.wait(|lines| texts.iter().any(|text| contains(lines, text)), TIMEOUT) {
-            Waited::Found => {}
-            Waited::Ended | Waited::Late => panic!("no line with {texts:?}:\n{}", self.log.text()),
-        }
+        assert!(self.logs_any(texts), "no line with {texts:?}:\n{}", self.log());
     }
 
-    /// All lines so far.
+    /// Waits until the log has one of `texts`, or the process has ended.
+    fn logs_any(&self, texts: &[&str]) -> bool {
+        let found = poll(|| {
+            // In this order, so that the last lines before an exit count.
+            let has_ended = self.exit_status().is_some();
+            let log = self.log();
+            let is_found = texts.iter().any(|text| log.contains(text));
+            (is_found || has_ended).then_some(is_found)
+        });
+        found.unwrap_or(false)
+    }
+
+    /// All lines so far, without the last line break.
     pub fn log(&self) -> String {
-        self.log.text()
+        let bytes = std::fs::read(self.temporary.path().join(LOG)).expect("it is there");
+        let text = String::from_utf8_lossy(&bytes);
+        text.strip_suffix('\n').unwrap_or(&text).to_owned()
     }
 
     /// Resident memory now and at its highest, in bytes.
@@ -308,7 +304,7 @@ impl Server {
 
     /// Open file descriptors.
     pub fn descriptors(&self) -> usize {
-        let path = format!("/proc/{}/fd", self.child.id());
+        let path = format!("/proc/{}/fd", self.pid());
         std::fs::read_dir(path).expect("it runs").count()
     }
 }
@@ -316,12 +312,8 @@ impl Server {
 impl Drop for Server {
     #[expect(clippy::print_stderr, reason = "what a failed test needs")]
     fn drop(&mut self) {
-        let state = std::thread::panicking().then(|| self.state());
-        // Whether it still runs does not matter.
-        drop(self.child.kill());
-        drop(self.child.wait());
-        if let Some(state) = state {
-            let text = self.log.text();
+        if std::thread::panicking() {
+            let (state, text) = (self.state(), self.log());
             let tail: Vec<&str> = text.lines().rev().take(20).collect();
             eprintln!("{state}\nthe last lines of its log, newest first:\n{}", tail.join("\n"));
         }
@@ -335,75 +327,19 @@ pub struct Memory {
     pub highest: u64,
 }
 
-fn wait_for_exit(child: &mut Child, timeout: Duration) -> Option<ExitStatus> {
-    let deadline = Instant::now() + timeout;
+/// Calls `look` until it finds something, or [`TIMEOUT`] has passed.
+fn poll<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {
+    let started = Instant::now();
     loop {
-        if let Some(status) = child.try_wait().expect("it is our child") {
-            return Some(status);
+        let found = look();
+        if found.is_some() || started.elapsed() > TIMEOUT {
+            return found;
         }
-        if Instant::now() > deadline {
-            return None;
-        }
-        pause();
+        std::thread::sleep(Duration::from_millis(2));
     }
-}
-
-/// Between two looks at something that changes by itself.
-fn pause() {
-    std::thread::sleep(Duration::from_millis(2));
 }
 
 /// Looks until `is_so` holds.
 pub fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "never came about: {what}");
-        pause();
-    }
-}
-
-fn contains(lines: &[String], text: &str) -> bool {
-    lines.iter().any(|line| line.contains(text))
-}
-
-/// What the process wrote on standard error.
-#[derive(Debug, Default)]
-struct Log {
-    state: Mutex<(Vec<String>, bool)>,
-    changed: Condvar,
-}
-
-enum Waited {
-    Found,
-    Ended,
-    Late,
-}
-
-impl Log {
-    fn push(&self, line: String) {
-        self.state.lock().expect("no panic").0.push(line);
-        self.changed.notify_all();
-    }
-
-    fn end(&self) {
-        self.state.lock().expect("no panic").1 = true;
-        self.changed.notify_all();
-    }
-
-    fn wait(&self, is_found: impl Fn(&[String]) -> bool, timeout: Duration) -> Waited {
-        let state = self.state.lock().expect("no panic");
-        let (state, timeout) = self
-            .changed
-            .wait_timeout_while(state, timeout, |(lines, ended)| !is_found(lines) && !*ended)
-            .expect("no panic");
-        match (is_found(&state.0), timeout.timed_out()) {
-            (true, _) => Waited::Found,
-            (false, true) => Waited::Late,
-            (false, false) => Waited::Ended,
-        }
-    }
-
-    fn text(&self) -> String {
-        self.state.lock().expect("no panic").0.join("\n")
-    }
+    assert!(poll(|| is_so().then_some(())).is_some(), "never came about: {what}");
 }

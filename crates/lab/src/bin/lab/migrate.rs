@@ -23,7 +23,7 @@ use lab::network::Network;
 use lab::workspace;
 use proto::etcdserverpb::{MemberListRequest, MemberRemoveRequest};
 use rustix::process::Signal;
-use tokio::task::{JoinSet, LocalSet};
+use tokio::task::JoinSet;
 use tonic::Code;
 
 #[derive(clap::Args)]
@@ -59,14 +59,13 @@ const STOPPED: &str = "raft: stopped";
 const SHOWN_MAX: usize = 20;
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let plan = Plan {
         ours: Software::of(&options.ours)?,
         etcd: Software::of(&options.etcd)?,
         entries: options.entries.filter(|entries| *entries > 0),
         is_in_place: options.in_place,
     };
-    LocalSet::new().block_on(&runtime, check(&plan))
+    Directory::run("migrate", async |directory| check_in(&plan, directory).await)
 }
 
 /// What becomes what, and how.
@@ -85,15 +84,6 @@ impl Plan {
         let goes_back = !self.is_in_place || self.etcd.release == self.ours.release;
         [&self.ours].into_iter().chain(goes_back.then_some(&self.etcd)).collect()
     }
-}
-
-async fn check(plan: &Plan) -> Result<()> {
-    let directory = Directory::new("migrate")?;
-    let result = check_in(plan, directory.path()).await;
-    if result.is_err() {
-        directory.keep();
-    }
-    result
 }
 
 async fn check_in(plan: &Plan, directory: &Path) -> Result<()> {

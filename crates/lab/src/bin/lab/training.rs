@@ -27,10 +27,9 @@ const LOADS: [&str; 11] = [
 
 /// Loads clusters of `binary`, which counts what it runs.
 pub(crate) fn run(binary: &Path) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     for members in [1, 3] {
         workspace::warn(&format!("training with a cluster of {members}"));
-        runtime.block_on(load(binary, members))?;
+        workspace::block_on(load(binary, members))?;
     }
     Ok(())
 }

@@ -60,14 +60,14 @@ pub(crate) struct Options {
     through: Option<Through>,
 }
 
-/// What a seed has counted and whether it found a difference, unless it could not be run.
-type Outcome = Result<(Tally, Result<()>)>;
+/// What a seed has counted, and whether it found a difference.
+type Outcome = (Tally, Result<()>);
 
 /// Compares, says what it found, and fails when anything differed.
 pub(crate) fn run(options: &Options) -> Result<()> {
     options.check()?;
     let started = Instant::now();
-    let (total, differences) = run_seeds(options)?;
+    let (total, differences) = run_seeds(options);
     summarize(&total);
     let seconds = started.elapsed().as_secs_f64();
     let seeds = options.seeds.end - options.seeds.start;
@@ -83,28 +83,26 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 }
 
 /// Shares the seeds among threads; says every difference when it is found.
-fn run_seeds(options: &Options) -> Result<(Tally, usize)> {
+fn run_seeds(options: &Options) -> (Tally, usize) {
     let next = AtomicU64::new(options.seeds.start);
     let (sender, receiver) = mpsc::channel();
     let mut total = Tally::default();
     let mut differences = 0;
-    std::thread::scope(|scope| -> Result<()> {
+    std::thread::scope(|scope| {
         for _ in 0..options.jobs {
             let (sender, next) = (sender.clone(), &next);
             scope.spawn(move || work(options, next, &sender));
         }
         drop(sender);
-        for outcome in receiver {
-            let (tally, result) = outcome?;
+        for (tally, result) in receiver {
             total.add(&tally);
             if let Err(difference) = result {
                 differences += 1;
                 workspace::say(&format!("DIFFERENCE {difference:#}\n"));
             }
         }
-        Ok(())
-    })?;
-    Ok((total, differences))
+    });
+    (total, differences)
 }
 
 /// Runs one seed after the other until none is left.
@@ -119,7 +117,6 @@ fn work(options: &Options, next: &AtomicU64, outcomes: &mpsc::Sender<Outcome>) {
 }
 
 fn run_seed(options: &Options, seed: u64) -> Outcome {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let plan = Plan {
         reference: options.reference.as_ref().unwrap_or(&options.subject),
         subject: &options.subject,
@@ -129,17 +126,16 @@ fn run_seed(options: &Options, seed: u64) -> Outcome {
         voters: options.voters.as_deref(),
     };
     let mut tally = Tally::default();
-    let local = tokio::task::LocalSet::new();
     let result = if options.v2 && options.through.is_some() {
-        local.block_on(&runtime, access::run(plan, seed, &mut tally))
+        workspace::block_on(access::run(plan, seed, &mut tally))
     } else if options.v2 {
-        local.block_on(&runtime, v2::run(plan, seed, &mut tally))
+        workspace::block_on(v2::run(plan, seed, &mut tally))
     } else if options.users {
-        local.block_on(&runtime, users::run(plan, seed, &mut tally))
+        workspace::block_on(users::run(plan, seed, &mut tally))
     } else {
-        local.block_on(&runtime, seed::run(plan, seed, &mut tally))
+        workspace::block_on(seed::run(plan, seed, &mut tally))
     };
-    Ok((tally, result))
+    (tally, result)
 }
 
 fn summarize(total: &Tally) {

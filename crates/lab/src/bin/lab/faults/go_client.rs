@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use lab::api::Api;
 use lab::process::Process;
 use lab::workspace;
@@ -35,14 +35,14 @@ impl GoClient {
     pub(super) fn start(binary: &Path, members: &[Api], directory: &Path) -> Result<Self> {
         let failures = directory.join("go-failures");
         let endpoints = members.iter().map(|api| api.address.to_string());
-        let child =
-            Command::new(binary).args(endpoints).stdout(File::create(&failures)?).spawn()?;
-        Ok(Self { process: Process(child), failures })
+        let mut command = Command::new(binary);
+        command.args(endpoints).stdout(File::create(&failures)?);
+        Ok(Self { process: Process::spawn(&mut command)?, failures })
     }
 
     /// Returns how long after `began` the last put has failed, or `None` if puts still fail.
     pub(super) fn left_after(&mut self, began: Instant) -> Result<Option<Duration>> {
-        ensure!(self.process.0.try_wait()?.is_none(), "the Go client has exited");
+        self.process.check("the Go client")?;
         let last =
             std::fs::read_to_string(&self.failures)?.lines().last().map_or(Ok(0), str::parse)?;
         let ago = SystemTime::now()

@@ -35,7 +35,6 @@ use lab::network::Network;
 use lab::proxy::{Proxy, Through};
 use lab::random::Random;
 use lab::workspace;
-use tokio::task::LocalSet;
 
 use self::brief::Fault;
 use self::damage::Damage;
@@ -119,18 +118,7 @@ fn other_software(binary: &Path) -> Result<Rc<Software>> {
 
 /// Runs a cluster of one member of `software` and two of `beside`.
 fn measure(options: &Options, software: &Rc<Software>, beside: &Rc<Software>) -> Result<Table> {
-    in_directory("faults", async |directory| check(options, software, beside, directory).await)
-}
-
-/// Runs `work` with a directory that stays if it fails.
-fn in_directory<T>(purpose: &str, work: impl AsyncFnOnce(&Path) -> Result<T>) -> Result<T> {
-    let directory = Directory::new(purpose)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let result = LocalSet::new().block_on(&runtime, work(directory.path()));
-    if result.is_err() && directory.path().read_dir()?.next().is_some() {
-        directory.keep();
-    }
-    result
+    Directory::run("faults", async |directory| check(options, software, beside, directory).await)
 }
 
 async fn check(

@@ -24,7 +24,6 @@ use lab::network::Network;
 use lab::proxy::{Proxy, Through};
 use lab::random::Random;
 use lab::workspace;
-use tokio::task::LocalSet;
 
 use self::auth::requests::{Client, Counts};
 use self::phase::{Fault, Phase, Side};
@@ -45,8 +44,10 @@ const LAST_COMPARISONS: usize = 10;
 const SHOWN_MAX: usize = 20;
 
 pub(crate) fn run(plan: &Plan) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    LocalSet::new().block_on(&runtime, check(plan))
+    Directory::run("mixed", async |directory| match plan.auth_requests {
+        0 => check_in(plan, directory).await,
+        requests => auth::check_in(plan, requests, directory).await,
+    })
 }
 
 #[derive(clap::Args)]
@@ -101,18 +102,6 @@ impl Plan {
             })),
         }
     }
-}
-
-async fn check(plan: &Plan) -> Result<()> {
-    let directory = Directory::new("mixed")?;
-    let result = match plan.auth_requests {
-        0 => check_in(plan, directory.path()).await,
-        requests => auth::check_in(plan, requests, directory.path()).await,
-    };
-    if result.is_err() {
-        directory.keep();
-    }
-    result
 }
 
 async fn check_in(plan: &Plan, directory: &Path) -> Result<()> {

@@ -16,7 +16,6 @@ use prost::Message;
 use proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, PutRequest, RangeRequest, RangeResponse, SnapshotRequest,
 };
-use tokio::task::LocalSet;
 
 use super::Pair;
 use super::server::{Server, Target};
@@ -82,7 +81,7 @@ async fn rows(server: &Server, rate: Option<NonZeroU32>) -> Result<Vec<Row>> {
     let (gets, port) = (Gets::default(), server.port(0));
     let load = std::thread::Builder::new().name("load".to_owned()).spawn({
         let gets = Arc::clone(&gets);
-        move || on_this_thread(load(port, rate, gets))
+        move || workspace::block_on(load(port, rate, gets))
     })?;
     let mut rows = Vec::new();
     for work in WORKS {
@@ -113,7 +112,7 @@ fn beside(work: Work, server: &Server) -> Result<(f64, f64)> {
     let started = Instant::now();
     let heavy = std::thread::spawn(move || {
         workspace::least_priority()?;
-        on_this_thread(carry_out(work, port))
+        workspace::block_on(carry_out(work, port))
     });
     let mut most = before;
     while !heavy.is_finished() {
@@ -229,9 +228,4 @@ async fn read(port: u16, seed: u64, rate: Option<NonZeroU32>, gets: Gets) -> Res
 
 fn key(random: &mut Random) -> bytes::Bytes {
     format!("{PREFIX}{:012}", random.below(KEYS)).into()
-}
-
-fn on_this_thread<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    LocalSet::new().block_on(&runtime, work)
 }

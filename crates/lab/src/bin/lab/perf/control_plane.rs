@@ -1,6 +1,6 @@
 //! Kubernetes' API server and controller manager on a cluster with mutual TLS, and a client of their API.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::Command;
@@ -81,9 +81,9 @@ async fn run(
 ) -> Result<(Process, Client)> {
     let (log, started) = (directory.join(name).with_extension("log"), Instant::now());
     let mut command = Command::new(workspace::root().join(BINARIES).join(name));
-    command.args(flags.split(' ')).current_dir(directory).stderr(File::create(&log)?);
+    command.args(flags.split(' ')).current_dir(directory);
     // Fewer collections leave more CPU time for the load.
-    let mut process = Process(command.env("GOGC", "400").spawn()?);
+    let mut process = Process::with_log(command.env("GOGC", "400"), &log)?;
     loop {
         let asked = async {
             let client = Client::open(api, directory).await?;
@@ -92,10 +92,9 @@ async fn run(
         match asked.await {
             Ok(client) => return Ok((process, client)),
             Err(error) => {
-                let may_start =
-                    process.0.try_wait()?.is_none() && started.elapsed() < START_TIMEOUT;
+                process.check(name)?;
                 ensure!(
-                    may_start,
+                    started.elapsed() < START_TIMEOUT,
                     "{name} does not start: {error}\n{}",
                     workspace::end_of_log(&log)
                 );

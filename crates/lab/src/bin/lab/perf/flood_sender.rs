@@ -68,8 +68,7 @@ impl Flood {
 
     /// Sends from the loopback address that ends in `host`. Blocks the thread.
     pub(super) fn send(&self, host: u8, port: u16, progress: &Arc<Progress>) -> Result<()> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async {
+        lab::workspace::block_on(async {
             let connect = |_| self.clone().connection(host, port, Arc::clone(progress));
             let connections: JoinSet<_> = (0..CONNECTIONS).map(connect).collect();
             connections.join_all().await.into_iter().collect()

@@ -59,7 +59,7 @@ async fn rows(mut server: Server, store: &str, has_bulk_rows: bool) -> Result<Ve
     }
 
     let mut writer = server.bench_command(Target::Leader, &format!("txn {store}")).await?;
-    let mut writer = Some(Process(writer.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?));
+    let mut writer = Some(Process::spawn(writer.stdout(Stdio::null()).stderr(Stdio::null()))?);
     tokio::time::sleep(WRITING_TIME).await;
     for (end, signal) in
         [("`kill -9` during writes", Signal::KILL), ("a graceful stop", Signal::TERM)]

@@ -31,7 +31,6 @@ use anyhow::{Context as _, Result, bail, ensure};
 use lab::cluster::Software;
 use lab::process;
 use lab::workspace;
-use tokio::task::LocalSet;
 
 use self::table::Table;
 
@@ -97,11 +96,10 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
     process::use_all_descriptors()?;
 
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (started, mut tables) = (Instant::now(), Vec::new());
     for (group, pair) in groups.iter().zip(&pairs) {
         workspace::warn(&format!("{group} (after {} s)", started.elapsed().as_secs()));
-        let table = LocalSet::new().block_on(&runtime, measure(group, pair, options));
+        let table = workspace::block_on(measure(group, pair, options));
         let table = table.with_context(|| format!("group {group}"))?;
         workspace::say(&format!("\n{}\n", table.markdown()));
         tables.push((*group, table));

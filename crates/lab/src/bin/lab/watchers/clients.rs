@@ -24,7 +24,7 @@ use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tokio::io::{AsyncRead as _, AsyncWriteExt as _, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
-use tokio::task::{JoinSet, LocalSet};
+use tokio::task::JoinSet;
 
 use super::KEY;
 
@@ -60,8 +60,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         resumed: Cell::new(0),
         decoded: RefCell::default(),
     });
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    LocalSet::new().block_on(&runtime, async {
+    workspace::block_on(async {
         let mut tasks = JoinSet::new();
         for number in numbers {
             let client =

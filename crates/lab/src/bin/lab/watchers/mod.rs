@@ -19,7 +19,6 @@ use lab::process::{self, Process};
 use lab::proxy::Proxy;
 use lab::workspace::say;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-use tokio::task::LocalSet;
 
 pub(crate) use self::clients::run as run_clients;
 
@@ -50,13 +49,7 @@ const TIMEOUT: Duration = Duration::from_mins(15);
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     let Options { server, connections } = options;
-    let directory = Directory::new("watchers")?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let result = LocalSet::new().block_on(&runtime, check(server, *connections, directory.path()));
-    if result.is_err() {
-        directory.keep();
-    }
-    result
+    Directory::run("watchers", async |directory| check(server, *connections, directory).await)
 }
 
 async fn check(server: &Path, connections: u32, directory: &Path) -> Result<()> {
@@ -214,7 +207,7 @@ impl Run {
     /// Returns the time of the proxies, and that of the clients.
     fn cpu_seconds(&self) -> Result<(f64, f64)> {
         let proxies = self.proxies.iter().map(|proxy| process::cpu_seconds(proxy.pid()));
-        let clients = self.clients.iter().map(|each| process::cpu_seconds(each.process.0.id()));
+        let clients = self.clients.iter().map(|each| process::cpu_seconds(each.process.id()));
         Ok((proxies.sum::<Result<_>>()?, clients.sum::<Result<_>>()?))
     }
 }
@@ -234,8 +227,8 @@ impl Clients {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg(CLIENTS).args(numbers.map(|number| number.to_string()));
         command.args(proxies.iter().map(|proxy| proxy.address.to_string()));
-        let mut process = Process(command.stdout(Stdio::piped()).spawn()?);
-        let lines = BufReader::new(process.0.stdout.take().context("no pipe")?).lines();
+        let mut process = Process::spawn(command.stdout(Stdio::piped()))?;
+        let lines = BufReader::new(process.stdout.take().context("no pipe")?).lines();
         let (sender, reports) = unbounded_channel();
         std::thread::spawn(move || {
             lines.map_while(Result::ok).try_for_each(|line| sender.send(line))

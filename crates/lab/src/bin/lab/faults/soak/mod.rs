@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use lab::certificates;
-use lab::cluster::{Cluster, Software, own_id};
+use lab::cluster::{Cluster, Directory, Software, own_id};
 use lab::disk::delay_syncs;
 use lab::network::Network;
 use lab::proxy::Proxy;
@@ -29,7 +29,7 @@ use self::backup::Backup;
 use self::kubernetes::Kubernetes;
 use self::resources::Resources;
 use super::brief::Fault;
-use super::{CALM, MEMBERS, Run, SETTLE_TIMEOUT, in_directory, users};
+use super::{CALM, MEMBERS, Run, SETTLE_TIMEOUT, users};
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -104,7 +104,7 @@ impl Disruption {
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    in_directory("soak", async |directory| soak(options, directory).await)
+    Directory::run("soak", async |directory| soak(options, directory).await)
 }
 
 async fn soak(options: &Options, directory: &Path) -> Result<()> {
