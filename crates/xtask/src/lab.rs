@@ -10,7 +10,6 @@ use crate::workspace;
 
 pub(crate) const HELP: &str = "\
 Commands of the lab, which is built first; each has its own --help:
-  abuse     Measure ordinary clients while another one misbehaves
   diff      Compare our binary with the real etcd, request by request
   faults    Check a cluster whose disks, network and processes fail
   migrate   Turn a cluster of etcds into ours and back while clients write

@@ -52,7 +52,7 @@ impl Connection {
     /// Waits until the server has room for so many bytes of DATA, and counts them as sent; false when it has closed.
     pub async fn room(&self, bytes: i64) -> bool {
         in_time("room for DATA", async {
-            while self.window.load(Ordering::Relaxed) < bytes && !self.reader.is_finished() {
+            while self.window.load(Ordering::Relaxed) < bytes && !self.is_closed() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         })
@@ -64,7 +64,7 @@ impl Connection {
     pub async fn heard(&self, kind: u8, count: u64) {
         in_time("frames", async {
             while self.frames[usize::from(kind)].load(Ordering::Relaxed) < count {
-                assert!(!self.reader.is_finished(), "the server has closed");
+                assert!(!self.is_closed(), "the server has closed");
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         })
@@ -80,6 +80,10 @@ impl Connection {
             }
         }
         true
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.reader.is_finished()
     }
 
     /// Waits until the server closes.

@@ -116,9 +116,8 @@ async fn unread_small_responses_are_bounded() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transactions_of_a_million_operations_cost_little() {
-    let server = Setup::new().start();
+/// Returns the frames of a call with a million operations: 2 MB, of which 2 KB travel.
+pub(crate) fn compressed_txn(stream: u32) -> Vec<u8> {
     // `success`, without content.
     let txn = [0x12, 0].repeat(1_000_000);
     let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
@@ -126,16 +125,20 @@ async fn transactions_of_a_million_operations_cost_little() {
     let mut compressed = message(&gzip.finish().expect("a vector takes all"));
     compressed[0] = 1;
     let headers = [call("/etcdserverpb.KV/Txn"), block(&[("grpc-encoding", "gzip")])].concat();
+    let head = frame(HEADERS, END_HEADERS, stream, &headers);
+    [head, frame(DATA, END_STREAM, stream, &compressed)].concat()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transactions_of_a_million_operations_cost_little() {
+    let server = Setup::new().start();
+    let calls: Vec<u8> = (0..20).flat_map(|number| compressed_txn(1 + 2 * number)).collect();
     with_healthy_clients(&server, 64 * MIB, async {
         let client = Client::connect(&server).await;
         let mut attackers = Vec::new();
         for _ in 0..4 {
             let mut attacker = Connection::open(server.address()).await;
-            for stream in (0..20).map(|number| 1 + 2 * number) {
-                let mut bytes = frame(HEADERS, END_HEADERS, stream, &headers);
-                bytes.extend(frame(DATA, END_STREAM, stream, &compressed));
-                assert!(attacker.send(&bytes).await);
-            }
+            assert!(attacker.send(&calls).await);
             attackers.push(attacker);
         }
         ordinary_calls_succeed(&client).await;

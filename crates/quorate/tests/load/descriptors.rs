@@ -3,9 +3,9 @@
 
 use std::net::SocketAddr;
 
+use lab::process::use_all_descriptors;
 use lab::testing::client::{Client, in_time};
 use lab::testing::server::{Server, Setup, eventually};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
@@ -21,13 +21,6 @@ const BEGUN: [&[u8]; 4] = [
     b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n",
     b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0",
 ];
-
-/// Lets this process have as many connections as it may, and returns how many that are.
-fn raise_own_limit() -> usize {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("it may");
-    maximum.map_or(usize::MAX, |maximum| maximum as usize)
-}
 
 async fn open_idle(address: SocketAddr, count: usize) -> Vec<TcpStream> {
     let mut connections = Vec::new();
@@ -59,7 +52,7 @@ async fn write_much(server: &Server, client: &Client) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_idle_connections_fit_under_a_low_soft_limit() {
-    let count = (raise_own_limit() - 1000).min(10_000);
+    let count = (use_all_descriptors().expect("it may") as usize - 1000).min(10_000);
     let server = Setup::new().flag("--snapshot-count=20").after_shell("ulimit -Sn 1024").start();
     let client = Client::connect(&server).await;
     client.put("before", "1").await.expect("acknowledged");
@@ -73,7 +66,7 @@ async fn ten_thousand_idle_connections_fit_under_a_low_soft_limit() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_connections_than_descriptors_displace_idle_ones_and_nothing_else() {
-    raise_own_limit();
+    use_all_descriptors().expect("it may");
     let server = Setup::new().flag("--snapshot-count=20").after_shell("ulimit -n 512").start();
     // Idle between its requests, but not one that never had any.
     let client = Client::connect(&server).await;

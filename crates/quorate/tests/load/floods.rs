@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lab::frames::{
     CONTINUATION, DATA, END_HEADERS, END_STREAM, ENHANCE_YOUR_CALM, HEADERS, PING, PRIORITY,
-    RST_STREAM, SETTINGS, WINDOW_UPDATE, block, call, frame, message,
+    RST_STREAM, SETTINGS, UNKNOWN, WINDOW_UPDATE, block, call, frame, message,
 };
 use lab::testing::client::{Client, in_time};
 use lab::testing::healthy_clients::with_healthy_clients;
@@ -96,7 +96,7 @@ async fn calls_that_run_out_of_time_during_a_pause_of_the_server_leave_their_con
 }
 
 /// Streams number `first` and the next 63, each reset as soon as it is open.
-fn opened_and_reset(path: &str, first: u32) -> Vec<u8> {
+pub(crate) fn opened_and_reset(path: &str, first: u32) -> Vec<u8> {
     let headers = call(path);
     let mut bytes = Vec::new();
     for stream in (first..first + 64).map(|number| 1 + 2 * number) {
@@ -175,7 +175,7 @@ async fn frames_without_effect_are_cheap() {
         frame(WINDOW_UPDATE, 0, 0, &1_u32.to_be_bytes()),
         frame(WINDOW_UPDATE, 0, 1, &1_u32.to_be_bytes()),
         frame(PRIORITY, 0, 1, &[0, 0, 0, 3, 7]),
-        frame(0xbb, 0, 1, &[1; 100]),
+        frame(UNKNOWN, 0, 1, &[1; 100]),
     ];
     with_healthy_clients(&server, MEMORY_MAX, async {
         for flood in floods {

@@ -23,6 +23,7 @@ mod long_revisions;
 mod peer_port;
 mod proxy;
 mod slow;
+mod sustained;
 mod transactions;
 mod v2;
 mod v2_memory;

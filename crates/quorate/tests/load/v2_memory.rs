@@ -22,7 +22,7 @@ fn start() -> Server {
 }
 
 /// Sends a request, and reads nothing.
-async fn unread(address: SocketAddr, line: String) -> TcpStream {
+pub(crate) async fn unread(address: SocketAddr, line: String) -> TcpStream {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.set_recv_buffer_size(4096).expect("a small buffer");
     let mut stream = socket.connect(address).await.expect("it listens");
@@ -31,15 +31,20 @@ async fn unread(address: SocketAddr, line: String) -> TcpStream {
     stream
 }
 
+/// Writes each of eight large nodes in `/d` twice.
+pub(crate) async fn fill_directory(server: &Server) {
+    // Six times as long in JSON.
+    let form = format!("noValueOnSuccess=true&value={}", "<".repeat(1_000_000));
+    for number in 0..16 {
+        assert!(send(server.address(), "PUT", &format!("/d/{}", number % 8), &form).await.0 < 300);
+    }
+}
+
 /// Returns how much memory `count` clients take that do not read their responses.
 async fn memory_of_unread(line: &str, count: usize) -> u64 {
     let server = start();
     let address = server.address();
-    // Six times as long in JSON.
-    let form = format!("noValueOnSuccess=true&value={}", "<".repeat(1_000_000));
-    for number in 0..16 {
-        assert!(send(address, "PUT", &format!("/d/{}", number % 8), &form).await.0 < 300);
-    }
+    fill_directory(&server).await;
     let before = server.memory().highest;
     let clients = (0..count).map(|_| unread(address, line.to_owned())).collect::<JoinSet<_>>();
     let _open = clients.join_all().await;

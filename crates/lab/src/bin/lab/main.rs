@@ -1,6 +1,5 @@
 //! Checks and measurements with real processes. `cargo xtask` builds this program, and passes these commands on to it.
 
-mod abuse;
 mod diff;
 mod faults;
 mod migrate;
@@ -19,10 +18,6 @@ use lab::workspace;
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask")]
 enum Task {
-    /// Measure ordinary clients while another one misbehaves.
-    Abuse(abuse::Options),
-    #[command(name = abuse::ATTACKER, hide = true)]
-    Attacker { arguments: Vec<String> },
     /// Compare our binary with the real etcd, request by request.
     Diff(diff::Options),
     /// Check a cluster whose disks, network and processes fail.
@@ -48,8 +43,6 @@ enum Task {
 
 fn main() -> ExitCode {
     let result = match Task::parse() {
-        Task::Abuse(options) => abuse::run(&options),
-        Task::Attacker { arguments } => abuse::attack(&arguments),
         Task::Diff(options) => diff::run(&options),
         Task::Faults(options) => faults::run(&options),
         Task::Migrate(options) => migrate::run(&options),
