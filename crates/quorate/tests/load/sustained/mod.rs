@@ -126,7 +126,7 @@ impl Flood {
             begin();
             tokio::time::sleep(LEAD).await;
         }
-        let p99 = clients::p99(first(own), lead, time, begin).await;
+        let p99 = Box::pin(clients::p99(first(own), lead, time, begin)).await;
         drop(is_over);
         thread.expect("begun").join().expect("no panic").expect("the flood goes on");
         p99
