@@ -1,4 +1,4 @@
-//! Data directories that earlier releases of etcd have left, in `testdata/etcd/`. `interop/migration/takeover/members.py` has
+//! Data directories that earlier releases of etcd have left, in `testdata/etcd/`. `interop/migration/takeover/test_members.py` has
 //! more, with the real programs.
 
 use std::path::Path;
