@@ -8,7 +8,7 @@ use crate::printer::si_bytes;
 
 /// Shows how many bytes of how many are done, until it is dropped.
 pub fn progress(doing: &'static str) -> impl FnMut(u64, u64) {
-    let mut line = Line::new();
+    let mut line = Line::default();
     move |done, total| {
         line.show(format!("{doing}: {} % of {}", done * 100 / total.max(1), si_bytes(total)));
     }
@@ -16,7 +16,7 @@ pub fn progress(doing: &'static str) -> impl FnMut(u64, u64) {
 
 /// Shows the current step of an operation, and how far it is.
 pub fn steps() -> impl FnMut(&'static str, u64, u64) {
-    let mut line = Line::new();
+    let mut line = Line::default();
     move |doing, done, total| line.show(format!("{doing}: {} %", done * 100 / total.max(1)))
 }
 
@@ -41,7 +41,7 @@ pub(crate) async fn with_bar<T>(
 
 /// Shows `text` until `work` is done.
 pub async fn showing<T>(text: impl Fn() -> String, work: impl Future<Output = T>) -> T {
-    let mut line = Line::new();
+    let mut line = Line::default();
     let mut ticks = tokio::time::interval(Duration::from_millis(200));
     let mut work = pin!(work);
     loop {
@@ -60,11 +60,13 @@ pub struct Line {
     shown: String,
 }
 
-impl Line {
-    pub fn new() -> Self {
+impl Default for Line {
+    fn default() -> Self {
         Self { is_terminal: std::io::stderr().is_terminal(), shown: String::new() }
     }
+}
 
+impl Line {
     pub fn show(&mut self, text: String) {
         if self.is_terminal && text != self.shown {
             // An operation does not fail because its progress cannot be seen.

@@ -92,8 +92,7 @@ pub async fn serve<T>(
     let Some(pings) = connection.ping_pong() else { return };
     let is_stopping = Cell::new(false);
     let mut pings = pin!(pings::run(pings, limits, &flusher, &draining, &is_stopping));
-    let mut is_draining = false;
-    let mut must_close = false;
+    let (mut is_draining, mut must_close) = (false, false);
     let client = limits.connection(options.remote.clone());
     let output = Output::new(answered, client.client().responses().clone());
     let mut acceptor = RequestAcceptor::new(output.clone());

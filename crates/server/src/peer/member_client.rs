@@ -270,11 +270,7 @@ pub fn decode(
             Ok(MemberResponse::TimeToLive(times))
         }
         (MemberRequest::TimeToLive { lease, .. }, StatusCode::NOT_FOUND) => {
-            let unknown = LeaseTimeToLiveResponse {
-                id: lease,
-                ttl: -1,
-                ..LeaseTimeToLiveResponse::default()
-            };
+            let unknown = LeaseTimeToLiveResponse { id: lease, ttl: -1, ..Default::default() };
             Ok(MemberResponse::TimeToLive(unknown))
         }
         (MemberRequest::Promote { .. }, StatusCode::OK) => Ok(MemberResponse::Promote),

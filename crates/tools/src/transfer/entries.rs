@@ -89,7 +89,7 @@ impl Collector {
             values: BufWriter::new(SpooledTempFile::new(VALUE_MEMORY_BYTES)),
             written: 0,
             repeated_bytes: 0,
-            progress: Line::new(),
+            progress: Line::default(),
         }
     }
 
