@@ -43,6 +43,7 @@ const fn watchers(default: &'static str) -> Flag {
 
 const SERIALIZABLE: Flag = Flag::switch("serializable", "read without asking a quorum");
 const LIMIT: Flag = number("limit", "0", "keys per page; 0 lists all in one response");
+const TENANTS: Flag = number("tenants", "0", "folders over which the keys are spread");
 const READS: Flag = number("get-percent", "0", "percentage of gets among the operations");
 const COMPACT: Flag =
     Flag::switch("compact", "compact the cluster's history even if it has other keys");
@@ -157,7 +158,7 @@ pub static ROOT: Command = Command {
                 Put,
                 "put",
                 "Writes single keys",
-                [clients("256"), keys("10000"), value_bytes("256")]
+                [clients("256"), keys("10000"), TENANTS, value_bytes("256")]
             ),
             workload!(
                 Txn,
@@ -221,6 +222,7 @@ pub(super) struct Compaction {
 pub(super) struct Load {
     pub(super) clients: usize,
     pub(super) connections: usize,
+    pub(super) tenants: usize,
     pub(super) threads: usize,
     pub(super) rate: Option<u32>,
     pub(super) total: Option<usize>,
@@ -261,6 +263,7 @@ impl Options {
         let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let load = Load {
             clients,
+            tenants: number("tenants", 0..=1_000_000)?,
             connections: number("connections", 1..=100_000)?.min(clients.max(watchers)),
             threads: given(number("threads", 0..=256)?).unwrap_or_else(|| (cpus / 2).max(1)),
             rate: given(number("rate", 0..=100_000_000)?).and_then(|rate| rate.try_into().ok()),

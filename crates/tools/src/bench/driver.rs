@@ -69,7 +69,8 @@ impl Run {
         let lanes = lanes::open(&client, &options.load, timeout).await?;
         let kind = options.writes_objects.then_some(Kind::Pod);
         Ok(Self {
-            keys: Keys::new(format!("{prefix}keys/"), options.keys, options.value_bytes, kind),
+            keys: Keys::new(format!("{prefix}keys/"), options.keys, options.value_bytes, kind)
+                .with_tenants(options.load.tenants),
             resources: kubernetes::Resources::new(&options, &prefix),
             options,
             client,

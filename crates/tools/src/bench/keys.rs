@@ -36,6 +36,8 @@ const RECORD_BYTES: usize = 64;
 pub(super) struct Keys {
     pub(super) prefix: String,
     pub(super) count: usize,
+    /// The number of folders over which the keys are spread, or 0.
+    tenants: usize,
     value_bytes: usize,
     values: Values,
     puts: AtomicUsize,
@@ -79,7 +81,12 @@ impl Keys {
             )
         };
         let values = kind.map_or_else(|| Values::Noise(noise.collect()), objects);
-        Self { prefix, count, value_bytes, values, puts: 0.into(), revisions: OnceLock::new() }
+        let (puts, revisions) = Default::default();
+        Self { prefix, count, tenants: 0, value_bytes, values, puts, revisions }
+    }
+
+    pub(super) fn with_tenants(self, tenants: usize) -> Self {
+        Self { tenants, ..self }
     }
 
     /// Returns how many puts were made.
@@ -93,7 +100,10 @@ impl Keys {
     }
 
     pub(super) fn key(&self, index: usize) -> Bytes {
-        format!("{}{index:09}", self.prefix).into()
+        match self.tenants {
+            0 => format!("{}{index:09}", self.prefix).into(),
+            tenants => format!("{}{}/{index:09}", self.prefix, index % tenants).into(),
+        }
     }
 
     /// Returns the key of the operation with this number. Operations are scattered, and cover all keys evenly.
