@@ -169,6 +169,20 @@ groups:
             raise --quota-backend-bytes.
           runbook: docs/runbooks/nospace.md
 
+      - alert: QuoratePrefixNearlyFull
+        expr: >-
+          max without (instance, pod) (quorate_prefix_bytes / quorate_prefix_limit_bytes) >= 0.7
+          or max without (instance, pod) (quorate_prefix_keys / quorate_prefix_limit_keys) >= 0.9
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.prefix }} uses {{ $value | humanizePercentage }} of a limit"
+          description: >-
+            At 80 % of its bytes or at all of its keys, the prefix takes no new keys. Delete keys,
+            compact the history, or raise the limit.
+          runbook: docs/runbooks/full-prefix.md
+
       - alert: QuorateAlarm
         expr: etcd_debugging_server_alarms > 0
         labels:

@@ -678,3 +678,30 @@ tests:
               description: >-
                 An upgrade is unfinished. `quorate ctl doctor` shows the release of each member.
               runbook: docs/runbooks/unfinished-upgrade.md
+
+  - name: a prefix near a limit alerts once, not for each member
+    interval: 1m
+    input_series:
+      - series: quorate_prefix_bytes{instance="a", prefix="/t/a/"}
+        values: 75x10
+      - series: quorate_prefix_limit_bytes{instance="a", prefix="/t/a/"}
+        values: 100x10
+      - series: quorate_prefix_bytes{instance="b", prefix="/t/a/"}
+        values: 74x10
+      - series: quorate_prefix_limit_bytes{instance="b", prefix="/t/a/"}
+        values: 100x10
+      - series: quorate_prefix_keys{instance="a", prefix="/t/b/"}
+        values: 89x10
+      - series: quorate_prefix_limit_keys{instance="a", prefix="/t/b/"}
+        values: 100x10
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: QuoratePrefixNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, prefix: /t/a/}
+            exp_annotations:
+              summary: /t/a/ uses 75% of a limit
+              description: >-
+                At 80 % of its bytes or at all of its keys, the prefix takes no new keys. Delete
+                keys, compact the history, or raise the limit.
+              runbook: docs/runbooks/full-prefix.md

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use proto::quoratepb::{
-    InfoRequest, InfoResponse, LoadRequest, LoadResponse, RequestsRequest, RequestsResponse,
-    TimesRequest, TimesResponse, UsageRequest, UsageResponse, WatchersRequest, WatchersResponse,
+    InfoRequest, InfoResponse, LoadRequest, LoadResponse, PrefixesRequest, PrefixesResponse,
+    RequestsRequest, RequestsResponse, TimesRequest, TimesResponse, UsageRequest, UsageResponse,
+    WatchersRequest, WatchersResponse,
 };
 use tonic::Streaming;
 
@@ -24,7 +25,11 @@ impl Client {
     ) -> Result<UsageResponse, Error> {
         let soon = || self.with_timeout(silence_max);
         // Renews the token only if it has expired: a login needs a quorum, and this call does not.
-        soon().inspect_times(TimesRequest::default()).await?;
+        match soon().inspect_times(TimesRequest::default()).await {
+            // A user without the role root may still measure its own prefix.
+            Err(error) if !error.is_permission_denied() => return Err(error),
+            _ => {}
+        }
         let link = soon().in_time(self.pick(Need::Answer)).await?;
         let opened = self.stream(
             &link,
@@ -61,6 +66,11 @@ impl Client {
     /// Converts between revisions and times.
     pub async fn inspect_times(&self, request: TimesRequest) -> Result<TimesResponse, Error> {
         self.call(Retry::Local, "/quoratepb.Inspect/Times", request).await
+    }
+
+    /// Lists the usage of the prefixes that rules cover.
+    pub async fn inspect_prefixes(&self) -> Result<PrefixesResponse, Error> {
+        self.call(Retry::Local, "/quoratepb.Inspect/Prefixes", PrefixesRequest {}).await
     }
 
     /// Returns the member's settings.

@@ -14,6 +14,7 @@ use crate::commit::Commit;
 use crate::committed::Committed;
 use crate::fault::Fault;
 use crate::mvcc::compact::{Compaction, Step};
+use crate::mvcc::recount;
 use crate::mvcc::shared::SharedStore;
 
 /// A job of the backend thread.
@@ -23,6 +24,8 @@ pub enum BackendJob {
     Commit(Commit),
     /// Does a step of a compaction.
     CompactStep(CompactStep),
+    /// Counts some records that are older than a rule.
+    CountStep(CountStep),
     /// Does a step of a defragmentation, the first one included.
     DefragmentStep(Backend),
     /// Saves the key index for the next start.
@@ -84,6 +87,15 @@ pub struct CompactStep {
     pub(crate) batch_max: usize,
 }
 
+/// One step of the scan for the usage of prefixes.
+#[derive(Debug)]
+pub struct CountStep {
+    pub(crate) shared: Arc<SharedStore>,
+    /// The newest main revision of the commits before this job.
+    pub(crate) committed: i64,
+    pub(crate) batch: usize,
+}
+
 /// The result of a job.
 #[derive(Debug)]
 pub struct BackendDone(pub(crate) Done);
@@ -101,6 +113,10 @@ pub(crate) enum Done {
         compaction: Box<Compaction>,
         result: Result<Step, Fault>,
     },
+    CountStep {
+        shared: Arc<SharedStore>,
+        result: Result<(), Fault>,
+    },
     DefragmentStep(Backend, Result<bool, DefragmentFault>),
     ScrubStep(Backend, Result<bool, storage::Fault>),
     Saved,
@@ -117,6 +133,8 @@ pub enum JobKind {
     CompactIndex,
     /// Removes records from the engine.
     CompactRecords,
+    /// Counts the records of limited prefixes.
+    Count,
     /// Rewrites the backend's file.
     Defragment,
     /// Verifies pages.
@@ -148,6 +166,7 @@ impl BackendDone {
         match &self.0 {
             Done::Commit { result, .. } => result.is_err(),
             Done::CompactStep { result, .. } => result.is_err(),
+            Done::CountStep { result, .. } => result.is_err(),
             Done::DefragmentStep(_, result) => matches!(result, Err(DefragmentFault::Unknown(_))),
             Done::InstallFile(result) => result.is_err(),
             Done::ScrubStep(..) | Done::Saved | Done::RemoveFile(_) => false,
@@ -162,6 +181,7 @@ impl BackendJob {
             Self::Commit(_) => JobKind::Commit,
             Self::CompactStep(step) if step.compaction.is_in_index() => JobKind::CompactIndex,
             Self::CompactStep(_) => JobKind::CompactRecords,
+            Self::CountStep(_) => JobKind::Count,
             Self::DefragmentStep(_) => JobKind::Defragment,
             Self::ScrubStep(_) => JobKind::Scrub,
             Self::Checkpoint(_) | Self::Finish(_) => JobKind::Checkpoint,
@@ -182,6 +202,10 @@ impl BackendJob {
                 Done::Commit { shared, applied, result: commit.run(committed) }
             }
             Self::CompactStep(step) => step.run(),
+            Self::CountStep(CountStep { shared, committed, batch }) => {
+                let result = recount::step(&shared, committed, batch);
+                Done::CountStep { shared, result }
+            }
             Self::DefragmentStep(backend) => {
                 let stepped = backend.defragment_step();
                 Done::DefragmentStep(backend, stepped)

@@ -43,6 +43,7 @@ pub mod lease;
 pub mod membership;
 pub mod mvcc;
 pub mod quota;
+pub mod rules;
 pub mod salvage;
 pub mod schema;
 pub mod watch;
@@ -59,7 +60,8 @@ pub use auth::{
     is_same_secret, token_index,
 };
 pub use backend_job::{
-    BackendDone, BackendJob, CompactStep, Defragmentation, JobKind, NewBase, Scrub, Stepped,
+    BackendDone, BackendJob, CompactStep, CountStep, Defragmentation, JobKind, NewBase, Scrub,
+    Stepped,
 };
 pub use changed_keys::changes_a_key_twice;
 pub use command::{Author, granted_lease, legacy_path, request_id, revokes_lease};
@@ -72,6 +74,7 @@ pub use label::{EntrySum, History, Label};
 pub use machine::Machine;
 pub use marks::{MarkSet, Marks};
 pub use mvcc::hash::{BackendHashing, KeyValueHash, KeyValueHashing};
+pub use mvcc::ledger::FullPrefix;
 pub use mvcc::pager::{Collected, Page, RangePager};
 pub use mvcc::range::Room;
 pub use mvcc::retention::Pin;

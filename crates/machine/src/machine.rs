@@ -15,7 +15,7 @@ use storage::backend::{Backend, DefragmentFault, Op, TableId};
 
 use crate::apply::{AppliedEntry, Applier, Progress};
 use crate::backend_job::{
-    BackendDone, BackendJob, CompactStep, Defragmentation, Done, NewBase, Scrub, Stepped,
+    BackendDone, BackendJob, CompactStep, CountStep, Defragmentation, Done, NewBase, Scrub, Stepped,
 };
 use crate::command;
 use crate::commit::{self, Commit, Records};
@@ -28,6 +28,7 @@ use crate::mvcc::compact::{Compaction, Step};
 use crate::mvcc::event::EventBatch;
 use crate::mvcc::heartbeat::is_heartbeat;
 use crate::mvcc::record::KeyValue;
+use crate::mvcc::recount::{self, Stamp};
 use crate::mvcc::shared::{CurrentStore, SharedStore};
 use crate::options::Options;
 use crate::outcome::Reply;
@@ -54,6 +55,9 @@ const JOURNAL_PART_MIN: u64 = 64;
 /// More changes of leases fill enough pages for a commit.
 const WAITING_LEASES_MAX: usize = 256;
 
+/// The usage of prefixes is saved after so many revisions, which bounds the scan after a crash.
+const UNSAVED_REVISIONS_MAX: i64 = 100_000;
+
 /// The replicated state, and its way to the disk.
 #[derive(Debug)]
 pub struct Machine {
@@ -73,6 +77,9 @@ pub struct Machine {
     label: Option<Label>,
     /// The last request since the last commit. Its checksum is computed once per commit.
     last_request: Option<(LogPosition, Bytes)>,
+    /// Whether the backend thread has a step of the scan for the usage of prefixes.
+    is_counting: bool,
+    saved_usage: Stamp,
 }
 
 impl Machine {
@@ -92,6 +99,8 @@ impl Machine {
             commit_bytes_min: 0,
             label: None,
             last_request: None,
+            is_counting: false,
+            saved_usage: Stamp::default(),
             applier,
         }
     }
@@ -139,7 +148,7 @@ impl Machine {
             current: Arc::clone(&self.current),
             auth: Arc::clone(&self.applier.auth),
             quota: self.applier.quota,
-            hidden: None,
+            hidden: &[],
             is_continuing: false,
             ttl_min: self.applier.options.lease.ttl_min,
         }
@@ -345,6 +354,7 @@ impl Machine {
         let applied = self.applied();
         let previous_index = std::mem::replace(&mut self.committed, applied).index;
         assert!(previous_index <= applied.index, "a commit never lowers the applied index");
+        self.save_usage(UNSAVED_REVISIONS_MAX);
         let mut ops = std::mem::take(&mut self.applier.pending);
         self.applier.pending_auth_bytes = 0;
         let meta = |key, value| (schema::META, Op::Put(Bytes::from_static(key), value));
@@ -389,6 +399,30 @@ impl Machine {
             records,
             applied,
         }))
+    }
+
+    fn save_usage(&mut self, revisions_min: i64) {
+        if !self.has_unfinished() && self.applier.compactions.is_idle() {
+            let shared = &self.applier.store.shared;
+            self.applier.pending.extend(recount::save(
+                shared,
+                &mut self.saved_usage,
+                revisions_min,
+            ));
+        }
+    }
+
+    /// Takes the next step of the scan for the usage of prefixes; `None` if no record waits for
+    /// one, and while another step is being done.
+    pub fn take_count_step(&mut self) -> Option<BackendJob> {
+        if self.is_counting || self.shared().rules_version() == 0 {
+            return None;
+        }
+        let committed = self.committed_revision;
+        self.shared().state.read().ledger.scan_start().filter(|start| start.main <= committed)?;
+        self.is_counting = true;
+        let (shared, batch) = (Arc::clone(self.shared()), self.applier.options.compaction_batch);
+        Some(BackendJob::CountStep(CountStep { shared, committed, batch: batch.max(1) }))
     }
 
     /// Gives up compacted history that no [`crate::Pin`] needs, or that has been kept for too long
@@ -456,6 +490,7 @@ impl Machine {
     pub fn finish(&mut self) -> Vec<BackendJob> {
         // Jobs are done in order, so this commit need not wait for the current one.
         self.is_committing = false;
+        self.save_usage(1);
         let commit = self.take_commit();
         let finish = BackendJob::Finish(self.shared().backend.clone());
         commit.into_iter().chain(self.save_index()).chain([finish]).collect()
@@ -487,6 +522,10 @@ impl Machine {
                 if self.is_current(&shared) {
                     self.compact_step_done(*compaction, step);
                 }
+            }
+            Done::CountStep { shared, result } => {
+                result?;
+                self.is_counting &= !self.is_current(&shared);
             }
             Done::Saved => {}
             Done::ScrubStep(backend, result) => {

@@ -13,10 +13,13 @@ use proto::etcdserverpb::{
     request_op,
 };
 
+use proto::quoratepb::PrefixesResponse;
+
 use crate::auth::Auth;
 use crate::fault::ReadError;
 use crate::membership::Membership;
 use crate::mvcc::hash::{BackendHashing, KeyValueHash, KeyValueHashing};
+use crate::mvcc::ledger::{self, FullPrefix};
 use crate::mvcc::pager::{Place, RangePager};
 use crate::mvcc::range::{self, Keys, Query, Room};
 use crate::mvcc::shared::{CHUNK_KEYS, CurrentStore, SharedStore, position};
@@ -25,6 +28,7 @@ use crate::mvcc::usage::UsageWalk;
 use crate::mvcc::view::{Chunk, Hidden, View, index_record, item};
 use crate::outcome::{RangeReply, Reply, TxnReply};
 use crate::quota::Quota;
+use crate::rules::{self, Pattern};
 use crate::snapshot::Snapshot;
 use crate::stats::{Operations, Stats};
 use crate::unread_reply::UnreadReply;
@@ -61,8 +65,9 @@ impl Reader {
     }
 
     /// Returns a reader whose ranges and transactions leave out `keys`, as if they did not exist.
-    pub fn hiding(&self, keys: &'static Range<&'static [u8]>) -> Self {
-        Self { hidden: Some(keys), ..self.clone() }
+    pub fn hiding(&self, keys: &'static [Range<&'static [u8]>]) -> Self {
+        assert!(keys.is_sorted_by_key(|range| range.start), "a scan passes them in order");
+        Self { hidden: keys, ..self.clone() }
     }
 
     /// Returns a reader for the parts of one read, whose caller holds a [`Pin`]. Its ranges may be
@@ -155,6 +160,56 @@ impl Reader {
     /// Returns whether a request of `cost` ([`crate::quota`]) fits into this member's store.
     pub fn has_room(&self, cost: u64) -> bool {
         self.quota.has_room(self.live_bytes(), cost)
+    }
+
+    /// Returns a number that changes with the [`rules`], and is 0 if there are none.
+    pub fn rules_version(&self) -> i64 {
+        self.shared().rules_version()
+    }
+
+    /// Returns whether a rule suspends `user`.
+    pub fn is_suspended(&self, user: &[u8]) -> bool {
+        let shared = self.shared();
+        shared.rules_version() != 0 && shared.state.read().ledger.suspended.contains(user)
+    }
+
+    /// Returns whether a rule suspends any user.
+    pub fn has_suspended(&self) -> bool {
+        let shared = self.shared();
+        shared.rules_version() != 0 && !shared.state.read().ledger.suspended.is_empty()
+    }
+
+    /// Returns whether `pattern` has a rule, or one more rule is allowed.
+    pub fn has_room_for_rule(&self, pattern: &Pattern) -> bool {
+        let table = Arc::clone(&self.shared().state.read().ledger.table);
+        table.rules().len() < rules::RULES_MAX
+            || table.rules().iter().any(|rule| rule.pattern == *pattern)
+    }
+
+    /// Returns a prefix that refuses a put of `key` now.
+    pub fn full_prefix(&self, key: &[u8]) -> Option<FullPrefix> {
+        let shared = self.shared();
+        let state = shared.state.read();
+        state.ledger.full_prefix(key, &state.index)
+    }
+
+    /// Counts a request that was refused because of `full`.
+    pub fn count_refusal(&self, full: &FullPrefix) {
+        self.shared().state.read().ledger.count_refusal(&full.prefix);
+    }
+
+    /// Returns the usage of the prefixes that rules cover, the fullest first.
+    pub fn prefixes(&self) -> PrefixesResponse {
+        let shared = self.shared();
+        let state = shared.state.read();
+        let (counters, table) = (state.ledger.copy_counters(), Arc::clone(&state.ledger.table));
+        let is_counting = state.ledger.scan_start().is_some();
+        let suspended = state.ledger.suspended.iter().cloned().collect();
+        drop(state);
+        let mut prefixes = ledger::merged(counters, &table);
+        rules::sort_fullest_first(&mut prefixes);
+        let (rules, count) = (table.rules().len() as u64, prefixes.len() as u64);
+        PrefixesResponse { rules, count, prefixes, is_counting, suspended }
     }
 
     /// Answers a range; the first part of the result is `header.revision`. May read the disk, and

@@ -22,6 +22,7 @@ use crate::fault::Fault;
 use crate::lease::Lessor;
 use crate::mvcc::compact::{Compactions, Progress};
 use crate::mvcc::key_index::{End, KeyIndex, Sweep};
+use crate::mvcc::recount;
 use crate::mvcc::shared::{SharedStore, State};
 use crate::mvcc::store::Store;
 use crate::options::Options;
@@ -79,6 +80,7 @@ pub(crate) fn recover(
     shared.set_durable_index(applied.index);
     shared.set_membership(Arc::new(membership.clone()));
     *shared.alarms.write() = alarms;
+    recount::load(&shared)?;
     Ok(Applier {
         quota: Quota::new(options.quota_bytes),
         store: Store::new(Arc::new(shared), options.revision_bytes_max),

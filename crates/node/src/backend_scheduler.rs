@@ -34,6 +34,9 @@ const IDLE: Duration = Duration::from_secs(2);
 /// The time after the last commit for which values that were never read stay in memory.
 const UNREAD_KEPT: Duration = Duration::from_secs(10);
 
+/// The time between two steps of the scan for the usage of prefixes.
+const COUNT_PAUSE: Duration = Duration::from_millis(10);
+
 /// Hands out backend jobs when they are due, and holds the callers that wait for a defragmentation.
 #[derive(Debug, Default)]
 pub(crate) struct BackendScheduler {
@@ -44,6 +47,7 @@ pub(crate) struct BackendScheduler {
     pub(crate) scrub: ScrubSchedule,
     compact_steps: TokenBucket,
     defragment_steps: TokenBucket,
+    count_steps: TokenBucket,
     /// Callers of the defragmentation in progress; empty if there is none.
     defragmenting: Vec<Token>,
     /// Whether the backend thread works on a step of it.
@@ -56,8 +60,9 @@ impl BackendScheduler {
     pub(crate) fn new(config: BackendConfig, tick: Duration, now: Now) -> Self {
         let compact_steps = TokenBucket::new(tick, config.compaction_pause);
         let defragment_steps = TokenBucket::new(tick, config.defragment_pause);
+        let count_steps = TokenBucket::new(tick, COUNT_PAUSE);
         let scrub = ScrubSchedule::new(&config, now);
-        Self { config, scrub, compact_steps, defragment_steps, ..Self::default() }
+        Self { config, scrub, compact_steps, defragment_steps, count_steps, ..Self::default() }
     }
 
     /// Makes the next commit due immediately.
@@ -78,6 +83,7 @@ impl BackendScheduler {
     pub(crate) fn tick(&mut self) {
         self.compact_steps.refill();
         self.defragment_steps.refill();
+        self.count_steps.refill();
     }
 
     /// Returns the jobs that are due.
@@ -102,6 +108,12 @@ impl BackendScheduler {
             && let Some(step) = machine.take_compact_step()
         {
             self.compact_steps.left -= 1;
+            jobs.push(step);
+        }
+        if self.count_steps.left > 0
+            && let Some(step) = machine.take_count_step()
+        {
+            self.count_steps.left -= 1;
             jobs.push(step);
         }
         if self.defragmenting.is_empty() {

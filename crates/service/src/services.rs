@@ -566,20 +566,12 @@ async fn rarer_unary(
         | Method::InspectRequests
         | Method::InspectWatchers
         | Method::InspectTimes
-        | Method::InspectInfo => {
+        | Method::InspectInfo
+        | Method::InspectPrefixes => {
             inspect::unary(context, &features.inspection, permit, method, message).await
         }
-        Method::InspectUsage
-        | Method::Range
-        | Method::Put
-        | Method::DeleteRange
-        | Method::Txn
-        | Method::RangeStream
-        | Method::Watch
-        | Method::LeaseKeepAlive
-        | Method::Snapshot
-        | Method::Observe
-        | Method::HealthWatch => unreachable!("{} is served elsewhere", method.path()),
+        // Streams, and the frequent calls. A test calls every method.
+        _ => unreachable!("{} is served elsewhere", method.path()),
     }
 }
 

@@ -19,6 +19,11 @@ pub fn parse_size(text: &str) -> Option<u64> {
     text.parse().ok().map(|ByteSize(bytes)| bytes).filter(|bytes| has_unit && *bytes < u64::MAX)
 }
 
+/// Writes bytes as in `1.5 GiB`.
+pub fn binary_size(bytes: u64) -> String {
+    ByteSize(bytes).display().iec().to_string()
+}
+
 /// Parses a period that is not negative: `90s`, `1h30m`, `7d` or `2 weeks`.
 pub fn parse_period(text: &str) -> Option<Duration> {
     let text = text.trim();

@@ -42,7 +42,7 @@ export function space({ prefix = "" }) {
 }
 
 /** @param {Space} report */
-function measured({ total, largest, mostRewritten, isPartial, revision, leases, leaseBytes, authBytes }) {
+function measured({ total, largest, mostRewritten, isPartial, revision, leases, leaseBytes, authBytes, limited }) {
   // A prefix with nearly everything, such as /registry/, says nothing: its parts take its place.
   /** @param {SpaceRow} row */
   const hasParts = (row) => row.children.filter((child) => child.kind === "prefix").length > 1;
@@ -66,7 +66,8 @@ function measured({ total, largest, mostRewritten, isPartial, revision, leases, 
       ["Keys", number(total.keys), total.keys > 0 && `${bytes(total.liveBytes / total.keys)} each`],
       ["Current values", bytes(total.liveBytes), `${percent(total.liveBytes / size(total))} of the total`],
       ["History", bytes(total.oldBytes), `${counted(total.oldRevisions, "old revision")}, until a compaction`]),
-    card("Map", h("small", {}, "Area is size; the hatched part is history"), map(rows)),
+    card("Map", h("small", {}, "Area is size; the hatched part is history"), map(rows, limited)),
+    limited.length > 0 && limits(limited),
     table("Prefixes", rows, [
       { ...name, title: "Prefix", cell: (row) => [h(`span.dot.${color(rows.indexOf(row))}`), name.cell?.(row)] },
       figure("Total", size, bytes, "bytes"),
@@ -79,15 +80,35 @@ function measured({ total, largest, mostRewritten, isPartial, revision, leases, 
   ];
 }
 
-/** @param {SpaceRow[]} rows */
-function map(rows) {
+/** @param {Limited[]} limited */
+function limits(limited) {
+  /** @type {(used: number, limit: Figure) => Figure} */
+  const share = (used, limit) => (limit === null ? null : used / Math.max(limit, 1));
+  /** @param {Figure} part */
+  const gauge = (part) => part !== null && [percent(part), bar(Math.min(part, 1))];
+  /** @type {import("./table.js").Column<Limited>[]} */
+  const columns = [
+    { title: "Prefix", style: "wide", value: (row) => row.name.text, cell: (row) => h("a.name", { href: link("space", { prefix: row.name.base64 }), title: row.name.text }, row.name.text) },
+    { title: "State", value: (row) => row.state },
+    figure("Total", (row) => row.bytes, bytes, "bytes"),
+    figure("Of its limit", (row) => share(row.bytes, row.bytesLimit), gauge),
+    figure("Keys", (row) => row.keys, number),
+    figure("Of their limit", (row) => share(row.keys, row.keysLimit), gauge),
+    figure("Refused here", (row) => row.refusals, number),
+  ];
+  return table("Limits", limited, columns, { rowsMax: 10 });
+}
+
+/** @type {(rows: SpaceRow[], limited: Limited[]) => Child} */
+function map(rows, limited) {
+  const states = new Map(limited.filter((row) => row.state !== "ok").map((row) => [row.name.base64, ` (${row.state})`]));
   const whole = { x: 0, y: 0, width: Math.max(200, (document.querySelector("main > .stack")?.clientWidth ?? 1000) - 28), height: MAP_HEIGHT };
   /** @type {(row: SpaceRow, box: Box, classes: string) => Child} */
   const tile = (row, { x, y, width, height }, classes) => {
     const style = `left: ${(100 * x) / whole.width}%; width: ${(100 * width) / whole.width}%; top: ${y}px; height: ${height}px; --old: ${(100 * row.oldBytes) / size(row)}%`;
     const title = `${row.name.text}${row.kind === "other" ? " (other)" : ""}\n${bytes(size(row))}: ${counted(row.keys, "key")}, ${bytes(row.oldBytes)} of history`;
     if (Math.min(width, height) < LINK_SIDE_MIN) return h(`span.${classes}`, { style, title });
-    const caption = width > 56 && [h("b", {}, label(row)), (height > 44 || classes.includes("group")) && h("span", {}, bytes(size(row)))];
+    const caption = width > 56 && [h("b", {}, label(row) + ((row.kind === "prefix" && states.get(row.name.base64)) || "")), (height > 44 || classes.includes("group")) && h("span", {}, bytes(size(row)))];
     // The keyboard reaches inner tiles by opening the outer one.
     return h(`a.${classes}`, { style, title, href: address(row), tabindex: classes.includes("inner") && "-1" }, caption);
   };

@@ -19,7 +19,8 @@
  * @typedef {{name: Name, kind: "prefix" | "key" | "longKey" | "other", keys: number, liveBytes: number, oldRevisions: number, oldBytes: number,
  *   children: SpaceRow[]}} SpaceRow
  * @typedef {{member: string, revision: string, isPartial: boolean, total: SpaceRow, largest: SpaceRow[], mostRewritten: SpaceRow[],
- *   leases: number, leaseBytes: number, authBytes: number}} Space
+ *   leases: number, leaseBytes: number, authBytes: number, limited: Limited[]}} Space
+ * @typedef {{name: Name, bytes: number, keys: number, bytesLimit: Figure, keysLimit: Figure, refusals: number, state: string}} Limited
  *
  * @typedef {{name: ?Name, requests: number, errors: number, requestsPerSecond: number, receivedBytesPerSecond: number, sentBytesPerSecond: number,
  *   meanMs: number, isEstimate: boolean}} LoadRow

@@ -24,6 +24,7 @@ use storage::backend::{self, Backend, Op, WriteBatch};
 use super::hash::Hasher;
 use super::history::decode_key;
 use super::key_index::{RevisionCursor, Sweep};
+use super::ledger::Stored;
 use super::shared::{CHUNK_KEYS, SharedStore};
 use crate::fault::Fault;
 use crate::{Revision, schema};
@@ -258,9 +259,12 @@ impl Compaction {
         let (batch_max, bytes_max) =
             (batch_max.saturating_mul(self.effort), STEP_BYTES_MAX * self.effort);
         let old = scan.take_old(batch_max.div_ceil(OLD_RECORD_COST));
+        // A rule that comes during this step has counted none of the step's records.
+        let mut removed = shared.state.read().ledger.has_patterns().then(Vec::new);
         let (batch, is_last) = if old.ops.is_empty() {
-            scan.read(backend, batch_max, bytes_max)?
+            scan.read(backend, batch_max, bytes_max, &mut removed)?
         } else {
+            removed = removed.map(|_| deleted_by(&old, backend)).transpose()?;
             (old, false)
         };
         let before = backend.usage(schema::KEY);
@@ -270,6 +274,12 @@ impl Compaction {
         gofail::reach_if("compactAfterSetFinishedCompact", || is_last);
         gofail::reach("compactAfterCommitBatch");
         let after = backend.usage(schema::KEY);
+        for chunk in removed.unwrap_or_default().chunks(CHUNK_KEYS) {
+            let ledger = &mut shared.state.write().ledger;
+            for record in chunk {
+                ledger.subtract(record);
+            }
+        }
         if is_last && self.stores_hash {
             scan.store_hash(shared)?;
         }
@@ -279,6 +289,19 @@ impl Compaction {
             is_last,
         })
     }
+}
+
+/// Reads the records that `batch` deletes.
+fn deleted_by(batch: &WriteBatch, backend: &Backend) -> Result<Vec<Stored>, Fault> {
+    let (mut engine, mut records) = (backend.reader()?.finder(schema::KEY)?, Vec::new());
+    for (_, op) in &batch.ops {
+        if let Op::Delete(key) = op
+            && let Some(record) = engine.get(key)?
+        {
+            records.push(Stored::of(key, &record)?);
+        }
+    }
+    Ok(records)
 }
 
 /// Continues in the key index; returns whether that part is done.
@@ -330,11 +353,13 @@ impl Scan {
     }
 
     /// Reads the next records. Returns the changes to commit, and whether they finish the compaction.
+    /// Adds the deleted records to `removed`, if that is there.
     fn read(
         &mut self,
         backend: &Backend,
         count_max: usize,
         bytes_max: usize,
+        removed: &mut Option<Vec<Stored>>,
     ) -> Result<(WriteBatch, bool), Fault> {
         let start = schema::revision_bytes(self.from);
         let end = schema::revision_bytes(Revision::new(self.revision.saturating_add(1), 0));
@@ -351,11 +376,14 @@ impl Scan {
             self.hasher.write(revision, is_tombstone, key, record);
             if self.removes(revision, is_tombstone) {
                 ops.push((schema::KEY, Op::Delete(Bytes::copy_from_slice(key))));
+                if let Some(removed) = removed {
+                    result = Stored::of(key, record).map(|record| removed.push(record));
+                }
             }
             self.from = Revision::new(revision.main, revision.sub + 1);
             visited += 1;
             visited_bytes += record.len();
-            is_last = visited < count_max && visited_bytes < bytes_max;
+            is_last = result.is_ok() && visited < count_max && visited_bytes < bytes_max;
             if is_last { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         result?;

@@ -16,6 +16,7 @@ use storage::backend::{Backend, Finder};
 use super::cache::ValueCache;
 use super::hash::StoredHashes;
 use super::key_index::KeyIndex;
+use super::ledger::{KeyEffect, Ledger, RuleChange};
 use super::retention::{Pin, Retention};
 use super::tail::Tail;
 use crate::alarm::Alarms;
@@ -27,11 +28,19 @@ use crate::{Record, Refusal, Revision, schema};
 /// Number of keys to visit while holding the lock, rounded up to whole leaves.
 pub(crate) const CHUNK_KEYS: usize = 256;
 
-/// Key index and tail.
+/// Key index, tail and ledger.
 #[derive(Debug, Default)]
 pub(crate) struct State {
     pub(crate) index: KeyIndex,
     pub(crate) tail: Tail,
+    pub(crate) ledger: Ledger,
+}
+
+impl State {
+    /// Counts a record of so many `bytes`, which the index has just got.
+    pub(crate) fn count(&mut self, key: &[u8], bytes: u64, effect: KeyEffect) {
+        self.ledger.add(key, bytes, effect, &self.index);
+    }
 }
 
 /// The current state, which a leader's snapshot replaces.
@@ -79,6 +88,8 @@ pub(crate) struct SharedStore {
     /// Changed by the write side only.
     pub(crate) alarms: RwLock<Alarms>,
     membership: RwLock<Arc<Membership>>,
+    /// The revision as of which the ledger has its rules, or 0 if there are none.
+    rules_version: AtomicI64,
 }
 
 impl SharedStore {
@@ -99,6 +110,7 @@ impl SharedStore {
             finished_compaction: AtomicI64::new(-1),
             alarms: RwLock::default(),
             membership: RwLock::default(),
+            rules_version: AtomicI64::new(0),
         }
     }
 
@@ -110,6 +122,19 @@ impl SharedStore {
     /// Makes a changed membership visible to readers.
     pub(crate) fn set_membership(&self, membership: Arc<Membership>) {
         *self.membership.write() = membership;
+    }
+
+    /// Returns a number that changes with the rules, and is 0 if there are none.
+    pub(crate) fn rules_version(&self) -> i64 {
+        self.rules_version.load(Ordering::Acquire)
+    }
+
+    /// Gives the ledger the changes of rules up to main revision `revision`.
+    pub(crate) fn install_rules(&self, changes: Vec<RuleChange>, revision: i64) {
+        let State { ledger, index, .. } = &mut *self.state.write();
+        ledger.install(changes, revision, index);
+        let has_rules = ledger.has_patterns() || !ledger.suspended.is_empty();
+        self.rules_version.store(if has_rules { revision } else { 0 }, Ordering::Release);
     }
 
     /// Returns the size of all records that no compaction has removed.

@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::event::{Event, EventBatch, EventKind};
 use super::key_index::Put;
+use super::ledger::{KeyEffect, RuleChange};
 use super::outline::{Deletions, KeptValue, Outline};
 use super::range::Keys;
 use super::record::{self, KeyValue};
@@ -24,7 +25,7 @@ use crate::lease::Lessor;
 use crate::outcome::KeyChanges;
 use crate::slice::Slice;
 use crate::stats::Operations;
-use crate::{Refusal, Revision, schema};
+use crate::{Refusal, Revision, rules, schema};
 
 /// The memory of a change beside its key and value: event, tail entry, and their allocations.
 const CHANGE_BYTES: usize = 256;
@@ -45,12 +46,15 @@ pub(crate) struct Store {
     revision_bytes_max: usize,
     /// The newest long revision, or 0.
     pub(crate) last_long: i64,
+    /// What the current transaction does to rules.
+    rule_changes: Vec<RuleChange>,
 }
 
 impl Store {
     pub(crate) fn new(shared: Arc<SharedStore>, revision_bytes_max: usize) -> Self {
         let events = EventBatch::new(shared.current() + 1);
-        Self { shared, events, finished: KeyChanges::default(), revision_bytes_max, last_long: 0 }
+        let (finished, rule_changes) = Default::default();
+        Self { shared, events, finished, revision_bytes_max, last_long: 0, rule_changes }
     }
 
     /// Begins a write transaction, or continues the one that has made `changes`.
@@ -85,6 +89,10 @@ impl Store {
 pub(crate) fn stored_bytes(record_len: usize, is_tombstone: bool) -> u64 {
     let key = if is_tombstone { schema::TOMBSTONE_BYTES } else { schema::REVISION_BYTES };
     (key + record_len) as u64
+}
+
+fn tombstone_bytes(key: &[u8]) -> u64 {
+    stored_bytes(KeyValue::tombstone(key).encoded_len(), true)
 }
 
 /// What a write transaction has done so far.
@@ -165,6 +173,8 @@ impl WriteTxn<'_> {
         let fields =
             KeyValue { key, create_revision: created, mod_revision, version, value: bytes, lease };
         let record_len = fields.encoded_len();
+        let effect = if previous.is_some() { KeyEffect::Updated } else { KeyEffect::Created };
+        state.count(key, stored_bytes(record_len, false), effect);
         let record = if is_long && matches!(value, Value::Kept(_)) {
             let previous = previous.expect("a put that keeps a missing value is refused before");
             let kept = KeptValue { revision, previous, created, version, lease, record_len };
@@ -188,6 +198,7 @@ impl WriteTxn<'_> {
         if matches!(value, Value::Kept(_)) {
             self.changes.bytes += CHANGE_BYTES + record_len;
         }
+        self.note_rule(key, Some(bytes));
         self.changes.done.puts += 1;
         self.changes.done.put_bytes += (key.len() + bytes.len()) as u64;
         self.changed(stored_bytes(record_len, false));
@@ -298,6 +309,7 @@ impl WriteTxn<'_> {
             for (key, sub) in outlined.iter().zip(first.sub..) {
                 last.sub = sub;
                 state.index.tombstone(key, last).expect("the key exists");
+                state.count(key, tombstone_bytes(key), KeyEffect::Deleted);
             }
             let deletions = Deletions { first, last, first_key: first_key[..].into() };
             state.tail.push(Slot::Outlined(Box::new(Outline::Deletions(deletions))));
@@ -316,6 +328,7 @@ impl WriteTxn<'_> {
         let record = KeyValue::tombstone(key).encode();
         let mut state = self.store.shared.state.write();
         let previous = Some(state.index.tombstone(key, revision).expect("the key exists"));
+        state.count(key, tombstone_bytes(key), KeyEffect::Deleted);
         state.tail.push(Slot::Whole(Entry { revision, is_tombstone: true, previous, record }));
         drop(state);
         let previous = self.before(key, previous);
@@ -325,9 +338,17 @@ impl WriteTxn<'_> {
 
     fn deleted(&mut self, key: &[u8]) {
         self.changes.bytes += deletion_bytes(key);
-        self.changed(stored_bytes(KeyValue::tombstone(key).encoded_len(), true));
+        self.changed(tombstone_bytes(key));
+        self.note_rule(key, None);
         if self.lessor.attached() > 0 {
             self.lessor.detach(key);
+        }
+    }
+
+    fn note_rule(&mut self, key: &[u8], value: Option<&[u8]>) {
+        if rules::is_rule(key) {
+            let (key, value) = (Bytes::copy_from_slice(key), value.map(Bytes::copy_from_slice));
+            self.store.rule_changes.push(RuleChange { key, value });
         }
     }
 
@@ -362,6 +383,10 @@ impl WriteTxn<'_> {
         }
         if self.changes.count > 0 {
             assert_eq!(revision, self.store.shared.current() + 1, "revisions have no gap");
+            if !self.store.rule_changes.is_empty() {
+                let changes = std::mem::take(&mut self.store.rule_changes);
+                self.store.shared.install_rules(changes, revision);
+            }
             self.store.shared.set_current(revision);
             let Operations { puts, events, .. } = self.changes.done;
             self.store.finished = KeyChanges { put: puts, deleted: events - puts };

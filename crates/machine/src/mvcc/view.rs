@@ -30,8 +30,8 @@ pub(crate) type Visitor<'a> = dyn FnMut(&[u8], Found, Option<&Record>) -> Contro
 /// Like [`Visitor`], for all keys of a piece.
 pub(crate) type Collector<'a> = dyn FnMut(&[u8], Found, Option<&Record>) + 'a;
 
-/// Keys that a read leaves out, as if they did not exist.
-pub(crate) type Hidden = Option<&'static Range<&'static [u8]>>;
+/// Keys that a read leaves out, as if they did not exist, in ascending order.
+pub(crate) type Hidden = &'static [Range<&'static [u8]>];
 
 /// The store at one position in its history.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub(crate) struct View<'a> {
 
 impl<'a> View<'a> {
     pub(crate) fn new(shared: &'a SharedStore, at: Revision) -> Self {
-        Self { shared, at, values: Values::new(shared), hidden: None }
+        Self { shared, at, values: Values::new(shared), hidden: &[] }
     }
 
     /// Leaves out keys.
@@ -53,21 +53,24 @@ impl<'a> View<'a> {
     }
 
     fn hides(&self, key: &[u8]) -> bool {
-        self.hidden.is_some_and(|hidden| hidden.contains(&key))
+        self.hidden.iter().any(|hidden| hidden.contains(&key))
     }
 
     /// Returns the part of a range up to the next hidden keys, and where it continues after them.
-    fn visible<'k>(&self, from: &'k [u8], end: End<'k>) -> (&'k [u8], End<'k>, Option<Vec<u8>>) {
-        match self.hidden {
-            Some(hidden) if hidden.contains(&from) => (hidden.end, end, None),
-            Some(hidden)
-                if from < hidden.start
-                    && !matches!(end, End::Before(end) if end <= hidden.start) =>
+    fn visible<'k>(
+        &self,
+        mut from: &'k [u8],
+        end: End<'k>,
+    ) -> (&'k [u8], End<'k>, Option<Vec<u8>>) {
+        for hidden in self.hidden {
+            if hidden.contains(&from) {
+                from = hidden.end;
+            } else if from < hidden.start && !matches!(end, End::Before(end) if end <= hidden.start)
             {
-                (from, End::Before(hidden.start), Some(hidden.end.to_vec()))
+                return (from, End::Before(hidden.start), Some(hidden.end.to_vec()));
             }
-            Some(_) | None => (from, end, None),
         }
+        (from, end, None)
     }
 
     /// Opens the view for a range at main revision `revision`; 0 or less means `current`. The

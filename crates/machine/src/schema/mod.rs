@@ -59,8 +59,10 @@ pub const META: TableId = TableId(9);
 /// Table of the [`crate::Label`], which is no bucket.
 pub const LABEL: TableId = TableId(10);
 
-/// The only key in [`LABEL`].
+/// Key in [`LABEL`]: the label, as JSON.
 pub const LABEL_KEY: &[u8] = b"label";
+/// Key in [`LABEL`]: the bytes below each prefix that a rule covers.
+pub const USAGE_KEY: &[u8] = b"usage";
 /// Key in [`META`]: the applied index, 8 bytes big-endian.
 pub const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 /// Key in [`META`]: the applied term, 8 bytes big-endian.

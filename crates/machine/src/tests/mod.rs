@@ -7,6 +7,7 @@ mod corners;
 pub(crate) mod lab;
 mod long_revisions;
 mod model;
+mod prefixes;
 mod property;
 mod races;
 mod retention;

@@ -108,7 +108,7 @@ impl EventPager {
         let is_wanted = |event: &Event| {
             span.contains(&event.key)
                 && flags.pass(event.kind == EventKind::Delete)
-                && !self.reader.hidden.is_some_and(|hidden| hidden.contains(&&event.key[..]))
+                && !self.reader.hidden.iter().any(|hidden| hidden.contains(&&event.key[..]))
         };
         self.pending.extend(piece.events.into_iter().filter(is_wanted));
         self.next = piece.next;

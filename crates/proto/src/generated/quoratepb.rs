@@ -6,6 +6,9 @@ pub struct UsageRequest {
     /// Levels below the prefix, 1 to 4. A level ends with a slash.
     #[prost(uint32, tag = "2")]
     pub depth: u32,
+    /// Instead of the prefix: the pattern of a rule, whose matches are summed.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub pattern: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UsageResponse {
@@ -30,6 +33,47 @@ pub struct UsageResponse {
     pub lease_bytes: u64,
     #[prost(uint64, tag = "9")]
     pub auth_bytes: u64,
+    /// The matches of the pattern. Without one: the prefixes at and below the prefix that rules cover, up to 2,000.
+    #[prost(message, repeated, tag = "10")]
+    pub prefixes: ::prost::alloc::vec::Vec<PrefixUsage>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrefixesRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PrefixesResponse {
+    /// The numbers of rules with patterns, and of the prefixes that have records.
+    #[prost(uint64, tag = "1")]
+    pub rules: u64,
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+    /// The fullest first.
+    #[prost(message, repeated, tag = "3")]
+    pub prefixes: ::prost::alloc::vec::Vec<PrefixUsage>,
+    /// Older records are still being counted, so prefixes and bytes may be missing.
+    #[prost(bool, tag = "4")]
+    pub is_counting: bool,
+    /// Users.
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub suspended: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrefixUsage {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// With history.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub keys: u64,
+    #[prost(uint64, optional, tag = "4")]
+    pub bytes_limit: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "5")]
+    pub keys_limit: ::core::option::Option<u64>,
+    /// Requests that this member has refused since its start.
+    #[prost(uint64, tag = "6")]
+    pub refusals: u64,
+    #[prost(bool, tag = "7")]
+    pub is_counting: bool,
 }
 /// A prefix or a key. Bytes are those that the quota counts.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -261,6 +305,9 @@ pub struct InfoResponse {
     pub admits_without_password: bool,
     #[prost(bool, tag = "18")]
     pub has_root_without_password: bool,
+    /// With the 20 fullest prefixes. Absent if the member enforces no rules.
+    #[prost(message, optional, tag = "19")]
+    pub prefixes: ::core::option::Option<PrefixesResponse>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Setting {
@@ -523,7 +570,7 @@ pub mod inspect_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Sums the records below a prefix. Every response but the last only reports progress.
+        /// Sums the records below a prefix, also for a user who may read them. Every response but the last only reports progress.
         pub async fn usage(
             &mut self,
             request: impl tonic::IntoRequest<super::UsageRequest>,
@@ -650,6 +697,31 @@ pub mod inspect_client {
             let path = http::uri::PathAndQuery::from_static("/quoratepb.Inspect/Info");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("quoratepb.Inspect", "Info"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the usage of the prefixes that rules cover (docs/guides/share.md).
+        pub async fn prefixes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PrefixesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PrefixesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quoratepb.Inspect/Prefixes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quoratepb.Inspect", "Prefixes"));
             self.inner.unary(req, path, codec).await
         }
     }

@@ -5,6 +5,9 @@ use super::status::{Code, Status};
 /// Precedes the activity in the status of a member that is being repaired. `doctor` looks for it.
 pub const REPAIRING_PREFIX: &str = "the member repairs itself: ";
 
+/// Precedes the prefix in the refusal of a put for a limit. `revert` looks for it.
+pub const FULL_PREFIX: &str = "etcdserver: prefix ";
+
 macro_rules! table {
     ($($(#[$doc:meta])* $name:ident = $code:ident, $text:literal;)+) => {
         $($(#[$doc])* pub const $name: Status = Status::fixed(Code::$code, $text);)+
@@ -97,6 +100,10 @@ table! {
     APPLIED_THEN_COMPACTED = OutOfRange, "the request was applied, but a compaction has removed the revision of its response";
     /// A change of keys that belong to the v2 API. etcd has none.
     RESERVED_KEY = PermissionDenied, "keys that begin with \"\\0v2\" belong to the v2 API (--enable-v2)";
+    /// A deletion in a transaction that would take the rules with it. etcd has none.
+    DELETES_RULES = PermissionDenied, "this range includes the limits and suspensions below \"\\0quorate/\"; begin the range after them";
+    /// Any call of a suspended user. etcd has none.
+    USER_SUSPENDED = PermissionDenied, "etcdserver: user is suspended; an administrator can end that with `quorate ctl user resume`";
     /// A lease whose ID belongs to the v2 API. etcd has none.
     RESERVED_LEASE = PermissionDenied, "the lease belongs to the v2 API (--enable-v2)";
     /// A call that would get around the users of the v2 API. etcd 3.7 has none.

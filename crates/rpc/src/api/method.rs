@@ -189,12 +189,13 @@ methods! {
         HealthList = "List" Unary Nothing,
     }
     "quoratepb.Inspect" {
-        InspectUsage = "Usage" ServerStream Administrator,
+        InspectUsage = "Usage" ServerStream User,
         InspectLoad = "Load" Unary Administrator,
         InspectRequests = "Requests" Unary Administrator,
         InspectWatchers = "Watchers" Unary Administrator,
         InspectTimes = "Times" Unary Administrator,
         InspectInfo = "Info" Unary Administrator,
+        InspectPrefixes = "Prefixes" Unary Administrator,
     }
     "quoratepb.Members" {
         MemberAddPromoting = "AddPromoting" Unary Administrator,
@@ -225,6 +226,7 @@ impl Method {
                 | Self::InspectWatchers
                 | Self::InspectTimes
                 | Self::InspectInfo
+                | Self::InspectPrefixes
         )
     }
 

@@ -61,7 +61,11 @@ impl DiskStats {
             JobKind::CompactIndex => self.compact_index.observe(took),
             JobKind::CompactRecords => self.compact_records.observe(took),
             // These consist of steps and are measured as a whole.
-            JobKind::Defragment | JobKind::Scrub | JobKind::Checkpoint | JobKind::Install => {}
+            JobKind::Count
+            | JobKind::Defragment
+            | JobKind::Scrub
+            | JobKind::Checkpoint
+            | JobKind::Install => {}
         }
     }
 

@@ -24,6 +24,7 @@ mod disk;
 mod health;
 mod latency;
 mod network;
+mod prefixes;
 mod repair;
 mod requests;
 mod resources;
@@ -102,6 +103,7 @@ impl Metrics {
         let mut families = self.registry.gather();
         families.extend(core::families(services, self));
         families.extend(sites::families(services));
+        families.extend(prefixes::families(services));
         families.extend(self.disk.families());
         families.extend(self.apply.families());
         let own = format!("{:x}", services.status().member());

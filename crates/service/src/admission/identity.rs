@@ -11,6 +11,7 @@ use rpc::api::status::Status;
 use rpc::fair_queue::ClientName;
 use sha2::{Digest as _, Sha256};
 
+use super::rules::check_user;
 use super::{Permit, Route};
 use crate::context::Context;
 use crate::into_status::IntoStatus as _;
@@ -58,11 +59,13 @@ pub(super) fn may_be_new(context: &Context, permit: &Permit<'_>) -> bool {
     }
 }
 
-/// Returns the caller's user, who exists. Called only while authentication is enabled.
+/// Returns the caller's user, who exists and is not suspended. Called only while authentication is enabled.
 pub(super) fn user(context: &Context, auth: &Auth, permit: &Permit<'_>) -> Result<Author, Status> {
     // Authentication may have been enabled since the call was admitted.
-    find_user(context, auth, permit)
-        .inspect(|user| permit.trail.verified(|| Some(user.username.clone())))
+    let user = find_user(context, auth, permit)?;
+    permit.trail.verified(|| Some(user.username.clone()));
+    check_user(context, &user.username)?;
+    Ok(user)
 }
 
 /// Returns the caller's user for the audit log, if the call can have one. It logs no refusal.

@@ -32,6 +32,7 @@ pub(crate) mod identity;
 pub(crate) mod require_leader;
 pub(crate) mod reserved;
 pub(crate) mod role;
+pub(crate) mod rules;
 pub(crate) mod subscriber;
 pub(crate) mod table;
 pub(crate) mod unavailable;
@@ -186,6 +187,7 @@ pub(crate) async fn admit<'a>(
         permit.started = context.now();
     }
     trail.verified(|| identity::verified_name(context, &permit));
+    rules::check_caller(context, &permit)?;
     authorize(context, &permit)?;
     match route {
         Route::V2 if context.reader().auth().is_enabled() => {

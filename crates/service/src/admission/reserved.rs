@@ -29,7 +29,9 @@ pub(crate) use crate::v2_users::store::is_guarded;
 pub(crate) const RESERVED: &[u8] = rpc::api::V2_PREFIX;
 /// The first key after them.
 const AFTER: &[u8] = b"\0v3";
-pub(crate) static KEYS: Range<&[u8]> = RESERVED..AFTER;
+/// What a wide deletion may have to spare: the keys of rules, and those of the v2 API.
+static SPARED: [Range<&[u8]>; 2] = [machine::rules::KEYS, RESERVED..AFTER];
+pub(crate) static KEYS: &[Range<&[u8]>] = SPARED.split_at(1).1;
 
 /// The bits in which the leases of the v2 API differ. One in 16 million random IDs of clients has the others.
 const LEASE_BITS: u32 = 40;
@@ -83,16 +85,21 @@ fn check_lease(id: i64) -> Result<(), Status> {
     if has_lease_prefix(id) { Err(errors::RESERVED_LEASE) } else { Ok(()) }
 }
 
-fn operations(txn: &TxnRequest) -> impl Iterator<Item = &request_op::Request> {
+pub(super) fn operations(txn: &TxnRequest) -> impl Iterator<Item = &request_op::Request> {
     txn.success.iter().chain(&txn.failure).filter_map(|op| op.request.as_ref())
 }
 
 /// Returns whether a range includes keys of the v2 API.
 pub(crate) fn overlaps(key: &[u8], range_end: &[u8]) -> bool {
+    intersects(&KEYS[0], key, range_end)
+}
+
+/// Returns whether the range of a request includes some of `keys`.
+pub(crate) fn intersects(keys: &Range<&[u8]>, key: &[u8], range_end: &[u8]) -> bool {
     match range_end {
-        b"" => key.starts_with(RESERVED),
-        b"\0" => key < AFTER,
-        _ => key < AFTER && range_end > RESERVED && key < range_end,
+        b"" => keys.contains(&key),
+        b"\0" => key < keys.end,
+        _ => key < keys.end && range_end > keys.start && key < range_end,
     }
 }
 
@@ -135,7 +142,7 @@ pub(crate) async fn reader<'a>(
         return Ok(Cow::Borrowed(context.reader()));
     }
     let (all, is_hidden) = (context.reader(), is_hidden(context, permit).await?);
-    Ok(if is_hidden { Cow::Owned(all.hiding(&KEYS)) } else { Cow::Borrowed(all) })
+    Ok(if is_hidden { Cow::Owned(all.hiding(KEYS)) } else { Cow::Borrowed(all) })
 }
 
 /// Returns whether a method could reveal nodes, or take the cluster from the administrators of v2. Checksums reveal short values.
@@ -170,14 +177,36 @@ pub(super) async fn authorize(context: &Context, permit: &Permit<'_>) -> Result<
     }
 }
 
-/// Splits a deletion of a larger range into one before the reserved keys and one after them.
-pub(crate) fn split_delete(delete: &DeleteRangeRequest) -> Option<[DeleteRangeRequest; 2]> {
-    let is_larger = overlaps(&delete.key, &delete.range_end) && delete.key < RESERVED;
-    is_larger.then(|| {
-        let before = DeleteRangeRequest { range_end: RESERVED.into(), ..delete.clone() };
-        let after = DeleteRangeRequest { key: AFTER.into(), ..delete.clone() };
-        [before, after]
-    })
+/// Returns the keys that a wide deletion has to spare now, in ascending order.
+pub(crate) fn spared(context: &Context) -> &'static [Range<&'static [u8]>] {
+    let has_rules = context.reader().rules_version() != 0;
+    let (start, end) = (usize::from(!has_rules), 1 + usize::from(is_guarded(context)));
+    &SPARED[start..end]
+}
+
+/// Returns whether a deletion begins before keys that it may have to spare, and includes some.
+pub(crate) fn is_wide(delete: &DeleteRangeRequest) -> bool {
+    SPARED.iter().any(|keys| goes_through(delete, keys))
+}
+
+fn goes_through(delete: &DeleteRangeRequest, keys: &Range<&[u8]>) -> bool {
+    delete.key < keys.start && intersects(keys, &delete.key, &delete.range_end)
+}
+
+/// Splits a deletion into the parts around `spared`.
+pub(crate) fn split_delete(
+    delete: &DeleteRangeRequest,
+    spared: &[Range<&'static [u8]>],
+) -> Vec<DeleteRangeRequest> {
+    let (mut parts, mut rest) = (Vec::new(), delete.clone());
+    for keys in spared {
+        if goes_through(&rest, keys) {
+            parts.push(DeleteRangeRequest { range_end: keys.start.into(), ..rest.clone() });
+            rest.key = keys.end.into();
+        }
+    }
+    parts.push(rest);
+    parts
 }
 
 #[cfg(test)]
@@ -191,15 +220,20 @@ mod tests {
     #[test]
     fn a_deletion_of_everything_goes_around_the_reserved_keys() {
         for range_end in [&b"\0"[..], b"\0v2n\0a", b"b"] {
-            let [before, after] = split_delete(&delete(b"\0", range_end)).expect("a larger range");
+            let parts = split_delete(&delete(b"\0", range_end), KEYS);
+            let [before, after] = &parts[..] else { panic!("{parts:?}") };
             assert_eq!((&before.key[..], &before.range_end[..]), (&b"\0"[..], &b"\0v2"[..]));
             assert_eq!((&after.key[..], &after.range_end[..]), (&b"\0v3"[..], range_end));
         }
         for (key, range_end) in
             [(&b"a"[..], &b"\0"[..]), (b"\0", b""), (b"\0", b"\0v2"), (b"\0v2x", b"\0")]
         {
-            assert_eq!(split_delete(&delete(key, range_end)), None, "{key:?}");
+            assert_eq!(split_delete(&delete(key, range_end), KEYS).len(), 1, "{key:?}");
         }
+        let parts = split_delete(&delete(b"\0", b"\0"), &SPARED);
+        let bounds =
+            [delete(b"\0", b"\0quorate/"), delete(b"\0quorate0", RESERVED), delete(AFTER, b"\0")];
+        assert_eq!(parts, bounds);
     }
 
     #[test]

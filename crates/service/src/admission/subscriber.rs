@@ -80,6 +80,9 @@ impl Subscriber {
     /// Returns the current permission, or why the call ends. The first check suspends nothing.
     pub(crate) fn check(&self, context: &Context) -> Result<Permission, Status> {
         let auth = context.reader().auth();
+        if auth.is_enabled() {
+            super::rules::check_user(context, &self.name)?;
+        }
         let timeout = context.options.auth.regrant_timeout;
         let permission = match (self.check_range(auth), self.permission.get()) {
             (checked, _) if self.has_login_ended(auth) => {

@@ -16,7 +16,9 @@ pub(crate) async fn end_waits(context: &Context, watches: &Rc<Watches>) {
     loop {
         context.sleep(INTERVAL).await;
         watch::recheck_paused(watches);
-        let current = Some((context.reader().auth().status(), Version::current(context)));
+        let reader = context.reader();
+        let current =
+            Some((reader.auth().status(), reader.rules_version(), Version::current(context)));
         if std::mem::replace(&mut checked, current) != current {
             context.credentials.changed.notify();
         }

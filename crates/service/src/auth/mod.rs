@@ -19,9 +19,9 @@ use rpc::api::payload::Payload;
 use rpc::api::status::Status;
 use rpc::api::{decode, errors};
 
-use crate::admission::Permit;
 use crate::admission::access::administrator;
 use crate::admission::identity::author;
+use crate::admission::{Permit, rules};
 use crate::context::Context;
 use crate::into_status::IntoStatus;
 use crate::requests::log_request;
@@ -80,6 +80,7 @@ pub(crate) async fn authenticate(
             password::log_failure(permit.caller(), &name);
             return Err(errors::AUTH_FAILED);
         }
+        rules::check_user(context, name.as_bytes())?;
         if let Some(tokens) = &context.options.auth.signed_tokens {
             let author = Author { username: name.into(), revision: checked_at };
             let tokens = Arc::clone(tokens);

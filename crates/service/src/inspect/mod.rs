@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use proto::quoratepb::{InfoResponse, LoadRequest};
+use proto::quoratepb::{InfoResponse, LoadRequest, PrefixesResponse};
 use rpc::api::method::Method;
 use rpc::api::payload::Payload;
 use rpc::api::status::Status;
@@ -28,6 +28,8 @@ use crate::activity::Activity;
 use crate::admission::Permit;
 use crate::context::Context;
 
+/// The prefixes in the description of a member.
+const SUMMARY_PREFIXES: usize = 20;
 const TICK: Duration = Duration::from_secs(1);
 const TICK_LEAD: Duration = Duration::from_millis(20);
 
@@ -115,7 +117,9 @@ pub(crate) async fn unary(
             }
             Payload::of(&response)
         }
+        Method::InspectPrefixes => Payload::of(&prefixes(context, usize::MAX).await?),
         _ => Payload::of(&InfoResponse {
+            prefixes: Some(prefixes(context, SUMMARY_PREFIXES).await?),
             time_ms: context.unix_ms(),
             is_auth_enabled: context.reader().auth().is_enabled(),
             has_root_without_password: context.reader().auth().has_root_without_password(),
@@ -127,6 +131,14 @@ pub(crate) async fn unary(
     payload
         .tie(permit.responses().try_reserve(payload.message_len()).ok_or(errors::NO_ANSWER_ROOM)?);
     Ok(payload)
+}
+
+/// Returns the usage of the `fullest` prefixes.
+async fn prefixes(context: &Context, fullest: usize) -> Result<PrefixesResponse, Status> {
+    let reader = context.reader().clone();
+    let mut report = context.workers.short.run(move || reader.prefixes()).await?;
+    report.prefixes.truncate(fullest);
+    Ok(report)
 }
 
 fn describe(inspection: &Inspection) -> InfoResponse {

@@ -280,22 +280,29 @@ pub(crate) async fn delete_range(
     request: DeleteRangeRequest,
 ) -> Result<Payload, Status> {
     validate::delete_range(&request)?;
-    if let Some(parts) = reserved::split_delete(&request)
-        && reserved::is_guarded(context)
-    {
-        return Box::pin(delete_parts(context, permit, request, parts)).await;
+    if reserved::is_wide(&request) {
+        return Box::pin(delete_wide(context, permit, request)).await;
     }
     propose_call(context, permit, log_request!(delete_range, request)).await
 }
 
-/// Deletes several ranges at once; the response is that of a single deletion.
-async fn delete_parts(
+/// Deletes the parts around the reserved keys at once; the response is that of a single deletion.
+async fn delete_wide(
     context: &Rc<Context>,
     permit: &Permit<'_>,
     whole: DeleteRangeRequest,
-    parts: [DeleteRangeRequest; 2],
 ) -> Result<Payload, Status> {
-    let success = parts.map(|part| op(request_op::Request::RequestDeleteRange(part))).into();
+    if context.reader().rules_version() == 0 {
+        // The first rule may have been set through another member.
+        context.read_index().await?;
+    }
+    let spared = reserved::spared(context);
+    let parts = reserved::split_delete(&whole, spared);
+    if parts.len() == 1 {
+        return propose_call(context, permit, log_request!(delete_range, whole)).await;
+    }
+    let success =
+        parts.into_iter().map(|part| op(request_op::Request::RequestDeleteRange(part))).collect();
     let txn = TxnRequest { success, ..TxnRequest::default() };
     let entry = Entry::new(context, Some(permit), request_of(txn))?;
     let (revision, reply) = entry.apply(context, Some(permit)).await?;
@@ -319,7 +326,7 @@ async fn delete_parts(
         let reply = Reply::DeleteRange { deleted, prev: Vec::new() };
         return Ok(encode::reply(&context.header(revision), &reply));
     };
-    let reader = context.reader().hiding(&reserved::KEYS);
+    let reader = context.reader().hiding(spared);
     let unread = reader.unread_deletion(whole, Reply::Unread { at, deleted });
     with_records(context, permit, revision, unread).await
 }

@@ -42,7 +42,7 @@ use crate::into_status::IntoStatus as _;
 use crate::records::record_of;
 use crate::requests::{compare_revision, log_request, op, prefix_end, prefix_of, request_of};
 use crate::watch::{self, Watches};
-use crate::write::{Entry, propose};
+use crate::write::{Entry, NoOutcome, propose};
 
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
@@ -207,7 +207,9 @@ async fn enter(
         Ok(outcome) => outcome,
         Err(failure) => {
             // A lease of its own takes the key with it, and refuses a transaction that is applied later.
-            if granted.is_none() && failure != Failure::Withdrawn {
+            if granted.is_none()
+                && matches!(failure, NoOutcome::Failed(it) if it != Failure::Withdrawn)
+            {
                 removals.start(remove_late(Rc::clone(&context), entry.id, key));
             }
             return Err(as_recipe_error(failure.into_status()));

@@ -24,7 +24,8 @@ fn class(method: Method, message: &Bytes) -> Class {
         | M::LeaseKeepAlive | M::LeaseTimeToLive | M::LeaseLeases | M::MemberList | M::StatusOf | M::StandbyStatus
         | M::AuthStatus | M::UserGet | M::UserList | M::RoleGet | M::RoleList
         | M::HealthCheck | M::HealthWatch | M::HealthList
-        | M::InspectUsage | M::InspectLoad | M::InspectRequests | M::InspectWatchers | M::InspectTimes | M::InspectInfo => Class::ByKeys,
+        | M::InspectUsage | M::InspectLoad | M::InspectRequests | M::InspectWatchers | M::InspectTimes | M::InspectInfo
+        | M::InspectPrefixes => Class::ByKeys,
         // Keys and leases.
         M::Put | M::DeleteRange | M::LeaseGrant | M::LeaseRevoke
         | M::Lock | M::Unlock | M::Campaign | M::Proclaim | M::Resign

@@ -504,7 +504,7 @@ impl OpenStream {
         let context = &self.watches.context;
         let mut reader = context.reader().clone();
         if v2_sight.is_hidden(context, permit).await? {
-            reader = reader.hiding(&reserved::KEYS);
+            reader = reader.hiding(reserved::KEYS);
         }
         let workers = context.workers.lists.shared_by(permit.client().lists());
         let pages = long::Pages::new(context, workers, Arc::clone(long), reader);

@@ -28,6 +28,7 @@ pub(super) struct Rights {
     lost: BTreeSet<StreamId>,
     /// The state for which all watchers were checked.
     checked: AuthStatus,
+    checked_rules: i64,
     has_suspended: bool,
 }
 
@@ -88,9 +89,13 @@ pub(super) fn end(watches: &Watches, stream: StreamId) {
     rights.lost.insert(stream);
 }
 
-/// Checks all watchers if users or roles have changed.
+/// Checks all watchers if users, roles or rules have changed.
 pub(super) fn recheck(watches: &Rc<Watches>) {
-    if watches.state.borrow().rights.checked != watches.context.reader().auth().status() {
+    let (state, reader) = (watches.state.borrow(), watches.context.reader());
+    let is_current = state.rights.checked == reader.auth().status()
+        && state.rights.checked_rules == reader.rules_version();
+    drop(state);
+    if !is_current {
         check_all(watches);
     }
 }
@@ -109,6 +114,7 @@ fn check_all(watches: &Rc<Watches>) {
     let mut state = watches.state.borrow_mut();
     let State { hub, rights, ready, reader, .. } = &mut *state;
     rights.checked = context.reader().auth().status();
+    rights.checked_rules = context.reader().rules_version();
     rights.has_suspended = false;
     for (&stream, subscribers) in &mut rights.streams {
         // A stream that is blocked in sending ends late. No grant may revive it meanwhile.

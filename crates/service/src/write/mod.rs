@@ -4,5 +4,7 @@
 mod propose;
 mod space;
 
-pub(crate) use propose::{Entry, as_applied, has_members_before_3_7, is_before_3_7, propose};
+pub(crate) use propose::{
+    Entry, NoOutcome, as_applied, has_members_before_3_7, is_before_3_7, propose,
+};
 pub(crate) use space::{check_space, clear_alarm, is_full, raise_alarm};

@@ -12,6 +12,7 @@ use rpc::fair_queue::{self, Cost};
 
 use crate::admission::access::ReadRight;
 use crate::admission::identity::author;
+use crate::admission::rules::PutKeys;
 use crate::admission::{Permit, Route, reserved};
 use crate::audit;
 use crate::context::Context;
@@ -56,6 +57,24 @@ pub(crate) fn as_applied(mut status: Status) -> Status {
     }
 }
 
+/// Why a request has no outcome.
+#[derive(Debug)]
+pub(crate) enum NoOutcome {
+    /// A limit has refused the request, which was never proposed.
+    Refused(Status),
+    /// After most failures the request may still be applied.
+    Failed(Failure),
+}
+
+impl IntoStatus for NoOutcome {
+    fn into_status(self) -> Status {
+        match self {
+            Self::Refused(status) => status,
+            Self::Failed(failure) => failure.into_status(),
+        }
+    }
+}
+
 /// A request that is ready for the log.
 #[derive(Debug)]
 pub(crate) struct Entry {
@@ -68,6 +87,7 @@ pub(crate) struct Entry {
     reads_v2: bool,
     /// Operations of its transaction.
     ops: u32,
+    put_keys: PutKeys,
     /// Keeps the records of the reply readable.
     _pin: Option<Pin>,
 }
@@ -130,11 +150,13 @@ impl Entry {
             // a forbidden range would be executed there, and refused elsewhere.
             ReadRight::to_execute(context, permit, txn)?.confirm(context)?;
         }
+        let put_keys = permit.map(|it| PutKeys::of(context, it, &request)).transpose()?;
+        let put_keys = put_keys.unwrap_or_default();
         let ops = request.txn.as_ref().map_or(0, ops);
         let mut data = Vec::with_capacity(bytes);
         request.encode_raw(&mut data);
         let pin = context.reader().pin_for_reply(&request);
-        Ok(Self { kind: kind(&request), id, data: data.into(), reads_v2, ops, _pin: pin })
+        Ok(Self { kind: kind(&request), id, data: data.into(), reads_v2, ops, put_keys, _pin: pin })
     }
 
     /// Waits until the entry is applied here. Returns the revision and the reply, which may lack records.
@@ -148,20 +170,27 @@ impl Entry {
         Ok((revision, result.map_err(IntoStatus::into_status)?))
     }
 
-    /// Waits for the outcome, whose reply may lack records. After most failures the request may still be applied.
+    /// Waits for the outcome, whose reply may lack records.
     ///
     /// A client's request waits for its turn in the log. The member's own requests, without a permit, do not.
     pub(crate) async fn outcome(
         &self,
         context: &Context,
         permit: Option<&Permit<'_>>,
-    ) -> Result<Outcome, Failure> {
+    ) -> Result<Outcome, NoOutcome> {
         let in_flight = InFlight::new(context, self.kind);
         let _open = permit.and_then(|permit| permit.caller().remote().open_write());
         let units = match permit {
             Some(permit) => {
                 match permit.take(context, &context.options.queues.log, self.cost()).await {
-                    Ok(units) => permit.begin_proposal(self.id).map(|()| Some(units)),
+                    Ok(units) => {
+                        // After the wait, or a full queue would all pass with the same usage.
+                        if let Err(status) = self.put_keys.check_limits(context, permit) {
+                            in_flight.end(Some(Failure::TooManyRequests));
+                            return Err(NoOutcome::Refused(status));
+                        }
+                        permit.begin_proposal(self.id).map(|()| Some(units))
+                    }
                     Err(fair_queue::Error::TooManyRequests) => Err(Failure::TooManyRequests),
                     Err(fair_queue::Error::TimedOut) => Err(Failure::TimedOut),
                 }
@@ -184,7 +213,7 @@ impl Entry {
             Err(failure) => Err(failure),
         };
         in_flight.end(proposed.as_ref().err().copied());
-        proposed
+        proposed.map_err(NoOutcome::Failed)
     }
 
     fn cost(&self) -> Cost {

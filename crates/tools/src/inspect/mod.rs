@@ -17,6 +17,7 @@ pub mod load;
 pub mod member_lists;
 pub mod metrics;
 pub mod name;
+pub mod prefixes;
 mod quota;
 pub mod rules;
 mod search;

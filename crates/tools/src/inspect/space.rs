@@ -9,6 +9,7 @@ use super::Problem;
 use super::cluster::{Cluster, Member, Survey};
 use super::health::is_quorate;
 use super::name::{Name, Revision};
+use super::prefixes::Prefix;
 use super::rules::QUOTA_WARNING;
 use crate::offer;
 
@@ -32,6 +33,8 @@ pub struct Space {
     pub compaction: Option<String>,
     pub largest: Vec<Row>,
     pub most_rewritten: Vec<Row>,
+    /// The prefixes here that rules cover, the fullest first.
+    pub limited: Vec<Prefix>,
 }
 
 #[derive(Debug, Serialize)]
@@ -65,6 +68,48 @@ impl Cluster {
         depth: u32,
         keys_read: &Cell<u64>,
     ) -> Result<Space, Problem> {
+        let request = UsageRequest { prefix: prefix.0.clone(), depth, ..Default::default() };
+        let (member, response) = match self.usage(request.clone(), keys_read).await {
+            Err(why) if !prefix.0.is_empty() => {
+                Box::pin(self.own_usage(request, keys_read, why)).await?
+            }
+            measured => measured?,
+        };
+        let mut space = Space::new(member, response);
+        if prefix.0.is_empty() && space.needs_compaction(&*self.recent().await?) {
+            space.compaction = Some(offer::ctl(&compaction(space.revision.0), &[]));
+        }
+        Ok(space)
+    }
+
+    /// Measures for a user who may read the prefix, but may not inspect the members. That is `why`
+    /// the usual way has failed, unless no member can measure.
+    async fn own_usage(
+        &self,
+        request: UsageRequest,
+        keys_read: &Cell<u64>,
+        why: Problem,
+    ) -> Result<(String, pb::UsageResponse), Problem> {
+        let survey = self.recent().await;
+        if survey.is_ok_and(|survey| survey.up().any(|(_, reading)| reading.info.is_ok())) {
+            return Err(why);
+        }
+        let Ok((client, _)) = self.data().await else { return Err(why) };
+        match client.inspect_usage(request, 2 * self.timeout(), |keys| keys_read.set(keys)).await {
+            Ok(response) => Ok(("a member".to_owned(), response)),
+            Err(error) if error.is_permission_denied() => Err(Problem(
+                "this needs the role root, or the permission to read the whole prefix".to_owned(),
+            )),
+            Err(_) => Err(why),
+        }
+    }
+
+    /// Returns the name of the member that has measured, and its response.
+    pub(super) async fn usage(
+        &self,
+        request: UsageRequest,
+        keys_read: &Cell<u64>,
+    ) -> Result<(String, pb::UsageResponse), Problem> {
         let survey = self.recent().await?;
         let committed =
             survey.up().map(|(_, reading)| reading.status.raft_index).max().unwrap_or_default();
@@ -78,10 +123,18 @@ impl Cluster {
                 )
             })
         });
+        if !request.pattern.is_empty() {
+            // A member that knows no rules would ignore the pattern.
+            members.retain(|it| {
+                it.reading
+                    .as_ref()
+                    .is_ok_and(|it| it.info.as_ref().is_ok_and(|it| it.prefixes.is_some()))
+            });
+        }
         let mut causes = Vec::new();
         for member in members {
             keys_read.set(0);
-            let request = UsageRequest { prefix: prefix.0.clone(), depth };
+            let request = request.clone();
             let asked = async {
                 Ok(self
                     .inspected(member)
@@ -90,13 +143,7 @@ impl Cluster {
                     .await?)
             };
             match Box::pin(asked).await {
-                Ok(response) => {
-                    let mut space = Space::new(member.name(), response);
-                    if prefix.0.is_empty() && space.needs_compaction(&survey) {
-                        space.compaction = Some(offer::ctl(&compaction(space.revision.0), &[]));
-                    }
-                    return Ok(space);
-                }
+                Ok(response) => return Ok((member.name(), response)),
                 Err(Problem(why)) => causes.push(format!("{}: {why}", member.name())),
             }
         }
@@ -141,6 +188,7 @@ impl Space {
             compaction: None,
             largest,
             most_rewritten,
+            limited: response.prefixes.into_iter().map(Prefix::new).collect(),
         }
     }
 }

@@ -19,6 +19,7 @@ const LAYERS: [Crate; 8] = [
                 "nesting",
                 "request_kind",
                 "revision",
+                "rules",
                 "slice",
                 "stats",
                 "wire",

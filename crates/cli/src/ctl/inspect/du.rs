@@ -6,6 +6,7 @@ use tools::command::{self, Command, Flag, Invocation, run};
 use tools::exit::Failure;
 use tools::inspect::cluster::Cluster;
 use tools::inspect::name::Name;
+use tools::inspect::prefixes::table;
 use tools::inspect::space::{Kind, Row, Space};
 use tools::printer::si_bytes;
 use tools::progress::showing;
@@ -21,6 +22,9 @@ const KEYS: Flag = Flag::with(
     "5",
     "How many of the largest and the most rewritten keys to show, up to 20",
 );
+
+/// So many of the fullest limited prefixes are shown.
+const LIMITED_MAX: usize = 10;
 
 pub(crate) const DU: Command = command(
     "du [prefix]",
@@ -81,6 +85,11 @@ fn text(space: &Space, keys: usize) -> String {
             [">TOTAL", ">SHARE", ">KEYS", ">LIVE", ">OLD REVISIONS", ">HISTORY", "PREFIX"],
             rows,
         ),
+        if space.limited.is_empty() {
+            String::new()
+        } else {
+            table(space.limited.iter().take(LIMITED_MAX))
+        },
         top("LARGEST KEYS", &space.largest),
         top("MOST REWRITTEN KEYS", &space.most_rewritten),
         format!("Measured on {} at revision {}.{caveat}", space.member, space.revision.0),

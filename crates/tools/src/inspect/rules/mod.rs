@@ -11,6 +11,7 @@ mod settings;
 mod sites;
 mod speed;
 mod split;
+mod tenants;
 mod unchecked;
 
 use serde::Serialize;
@@ -97,6 +98,9 @@ const CLUSTER_RULES: &[Rule] = &[
     sites::learner_limit,
     data::history,
     data::no_compaction,
+    tenants::full_prefix,
+    tenants::suspended,
+    tenants::not_enforced,
     quorum::leader_changes,
     backup::stale,
     backup::window,

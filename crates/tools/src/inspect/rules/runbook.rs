@@ -16,6 +16,7 @@ impl Runbook {
     pub(super) const DAMAGED_DATA: Self = Self("docs/runbooks/damaged-data.md");
     pub(super) const EXPIRED_CERTIFICATE: Self = Self("docs/runbooks/expired-certificate.md");
     pub(super) const FULL_DISK: Self = Self("docs/runbooks/full-disk.md");
+    pub(super) const FULL_PREFIX: Self = Self("docs/runbooks/full-prefix.md");
     pub(super) const LEADER_CHANGES: Self = Self("docs/runbooks/leader-changes.md");
     pub(super) const LOST_DISK: Self = Self("docs/runbooks/lost-disk.md");
     pub(super) const LOST_REGION: Self = Self("docs/runbooks/lost-region.md");
