@@ -18,12 +18,15 @@ mod lock;
 mod make_mirror;
 mod member;
 mod move_leader;
+mod prefix;
+mod prune;
 mod put;
 mod race;
 mod revert;
 mod role;
 mod snapshot;
 mod standby;
+mod suspend;
 mod transfer;
 mod txn;
 mod user;
@@ -89,6 +92,7 @@ pub(crate) static ROOT: Command = Command {
         member::MEMBER,
         move_leader::MOVE_LEADER,
         utility::OPTIONS,
+        prefix::PREFIX,
         put::PUT,
         revert::REVERT,
         role::ROLE,

@@ -30,6 +30,7 @@ pub(super) const LEASE: Command = Command {
         )
         .flags(&[ONCE]),
         Command::leaf("list", "List all active leases", run!(list)),
+        super::prune::PRUNE,
         Command::leaf("revoke <leaseID>", "Revokes leases", run!(revoke)),
         Command::leaf(
             "timetolive <leaseID> [options]",

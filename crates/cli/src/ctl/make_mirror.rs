@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::{Client, Error, Watcher};
+use machine::rules::is_rule;
 use proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
     request_op,
@@ -209,7 +210,7 @@ impl Mirror {
             };
             let page = self.source.range(page).await?;
             let last = page.kvs.last().map(|kv| [&kv.key[..], b"\0"].concat());
-            for kv in page.kvs {
+            for kv in page.kvs.into_iter().filter(|kv| !is_rule(&kv.key)) {
                 let key = self.prefixes.moved(&kv.key);
                 let put = PutRequest { key, value: kv.value, ..PutRequest::default() };
                 self.destination.put(put).await?;
@@ -245,6 +246,9 @@ impl Mirror {
             for event in response.events {
                 let kind = event.r#type();
                 let kv = event.kv.unwrap_or_default();
+                if is_rule(&kv.key) {
+                    continue;
+                }
                 if last != 0 && kv.mod_revision > last || ops.len() == self.ops_max.max(1) {
                     self.commit(std::mem::take(&mut ops)).await?;
                 }

@@ -51,11 +51,13 @@ pub(super) const USER: Command = Command {
             run!(change_password),
         )
         .flags(&[INTERACTIVE_CHANGE]),
+        super::suspend::RESUME,
         Command::leaf(
             "revoke-role <user name> <role name>",
             "Revokes a role from a user",
             run!(revoke_role),
         ),
+        super::suspend::SUSPEND,
     ],
     ..Command::NONE
 };

@@ -18,6 +18,7 @@ mod report;
 pub(crate) mod restore;
 mod running;
 mod salvage;
+pub(crate) mod snapshot_keys;
 pub(crate) mod status;
 mod v2;
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::Client;
+use machine::rules::is_rule;
 use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
 use rpc::api::V2_PREFIX;
@@ -31,7 +32,7 @@ impl Remote {
         self.client.with_timeout(self.timeout)
     }
 
-    /// Calls `visit` with each key in order, and with its name below the prefix.
+    /// Calls `visit` with each key in order, and with its name below the prefix. Skips rules.
     pub async fn scan(
         &mut self,
         doing: &'static str,
@@ -46,7 +47,7 @@ impl Remote {
         });
         let (mut progress, mut done) = (steps(), 0);
         while let Some(page) = pages.next(&self.client()).await.map_err(explained)? {
-            for found in &page {
+            for found in page.iter().filter(|found| !is_rule(&found.key)) {
                 visit(found.key.strip_prefix(&self.prefix[..]).unwrap_or(&found.key), found)?;
             }
             done += page.len() as u64;
@@ -124,11 +125,12 @@ impl Plan {
         deletes: bool,
     ) -> Result<Self, Failure> {
         entries.place_below(&remote.prefix);
-        let is_invalid = |name: &[u8]| name.is_empty() || name.starts_with(V2_PREFIX);
+        let is_invalid =
+            |name: &[u8]| name.is_empty() || name.starts_with(V2_PREFIX) || is_rule(name);
         if remote.prefix.is_empty() && entries.all.iter().any(|entry| is_invalid(&entry.name)) {
             return Err(Failure::new(
                 ERROR,
-                "the file has an empty name, or one of the v2 API; give a prefix",
+                "the file has an empty name, or one of the v2 API or of a rule; give a prefix",
             ));
         }
         let (mut changes, mut next) = (Vec::new(), 0);

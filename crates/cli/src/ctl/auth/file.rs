@@ -6,11 +6,13 @@ use std::path::Path;
 
 use bytes::Bytes;
 use client::prefix_end;
+use machine::rules::{Limits, Pattern};
 use proto::authpb::permission::Type;
 use tools::transfer::{self, Format, Options, at_line};
 
 use super::ROOT;
 use super::state::{Keys, OPEN, State, TEMPORARY, allow};
+use crate::ctl::prefix::stored::{parse_bytes, parse_keys};
 
 /// Joins nested names. A user's name may have slashes, but no text has this byte.
 const SEPARATOR: u8 = 0xff;
@@ -19,6 +21,7 @@ const PERMISSION: &str = "a role is a list of permissions, each with `access` (r
                           readwrite) and one of `prefix`, `key`, `from` (and `to`), or `keys: all`";
 const USER: &str = "a user has a list `roles`, and one of `password`, `password-file`, \
                     `password-env`, or `no-password: true`";
+const LIMITS: &str = "`limits` maps each pattern to its `bytes` and `keys`";
 
 #[derive(Default)]
 pub(super) struct File {
@@ -27,6 +30,8 @@ pub(super) struct File {
     pub(super) logins: BTreeMap<String, Login>,
     /// A line that gives each role to a user.
     pub(super) role_lines: BTreeMap<String, usize>,
+    /// A file without this section leaves the cluster's limits alone, also with `--delete`.
+    pub(super) limits: Option<BTreeMap<Pattern, Limits>>,
 }
 
 pub(super) enum Login {
@@ -83,7 +88,15 @@ impl File {
                     let added = file.add_to_user(user, &words[2..], value, entry.line, path);
                     added.map_err(|cause| refused(&cause))?;
                 }
-                _ => return Err(refused("expected the mappings `roles` and `users` at the top")),
+                ["limits", ..] => {
+                    file.add_limit(&words[1..], &String::from_utf8_lossy(&value))
+                        .map_err(|cause| refused(&cause))?;
+                }
+                _ => {
+                    return Err(refused(
+                        "expected the mappings `roles`, `users` and `limits` at the top",
+                    ));
+                }
             }
         }
         for ([role, _item], fields) in permissions {
@@ -95,6 +108,22 @@ impl File {
             return Err(io::Error::other("the user root needs `roles: [root]`"));
         }
         Ok(file)
+    }
+
+    fn add_limit(&mut self, words: &[&str], value: &str) -> Result<(), String> {
+        let all = self.limits.get_or_insert_default();
+        let Some((pattern, field)) = words.split_first() else {
+            return if value.is_empty() { Ok(()) } else { Err(LIMITS.to_owned()) };
+        };
+        let pattern = Pattern::parse(pattern.as_bytes()).map_err(|bad| bad.to_string())?;
+        let limits = all.entry(pattern).or_default();
+        match field {
+            [] if value.is_empty() => {}
+            ["bytes"] => limits.bytes = parse_bytes(value)?,
+            ["keys"] => limits.keys = parse_keys(value)?,
+            _ => return Err(LIMITS.to_owned()),
+        }
+        Ok(())
     }
 
     fn add_to_user(

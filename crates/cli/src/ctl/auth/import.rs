@@ -14,9 +14,11 @@ use tools::wording::{counted, is_json, shell_word};
 
 use super::ROOT;
 use super::file::{File, Login};
+use super::limits::LimitPlan;
 use super::remote::{LoginResult, Remote, Status, TRIAL};
 use super::state::{State, TEMPORARY};
 use super::steps::{Step, Steps};
+use crate::ctl::prefix::FORCE;
 use crate::ctl::transfer::{APPLY, DELETE_MOST};
 
 const DELETE: Flag =
@@ -35,17 +37,21 @@ const SET_PASSWORDS: Flag = Flag::switch(
 
 pub(super) const IMPORT: Command = Command {
     is_exact: true,
-    ..Command::leaf("import <path>", "Sets users and roles from a YAML or JSON file", run!(import))
-        .example(
-            "  etcdctl auth import users.yaml --delete --apply
+    ..Command::leaf(
+        "import <path>",
+        "Sets users, roles and limits from a YAML or JSON file",
+        run!(import),
+    )
+    .example(
+        "  etcdctl auth import users.yaml --delete --apply
 
   roles:
     app:
       - {access: readwrite, prefix: /app/}
   users:
     app: {roles: [app], password-env: APP_PASSWORD}",
-        )
-        .flags(&[APPLY, DELETE, DELETE_MOST, REV, SET_PASSWORDS])
+    )
+    .flags(&[APPLY, DELETE, DELETE_MOST, FORCE, REV, SET_PASSWORDS])
 };
 
 #[derive(Default, Serialize)]
@@ -66,6 +72,7 @@ struct Plan {
     current: State,
     target: State,
     steps: Steps,
+    limits: Option<LimitPlan>,
     report: Report,
 }
 
@@ -85,6 +92,7 @@ async fn import(invocation: Invocation) -> Result<(), Failure> {
     plan.check(values)?;
     plan.compare_passwords(values.bool(&SET_PASSWORDS)).await?;
     plan.report.changes = plan.steps.changes().iter().map(ToString::to_string).collect();
+    Box::pin(plan.compare_limits(&invocation)).await?;
     if !is_json {
         print(&plan.report.text())?;
     }
@@ -118,7 +126,7 @@ impl Plan {
             Steps::between(&target, &exact).changes().iter().map(ToString::to_string).collect();
         let report = Report { auth_revision: status.revision, extra, ..Report::default() };
         let steps = Steps::between(&current, &target);
-        Ok(Self { remote, file, status, current, target, steps, report })
+        Ok(Self { remote, file, status, current, target, steps, limits: None, report })
     }
 
     fn check(&mut self, values: &Values) -> Result<(), Failure> {
@@ -155,6 +163,24 @@ impl Plan {
             }
             self.report.notes.push(why.to_owned());
         }
+        Ok(())
+    }
+
+    async fn compare_limits(&mut self, invocation: &Invocation) -> Result<(), Failure> {
+        let Some(wanted) = self.file.limits.take() else { return Ok(()) };
+        let values = &invocation.values;
+        let limits = LimitPlan::new(invocation, wanted, values.bool(&DELETE)).await?;
+        self.report.changes.extend(limits.changes.iter().map(ToString::to_string));
+        self.report.extra.extend(limits.extra.iter().map(ToString::to_string));
+        self.report.notes.extend_from_slice(&limits.preview.notes);
+        if let Some(refused) = limits.preview.refused.as_ref().filter(|_| !values.bool(&FORCE)) {
+            let why = format!("{refused}Raise the limit, or confirm with --force");
+            if values.bool(&APPLY) {
+                return Err(refusal(&why));
+            }
+            self.report.notes.push(why);
+        }
+        self.limits = Some(limits);
         Ok(())
     }
 
@@ -219,6 +245,10 @@ impl Plan {
         if self.remote.status().await?.revision != self.status.revision {
             return Err(refusal(CONCURRENT));
         }
+        // First, so that no new user writes without its limit.
+        if let Some(limits) = &self.limits {
+            limits.write().await?;
+        }
         let mut interruption = Interruption::catch()?;
         let steps = self.steps.all();
         for (done, &step) in steps.iter().enumerate() {
@@ -254,7 +284,7 @@ impl Plan {
         if path == STANDARD {
             return format!("Nothing was written. Repeat with {}.\n", words.join(" "));
         }
-        for flag in [DELETE, SET_PASSWORDS].iter().filter(|flag| values.bool(flag)) {
+        for flag in [DELETE, FORCE, SET_PASSWORDS].iter().filter(|flag| values.bool(flag)) {
             words.push(format!("--{}", flag.name));
         }
         let command = offer::ctl(&format!("auth import {}", words.join(" ")), &[shell_word(path)]);

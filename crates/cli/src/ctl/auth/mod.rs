@@ -2,6 +2,7 @@
 
 mod file;
 mod import;
+mod limits;
 mod remote;
 mod state;
 mod steps;

@@ -43,6 +43,12 @@ pub(super) fn is_of_namespace(pair: &KeyValue, namespace: &str) -> bool {
     }
 }
 
+/// Returns whether a key belongs to a running process: it has a lease, or is a `Lease` object. Such a
+/// key may be a lock, whose deletion makes a second holder, and whose return blocks the next one.
+pub(super) fn is_held(pair: &KeyValue) -> bool {
+    pair.lease != 0 || kind(&inflated(&pair.value)).is_some_and(|kind| kind == "Lease")
+}
+
 fn is_terminating_namespace(pair: &KeyValue) -> bool {
     kind(&inflated(&pair.value)).is_some_and(|kind| kind == "Namespace")
         && Lifecycle::of(&pair.key, &pair.value).is_some_and(|it| it.is_terminating == Some(true))

@@ -1,9 +1,10 @@
 //! `revert`: brings keys back as they were, while the cluster serves. It uses only etcd's API.
 //!
-//! It never deletes, and writes a key only if that has not changed since it was read. So it can be repeated, but it is not
-//! atomic.
+//! It deletes only with `--exact`, and changes a key only if that has not changed since it was read.
+//! So it can be repeated, but it is not atomic.
 
 mod kubernetes;
+mod newer;
 mod report;
 mod source;
 mod writer;
@@ -12,13 +13,15 @@ use std::cell::Cell;
 
 use backup::Target;
 use proto::etcdserverpb::RangeRequest;
+use rpc::api::errors::FULL_PREFIX;
 use tools::backup_flags::{self, CHAIN, HISTORY, KEY_FILE, TO_REVISION, TO_TIME};
-use tools::command::{Command, Flag, Invocation, run};
+use tools::command::{Command, Flag, Invocation, Values, run};
 use tools::exit::{ERROR, Failure};
 use tools::go::quote;
 use tools::inspect::cluster::Cluster;
 use tools::inspect::name::Name;
 use tools::offer;
+use tools::progress::while_waiting;
 use tools::session::complain;
 use tools::session::context::Context;
 use tools::session::range::range;
@@ -26,6 +29,7 @@ use tools::wording::{is_json, shell_word, time};
 
 use super::KEY_VALUE;
 use super::get::{BOTH, TOO_MANY};
+use newer::OldKeys;
 use report::Report;
 use source::Source;
 use writer::Writer;
@@ -36,6 +40,11 @@ const BACKUP_URL: Flag = Flag::text(
     "backup-url",
     "The backup to read if the revision is compacted, or the members do not know the time",
 );
+const EXACT: Flag = Flag::switch(
+    "exact",
+    "Also reset changed keys and delete newer ones, except keys with a lease",
+);
+const SNAPSHOT: Flag = Flag::text("snapshot", "Take the keys from this snapshot file");
 const FROM_KEY: Flag =
     Flag::switch("from-key", "Revert keys that are greater than or equal to the given key");
 const LIST: Flag = Flag::switch("list", "Name all keys, not only the first ten of each kind");
@@ -63,7 +72,8 @@ pub(super) const REVERT: Command = Command {
     .long(
         "Brings back deleted or changed keys from the cluster's history or a backup, as they were\n\
          at --to-revision or --to-time. Without --apply, only shows what would be written.\n\
-         Existing keys keep their values unless you add --overwrite.\n",
+         Existing keys keep their values unless you add --overwrite, and newer keys stay unless\n\
+         you add --exact.\n",
     )
     .flags(&[
         APPLY,
@@ -71,6 +81,7 @@ pub(super) const REVERT: Command = Command {
         BACKUP_URL,
         CHAIN,
         CONTROLLERS_STOPPED,
+        EXACT,
         FORCE,
         FROM_KEY,
         HISTORY,
@@ -78,6 +89,7 @@ pub(super) const REVERT: Command = Command {
         LIST,
         OVERWRITE,
         PREFIX,
+        SNAPSHOT,
         TO_REVISION,
         TO_TIME,
     ])
@@ -86,13 +98,8 @@ pub(super) const REVERT: Command = Command {
 async fn run(invocation: Invocation) -> Result<(), Failure> {
     let values = &invocation.values;
     let (keys, target) = (keys(&invocation)?, backup_flags::target(values)?);
-    if target == Target::Latest {
-        return Err(Failure::bad_arguments("revert needs --to-revision or --to-time"));
-    }
     let has_backup = !values.text(&BACKUP_URL).is_empty();
-    if !has_backup && backup_flags::scope(values)?.is_some() {
-        return Err(Failure::bad_arguments("--history and --chain need --backup-url"));
-    }
+    check_source(values, target)?;
     let members = Cluster::of(Context::new(&invocation)?);
     let context = &members.context;
     let is_json = is_json(context.printer.format)?;
@@ -103,15 +110,20 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         }
         target => target,
     };
-    let (mut source, cluster) =
-        (Source::new(values, keys, target), (&client, context.command_timeout));
-    if !values.bool(&APPLY) || !values.bool(&FORCE) {
+    let mut source = Source::new(values, keys.clone(), target)?;
+    let (cluster, mut old) = ((&client, context.command_timeout), OldKeys::default());
+    if !values.bool(&APPLY) || !values.bool(&FORCE) || values.bool(&EXACT) {
         // Before anything is written: a part of the objects would do more harm than none.
         let mut report = Report::new(false, values.bool(&LIST));
-        source.read(&mut Writer::new(cluster, values, &mut report, &done)).await?;
+        let mut writer = Writer::new(cluster, values, &mut report, &done, &mut old);
+        source.read(&mut writer).await?;
+        if !values.bool(&APPLY) {
+            visit_newer(&mut writer, &keys).await?;
+        }
         let objects = &mut report.objects;
-        let is_safe = objects.obstacle().is_none()
-            && (!objects.need_stopped_controllers() || values.bool(&CONTROLLERS_STOPPED));
+        let is_safe = values.bool(&FORCE)
+            || objects.obstacle().is_none()
+                && (!objects.need_stopped_controllers() || values.bool(&CONTROLLERS_STOPPED));
         if !values.bool(&APPLY) || !is_safe {
             if backup_flags::scope(values)?.is_none() {
                 objects.find_beginning(&client.with_timeout(context.command_timeout)).await;
@@ -124,12 +136,64 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
     }
     done.set(0);
     let mut report = Report::new(true, values.bool(&LIST));
-    let reverted = source.read(&mut Writer::new(cluster, values, &mut report, &done)).await;
+    let mut writer = Writer::new(cluster, values, &mut report, &done, &mut old);
+    let reverted = Box::pin(write(&mut source, &mut writer, &keys)).await.map_err(with_remedy);
     // After a failure, too, the user has to learn what was written.
-    if reverted.is_ok() || done.get() > 0 {
+    if reverted.is_ok() || done.get() > 0 || report.has_writes() {
         report.print(is_json)?;
     }
     reverted.and_then(|()| report.result())
+}
+
+fn check_source(values: &Values, target: Target) -> Result<(), Failure> {
+    let has_backup = !values.text(&BACKUP_URL).is_empty();
+    let mistake = match (values.is_set(SNAPSHOT.name), target) {
+        _ if !has_backup && backup_flags::scope(values)?.is_some() => {
+            "--history and --chain need --backup-url"
+        }
+        (true, _) if has_backup => "give --snapshot or --backup-url, not both",
+        (true, Target::Time(_)) => {
+            "a snapshot has no times; give --to-revision, or nothing for its last revision"
+        }
+        (false, Target::Latest) => "revert needs --to-revision or --to-time",
+        _ => return Ok(()),
+    };
+    Err(Failure::bad_arguments(mistake))
+}
+
+async fn write(
+    source: &mut Source<'_>,
+    writer: &mut Writer<'_>,
+    keys: &RangeRequest,
+) -> Result<(), Failure> {
+    if !writer.is_exact {
+        source.read(writer).await?;
+        return visit_newer(writer, keys).await;
+    }
+    // Deletions come first: a newer key may hold an address or a name that an old one needs, and
+    // may count against a limit.
+    visit_newer(writer, keys).await?;
+    source.read(writer).await?;
+    if !writer.old.is_empty() {
+        while_waiting("comparing the result", writer.verify(keys)).await?;
+    }
+    Ok(())
+}
+
+/// Without any old key, the revision or the source is probably wrong, and nothing is deleted.
+async fn visit_newer(writer: &mut Writer<'_>, keys: &RangeRequest) -> Result<(), Failure> {
+    if !writer.old.is_empty() {
+        while_waiting("looking for newer keys", Box::pin(writer.visit_newer(keys))).await?;
+    }
+    Ok(())
+}
+
+fn with_remedy(failure: Failure) -> Failure {
+    let remedy = "raise the limit with `prefix limit`, and repeat the command. A compaction would \
+                  remove the history that it needs";
+    let explained =
+        |text: String| if text.contains(FULL_PREFIX) { format!("{text}; {remedy}") } else { text };
+    Failure { message: failure.message.map(explained), ..failure }
 }
 
 /// Returns the last revision that the members have noted by `time_ms`.
@@ -164,12 +228,13 @@ fn next_command(invocation: &Invocation, target: Target, report: &Report) -> Opt
     if objects.doomed.is_none() && objects.need_stopped_controllers() {
         words.push(format!("--{}", CONTROLLERS_STOPPED.name));
     }
-    for flag in [PREFIX, FROM_KEY, OVERWRITE].iter().filter(|flag| values.bool(flag)) {
+    for flag in [PREFIX, FROM_KEY, OVERWRITE, EXACT].iter().filter(|flag| values.bool(flag)) {
         words.push(format!("--{}", flag.name));
     }
     for name in [
         NAMESPACE.name,
         BACKUP_URL.name,
+        SNAPSHOT.name,
         KEY_FILE.name,
         HISTORY.name,
         CHAIN.name,

@@ -23,10 +23,14 @@ pub(super) enum Outcome {
     ChangedMeanwhile,
     TooLarge,
     V2,
+    Deleted,
+    Newer,
+    Held,
+    Unequal,
 }
 
 /// By [`Outcome`]: its name in JSON, its verb without and with `--apply`, and the reason.
-const WORDS: [(&str, [&str; 2], &str); 8] = [
+const WORDS: [(&str, [&str; 2], &str); 12] = [
     ("created", ["would create", "created"], ""),
     ("reset", ["would reset", "reset"], ""),
     ("unchanged", ["found", "found"], " unchanged"),
@@ -35,6 +39,10 @@ const WORDS: [(&str, [&str; 2], &str); 8] = [
     ("changedMeanwhile", SKIP, " that another client has changed meanwhile"),
     ("tooLarge", SKIP, " too large for one request"),
     ("v2", SKIP, " of the v2 API"),
+    ("deleted", ["would delete", "deleted"], ""),
+    ("newer", ["would leave", "left"], " created later, which --exact deletes"),
+    ("held", ["would leave", "left"], " with a lease, now or then, as locks have"),
+    ("unequal", ["found", "found"], " still different afterwards"),
 ];
 const SKIP: [&str; 2] = ["would skip", "skipped"];
 
@@ -44,6 +52,12 @@ pub(super) struct Report {
     pub(super) revision: i64,
     /// Where the keys come from, unless it is the cluster's history, and the time before which it has all writes.
     pub(super) chain: Option<(ChainName, Time)>,
+    /// The snapshot file that they come from.
+    pub(super) snapshot: Option<String>,
+    /// Whether any selected key existed at the revision.
+    pub(super) has_old_keys: bool,
+    /// The revision at which the result of `--exact` was compared.
+    pub(super) compared_at: Option<i64>,
     pub(super) objects: Objects,
     /// The command that follows a dry run.
     pub(super) next: Option<String>,
@@ -68,9 +82,11 @@ impl Report {
 
     pub(super) fn result(&self) -> Result<(), Failure> {
         match self.count(Outcome::TooLarge) {
-            0 if self.keys.iter().all(|(count, _)| *count == 0) => {
-                Err(Failure::new(ERROR, "found nothing to bring back"))
-            }
+            0 if !self.has_old_keys => Err(Failure::new(ERROR, "found nothing to bring back")),
+            0 if self.count(Outcome::Unequal) > 0 => Err(Failure::new(
+                ERROR,
+                "clients have changed keys meanwhile; stop them if that is not wanted, and repeat the command",
+            )),
             0 => Ok(()),
             _ => Err(Failure::new(
                 ERROR,
@@ -84,11 +100,15 @@ impl Report {
     }
 
     pub(super) fn has_writes(&self) -> bool {
-        self.count(Outcome::Created) + self.count(Outcome::Reset) > 0
+        self.count(Outcome::Created) + self.count(Outcome::Reset) + self.count(Outcome::Deleted) > 0
     }
 
     fn count(&self, outcome: Outcome) -> u64 {
         self.keys[outcome as usize].0
+    }
+
+    fn equal_at(&self) -> Option<i64> {
+        self.compared_at.filter(|_| self.count(Outcome::Unequal) == 0)
     }
 
     fn json(&self) -> Value {
@@ -96,6 +116,7 @@ impl Report {
             self.chain.map(|(chain, time)| (chain.to_string(), time.to_string())).unzip();
         let advice = self.objects.advice(self.is_applied);
         let mut report = json!({ "applied": self.is_applied, "revision": self.revision, "chain": chain, "confirmed": confirmed, "advice": advice, "next": self.next });
+        report["equalAt"] = json!(self.equal_at());
         for ((name, ..), (count, named)) in WORDS.iter().zip(&self.keys) {
             let keys: Value = named.iter().map(|key| BASE64_STANDARD.encode(key)).collect();
             report[name] = json!({ "count": count, "keys": keys });
@@ -104,10 +125,11 @@ impl Report {
     }
 
     fn lines(&self) -> Vec<String> {
-        let source = self.chain.map_or_else(
-            || "the cluster's history".to_owned(),
-            |(chain, _)| format!("chain {chain}"),
-        );
+        let source = match (self.chain, &self.snapshot) {
+            (Some((chain, _)), _) => format!("chain {chain}"),
+            (None, Some(path)) => format!("the snapshot {}", quote(path.as_bytes())),
+            (None, None) => "the cluster's history".to_owned(),
+        };
         let mut lines = vec![format!("revision {}, from {source}", self.revision)];
         for ((_, verbs, reason), (count, named)) in
             WORDS.iter().zip(&self.keys).filter(|(_, (count, _))| *count > 0)
@@ -123,11 +145,12 @@ impl Report {
                 lines.push(format!("  and {} more, which --list names", grouped(more)));
             }
         }
-        if lines.len() == 1 {
+        if !self.has_old_keys {
             lines.push(
                 "no such key existed then. A path needs --prefix, and data from before a restore or a loss of all members needs --history or --chain".to_owned(),
             );
         }
+        lines.extend(self.equal_at().map(|revision| format!("equal at revision {revision}")));
         if let Some((_, confirmed @ Time(1..))) = self.chain {
             lines.push(format!("That revision has at least all writes before {confirmed}."));
         }

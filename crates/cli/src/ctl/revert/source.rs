@@ -1,4 +1,5 @@
-//! Reads the old versions of keys: from the cluster's history, and from the backup where that is compacted.
+//! Reads the old versions of keys: from the cluster's history, and from the backup where that is compacted,
+//! or from a snapshot file.
 
 use backup::{Backup, Rebuilt, Scope, Target};
 use bytes::Bytes;
@@ -14,8 +15,9 @@ use tools::wording::counted;
 use tracing::instrument::WithSubscriber as _;
 use tracing::subscriber::NoSubscriber;
 
-use super::BACKUP_URL;
 use super::writer::Writer;
+use super::{BACKUP_URL, SNAPSHOT};
+use crate::utl::snapshot_keys::SnapshotKeys;
 
 pub(super) struct Source<'a> {
     values: &'a Values,
@@ -23,17 +25,38 @@ pub(super) struct Source<'a> {
     target: Target,
     /// Is kept for a second pass.
     rebuilt: Option<Rebuilt>,
+    snapshot: Option<SnapshotKeys>,
 }
 
 impl<'a> Source<'a> {
-    pub(super) fn new(values: &'a Values, keys: RangeRequest, target: Target) -> Self {
-        Self { values, keys, target, rebuilt: None }
+    pub(super) fn new(
+        values: &'a Values,
+        keys: RangeRequest,
+        target: Target,
+    ) -> Result<Self, Failure> {
+        let revision = if let Target::Revision(revision) = target { revision } else { 0 };
+        let open = |path: &str| {
+            SnapshotKeys::open(path.as_ref(), &RangeRequest { revision, ..keys.clone() })
+        };
+        let snapshot = values.given(SNAPSHOT.name).map(open).transpose()?;
+        Ok(Self { values, keys, target, rebuilt: None, snapshot })
     }
 
     /// Passes all old versions to `writer`.
     pub(super) async fn read(&mut self, writer: &mut Writer<'_>) -> Result<(), Failure> {
         let (done, mut left) = (writer.done, self.keys.clone());
         let status = || format!("compared {}", counted(done.get(), "key"));
+        if let Some(snapshot) = &self.snapshot {
+            writer.report.revision = snapshot.revision;
+            writer.report.snapshot = Some(self.values.text(&SNAPSHOT).to_owned());
+            let written = async {
+                for old in snapshot.records() {
+                    writer.add(old?).await?;
+                }
+                Ok(writer.flush().await?)
+            };
+            return showing(status, Box::pin(written)).await;
+        }
         // What the user has chosen may be another history, whose revisions mean other data.
         if let (Target::Revision(revision), None) = (self.target, backup_flags::scope(self.values)?)
         {

@@ -6,16 +6,20 @@ use std::time::Duration;
 
 use client::{Client, Code, Error};
 use futures_util::future::try_join_all;
+use machine::rules::is_rule;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use proto::etcdserverpb::{
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
 use proto::mvccpb::KeyValue;
 use tools::command::Values;
 use tools::inspect::kubernetes::Lifecycle;
 
-use super::kubernetes::is_of_namespace;
+use super::kubernetes::{is_held, is_of_namespace};
+use super::newer::OldKeys;
 use super::report::{Outcome, Report};
-use super::{APPLY, NAMESPACE, OVERWRITE};
+use super::{APPLY, EXACT, NAMESPACE, OVERWRITE};
 
 /// Below the defaults of `--max-txn-ops` and `--max-request-bytes`.
 const TXN_KEYS_MAX: usize = 100;
@@ -26,7 +30,10 @@ pub(super) struct Writer<'a> {
     /// For each call: the whole command may take long.
     timeout: Duration,
     overwrites: bool,
-    namespace: Option<&'a str>,
+    pub(super) is_exact: bool,
+    pub(super) namespace: Option<&'a str>,
+    /// The first pass fills it.
+    pub(super) old: &'a mut OldKeys,
     /// For the pass before the writes, which only looks for what Kubernetes would undo.
     is_for_kubernetes: bool,
     pub(super) report: &'a mut Report,
@@ -35,8 +42,13 @@ pub(super) struct Writer<'a> {
     batch_bytes: usize,
 }
 
-/// An old version, and the revision that its key has now; 0 if it is missing.
-type Write = (KeyValue, i64);
+/// A put of an old version, or a deletion.
+pub(super) struct Write {
+    pub(super) pair: KeyValue,
+    /// The revision that the key has now; 0 if it is missing.
+    pub(super) revision: i64,
+    pub(super) outcome: Outcome,
+}
 
 impl<'a> Writer<'a> {
     pub(super) fn new(
@@ -44,13 +56,17 @@ impl<'a> Writer<'a> {
         values: &'a Values,
         report: &'a mut Report,
         done: &'a Cell<u64>,
+        old: &'a mut OldKeys,
     ) -> Self {
-        let (overwrites, namespace) = (values.bool(&OVERWRITE), values.given(NAMESPACE.name));
+        let (is_exact, namespace) = (values.bool(&EXACT), values.given(NAMESPACE.name));
+        let overwrites = is_exact || values.bool(&OVERWRITE);
         let is_for_kubernetes = values.bool(&APPLY) && !report.is_applied;
         Self {
             client,
             timeout,
             overwrites,
+            is_exact,
+            old,
             namespace,
             is_for_kubernetes,
             report,
@@ -64,15 +80,25 @@ impl<'a> Writer<'a> {
         self.client.with_timeout(self.timeout)
     }
 
+    /// Returns whether the command is about this key of its range.
+    pub(super) fn covers(&self, pair: &KeyValue) -> bool {
+        !is_rule(&pair.key)
+            && !pair.key.starts_with(rpc::api::V2_PREFIX)
+            && self.namespace.is_none_or(|namespace| is_of_namespace(pair, namespace))
+    }
+
     pub(super) async fn add(&mut self, old: KeyValue) -> Result<(), Error> {
-        if self.namespace.is_some_and(|namespace| !is_of_namespace(&old, namespace))
-            || self.is_for_kubernetes && Lifecycle::of(&old.key, &old.value).is_none()
-        {
+        // A node of v2 is several keys, and only that API keeps them consistent.
+        if old.key.starts_with(rpc::api::V2_PREFIX) && self.namespace.is_none() {
+            self.report.has_old_keys = true;
+            self.report.add(Outcome::V2, &old.key);
+        }
+        if !self.covers(&old) {
             return Ok(());
         }
-        // A node of v2 is several keys, and only that API keeps them consistent.
-        if old.key.starts_with(rpc::api::V2_PREFIX) {
-            self.report.add(Outcome::V2, &old.key);
+        self.report.has_old_keys = true;
+        self.old.add(&old);
+        if self.is_for_kubernetes && Lifecycle::of(&old.key, &old.value).is_none() {
             return Ok(());
         }
         // The comparison has the key, too.
@@ -104,10 +130,16 @@ impl<'a> Writer<'a> {
                     self.report.objects.keep(&now);
                     self.report.add(Outcome::Differs, &old.key)
                 }
+                now if self.is_exact && (is_held(&old) || now.as_ref().is_some_and(is_held)) => {
+                    self.report.add(Outcome::Held, &old.key)
+                }
                 _ if !self.lease_exists(old.lease, &mut leases).await? => {
                     self.report.add(Outcome::LeaseEnded, &old.key)
                 }
-                now => writes.push((old, now.map_or(0, |now| now.mod_revision))),
+                None => writes.push(Write { pair: old, revision: 0, outcome: Outcome::Created }),
+                Some(KeyValue { mod_revision: revision, .. }) => {
+                    writes.push(Write { pair: old, revision, outcome: Outcome::Reset });
+                }
             }
         }
         self.write(&writes).await
@@ -123,12 +155,12 @@ impl<'a> Writer<'a> {
     }
 
     /// Halves a transaction that fails because of some keys, or of its size, until the cause is one key.
-    async fn write(&mut self, writes: &[Write]) -> Result<(), Error> {
-        let mut left = vec![writes];
+    pub(super) async fn write(&mut self, writes: &[Write]) -> Result<(), Error> {
+        let mut left: Vec<_> = writes.chunks(TXN_KEYS_MAX).rev().collect();
         while let Some(writes) = left.pop() {
             match (self.try_write(writes).await?, writes) {
                 (None, _) => self.count(writes),
-                (Some(outcome), [(old, _)]) => self.report.add(outcome, &old.key),
+                (Some(outcome), [write]) => self.report.add(outcome, &write.pair.key),
                 (Some(_), _) => left.extend(writes.rchunks(writes.len().div_ceil(2))),
             }
         }
@@ -136,9 +168,11 @@ impl<'a> Writer<'a> {
     }
 
     fn count(&mut self, written: &[Write]) {
-        for (old, now) in written {
-            self.report.objects.add(old);
-            self.report.add(if *now == 0 { Outcome::Created } else { Outcome::Reset }, &old.key);
+        for Write { pair, outcome, .. } in written {
+            if *outcome != Outcome::Deleted {
+                self.report.objects.add(pair);
+            }
+            self.report.add(*outcome, &pair.key);
         }
     }
 
@@ -147,7 +181,7 @@ impl<'a> Writer<'a> {
         if !self.report.is_applied || writes.is_empty() {
             return Ok(None);
         }
-        let (compare, success) = writes.iter().map(guarded_put).unzip();
+        let (compare, success) = writes.iter().map(guarded).unzip();
         match self.client().txn(TxnRequest { compare, success, failure: Vec::new() }).await {
             Ok(response) => Ok((!response.succeeded).then_some(Outcome::ChangedMeanwhile)),
             Err(error) if error.is_lease_not_found() => Ok(Some(Outcome::LeaseEnded)),
@@ -167,19 +201,19 @@ fn is_too_large(error: &Error) -> bool {
         .any(|part| text.contains(part))
 }
 
-fn guarded_put((old, now): &Write) -> (Compare, RequestOp) {
+fn guarded(Write { pair, revision, outcome }: &Write) -> (Compare, RequestOp) {
+    let KeyValue { key, value, lease, .. } = pair.clone();
     let compare = Compare {
         result: CompareResult::Equal.into(),
         target: CompareTarget::Mod.into(),
-        key: old.key.clone(),
-        target_union: Some(TargetUnion::ModRevision(*now)),
+        key: key.clone(),
+        target_union: Some(TargetUnion::ModRevision(*revision)),
         ..Compare::default()
     };
-    let put = PutRequest {
-        key: old.key.clone(),
-        value: old.value.clone(),
-        lease: old.lease,
-        ..PutRequest::default()
+    let request = if *outcome == Outcome::Deleted {
+        Request::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() })
+    } else {
+        Request::RequestPut(PutRequest { key, value, lease, ..PutRequest::default() })
     };
-    (compare, RequestOp { request: Some(Request::RequestPut(put)) })
+    (compare, RequestOp { request: Some(request) })
 }

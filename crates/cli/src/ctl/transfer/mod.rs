@@ -7,11 +7,14 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
+use machine::rules::is_rule;
+use proto::etcdserverpb::RangeRequest;
 use proto::mvccpb::KeyValue;
 use tools::command::{Command, Flag, Invocation, Kind, Running, Values, run};
 use tools::exit::{ERROR, Failure, INTERRUPTED};
 use tools::go::quote;
 use tools::session::context::Context;
+use tools::session::range::range;
 use tools::session::signal::Interruption;
 use tools::session::{complain, log, print};
 use tools::transfer::output::{Output, is_standard_output};
@@ -21,6 +24,7 @@ use tools::wording::{counted, is_json};
 
 use super::KEY_VALUE;
 use super::inspect::{HIDE, SHOW_SECRETS};
+use crate::utl::snapshot_keys::SnapshotKeys;
 use import::import;
 use report::{Disclosure, Report};
 
@@ -64,6 +68,8 @@ const REV: Flag = Flag::with(
     "Read the keys at this revision; an import fails if a key that it would write has changed \
      since",
 );
+const SNAPSHOT: Flag =
+    Flag::text("snapshot", "Read the keys from this snapshot file, not from a cluster");
 
 /// A page that is longer is read again in smaller ones.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -77,7 +83,7 @@ pub(super) const EXPORT: Command = command(
     run!(export),
 )
 .example("  etcdctl export /app/ app.yaml\n  etcdctl export /app/ config/")
-.flags(&[EXPORT_FORMAT, OVERWRITE, REV]);
+.flags(&[EXPORT_FORMAT, OVERWRITE, REV, SNAPSHOT]);
 pub(super) const IMPORT: Command =
     command("import <prefix> <path>", "Imports a file or a folder as keys", run!(import))
     .example("  etcdctl import /app/ config/\n  etcdctl export /staging/ | etcdctl import /app/ - --delete --apply")
@@ -214,12 +220,53 @@ fn ends_in_word(prefix: &[u8]) -> bool {
         .ends_with(|last: char| last.is_alphanumeric() || accents.contains(&last))
 }
 
+/// Where an export reads its keys.
+enum Origin {
+    Cluster(Remote),
+    Snapshot(SnapshotKeys),
+}
+
+impl Origin {
+    async fn open(arguments: &Arguments, values: &Values) -> Result<Self, Failure> {
+        let Some(path) = values.given(SNAPSHOT.name) else {
+            return arguments.remote().await.map(Self::Cluster);
+        };
+        let (key, range_end) = range(arguments.prefix.clone(), None, true, false);
+        let keys =
+            RangeRequest { key, range_end, revision: arguments.revision, ..Default::default() };
+        SnapshotKeys::open(Path::new(path), &keys).map(Self::Snapshot)
+    }
+
+    /// Like [`Remote::scan`]; returns the revision.
+    async fn scan(
+        &mut self,
+        prefix: &[u8],
+        mut visit: impl FnMut(&[u8], &KeyValue) -> Result<(), Failure>,
+    ) -> Result<i64, Failure> {
+        let snapshot = match self {
+            Self::Cluster(remote) => {
+                return remote.scan("exporting", visit).await.map(|()| remote.revision);
+            }
+            Self::Snapshot(snapshot) => snapshot,
+        };
+        for found in snapshot.records() {
+            let found = found?;
+            if !is_rule(&found.key) {
+                visit(&found.key[prefix.len()..], &found)?;
+            }
+            // Lets an interruption be seen.
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(snapshot.revision)
+    }
+}
+
 async fn export(invocation: Invocation) -> Result<(), Failure> {
     let mut arguments = Arguments::new(&invocation, Some(STANDARD))?;
     if is_standard_output(&arguments.path) {
         arguments.path = STANDARD.into();
     }
-    let mut remote = arguments.remote().await?;
+    let mut origin = Origin::open(&arguments, &invocation.values).await?;
     // Only a named file has to be removed, and a caught signal would not end a blocked write to a pipe.
     let mut interruption =
         (arguments.path != Path::new(STANDARD)).then(Interruption::catch).transpose()?;
@@ -237,12 +284,12 @@ async fn export(invocation: Invocation) -> Result<(), Failure> {
             Failure::new(ERROR, format!("cannot export {}: {error}", quote(&found.key)))
         })
     };
-    tokio::select! {
-        scanned = remote.scan("exporting", add) => scanned?,
+    let revision = tokio::select! {
+        scanned = origin.scan(&arguments.prefix, add) => scanned?,
         Some(()) = OptionFuture::from(interruption.as_mut().map(Interruption::wait)) => {
             return Err(Failure::new(INTERRUPTED, "interrupted; nothing was exported"));
         }
-    }
+    };
     if exported == 0 && invocation.values.bool(&OVERWRITE) && arguments.path.is_file() {
         complain(&report::left_out(left_out))?;
         let why = "it was not replaced, because the export is empty; check the prefix, or delete the file";
@@ -252,7 +299,7 @@ async fn export(invocation: Invocation) -> Result<(), Failure> {
     complain(&format!(
         "Exported {} of revision {}.\n{}",
         counted(exported, "key"),
-        remote.revision,
+        revision,
         report::left_out(left_out)
     ))
 }

@@ -167,7 +167,8 @@ fn expected(method: Method) -> (Row, &'static str, &'static str) {
         | Method::InspectRequests
         | Method::InspectWatchers
         | Method::InspectTimes
-        | Method::InspectInfo => (ADMINISTRATORS, "", "{}"),
+        | Method::InspectInfo
+        | Method::InspectPrefixes => (ADMINISTRATORS, "", "{}"),
     }
 }
 

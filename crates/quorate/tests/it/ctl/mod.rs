@@ -14,6 +14,7 @@ mod revocation;
 mod scripts;
 mod sides;
 mod snapshots;
+mod tenants;
 mod transfer;
 mod typed;
 mod unavailable;

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use lab::testing::cluster::PAUSE;
+use lab::testing::ctl::Ctl;
 use lab::testing::http1;
 use lab::testing::proxy::proxy;
 use lab::testing::server::{Setup, TIMEOUT};
@@ -40,6 +41,9 @@ async fn the_page_of_the_metrics_is_current() {
     let backup = tempfile::tempdir().unwrap();
     let setup = Setup::new().flag("--audit-log=stdout");
     let member = setup.flag(format!("--backup-url={}", backup.path().display())).start();
+    for line in ["prefix limit /a/ --bytes 1MiB --keys 9", "put /a/key value"] {
+        Ctl::at(member.url()).with("--command-timeout=60s").ok(line);
+    }
     let (proxy, _client) = proxy(member.url(), &[]).await;
     let deadline = Instant::now() + TIMEOUT;
     let (of_member, of_proxy) = loop {
@@ -59,11 +63,13 @@ async fn the_page_of_the_metrics_is_current() {
     let of_etcd = recorded().into_iter().filter(|(name, _)| !omitted.contains(name));
     let of_etcd = of_etcd.map(|(name, it)| (name.to_owned(), it.family)).collect();
     let (backup, audit) = ("quorate_backup_", "quorate_audit_");
-    let is_always = |name: &str| !name.starts_with(backup) && !name.starts_with(audit);
+    let prefix = "quorate_prefix_";
+    let is_always = |name: &str| ![backup, audit, prefix].iter().any(|it| name.starts_with(it));
     let sections = [
         section("Every member", &of_member, |name| name.starts_with(OWN) && is_always(name)),
         section("Members with a continuous backup", &of_member, |name| name.starts_with(backup)),
         section("Members with an audit log", &of_member, |name| name.starts_with(audit)),
+        section("Prefixes that rules cover", &of_member, |name| name.starts_with(prefix)),
         section("The gRPC proxy", &of_proxy, |name| name.contains("_proxy_")),
         section("Metrics with etcd's names", &of_etcd, |_| true),
     ];

@@ -112,7 +112,7 @@ impl<R: BufRead> Reader<'_, R> {
         }
         if has_lease || key.starts_with(V2_PREFIX) {
             self.entries.notes.add(Note::LeftOut, &key, line);
-        } else {
+        } else if !machine::rules::is_rule(&key) {
             self.entries.add(&key, &value, line)?;
         }
         Ok(!value.is_empty())

@@ -1,0 +1,128 @@
+//! `lease prune`: revokes the leases that clients have leaked.
+//!
+//! A lease without keys may belong to a session that is about to take a lock. Such a session renews
+//! its lease, so only leases that nobody has renewed for a long time count as leaked.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use client::{Client, Error};
+use futures_util::{StreamExt as _, stream};
+use serde::Serialize;
+use tools::command::{Command, Flag, Invocation, Kind, run};
+use tools::exit::{ERROR, Failure};
+use tools::progress::showing;
+use tools::session::context::Context;
+use tools::session::{log, print};
+use tools::wording::{counted, is_json};
+
+const APPLY: Flag = Flag::switch("apply", "Revoke the leases; without it, only count them");
+const IDLE: Flag = Flag::with(
+    "idle",
+    Kind::Duration,
+    "10m0s",
+    "Spare the leases that were granted or renewed within this time",
+);
+
+/// Calls at a time.
+const CALLS_MAX: usize = 64;
+
+pub(super) const PRUNE: Command = Command {
+    is_exact: true,
+    ..Command::leaf("prune", "Revokes idle leases that have no keys", run!(prune))
+        .example("  etcdctl lease prune\n  etcdctl lease prune --idle 1h --apply")
+        .flags(&[APPLY, IDLE])
+};
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Report {
+    applied: bool,
+    leaked: u64,
+    /// Granted or renewed within `--idle`.
+    recent: u64,
+    with_keys: u64,
+}
+
+enum Found {
+    Leaked,
+    Recent,
+    WithKeys,
+    Ended,
+}
+
+async fn prune(invocation: Invocation) -> Result<(), Failure> {
+    let [] = invocation.texts("lease prune takes no arguments")?;
+    let (idle, applies) = (invocation.values.duration(&IDLE), invocation.values.bool(&APPLY));
+    if idle < Duration::from_secs(1) {
+        return Err(Failure::bad_arguments("--idle must be at least 1s: a new lease has no keys"));
+    }
+    // The client would warn of each lease that ends meanwhile.
+    if !invocation.values.is_set("debug") {
+        log::start_quietly();
+    }
+    let context = Context::new(&invocation)?;
+    let is_json = is_json(context.printer.format)?;
+    let client = context.client().await?;
+    let client = || client.with_timeout(context.command_timeout);
+    let leases = client().lease_leases().await?.leases;
+    let (mut report, done) = (Report { applied: applies, ..Report::default() }, Cell::new(0));
+    let each = stream::iter(&leases).map(|lease| examine(client(), lease.id, idle, applies));
+    let mut each = each.buffer_unordered(CALLS_MAX);
+    let work = async {
+        while let Some(found) = each.next().await {
+            match found? {
+                Found::Leaked => report.leaked += 1,
+                Found::Recent => report.recent += 1,
+                Found::WithKeys => report.with_keys += 1,
+                Found::Ended => {}
+            }
+            done.update(|done| done + 1);
+        }
+        Ok::<_, Error>(())
+    };
+    let ended = showing(|| format!("checked {} of {}", done.get(), leases.len()), work).await;
+    print(&if is_json { format!("{}\n", serde_json::json!(report)) } else { report.text() })?;
+    ended
+        .map_err(|error| Failure::new(ERROR, format!("{error}; the other leases were not checked")))
+}
+
+async fn examine(client: Client, id: i64, idle: Duration, applies: bool) -> Result<Found, Error> {
+    // The keys come second, because a lease may have millions, and the revocation follows at once.
+    for with_keys in [false, true] {
+        let lease = client.lease_time_to_live(id, with_keys).await?;
+        if lease.ttl < 0 {
+            return Ok(Found::Ended);
+        }
+        // The time that is left is rounded down.
+        if u64::try_from(lease.granted_ttl - lease.ttl - 1).unwrap_or(0) < idle.as_secs() {
+            return Ok(Found::Recent);
+        }
+        if !lease.keys.is_empty() {
+            return Ok(Found::WithKeys);
+        }
+    }
+    if applies {
+        match client.lease_revoke(id).await {
+            Err(error) if error.is_lease_not_found() => return Ok(Found::Ended),
+            revoked => revoked.map(drop)?,
+        }
+    }
+    Ok(Found::Leaked)
+}
+
+impl Report {
+    fn text(&self) -> String {
+        let (verb, next) = match (self.applied, self.leaked) {
+            (true, _) => ("revoked", ""),
+            (false, 0) => ("would revoke", ""),
+            (false, _) => ("would revoke", "Nothing was revoked. Repeat with --apply.\n"),
+        };
+        let [leaked, recent, with_keys] =
+            [self.leaked, self.recent, self.with_keys].map(|count| counted(count, "lease"));
+        format!(
+            "{verb} {leaked} without keys\nspared {recent} that --idle counts as in use, and \
+             {with_keys} with keys\n{next}"
+        )
+    }
+}
