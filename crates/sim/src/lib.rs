@@ -29,5 +29,6 @@ pub mod scenario;
 pub mod serving_thread;
 pub mod sites;
 mod supervisor;
+pub mod tenants;
 pub mod workload;
 pub mod world;

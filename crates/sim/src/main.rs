@@ -182,6 +182,8 @@ struct Total {
     auth: sim::auth::Counts,
     /// In the clusters with a noisy client.
     noise: sim::noise::Counts,
+    /// In the clusters with limits.
+    tenants: sim::tenants::Counts,
     /// In the clusters with damage.
     repairs: sim::repair::Counts,
     sites: sim::sites::Counts,
@@ -233,6 +235,7 @@ impl Total {
                 self.damage.found += u64::from(summary.damage_found == Some(true));
                 self.auth.add(summary.auth);
                 self.noise.add(summary.noise);
+                self.tenants.add(summary.tenants);
                 self.repairs.add(summary.repairs);
                 self.sites.add(summary.sites);
                 self.hours += summary.time.as_secs_f64() / 3600.0;

@@ -12,7 +12,7 @@ use crate::check::Violation;
 use crate::lasting::Plan;
 use crate::recovery::Drill;
 use crate::world::{Summary, World};
-use crate::{auth, noise, operator, repair, sites};
+use crate::{auth, noise, operator, repair, sites, tenants};
 
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +58,7 @@ pub fn run_seed(seed: u64, keeps_trace: bool) -> Run {
         Drill::of(seed).map_or(Ok(()), |drill| drill.run(seed, &mut world.trace))?;
         summary.auth = auth::run(seed, &mut world.trace)?;
         summary.noise = noise::run(seed, &mut world.trace)?;
+        summary.tenants = tenants::run(seed, &mut world.trace)?;
         Ok(summary)
     };
     let result = catch_unwind(AssertUnwindSafe(run))

@@ -1,4 +1,4 @@
-//! A noisy client beside quiet ones. Every seed runs this cluster last.
+//! A noisy client beside quiet ones. Most seeds run this cluster.
 //!
 //! The noisy client keeps more calls in flight than the small queues hold, and gives some of them up. There are no faults, so
 //! that nothing excuses a failure: every call of a quiet client has to succeed, and its lease has to live.
@@ -61,7 +61,7 @@ impl Counts {
 type Cluster<'a> = Rounds<'a, Threads>;
 
 /// Runs the serving threads, and checks the bound on proposals. All clients use one member.
-struct Threads {
+pub(crate) struct Threads {
     rng: Rng,
     log_units: usize,
     proposed: BTreeSet<Token>,
@@ -77,9 +77,9 @@ struct Sender {
     open: Option<OpenCall>,
 }
 
-struct OpenCall {
+pub(crate) struct OpenCall {
     task: TaskId,
-    answer: Rc<RefCell<Option<Answer>>>,
+    pub(crate) answer: Rc<RefCell<Option<Answer>>>,
 }
 
 /// Runs the cluster of a seed.
@@ -125,8 +125,7 @@ fn start(
     sizes: Sizes,
     trace: &mut Trace,
 ) -> Result<Cluster<'_>, Violation> {
-    let (rng, log_units) = (Rng::new(seed).fork(11), sizes.log.units);
-    let threads = Threads { rng, log_units, proposed: BTreeSet::new(), asked: Vec::new() };
+    let threads = Threads::new(Rng::new(seed).fork(11), sizes.log.units);
     let mut cluster = Cluster::new(seed, size, threads, trace);
     cluster.note(|| format!("noise on {size} members, {sizes:?}"));
     cluster.loses_messages = false;
@@ -190,13 +189,13 @@ fn put(bytes: usize) -> Request {
 }
 
 /// Returns a caller on a new connection.
-fn caller(host: u8) -> Caller {
+pub(crate) fn caller(host: u8) -> Caller {
     let (remote, budget) = (Remote::tcp(([192, 0, 2, host], 1).into()), Budget::new(1 << 30));
     Caller::new(Client::new(remote, budget.clone(), budget), false, None)
 }
 
 impl OpenCall {
-    fn begin(serving: &ServingThread, caller: &Caller, request: &Request) -> Self {
+    pub(crate) fn begin(serving: &ServingThread, caller: &Caller, request: &Request) -> Self {
         let answer = Rc::new(RefCell::new(None));
         let (own, caller, (method, message)) =
             (Rc::clone(&answer), caller.clone(), request.encode());
@@ -233,6 +232,12 @@ impl Sender {
             }
         }
         Ok(())
+    }
+}
+
+impl Threads {
+    pub(crate) fn new(rng: Rng, log_units: usize) -> Self {
+        Self { rng, log_units, proposed: BTreeSet::new(), asked: Vec::new() }
     }
 }
 

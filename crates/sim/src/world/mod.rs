@@ -207,6 +207,8 @@ pub struct Summary {
     pub auth: crate::auth::Counts,
     /// What came of the calls in the cluster with a noisy client.
     pub noise: crate::noise::Counts,
+    /// What was checked in the cluster with limits.
+    pub tenants: crate::tenants::Counts,
     /// What members have repaired, in a seed with damage.
     pub repairs: crate::repair::Counts,
     /// In a drill with sites.
