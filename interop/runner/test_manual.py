@@ -9,7 +9,7 @@ import manual
 
 def suites() -> list[str]:
     """Returns the names under which some test asks for blocks."""
-    git = ["git", "-c", "safe.directory=*", "grep", "--untracked", "-hoE", r'(blocks\(|manual\.py", )"[a-z-]+"', "interop"]
+    git = ["git", "-c", "safe.directory=*", "grep", "--untracked", "-hoE", r'(blocks\(|manual\.py", )"[a-z-]+"', "interop", "crates"]
     found = subprocess.run(git, cwd=manual.ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout
     return sorted({line.split('"')[-2] for line in found.splitlines()})
 

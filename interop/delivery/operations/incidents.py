@@ -50,7 +50,7 @@ def split_brain(subnet: int) -> None:
 
     first.run("backup")
     first.shell("quorate ctl del /app/new")
-    assert "1 to create, 0 to update" in first.run("from-snapshot")
+    assert "would create 1 key" in first.run("from-snapshot")
 
 
 def expired_certificates(subnet: int) -> None:
