@@ -9,6 +9,7 @@ import shlex
 import subprocess
 import threading
 import time
+from urllib.parse import urljoin
 
 from lab import OURS, PROGRAMS, eventually, http, in_lab, run
 
@@ -20,7 +21,7 @@ WIDGETS = "/apis/example.com/v1/namespaces/default/widgets"
 
 def api(method, path, body=None):
     kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-    status, text = http(URL + path, method, body and json.dumps(body).encode(), {"Authorization": "Bearer admin", "Content-Type": kind})
+    status, text = http(urljoin(URL, path), method, body and json.dumps(body).encode(), {"Authorization": "Bearer admin", "Content-Type": kind})
     return status, json.loads(text) if text.startswith(b"{") else {}
 
 
@@ -39,8 +40,7 @@ def wait_for_pods(count):
     eventually(f"there are {count} pods", lambda: (pods := names(f"{CORE}/pods")) is not None and len(pods) == count, 90)
 
 
-def start(lab, release, endpoints, compaction_interval="15s", elects_leader=False):
-    binaries = PROGRAMS / f"kubernetes-server-{release}/bin"
+def write_credentials(lab):
     run("openssl", "genrsa", "-out", lab.folder / "accounts.key", "2048")
     (lab.folder / "tokens").write_text('admin,admin,1,"system:masters"\n')
     (lab.folder / "admin.conf").write_text(json.dumps({
@@ -49,11 +49,19 @@ def start(lab, release, endpoints, compaction_interval="15s", elects_leader=Fals
         "clusters": [{"name": "own", "cluster": {"server": URL, "insecure-skip-tls-verify": True}}],
         "contexts": [{"name": "own", "context": {"cluster": "own", "user": "admin"}}],
     }))
-    lab.start("apiserver", binaries / "kube-apiserver", f"--etcd-servers={','.join(endpoints)}", f"--etcd-compaction-interval={compaction_interval}",
+
+
+def launch_server(lab, name, release, endpoints, *flags):
+    lab.start(name, PROGRAMS / f"kubernetes-server-{release}/bin/kube-apiserver", f"--etcd-servers={','.join(endpoints)}",
               "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--cert-dir=pki",
               "--token-auth-file=tokens", "--authorization-mode=RBAC", "--service-cluster-ip-range=10.0.0.0/16",
               "--service-account-issuer=https://localhost", "--service-account-key-file=accounts.key",
-              "--service-account-signing-key-file=accounts.key")
+              "--service-account-signing-key-file=accounts.key", *flags)
+
+
+def start(lab, release, endpoints, compaction_interval="15s", elects_leader=False):
+    write_credentials(lab)
+    launch_server(lab, "apiserver", release, endpoints, f"--etcd-compaction-interval={compaction_interval}")
     eventually("the API server is ready", lambda: api("GET", "/readyz")[0] == 200, 120)
     start_controllers(lab, release, elects_leader)
 
@@ -66,14 +74,16 @@ def start_controllers(lab, release, elects_leader=False):
 
 
 @contextlib.contextmanager
-def writing():
+def writing(core=CORE, may_fail=True):
     """Creates config maps meanwhile, and checks afterwards that all are there that were acknowledged."""
     stop = threading.Event()
 
     def write():
         acknowledged = set()
         for number in itertools.takewhile(lambda _: not stop.wait(0.05), itertools.count()):
-            if api("POST", f"{CORE}/configmaps", {"metadata": {"name": f"written-{number}"}})[0] == 201:
+            status, answer = api("POST", f"{core}/configmaps", {"metadata": {"name": f"written-{number}"}})
+            assert status == 201 or may_fail, (status, answer)
+            if status == 201:
                 acknowledged.add(f"written-{number}")
         return acknowledged
 
@@ -83,9 +93,9 @@ def writing():
             yield
         finally:
             stop.set()
-    assert len(writer.result()) > 10 and writer.result() <= names(f"{CORE}/configmaps")
+    assert len(writer.result()) > 10 and writer.result() <= names(f"{core}/configmaps")
     # This list comes from the API server's cache, which its watch fills.
-    eventually("the cache has all", lambda: writer.result() <= names(f"{CORE}/configmaps?resourceVersion=0"))
+    eventually("the cache has all", lambda: writer.result() <= names(f"{core}/configmaps?resourceVersion=0"))
 
 
 def define_widgets():
