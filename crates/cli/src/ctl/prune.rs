@@ -20,10 +20,12 @@ const APPLY: Flag = Flag::switch("apply", "Revoke the leases; without it, only c
 const IDLE: Flag = Flag::with(
     "idle",
     Kind::Duration,
-    "10m0s",
-    "Spare the leases that were granted or renewed within this time",
+    "0s",
+    "Spare the leases that were granted or renewed within this time (default: half of their TTL, \
+     and at least 10m)",
 );
 
+const IDLE_MIN: Duration = Duration::from_mins(10);
 /// Calls at a time.
 const CALLS_MAX: usize = 64;
 
@@ -53,8 +55,9 @@ enum Found {
 
 async fn prune(invocation: Invocation) -> Result<(), Failure> {
     let [] = invocation.texts("lease prune takes no arguments")?;
-    let (idle, applies) = (invocation.values.duration(&IDLE), invocation.values.bool(&APPLY));
-    if idle < Duration::from_secs(1) {
+    let (values, applies) = (&invocation.values, invocation.values.bool(&APPLY));
+    let idle = values.is_set(IDLE.name).then(|| values.duration(&IDLE));
+    if idle.is_some_and(|idle| idle < Duration::from_secs(1)) {
         return Err(Failure::bad_arguments("--idle must be at least 1s: a new lease has no keys"));
     }
     // The client would warn of each lease that ends meanwhile.
@@ -87,13 +90,21 @@ async fn prune(invocation: Invocation) -> Result<(), Failure> {
         .map_err(|error| Failure::new(ERROR, format!("{error}; the other leases were not checked")))
 }
 
-async fn examine(client: Client, id: i64, idle: Duration, applies: bool) -> Result<Found, Error> {
+async fn examine(
+    client: Client,
+    id: i64,
+    idle: Option<Duration>,
+    applies: bool,
+) -> Result<Found, Error> {
     // The keys come second, because a lease may have millions, and the revocation follows at once.
     for with_keys in [false, true] {
         let lease = client.lease_time_to_live(id, with_keys).await?;
         if lease.ttl < 0 {
             return Ok(Found::Ended);
         }
+        // Clients renew a lease after a third of its TTL.
+        let half = Duration::from_secs(lease.granted_ttl.unsigned_abs() / 2);
+        let idle = idle.unwrap_or_else(|| half.max(IDLE_MIN));
         // The time that is left is rounded down.
         if u64::try_from(lease.granted_ttl - lease.ttl - 1).unwrap_or(0) < idle.as_secs() {
             return Ok(Found::Recent);
@@ -121,7 +132,7 @@ impl Report {
         let [leaked, recent, with_keys] =
             [self.leaked, self.recent, self.with_keys].map(|count| counted(count, "lease"));
         format!(
-            "{verb} {leaked} without keys\nspared {recent} that --idle counts as in use, and \
+            "{verb} {leaked} without keys\nspared {recent} that may be in use (see --idle), and \
              {with_keys} with keys\n{next}"
         )
     }

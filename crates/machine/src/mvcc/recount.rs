@@ -83,8 +83,8 @@ pub(crate) fn load(shared: &SharedStore) -> Result<(), Fault> {
 
     let saved = shared.backend.reader()?.get(schema::LABEL, schema::USAGE_KEY)?;
     let saved = saved.and_then(|value| Saved::decode(value).ok());
-    if let Some(saved) = saved.filter(|it| it.compacted == shared.compacted()) {
-        assert!(saved.revision <= current, "sums and their records are in one commit");
+    let holds = |saved: &Saved| saved.compacted == shared.compacted() && saved.revision <= current;
+    if let Some(saved) = saved.filter(holds) {
         restore(&mut shared.state.write(), saved);
     }
     Ok(())

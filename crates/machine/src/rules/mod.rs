@@ -141,7 +141,8 @@ impl Limits {
         let all = self.bytes.filter(|limit| bytes >= *limit).map(Reached::Bytes);
         let by_keys = self.keys.filter(|limit| keys >= *limit).map(Reached::Keys);
         let by_bytes = self.bytes.filter(|limit| is_at(bytes, CREATION_PERCENT, *limit));
-        all.or(by_keys).or_else(|| by_bytes.map(Reached::BytesForCreations))
+        // Bytes come first, because deleting keys does not help against them.
+        all.or_else(|| by_bytes.map(Reached::BytesForCreations)).or(by_keys)
     }
 
     /// Returns whether such a prefix is refused, or will be soon.
@@ -176,7 +177,7 @@ mod tests {
         let limits = Limits { bytes: Some(1000), keys: Some(10) };
         assert_eq!(limits.reached(799, 9), None);
         assert_eq!(limits.reached(800, 9), Some(Reached::BytesForCreations(1000)));
-        assert_eq!(limits.reached(999, 10), Some(Reached::Keys(10)));
+        assert_eq!(limits.reached(799, 10), Some(Reached::Keys(10)));
         assert_eq!(limits.reached(1000, 10), Some(Reached::Bytes(1000)));
         assert_eq!(Limits::default().reached(u64::MAX, u64::MAX), None);
     }

@@ -13,7 +13,7 @@ use crate::ctl::prefix::stored::{Change, Preview, Stored};
 pub(super) struct LimitPlan {
     stored: Stored,
     pub(super) changes: Vec<Change>,
-    /// The removals that `--delete` would add.
+    /// The removals of rules and of single limits that `--delete` would add.
     pub(super) extra: Vec<Change>,
     pub(super) preview: Preview,
 }
@@ -30,8 +30,15 @@ impl LimitPlan {
         let mut extra: Vec<Change> =
             others.map(|pattern| Change { pattern: pattern.clone(), limits: None }).collect();
         let mut changes = Vec::new();
-        for (pattern, limits) in wanted {
-            if stored.limits(&pattern) != Some(limits) {
+        for (pattern, exact) in wanted {
+            let before = stored.limits(&pattern);
+            let kept = before.filter(|_| !deletes).unwrap_or_default();
+            let limits =
+                Limits { bytes: exact.bytes.or(kept.bytes), keys: exact.keys.or(kept.keys) };
+            if limits != exact {
+                extra.push(Change { pattern: pattern.clone(), limits: Some(exact) });
+            }
+            if before != Some(limits) {
                 changes.push(Change { pattern, limits: Some(limits) });
             }
         }

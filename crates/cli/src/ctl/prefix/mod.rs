@@ -128,7 +128,8 @@ async fn list(invocation: Invocation) -> Result<(), Failure> {
         suspended: Vec::new(),
         notes: vec![why.0],
     });
-    usage.prefixes.retain(|it| it.name.0.starts_with(&wanted));
+    // The limit of a shorter prefix applies too.
+    usage.prefixes.retain(|it| it.name.0.starts_with(&wanted) || wanted.starts_with(&it.name.0));
     if is_json {
         return print(&format!("{}\n", serde_json::json!(Listing { rules, usage })));
     }

@@ -128,7 +128,9 @@ impl Stored {
             }
             usage.extend(matches.into_iter().map(|it| (it.name.0.clone(), it)));
         }
-        let refused = newly_refused(usage.values(), &self.table(&[]), &self.table(changes));
+        let after = self.table(changes);
+        notes.extend(changes.iter().filter_map(|change| inherited(change, &after)));
+        let refused = newly_refused(usage.values(), &self.table(&[]), &after);
         Ok(Preview { refused, notes })
     }
 
@@ -175,6 +177,17 @@ fn value_with(former: &[u8], limits: Limits) -> Bytes {
         fields.extend(limit.map(|limit| (name.to_owned(), limit.into())));
     }
     Value::from(fields).to_string().into()
+}
+
+/// Names the limits that a changed rule leaves to one with more stars.
+fn inherited(Change { pattern, limits }: &Change, table: &LimitTable) -> Option<String> {
+    let (own, all) = ((*limits)?, table.limits_of(pattern.as_bytes()));
+    let bytes = all.bytes.filter(|_| own.bytes.is_none()).map(size);
+    let keys = all.keys.filter(|_| own.keys.is_none()).map(|keys| counted(keys, "key"));
+    let limits = bytes.into_iter().chain(keys).collect::<Vec<_>>().join(" and ");
+    let pattern = quote(pattern.as_bytes());
+    (!limits.is_empty())
+        .then(|| format!("a rule with more stars still limits {pattern} to {limits}"))
 }
 
 fn newly_refused<'a>(
@@ -227,10 +240,15 @@ impl fmt::Display for Change {
         let Some(Limits { bytes, keys }) = self.limits else {
             return write!(f, "remove the rule {pattern}");
         };
-        let limits = [bytes.map(size), keys.map(|keys| counted(keys, "key"))];
-        match &limits.into_iter().flatten().collect::<Vec<_>>()[..] {
-            [] => write!(f, "count {pattern}, without a limit"),
-            limits => write!(f, "limit {pattern} to {}", limits.join(" and ")),
+        match (bytes.map(size), keys.map(|keys| counted(keys, "key"))) {
+            (Some(bytes), Some(keys)) => write!(f, "limit {pattern} to {bytes} and {keys}"),
+            (Some(bytes), None) => {
+                write!(f, "limit {pattern} to {bytes}, with no own limit of keys")
+            }
+            (None, Some(keys)) => {
+                write!(f, "limit {pattern} to {keys}, with no own limit of bytes")
+            }
+            (None, None) => write!(f, "count {pattern}, with no own limit"),
         }
     }
 }

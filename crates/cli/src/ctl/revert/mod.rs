@@ -29,6 +29,7 @@ use tools::wording::{is_json, shell_word, time};
 
 use super::KEY_VALUE;
 use super::get::{BOTH, TOO_MANY};
+use super::transfer::ends_in_word;
 use newer::OldKeys;
 use report::Report;
 use source::Source;
@@ -57,6 +58,10 @@ const CONTROLLERS_STOPPED: Flag =
     Flag::switch("controllers-stopped", "Confirm that you have stopped the Kubernetes controllers");
 const FORCE: Flag =
     Flag::switch("force", "Write objects even if Kubernetes will delete them again");
+
+/// A running program may undo a part of `--exact` while other keys are still missing: an API server
+/// of Kubernetes deletes an `IPAddress` that arrives before its `Service`.
+const PASSES_MAX: usize = 3;
 
 pub(super) const REVERT: Command = Command {
     group: KEY_VALUE,
@@ -116,7 +121,7 @@ async fn run(invocation: Invocation) -> Result<(), Failure> {
         // Before anything is written: a part of the objects would do more harm than none.
         let mut report = Report::new(false, values.bool(&LIST));
         let mut writer = Writer::new(cluster, values, &mut report, &done, &mut old);
-        source.read(&mut writer).await?;
+        source.read(&mut writer).await.map_err(with_remedy)?;
         if !values.bool(&APPLY) {
             visit_newer(&mut writer, &keys).await?;
         }
@@ -170,12 +175,18 @@ async fn write(
         source.read(writer).await?;
         return visit_newer(writer, keys).await;
     }
-    // Deletions come first: a newer key may hold an address or a name that an old one needs, and
-    // may count against a limit.
-    visit_newer(writer, keys).await?;
-    source.read(writer).await?;
-    if !writer.old.is_empty() {
-        while_waiting("comparing the result", writer.verify(keys)).await?;
+    for _ in 0..PASSES_MAX {
+        writer.report.begin_pass();
+        // Deletions come first: a newer key may hold an address or a name that an old one needs,
+        // and may count against a limit.
+        visit_newer(writer, keys).await?;
+        source.read(writer).await?;
+        if !writer.old.is_empty() {
+            while_waiting("comparing the result", writer.verify(keys)).await?;
+        }
+        if !writer.report.is_unequal() {
+            break;
+        }
     }
     Ok(())
 }
@@ -260,6 +271,13 @@ fn keys(invocation: &Invocation) -> Result<RangeRequest, Failure> {
             ));
         }
     };
+    if prefix && invocation.values.bool(&EXACT) && ends_in_word(&key) {
+        let (given, longer) = (quote(&key), quote(&[&key[..], b"2/"].concat()));
+        return Err(Failure::bad_arguments(format!(
+            "--exact would also delete keys of a neighbor such as {longer}; end {given} with a \
+             slash, or give the end of a range instead of --prefix"
+        )));
+    }
     let is_option = |flag: &Flag| range_end.strip_prefix(b"--") == Some(flag.name.as_bytes());
     if !matches!(range_end[..], [] | [0])
         && (range_end <= key || REVERT.flags.iter().any(is_option))

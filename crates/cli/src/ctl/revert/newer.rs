@@ -62,7 +62,7 @@ impl Writer<'_> {
 
     /// Compares all keys that no process holds with the old state, at one revision.
     pub(super) async fn verify(&mut self, keys: &RangeRequest) -> Result<(), Error> {
-        let OldKeys(mut left) = std::mem::take(self.old);
+        let mut left = self.old.0.clone();
         let mut pages = Pages::new(keys.clone());
         while let Some(page) = pages.next(&self.client()).await? {
             for now in page {

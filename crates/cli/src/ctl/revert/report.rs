@@ -83,7 +83,7 @@ impl Report {
     pub(super) fn result(&self) -> Result<(), Failure> {
         match self.count(Outcome::TooLarge) {
             0 if !self.has_old_keys => Err(Failure::new(ERROR, "found nothing to bring back")),
-            0 if self.count(Outcome::Unequal) > 0 => Err(Failure::new(
+            0 if self.is_unequal() => Err(Failure::new(
                 ERROR,
                 "clients have changed keys meanwhile; stop them if that is not wanted, and repeat the command",
             )),
@@ -99,6 +99,21 @@ impl Report {
         print(&(if is_json { self.json().to_string() } else { self.lines().join("\n") } + "\n"))
     }
 
+    pub(super) fn is_unequal(&self) -> bool {
+        self.count(Outcome::Unequal) > 0
+    }
+
+    /// Forgets what a further pass finds again, and keeps what was written.
+    pub(super) fn begin_pass(&mut self) {
+        let written = [Outcome::Created, Outcome::Reset, Outcome::Deleted].map(|it| it as usize);
+        for (outcome, keys) in self.keys.iter_mut().enumerate() {
+            if !written.contains(&outcome) {
+                *keys = Default::default();
+            }
+        }
+        self.compared_at = None;
+    }
+
     pub(super) fn has_writes(&self) -> bool {
         self.count(Outcome::Created) + self.count(Outcome::Reset) + self.count(Outcome::Deleted) > 0
     }
@@ -108,7 +123,7 @@ impl Report {
     }
 
     fn equal_at(&self) -> Option<i64> {
-        self.compared_at.filter(|_| self.count(Outcome::Unequal) == 0)
+        self.compared_at.filter(|_| !self.is_unequal())
     }
 
     fn json(&self) -> Value {

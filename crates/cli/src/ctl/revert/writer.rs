@@ -34,8 +34,8 @@ pub(super) struct Writer<'a> {
     pub(super) namespace: Option<&'a str>,
     /// The first pass fills it.
     pub(super) old: &'a mut OldKeys,
-    /// For the pass before the writes, which only looks for what Kubernetes would undo.
-    is_for_kubernetes: bool,
+    /// For the pass before the writes, which only looks for what would undo or refuse them.
+    is_rehearsal: bool,
     pub(super) report: &'a mut Report,
     pub(super) done: &'a Cell<u64>,
     batch: Vec<KeyValue>,
@@ -60,7 +60,7 @@ impl<'a> Writer<'a> {
     ) -> Self {
         let (is_exact, namespace) = (values.bool(&EXACT), values.given(NAMESPACE.name));
         let overwrites = is_exact || values.bool(&OVERWRITE);
-        let is_for_kubernetes = values.bool(&APPLY) && !report.is_applied;
+        let is_rehearsal = values.bool(&APPLY) && !report.is_applied;
         Self {
             client,
             timeout,
@@ -68,7 +68,7 @@ impl<'a> Writer<'a> {
             is_exact,
             old,
             namespace,
-            is_for_kubernetes,
+            is_rehearsal,
             report,
             done,
             batch: Vec::new(),
@@ -98,7 +98,7 @@ impl<'a> Writer<'a> {
         }
         self.report.has_old_keys = true;
         self.old.add(&old);
-        if self.is_for_kubernetes && Lifecycle::of(&old.key, &old.value).is_none() {
+        if self.is_rehearsal && !self.is_exact && Lifecycle::of(&old.key, &old.value).is_none() {
             return Ok(());
         }
         // The comparison has the key, too.
@@ -176,8 +176,26 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// Fails if a limit of bytes would refuse the puts, which the deletions before them cannot
+    /// change. Members check the puts of a transaction even if its comparison can never hold.
+    async fn check_limits(&self, writes: &[Write]) -> Result<(), Error> {
+        let never = |write: &Write| {
+            let pair = KeyValue { key: write.pair.key.clone(), ..KeyValue::default() };
+            guarded(&Write { pair, revision: -1, outcome: write.outcome })
+        };
+        let (compare, success) = writes.iter().map(never).unzip();
+        match self.client().txn(TxnRequest { compare, success, failure: Vec::new() }).await {
+            Err(error) if error.to_string().contains(" bytes, with history") => Err(error),
+            // The real writes report everything else.
+            _ => Ok(()),
+        }
+    }
+
     /// Returns why nothing was written.
     async fn try_write(&self, writes: &[Write]) -> Result<Option<Outcome>, Error> {
+        if self.is_rehearsal && self.is_exact && !writes.is_empty() {
+            self.check_limits(writes).await?;
+        }
         if !self.report.is_applied || writes.is_empty() {
             return Ok(None);
         }

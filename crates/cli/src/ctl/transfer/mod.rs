@@ -214,7 +214,7 @@ impl Arguments {
 }
 
 /// Returns whether a prefix lacks a final separator: `/app` also has the keys of `/apple`.
-fn ends_in_word(prefix: &[u8]) -> bool {
+pub(super) fn ends_in_word(prefix: &[u8]) -> bool {
     let accents = '\u{300}'..='\u{36f}';
     String::from_utf8_lossy(prefix)
         .ends_with(|last: char| last.is_alphanumeric() || accents.contains(&last))

@@ -171,6 +171,8 @@ fn a_tenant_sees_its_own_usage_and_cannot_change_rules() {
 
     let import = |file: &str| piped(&root, "auth import - --apply --delete", file).out;
     assert_eq!(import(TENANTS), "No changes.\n");
+    let kept = piped(&root, "auth import - --apply", &TENANTS.replace("bytes: 1MiB, ", "")).out;
+    assert!(kept.starts_with("No changes.") && kept.contains("no own limit of bytes"), "{kept}");
     let without_section = TENANTS.split_once("limits:").expect("the section").0;
     assert_eq!(import(without_section), "No changes.\n");
     assert!(import(&format!("{without_section}limits: {{}}")).contains("remove the rule"));
@@ -219,6 +221,7 @@ fn prune_spares_leases_that_have_keys_or_are_renewed() {
         json(&ctl, &format!("lease prune --idle 5s{flags}"))
     };
     eventually("an idle lease", || prune("")["leaked"] == 1);
+    assert_eq!(json(&ctl, "lease prune --apply")["leaked"], 0);
     assert!(ctl.ok("lease list").contains(&leaked));
     assert_eq!(prune(" --apply")["leaked"], 1);
     let left = ctl.ok("lease list");
@@ -250,8 +253,14 @@ fn an_exact_revert_restores_a_prefix_from_each_source_and_spares_locks() {
     let revert = "revert /a/ --prefix --to-revision 6";
     harm();
     assert!(ctl.ok(&format!("{revert} --overwrite --apply")).contains("\"/a/newer\""));
+    ctl.fails("revert /a --prefix --to-revision 6 --exact --apply", "a neighbor");
     ctl.fails("revert /a/ --prefix --to-revision 1 --exact --apply", "nothing to bring back");
-    assert_eq!(ctl.ok("get /a/newer --print-value-only"), "2\n");
+    harm();
+    ctl.ok("prefix limit /a/ --bytes 100 --force");
+    eventually("the count", || usage(&ctl, "/a/")["state"] == "full");
+    ctl.fails(&format!("{revert} --exact --apply"), "raise the limit");
+    ctl.ok("prefix remove /a/");
+    assert_eq!(ctl.ok("get /a/newer --print-value-only"), "2\n", "nothing was deleted");
 
     for source in [String::new(), format!(" --snapshot {snapshot}"), format!(" --backup-url {url}")]
     {
