@@ -5,6 +5,7 @@ peers. $BIN is the directory of the reference's binaries, $SERVER the server, $W
 
 import pathlib
 import re
+import subprocess
 import urllib.request
 
 from authority import issue
@@ -20,7 +21,7 @@ MIXIN = {
     "grpc_server_handled_total", "grpc_server_handling_seconds",
 }
 
-# Some metrics exist only with a backup, with an audit log, with a certificate, or after a repair.
+# Some metrics exist only with a backup, with an audit log, with a certificate, with a limit, or after a repair.
 (WORK / "store").mkdir()
 cluster, options = Cluster("monitored", 3), [f"--backup-url={WORK}/store", "--audit-log=stdout"]
 certificate = issue("peer", "ca", "IP:127.0.0.1")
@@ -31,9 +32,13 @@ with open(cluster.dirs[0] / "member/snap/db", "r+b") as database:
     database.truncate(4096)
 cluster.start([OURS], *options, members=[0])
 eventually("the member is repaired", lambda: "replaced the database" in cluster.log(0).read_text())
+subprocess.run([OURS, "ctl", f"--endpoints={cluster.clients[0]}", "prefix", "limit", "/a/", "--bytes=1MiB", "--keys=9"], check=True)
+cluster.ctl("put", "/a/key", "value")
+url = f"http://{cluster.clients[0]}/metrics"
+eventually("the prefix has metrics", lambda: b"quorate_prefix_bytes" in urllib.request.urlopen(url, timeout=5).read())
 
 files = [ROOT / "packaging/monitoring" / name for name in ["alerts.yaml", "dashboard.json"]]
-text = urllib.request.urlopen(f"http://{cluster.clients[0]}/metrics", timeout=5).read().decode()
+text = urllib.request.urlopen(url, timeout=5).read().decode()
 shown = set(re.findall(r"^# TYPE (\S+)", text, re.MULTILINE)) | {"up"}
 recorded = ROOT / "crates/server/testdata/metrics/recorded"
 rows = [line.split("\t") for line in recorded.read_text().splitlines()]

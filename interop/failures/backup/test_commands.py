@@ -51,8 +51,8 @@ def test_revert_works_from_the_history_of_an_etcd_with_small_limits():
     cluster.ctl("del", "a/02", "a/z", "--range")
     cluster.ctl("lease", "revoke", ended)
     put_all(cluster, ["a/00", "a/new"])
-    assert revert(cluster, *which) == {"created": 39, "unchanged": 1, "differs": 1, "leaseEnded": 1}
-    assert revert(cluster, *which, "--overwrite") == {"reset": 1, "unchanged": 40, "leaseEnded": 1}
+    assert revert(cluster, *which) == {"created": 39, "unchanged": 1, "differs": 1, "leaseEnded": 1, "newer": 1}
+    assert revert(cluster, *which, "--overwrite") == {"reset": 1, "unchanged": 40, "leaseEnded": 1, "newer": 1}
     assert "a/kept" in cluster.ctl("lease", "timetolive", kept, "--keys")
     assert values(cluster, "a/new")
 
