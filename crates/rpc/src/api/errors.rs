@@ -103,7 +103,7 @@ table! {
     /// A deletion in a transaction that would take the rules with it. etcd has none.
     DELETES_RULES = PermissionDenied, "this range includes the limits and suspensions below \"\\0quorate/\"; begin the range after them";
     /// Any call of a suspended user. etcd has none.
-    USER_SUSPENDED = PermissionDenied, "etcdserver: user is suspended; an administrator can end that with `quorate ctl user resume`";
+    USER_SUSPENDED = PermissionDenied, "the user is suspended; an administrator can end that with `quorate ctl user resume`";
     /// A lease whose ID belongs to the v2 API. etcd has none.
     RESERVED_LEASE = PermissionDenied, "the lease belongs to the v2 API (--enable-v2)";
     /// A call that would get around the users of the v2 API. etcd 3.7 has none.
