@@ -15,7 +15,8 @@ PORTS = {"a": 6443, "b": 6444, "c": 6445}
 URLS = {tenant: f"https://127.0.0.1:{port}" for tenant, port in PORTS.items()}
 SHOP, MAPS = "/api/v1/namespaces/shop", f"{CORE}/configmaps"
 LISTS = [f"/api/v1/{kind}" for kind in ["namespaces", "configmaps", "pods", "services", "serviceaccounts"]]
-LISTS += ["/apis/apps/v1/deployments", "/apis/networking.k8s.io/v1/ipaddresses"]
+LISTS += ["/apis/apps/v1/deployments"]
+ADDRESSES = "/apis/networking.k8s.io/v1/ipaddresses"
 
 
 def start(lab) -> None:
@@ -73,6 +74,8 @@ def restore(cluster: SharedCluster, revert: list[str], expected: dict[str, objec
     # This list has to be current, so the first answer counts.
     assert objects() == expected
     eventually("the cache equals the store", lambda: objects("?resourceVersion=0") == expected)
+    addresses = {service["spec"]["clusterIP"] for service in api("GET", "/api/v1/services")[1]["items"]}
+    eventually("the API server has allocated the services' addresses", lambda: set(names(ADDRESSES)) == addresses)
 
 
 def share(lab) -> None:

@@ -43,10 +43,12 @@ pub(super) fn is_of_namespace(pair: &KeyValue, namespace: &str) -> bool {
     }
 }
 
-/// Returns whether a key belongs to a running process: it has a lease, or is a `Lease` object. Such a
-/// key may be a lock, whose deletion makes a second holder, and whose return blocks the next one.
+/// Returns whether a key belongs to a running process: it has a lease, or is a `Lease` object. Such
+/// a key may be a lock, whose deletion makes a second holder, and whose return blocks the next one.
+/// An API server also makes each `IPAddress` from its `Service`, and deletes one that comes first.
 pub(super) fn is_held(pair: &KeyValue) -> bool {
-    pair.lease != 0 || kind(&inflated(&pair.value)).is_some_and(|kind| kind == "Lease")
+    pair.lease != 0
+        || kind(&inflated(&pair.value)).is_some_and(|kind| kind == "Lease" || kind == "IPAddress")
 }
 
 fn is_terminating_namespace(pair: &KeyValue) -> bool {

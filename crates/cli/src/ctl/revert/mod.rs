@@ -59,8 +59,7 @@ const CONTROLLERS_STOPPED: Flag =
 const FORCE: Flag =
     Flag::switch("force", "Write objects even if Kubernetes will delete them again");
 
-/// A running program may undo a part of `--exact` while other keys are still missing: an API server
-/// of Kubernetes deletes an `IPAddress` that arrives before its `Service`.
+/// A running program may undo a part of `--exact` while other keys are still missing.
 const PASSES_MAX: usize = 3;
 
 pub(super) const REVERT: Command = Command {

@@ -41,7 +41,7 @@ const WORDS: [(&str, [&str; 2], &str); 12] = [
     ("v2", SKIP, " of the v2 API"),
     ("deleted", ["would delete", "deleted"], ""),
     ("newer", ["would leave", "left"], " created later, which --exact deletes"),
-    ("held", ["would leave", "left"], " with a lease, now or then, as locks have"),
+    ("held", ["would leave", "left"], " of running processes, such as locks"),
     ("unequal", ["found", "found"], " still different afterwards"),
 ];
 const SKIP: [&str; 2] = ["would skip", "skipped"];
