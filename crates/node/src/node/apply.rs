@@ -17,7 +17,7 @@ use crate::consensus::{Committed, Payload};
 use crate::fault_injection::{Planted, is_planted};
 use crate::internal::encode;
 use crate::requests::proposals::{Purpose, Waiter};
-use crate::{Answer, ApplyObserver, Completion, Effects, Stop};
+use crate::{Answer, Completion, Effects, Stop};
 
 /// The time for which a removed member continues, so that others learn that its removal is
 /// committed.

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use machine::{Scrub, Stepped};
-use prost::Message as _;
 use proto::raftpb;
 
 use super::Node;
 use crate::snapshot::install::PendingSnapshot;
-use crate::{ApplyObserver, AutoRepair, DiskThread, Effects, PreparedState, Stop, WalJob};
+use crate::{AutoRepair, DiskThread, Effects, PreparedState, Stop, WalJob};
 
 impl Node {
     pub(super) fn wal_done(

@@ -9,7 +9,7 @@ use crate::fault_injection::{Planted, is_planted};
 use crate::internal::encode;
 use crate::requests::leases::{LeaseContext, LeaseRequests};
 use crate::requests::proposals::Purpose;
-use crate::{ApplyObserver, Effects, LeaseRequest};
+use crate::{Effects, LeaseRequest};
 
 /// The number of expired leases that are revoked in one turn; the lessor has bounds of its own.
 const EXPIRED_MAX: usize = 500;

@@ -1,7 +1,6 @@
 //! Admits proposals of callers and of the member itself, and gives them to raft.
 
 use bytes::Bytes;
-use prost::Message as _;
 use proto::etcdserverpb::InternalRaftRequest;
 
 use super::Node;
@@ -9,7 +8,7 @@ use crate::consensus::{self, Payload};
 #[cfg(feature = "planted-faults")]
 use crate::fault_injection::{Planted, is_planted};
 use crate::requests::proposals::{self, APPLY_LAG_MAX, Purpose, Waiter};
-use crate::{ApplyObserver, Effects, Failure, Proposal};
+use crate::{Effects, Failure, Proposal};
 
 impl Node {
     pub(super) fn propose(
@@ -93,7 +92,8 @@ impl Node {
                 #[cfg(feature = "planted-faults")]
                 if is_planted(Planted::ChangeTwice)
                     && is_leader
-                    && let Ok(change) = raftpb::ConfChange::decode(change.clone())
+                    && let Ok(change) =
+                        <proto::raftpb::ConfChange as prost::Message>::decode(change.clone())
                 {
                     drop(self.consensus.apply_conf_change(&change));
                 }
