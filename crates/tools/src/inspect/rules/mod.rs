@@ -1,5 +1,5 @@
 //! The rules of `doctor`, one function each. A rule says what is wrong and what to do. One that lacks its data finds nothing,
-//! and [`notes`] names it.
+//! and `notes` names it.
 
 mod backup;
 mod data;
