@@ -124,6 +124,9 @@ pub(super) fn start(world: &mut World, host: usize) {
             if world.hosts[host].disk.is_just_restored() {
                 world.check_founding(host);
                 world.check_election(host, Hosts::only(host));
+                // The label of restored data awaits its first request, also at a forced start.
+                world.last_request += 1;
+                world.hosts[host].disk.history.first_request = world.last_request;
             }
             world.remove_others(host);
             world.run(host);
