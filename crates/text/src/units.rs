@@ -19,7 +19,7 @@ pub fn parse_size(text: &str) -> Option<u64> {
     text.parse().ok().map(|ByteSize(bytes)| bytes).filter(|bytes| has_unit && *bytes < u64::MAX)
 }
 
-/// Writes bytes as in `1.5 GiB`.
+/// Writes bytes as in `1.5 GiB`, the units in which limits are usually given.
 pub fn binary_size(bytes: u64) -> String {
     ByteSize(bytes).display().iec().to_string()
 }

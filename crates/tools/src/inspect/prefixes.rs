@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use machine::rules::{Limits, Pattern, Reached};
 use proto::quoratepb::{PrefixUsage, PrefixesResponse, UsageRequest};
 use serde::Serialize;
+use text::units::binary_size;
 
 use super::Problem;
 use super::cluster::{Cluster, Member, Reading};
@@ -113,19 +114,14 @@ impl Prefix {
     }
 }
 
-/// Writes a size in the units in which limits are usually given.
-pub fn size(bytes: u64) -> String {
-    text::units::binary_size(bytes)
-}
-
 /// Makes a table with a row for each prefix.
 pub fn table<'a>(prefixes: impl Iterator<Item = &'a Prefix>) -> String {
     let limit =
         |limit: Option<u64>, text: fn(u64) -> String| limit.map_or_else(|| "-".into(), text);
     let rows = prefixes.map(|it| {
         [
-            size(it.bytes),
-            limit(it.bytes_limit, size),
+            binary_size(it.bytes),
+            limit(it.bytes_limit, binary_size),
             grouped(it.keys),
             limit(it.keys_limit, grouped),
             grouped(it.refusals),

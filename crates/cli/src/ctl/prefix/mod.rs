@@ -4,11 +4,12 @@ pub(super) mod stored;
 
 use machine::rules::{Limits, Pattern};
 use serde::Serialize;
+use text::units::binary_size;
 use tools::command::{Command, Flag, Invocation, run};
 use tools::exit::{ERROR, Failure};
 use tools::inspect::cluster::Cluster;
 use tools::inspect::name::Name;
-use tools::inspect::prefixes::{Prefixes, size, table};
+use tools::inspect::prefixes::{Prefixes, table};
 use tools::session::{complain, print};
 use tools::wording::{columns, grouped, is_json};
 
@@ -153,7 +154,7 @@ fn rules_table(rules: &[Rule]) -> String {
         let missing = if limits.is_some() { "-" } else { "invalid" };
         let Limits { bytes, keys } = limits.unwrap_or_default();
         let cell = |text: Option<String>| text.unwrap_or_else(|| missing.to_owned());
-        [cell(bytes.map(size)), cell(keys.map(grouped)), pattern.text()]
+        [cell(bytes.map(binary_size)), cell(keys.map(grouped)), pattern.text()]
     });
     columns([">BYTES", ">KEYS", "RULE"], rows)
 }

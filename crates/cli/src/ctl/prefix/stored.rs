@@ -14,10 +14,11 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{self as pb, Compare, RequestOp};
 use proto::mvccpb::KeyValue;
 use serde_json::{Map, Value};
+use text::units::binary_size;
 use tools::exit::{ERROR, Failure};
 use tools::go::quote;
 use tools::inspect::cluster::Cluster;
-use tools::inspect::prefixes::{Prefix, size};
+use tools::inspect::prefixes::Prefix;
 use tools::progress::showing;
 use tools::session::context::Context;
 use tools::wording::{counted, grouped};
@@ -182,7 +183,7 @@ fn value_with(former: &[u8], limits: Limits) -> Bytes {
 /// Names the limits that a changed rule leaves to one with more stars.
 fn inherited(Change { pattern, limits }: &Change, table: &LimitTable) -> Option<String> {
     let (own, all) = ((*limits)?, table.limits_of(pattern.as_bytes()));
-    let bytes = all.bytes.filter(|_| own.bytes.is_none()).map(size);
+    let bytes = all.bytes.filter(|_| own.bytes.is_none()).map(binary_size);
     let keys = all.keys.filter(|_| own.keys.is_none()).map(|keys| counted(keys, "key"));
     let limits = bytes.into_iter().chain(keys).collect::<Vec<_>>().join(" and ");
     let pattern = quote(pattern.as_bytes());
@@ -212,7 +213,7 @@ fn newly_refused<'a>(
                 Some(Reached::BytesForCreations(_)) => "new keys, which may use 80 % of the bytes",
                 _ => "new keys",
             };
-            let (name, bytes, keys) = (quote(&name.0), size(*bytes), counted(*keys, "key"));
+            let (name, bytes, keys) = (quote(&name.0), binary_size(*bytes), counted(*keys, "key"));
             writeln!(text, "  {name} has {bytes} and {keys}, and so refuses {what}")
                 .expect("it grows");
         }
@@ -240,7 +241,7 @@ impl fmt::Display for Change {
         let Some(Limits { bytes, keys }) = self.limits else {
             return write!(f, "remove the rule {pattern}");
         };
-        match (bytes.map(size), keys.map(|keys| counted(keys, "key"))) {
+        match (bytes.map(binary_size), keys.map(|keys| counted(keys, "key"))) {
             (Some(bytes), Some(keys)) => write!(f, "limit {pattern} to {bytes} and {keys}"),
             (Some(bytes), None) => {
                 write!(f, "limit {pattern} to {bytes}, with no own limit of keys")
