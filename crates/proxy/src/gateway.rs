@@ -16,6 +16,7 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connect_timeout::ConnectTimeout;
+use crate::tcp_copy::copy_both_ways;
 use crate::{Discovery, lifecycle};
 
 /// Pause after an error of `accept`.
@@ -161,7 +162,7 @@ async fn accept(
 }
 
 async fn forward(
-    mut client: TcpStream,
+    client: TcpStream,
     endpoints: &[Endpoint],
     connecting: &ConnectTimeout,
     retry_delay: Duration,
@@ -172,8 +173,8 @@ async fn forward(
     }
     let mut untried: Vec<&Endpoint> = endpoints.iter().collect();
     while let Some(next) = choose(&untried, retry_delay) {
-        if let Some(mut member) = Box::pin(untried.remove(next).connect(connecting)).await {
-            return tokio::io::copy_bidirectional(&mut client, &mut member).await.map(drop);
+        if let Some(member) = Box::pin(untried.remove(next).connect(connecting)).await {
+            return copy_both_ways(client, member).await;
         }
     }
     Err(io::ErrorKind::HostUnreachable.into())

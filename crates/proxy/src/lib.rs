@@ -9,6 +9,7 @@ mod discovery;
 pub mod gateway;
 mod lifecycle;
 mod start;
+mod tcp_copy;
 
 mod admission;
 mod handler;
