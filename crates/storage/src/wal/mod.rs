@@ -44,10 +44,14 @@ pub use record::Record;
 pub use salvage::{Salvaged, salvage};
 
 use record::{Encoder, Kind};
-use segment::{Name, Segment, Spare};
+use segment::{Name, Segment, Space, Spare};
 
 /// Size of a segment, equal to etcd's; the last append may exceed it.
 pub const SEGMENT_BYTES: u64 = 64_000_000;
+
+/// A new log has reserved only twice this space, until it has used so much. Many never do, such as
+/// those of tests and of small clusters. Its segment has the usual length, as a sparse file.
+const NEW_LOG_BYTES: u64 = 8_000_000;
 
 /// Default number of segments to keep, that of etcd's `--max-wals`.
 pub const SEGMENTS_MAX: usize = 5;
@@ -94,6 +98,15 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self { segment_bytes: SEGMENT_BYTES, segments_max: SEGMENTS_MAX }
+    }
+}
+
+impl Options {
+    /// Returns the space of the segment `name` while it is used up to `end`.
+    fn space(self, name: Name, end: u64) -> Space {
+        let len = self.segment_bytes;
+        let is_new = name.sequence == 0 && end < NEW_LOG_BYTES;
+        Space { len, reserved: if is_new { len.min(2 * NEW_LOG_BYTES) } else { len } }
     }
 }
 
@@ -178,8 +191,7 @@ impl Wal {
 
         let mut spare = Spare::without_leftovers(&*disk, dir)?;
         let name = Name { sequence: 0, index: 0 };
-        let bytes = options.segment_bytes;
-        let tail = spare.publish(&*disk, dir, bytes, name, encoder.pending())?;
+        let tail = spare.publish(&*disk, dir, options.space(name, 0), name, encoder.pending())?;
         let tail_offset = encoder.pending().len() as u64;
         encoder.clear(BUFFER_BYTES_KEPT);
         let mut wal = Self {
@@ -332,6 +344,10 @@ impl Wal {
         self.tail_offset + self.encoder.pending().len() as u64
     }
 
+    fn space(&self) -> Space {
+        self.options.space(self.tail.name, self.tail_offset)
+    }
+
     fn write_pending(&mut self) -> Result<(), Fault> {
         let pending = self.encoder.pending();
         if pending.is_empty() {
@@ -347,6 +363,9 @@ impl Wal {
         self.stats.writes += 1;
         self.unsynced = true;
         self.encoder.clear(BUFFER_BYTES_KEPT);
+        if self.options.space(self.tail.name, self.tail_offset - written) != self.space() {
+            self.prepare_spare();
+        }
         Ok(())
     }
 
@@ -387,10 +406,10 @@ impl Wal {
             let remedy = "remove this member and add it again with an empty data directory";
             return Err(Fault::unusable(&self.tail.path, "its number has no successor", remedy));
         };
-        let bytes = self.options.segment_bytes;
         // A segment in a directory that has taken this one's place would pass all later checks.
         self.check_present()?;
-        let next = self.spare.publish(&*self.disk, &self.dir, bytes, name, head)?;
+        let next =
+            self.spare.publish(&*self.disk, &self.dir, self.options.space(name, 0), name, head)?;
         // Neither synced nor checked: a log without the trailer is as valid.
         let _ = self.tail.file.write_all_at(used, &segment::TRAILER);
         self.older.push(std::mem::replace(&mut self.tail, next));
@@ -404,10 +423,16 @@ impl Wal {
         Ok(())
     }
 
-    /// Reserves space for the next segment. A failure only costs the reservation: the next cut tries
+    /// Reserves space for the next segment, unless the log is new. A failure only costs the reservation: the next cut tries
     /// again, and a failure there is a fault.
     pub fn prepare_spare(&mut self) {
-        let prepared = self.spare.prepare(&*self.disk, &self.dir, self.options.segment_bytes);
+        let space = self.space();
+        if space.reserved < space.len {
+            return;
+        }
+        let Segment { file, path, .. } = &self.tail;
+        let prepared = space.give(&**file).or_fault("reserve space for", path);
+        let prepared = prepared.and_then(|()| self.spare.prepare(&*self.disk, &self.dir, space));
         if let Err(fault) = prepared {
             tracing::warn!(%fault, "no space is reserved for the next log segment");
         }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::inspect::{self, Inspected, Repair};
 use super::record::Encoder;
-use super::segment::{Segment, Spare};
+use super::segment::{Segment, Space, Spare};
 use super::{Options, Stats, Wal};
 use crate::datadir::remove_if_exists;
 use crate::disk::{Disk, OpenMode};
@@ -76,7 +76,7 @@ impl Wal {
     /// which could be read as the continuation of a later record.
     fn clear_end(&self, used: u64) -> Result<(), Fault> {
         let (disk, Segment { path, file, .. }) = (&*self.disk, &self.tail);
-        let len = self.tail.len()?.max(self.options.segment_bytes);
+        let space = Space { len: self.tail.len()?.max(self.options.segment_bytes), ..self.space() };
         let clearing = clearing_path(&self.dir);
         let is_cleared =
             used <= self.tail_offset && !disk.exists(&clearing).or_fault("look for", &clearing)?;
@@ -86,7 +86,7 @@ impl Wal {
             file.set_len(self.tail_offset).or_fault("shorten", path)?;
         }
         // A copy of the file may have lost its reservation.
-        file.allocate(len).or_fault("reserve space for", path)?;
+        space.give(&**file).or_fault("reserve space for", path)?;
         file.sync_data().or_fault("sync", path)?;
         if is_cleared { Ok(()) } else { disk.remove_file(&clearing).or_fault("remove", &clearing) }
     }

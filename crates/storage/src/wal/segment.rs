@@ -1,7 +1,7 @@
 //! The files of a log: their names, and the spare that becomes the next segment.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use crate::datadir::open_locked;
 use crate::disk::{Disk, File, Lock, OpenMode};
@@ -137,6 +137,20 @@ pub(super) fn newest_run(names: &[Name]) -> &[Name] {
     &names[hole.map_or(0, |hole| hole + 1)..]
 }
 
+/// The least length of a segment's file, and how much of it cannot meet a full disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Space {
+    pub(super) len: u64,
+    pub(super) reserved: u64,
+}
+
+impl Space {
+    pub(super) fn give(self, file: &dyn File) -> io::Result<()> {
+        file.allocate(self.reserved)?;
+        if file.len()? < self.len { file.set_len(self.len) } else { Ok(()) }
+    }
+}
+
 /// Keeps the next segment prepared: created, locked, and with space reserved, under a temporary
 /// name. So beginning it neither waits for that nor fails on a full disk.
 #[derive(Debug, Default)]
@@ -164,13 +178,18 @@ impl Spare {
     }
 
     /// Creates the spare if there is none.
-    pub(super) fn prepare(&mut self, disk: &dyn Disk, dir: &Path, bytes: u64) -> Result<(), Fault> {
+    pub(super) fn prepare(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &Path,
+        space: Space,
+    ) -> Result<(), Fault> {
         if self.ready.is_none() {
             let path = Self::path(dir, self.count % 2);
             let file = open_locked(disk, &path, OpenMode::Create, Lock::Fcntl)?;
             // A spare left by an earlier failure may hold any bytes.
             file.set_len(0).or_fault("empty", &path)?;
-            file.allocate(bytes).or_fault("reserve space for", &path).inspect_err(|_fault| {
+            space.give(&*file).or_fault("reserve space for", &path).inspect_err(|_fault| {
                 // A part of the reservation would take the last free space. The next attempt empties
                 // the file, too.
                 let _ = file.set_len(0);
@@ -187,11 +206,11 @@ impl Spare {
         &mut self,
         disk: &dyn Disk,
         dir: &Path,
-        bytes: u64,
+        space: Space,
         name: Name,
         head: &[u8],
     ) -> Result<Segment, Fault> {
-        self.prepare(disk, dir, bytes)?;
+        self.prepare(disk, dir, space)?;
         let Some((spare, file)) = self.ready.take() else {
             unreachable!("prepared above");
         };

@@ -266,6 +266,27 @@ fn an_append_is_one_write_and_a_sync_without_news_is_none() {
     assert_eq!(fs::metadata(first_segment(dir.path())).unwrap().len(), 64_000_000);
 }
 
+#[test]
+fn a_log_reserves_its_full_space_once_it_is_in_use() {
+    let dir = tempfile::tempdir().unwrap();
+    let megabytes = || {
+        let files = fs::read_dir(dir.path()).unwrap().map(|it| it.unwrap().metadata().unwrap());
+        files.map(|file| std::os::unix::fs::MetadataExt::blocks(&file)).sum::<u64>() * 512
+            / 1_000_000
+    };
+    let mut wal = Wal::create(disk(), dir.path(), IDENTITY, Options::default()).unwrap();
+    for (index, expected) in [(1, 16), (2, 128)] {
+        wal.append(&[entry(index, 1, vec![1; 5_000_000])], None).unwrap();
+        wal.sync().unwrap();
+        assert_eq!(megabytes(), expected);
+        drop(wal);
+        wal =
+            Wal::recover(disk(), dir.path(), LogPosition::default(), Options::default()).unwrap().0;
+        assert_eq!(megabytes(), expected);
+        assert_eq!(fs::metadata(first_segment(dir.path())).unwrap().len(), 64_000_000);
+    }
+}
+
 proptest! {
     #[test]
     fn length_words_are_read_as_written(body in 0_u64..1 << 56) {
